@@ -1,15 +1,21 @@
-//! Buckets of equal width over keys of which the largest is the best.
+//! Histogram buckets of equal width for [normalised keys](super).
 //!
-//! They only have to keep the order of the keys, since those of the splitter are ranked exactly. So their
-//! range is an estimate, and a key's bucket takes two multiplications.
+//! The mapping from keys to buckets only has to be monotonic, because the keys in the splitter are ranked
+//! exactly afterwards. An estimate of the keys' range is therefore enough, and computing a key's bucket takes
+//! only two fused multiply-adds.
 
 use crate::arch::float::{multiply_add, multiply_add_saturated, reciprocal};
 use crate::arch::opaque;
 
-/// 2^23. A sum with it is rounded to an integer, which stands in its lowest bits.
+/// 2^23. Adding it to a small non-negative `f32` rounds that number to an integer, and leaves the integer in
+/// the low bits of the sum.
 pub(super) const ROUNDING_BIAS: f32 = 8_388_608.0;
 
-/// Bucket 0 is the best, and has all keys above the range. The last has those below, and NaNs.
+/// Maps normalised keys to `COUNT` buckets. `key * scale + offset` is 1 at the top of the range and 0 at the
+/// bottom.
+///
+/// Bucket 0 holds the best keys, including all keys above the range. The last bucket holds the worst keys,
+/// including all keys below the range, and NaNs.
 #[derive(Clone, Copy)]
 pub(super) struct FastBuckets<const COUNT: u32> {
     scale: f32,
@@ -19,22 +25,27 @@ pub(super) struct FastBuckets<const COUNT: u32> {
 impl<const COUNT: u32> FastBuckets<COUNT> {
     const LAST_BUCKET: f32 = (COUNT - 1) as f32;
 
-    /// Those whose range ends with `top`, and in which `span` takes this `part` of it.
+    /// Returns buckets whose range ends at `max`, and in which the keys from `max - span` to `max` cover the
+    /// given `fraction` of the range.
     #[inline(always)]
-    pub(super) fn from_max_and_span(top: f32, span: f32, part: f32) -> Self {
-        let scale = part * reciprocal(span);
-        // Any scale keeps the order of the keys.
+    pub(super) fn from_max_and_span(max: f32, span: f32, fraction: f32) -> Self {
+        let scale = fraction * reciprocal(span);
+        // If `span` is zero, negative or not finite, use a scale of 1. Any positive scale keeps the keys in
+        // order.
         let scale = if scale > 0.0 && scale < 1e38 { scale } else { 1.0 };
-        Self { scale, offset: multiply_add(-top, scale, 1.0) }
+        Self { scale, offset: multiply_add(-max, scale, 1.0) }
     }
 
-    /// Finer ones, of which one of these fills the middle three quarters.
+    /// Returns finer buckets, in which the current `bucket` covers the middle three quarters of the range.
+    /// Returns the buckets unchanged if the new scale would be too large.
     #[inline(always)]
     pub(super) fn zoom_into(self, bucket: u32) -> Self {
-        let finer = 0.75 * Self::LAST_BUCKET;
+        let zoom_factor = 0.75 * Self::LAST_BUCKET;
         let middle = multiply_add(bucket as f32, -1.0 / Self::LAST_BUCKET, 1.0);
-        let zoomed =
-            Self { scale: self.scale * finer, offset: multiply_add(self.offset - middle, finer, 0.5) };
+        let zoomed = Self {
+            scale: self.scale * zoom_factor,
+            offset: multiply_add(self.offset - middle, zoom_factor, 0.5),
+        };
         if zoomed.scale < 1e38 { zoomed } else { self }
     }
 
@@ -48,13 +59,14 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
         [self.scale.to_bits(), self.offset.to_bits()]
     }
 
-    /// The same buckets, of which the compiler keeps no earlier result.
+    /// Returns an opaque copy, so that the compiler recomputes the keys' buckets instead of keeping earlier
+    /// results in registers.
     #[inline(always)]
     pub(super) fn rematerialize(self) -> Self {
         Self { scale: f32::from_bits(opaque(self.scale.to_bits())), ..self }
     }
 
-    /// The bucket of a key, plus [`ROUNDING_BIAS`].
+    /// Returns the bucket of `key` plus [`ROUNDING_BIAS`].
     #[inline(always)]
     pub(super) fn biased_bucket_of(self, key: f32) -> f32 {
         multiply_add(
@@ -69,11 +81,12 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
         self.biased_bucket_of(key).to_bits().wrapping_sub(ROUNDING_BIAS.to_bits())
     }
 
-    /// About the least key of a bucket, and rather less. It is −∞ for the last one.
+    /// Returns the approximate smallest key of `bucket`, erring on the low side, or −∞ for the last bucket.
     #[inline(always)]
     pub(super) fn lower_edge(self, bucket: u32) -> f32 {
-        let in_range = multiply_add(bucket as f32 + 0.52, -1.0 / Self::LAST_BUCKET, 1.0);
-        let floor = (in_range - self.offset) * reciprocal(self.scale);
-        if bucket < COUNT - 1 { floor } else { f32::NEG_INFINITY }
+        // Rounding puts the edge at `bucket + 0.5`. The extra 0.02 is a margin for rounding errors.
+        let range_fraction = multiply_add(bucket as f32 + 0.52, -1.0 / Self::LAST_BUCKET, 1.0);
+        let edge = (range_fraction - self.offset) * reciprocal(self.scale);
+        if bucket < COUNT - 1 { edge } else { f32::NEG_INFINITY }
     }
 }

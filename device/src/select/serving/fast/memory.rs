@@ -1,5 +1,5 @@
-//! The shared memory of the [sort](super::sorted) that follows the fast path. The paths have layouts of their
-//! own.
+//! The layout of shared memory for the [sort](super::sorted) that follows the fast path. The steps before the
+//! sort use the layout of the [short](super::short) or the [long](super::long) version.
 
 use super::sample_sort::SAMPLE_STEP;
 use crate::primitives::region::SharedRegion;
@@ -8,35 +8,37 @@ use crate::stages::sort::{SORT_ITEMS_PER_THREAD, SortBuffer};
 use cluster_topk_abi::params::{FastPathParams, SmemSpan};
 
 pub(super) struct FastSortMemory {
+    /// The items that the leader has gathered.
     pub(super) items: SharedRegion<u64>,
-    /// Where the slots begin, which take the buckets.
+    /// The byte offset of the slot area, which the bucket sort uses as its buffer.
     slots_offset: u32,
     pub(super) sample_sort: SampleSortMemory,
 }
 
-/// That of a [sample sort](super::sample_sort).
+/// The shared memory of the [sample sort](super::sample_sort).
 pub(super) struct SampleSortMemory {
     pub(super) sample: SharedRegion<u64>,
-    /// The same items in their order.
+    /// The items of `sample` in sorted order. They are the boundaries between the buckets.
     pub(super) sorted_sample: SharedRegion<u64>,
-    /// For each bucket its size, and then where it ends and starts.
+    /// One word per bucket. It first counts the bucket's items, and later holds `end << 16 | start`.
     pub(super) bucket_starts: SharedRegion<u32>,
 }
 
-// SAFETY: no region is used.
+// SAFETY: no region is accessed. Evaluating the layout as a constant checks that it fits.
 const _: SampleSortMemory = unsafe { SampleSortMemory::new() };
 
 impl SampleSortMemory {
     /// # Safety
     ///
-    /// As for [`FastSortMemory::new`].
+    /// The conditions of [`FastSortMemory::new`] apply.
     #[inline(always)]
     const unsafe fn new() -> Self {
-        let (mut area, most) = (SharedArena::PER_PATH, 1024 * SORT_ITEMS_PER_THREAD as u32 / SAMPLE_STEP);
+        let (mut area, max_sample_len) =
+            (SharedArena::PER_PATH, 1024 * SORT_ITEMS_PER_THREAD as u32 / SAMPLE_STEP);
         Self {
-            sample: area.alloc(most),
-            sorted_sample: area.alloc(most),
-            bucket_starts: area.alloc(most + 1),
+            sample: area.alloc(max_sample_len),
+            sorted_sample: area.alloc(max_sample_len),
+            bucket_starts: area.alloc(max_sample_len + 1),
         }
     }
 }
@@ -44,23 +46,24 @@ impl SampleSortMemory {
 impl FastSortMemory {
     /// # Safety
     ///
-    /// The fast path has gathered the items, and ended.
+    /// The fast path must have gathered the items, and must have finished using its own layout, which this
+    /// one overlays.
     #[inline(always)]
-    pub(super) unsafe fn new(rows: &FastPathParams) -> Self {
+    pub(super) unsafe fn new(fast_params: &FastPathParams) -> Self {
         Self {
-            items: region(SmemSpan::for_sort_list(rows)),
-            slots_offset: rows.slots_offset,
+            items: region(SmemSpan::for_sort_list(fast_params)),
+            slots_offset: fast_params.slots_offset,
             sample_sort: SampleSortMemory::new(),
         }
     }
 
-    /// The memory in which so many of the items are sorted by buckets.
+    /// Returns the buffer for a bucket sort of `count` items.
     #[inline(always)]
     pub(super) fn sort_buffer<const THREADS: u32>(
         &mut self,
         count: u32,
     ) -> SortBuffer<u32, THREADS, SORT_ITEMS_PER_THREAD> {
-        // SAFETY: the slots of a call that sorts have room for that.
+        // SAFETY: if the call sorts, the plan makes the slot area large enough for this buffer.
         unsafe { SortBuffer::carve(self.slots_offset, count) }
     }
 }

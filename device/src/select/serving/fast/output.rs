@@ -1,4 +1,5 @@
-//! The output row of a fast row, and what becomes of its indices.
+//! Writes the selected items of a row on the fast path, and translates their indices through an offset or a
+//! page table.
 
 use super::row::FastRow;
 use crate::arch::global::Global;
@@ -13,7 +14,8 @@ use crate::primitives::vectors::f32_to_key;
 use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
-/// The offset of a row, or its entries of the page table. Without a table the row counts as one page.
+/// Translates the indices of one row, either through the row's page-table entries or by adding its offset.
+/// Without a page table, the row counts as a single page whose entry is the offset.
 #[derive(Clone, Copy)]
 pub(super) struct FastIndexMap {
     translation: PageTranslation,
@@ -21,7 +23,7 @@ pub(super) struct FastIndexMap {
 }
 
 impl FastIndexMap {
-    /// Whether its entries must be loaded.
+    /// Returns whether the entries have to be loaded from device memory.
     #[inline(always)]
     pub(super) fn has_table(self) -> bool {
         self.translation.entries.is_in_memory()
@@ -32,7 +34,7 @@ impl FastIndexMap {
         index.wrapping_shr(self.page_shift)
     }
 
-    /// The pages of so many keys.
+    /// Returns the number of pages that the first `len` keys of the row occupy.
     #[inline(always)]
     pub(super) fn page_count(self, len: u32) -> u32 {
         self.page_of(len + self.offset_in_page(u32::MAX))
@@ -43,25 +45,26 @@ impl FastIndexMap {
         index & !u32::MAX.wrapping_shl(self.page_shift)
     }
 
-    /// Starts the load of the lower half of the entry of a page, if that `is_there`.
+    /// If `is_needed`, starts loading the low 32 bits of the entry for `page`.
     #[inline(always)]
-    pub(super) fn load_entry_if(self, page: u32, is_there: bool) -> u32 {
-        self.translation.entries.load_lower_half_if(page, is_there)
+    pub(super) fn load_entry_if(self, page: u32, is_needed: bool) -> u32 {
+        self.translation.entries.load_lower_half_if(page, is_needed)
     }
 
-    /// Starts the load of the entry for a key of the row.
+    /// Starts loading the low 32 bits of the entry for the page that contains `index`.
     #[inline(always)]
     pub(super) fn load_entry_for_index(self, index: u32) -> u32 {
         self.load_entry_if(self.page_of(index), true)
     }
 
-    /// The lower 32 bits of what is written for the key whose page has this `entry`.
+    /// Returns the low 32 bits of the translated `index`, given the `entry` of its page.
     #[inline(always)]
     pub(super) fn translate(self, index: u32, entry: u32) -> u32 {
         self.translation.translate_u32(entry, self.offset_in_page(index))
     }
 
-    /// All 64 bits of it, for an item that `is_there`. Its entry is mostly in the cache.
+    /// Returns all 64 bits of an item's translated index. If the item is valid, this loads its page entry,
+    /// which is usually in the cache.
     #[inline(always)]
     fn translate_64(self, FastOutputItem { index, is_valid, .. }: FastOutputItem) -> u64 {
         self.translation.translate_u64(
@@ -70,15 +73,19 @@ impl FastIndexMap {
         )
     }
 
-    /// Asks for the entries of the keys from `first` to `end` to be brought to the cache. A block of so many
-    /// `threads`, of which each asks for a sector.
+    /// Prefetches the page entries for the indices `first..end`. All `threads` threads of the block call
+    /// this, and each prefetches different sectors.
     #[inline(always)]
     pub(super) fn prefetch(self, first: u32, end: u32, threads: u32) {
         if self.has_table() {
             let entries = self.translation.entries;
-            let apart = entries.scalars_per_sector();
-            strided(self.page_of(first) + apart * thread::index(), self.page_count(end), apart * threads)
-                .for_each(|page| entries.prefetch(page));
+            let entries_per_sector = entries.scalars_per_sector();
+            strided(
+                self.page_of(first) + entries_per_sector * thread::index(),
+                self.page_count(end),
+                entries_per_sector * threads,
+            )
+            .for_each(|page| entries.prefetch(page));
         }
     }
 }
@@ -86,22 +93,23 @@ impl FastIndexMap {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS, IN_CLUSTER> {
     #[inline(always)]
     pub(super) fn index_map(&self) -> FastIndexMap {
-        let rows = self.fast_params;
+        let fast_params = self.fast_params;
         let mut table_row = self.row_index;
         if self.has_flag(FastPathFlags::ROW_MAP) {
-            table_row = self.row_map().table_row(self.row_index, self.row_map_entry, rows.last_table_row);
+            table_row =
+                self.row_map().table_row(self.row_index, self.row_map_entry, fast_params.last_table_row);
         }
-        // SAFETY: the host checked that the buffer holds all rows of the table.
-        let all = unsafe { ScalarReader::new(rows.table_entries()) };
+        // SAFETY: the host has checked that the table's buffer holds all of its rows.
+        let table = unsafe { ScalarReader::new(fast_params.table_entries()) };
         let translation = PageTranslation {
-            entries: all.skip_words(u64::from(table_row) * u64::from(rows.table_pitch)),
+            entries: table.skip_words(u64::from(table_row) * u64::from(fast_params.table_pitch)),
             page_size: 1u32.wrapping_shl(if self.has_flag(FastPathFlags::PAGE_TABLE) {
-                rows.page_shift
+                fast_params.page_shift
             } else {
                 0
             }),
         };
-        FastIndexMap { translation, page_shift: rows.page_shift }
+        FastIndexMap { translation, page_shift: fast_params.page_shift }
     }
 
     #[inline(always)]
@@ -109,7 +117,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         FastOutput { row: *self, indices: self.output_row(self.fast_params.indices_out) }
     }
 
-    /// Writes items to whichever outputs the call has, and loads what that needs of the page table.
+    /// Writes `items` to every output that the call has. Loads page entries if the indices are translated.
     #[inline(always)]
     pub(super) fn write_generic<const N: usize>(&self, items: [FastOutputItem; N]) {
         self.write_translated(items, || {
@@ -118,37 +126,38 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
             }
             let map = self.rematerialize().index_map();
             let entries = items.map(|item| map.load_entry_if(map.page_of(item.index), item.is_valid));
-            from_fn(|nth| map.translate(items[nth].index, entries[nth]))
+            from_fn(|i| map.translate(items[i].index, entries[i]))
         });
     }
 
-    /// The same if indices of 32 bits are to be these `translated` ones.
+    /// Writes `items` to every output that the call has. If the call writes 32-bit indices, `translated` is
+    /// called to supply them.
     #[inline(always)]
     fn write_translated<const N: usize>(
         &self,
         items: [FastOutputItem; N],
         translated: impl FnOnce() -> [u32; N],
     ) {
-        let rows = self.fast_params;
+        let fast_params = self.fast_params;
         if self.has_flag(FastPathFlags::NARROW_INDICES) {
             let translated = translated();
-            store_valid_items(self.output_row(rows.indices_out), items, |nth| translated[nth]);
+            store_valid_items(self.output_row(fast_params.indices_out), items, |i| translated[i]);
             if self.has_flag(FastPathFlags::WRITE_RAW_INDICES) {
-                store_valid_items(self.output_row(rows.raw_indices_out), items, |nth| items[nth].index);
+                store_valid_items(self.output_row(fast_params.raw_indices_out), items, |i| items[i].index);
             }
         } else if self.has_flag(FastPathFlags::WIDE_INDICES) {
-            let raw = |nth: usize| u64::from(items[nth].index);
+            let raw = |i: usize| u64::from(items[i].index);
             if self.has_flag(FastPathFlags::MAPS_INDICES) {
                 let row = self.rematerialize();
                 let map = row.index_map();
-                store_valid_items(row.output_row(rows.indices_out), items, |nth| {
-                    map.translate_64(items[nth])
+                store_valid_items(row.output_row(fast_params.indices_out), items, |i| {
+                    map.translate_64(items[i])
                 });
             } else {
-                store_valid_items(self.output_row(rows.indices_out), items, raw);
+                store_valid_items(self.output_row(fast_params.indices_out), items, raw);
             }
             if self.has_flag(FastPathFlags::WRITE_RAW_INDICES) {
-                store_valid_items(self.output_row(rows.raw_indices_out), items, raw);
+                store_valid_items(self.output_row(fast_params.raw_indices_out), items, raw);
             }
         }
         if self.has_flag(FastPathFlags::WRITE_KEYS) {
@@ -158,56 +167,59 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
 
     #[inline(always)]
     fn write_keys<const N: usize>(&self, items: [FastOutputItem; N]) {
-        #[allow(clippy::float_cmp, reason = "both zeros are meant, and nothing else")]
-        let is_lost = |nth: usize| items[nth].is_valid & (items[nth].key == KEY_TO_RELOAD);
-        let keys: [K; N] = if (0..N).fold(false, |any, nth| any | is_lost(nth)) {
-            // All loads are in flight together.
+        #[allow(clippy::float_cmp, reason = "the comparison must match both zeros and nothing else")]
+        let needs_reload = |i: usize| items[i].is_valid & (items[i].key == KEY_TO_RELOAD);
+        let keys: [K; N] = if (0..N).fold(false, |any, i| any | needs_reload(i)) {
+            // Reload all keys without further branches, so that the loads are in flight together.
             let keys = self.keys_by_index();
             items.map(|item| keys.load(if item.is_valid { item.index.into() } else { 0 }))
         } else {
             items.map(|item| f32_to_key(item.key * self.sign(), self.is_f16()))
         };
-        store_valid_items(self.output_row(self.fast_params.keys_out), items, |nth| keys[nth]);
+        store_valid_items(self.output_row(self.fast_params.keys_out), items, |i| keys[i]);
     }
 
-    /// The row in the output at `address`.
+    /// Returns this row's part of the output array that starts at `address`.
     #[inline(always)]
     fn output_row<T: Scalar>(&self, address: u64) -> Global<T> {
-        // SAFETY: the host checked that every row lies within each output.
-        let all = unsafe { Global::new(address, u64::MAX) };
-        all.slice(u64::from(self.row_index) * self.fast_params.out_pitch, self.fast_params.k.into())
+        // SAFETY: the host has checked that each output array holds every row.
+        let output = unsafe { Global::new(address, u64::MAX) };
+        output.slice(u64::from(self.row_index) * self.fast_params.out_pitch, self.fast_params.k.into())
     }
 }
 
-/// Stands for a key that must be loaded again. A true zero must be, too, since it has lost its sign.
+/// A placeholder for a key that has to be reloaded from the input when it is written. A real zero has to be
+/// reloaded anyway, because its normalised key has lost the sign.
 pub(super) const KEY_TO_RELOAD: f32 = 0.0;
 
-/// What a thread writes for a selected key.
+/// A selected key that a thread is about to write.
 #[derive(Clone, Copy)]
 pub(super) struct FastOutputItem {
-    /// Its place in the output row.
+    /// The item's offset in the output row.
     pub(super) slot: u32,
     pub(super) index: u32,
-    /// The key as the paths have it, or [`KEY_TO_RELOAD`].
+    /// The normalised key, or [`KEY_TO_RELOAD`].
     pub(super) key: f32,
-    /// False if the thread has fewer items, and writes nothing for this one.
+    /// False if this item only pads the thread's batch, and must not be written.
     pub(super) is_valid: bool,
 }
 
-/// The output row, as a block sees it.
+/// Writes to the output row of a [`FastRow`].
 pub(super) struct FastOutput<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     row: FastRow<'p, K, THREADS, IN_CLUSTER>,
     indices: Global<u32>,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREADS, IN_CLUSTER> {
-    /// Writes item `nth`. `translated` is the lower 32 bits of what becomes of its index.
+    /// Writes one item to `slot` of the output row. `translated` is the low 32 bits of the translated index,
+    /// and `key` is the normalised key or [`KEY_TO_RELOAD`].
     #[inline(always)]
     pub(super) fn write(&self, slot: u32, index: u32, translated: u32, key: f32) {
         self.write_batch([FastOutputItem { slot, index, key, is_valid: true }], [translated]);
     }
 
-    /// Writes several items, with one branch for the outputs that servers do not have.
+    /// Writes several items, given the low 32 bits of their `translated` indices. Inference servers want only
+    /// 32-bit indices, so a single branch skips the code for all other outputs.
     #[inline(always)]
     pub(super) fn write_batch<const N: usize>(&self, items: [FastOutputItem; N], translated: [u32; N]) {
         if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
@@ -220,22 +232,24 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
         }
     }
 
-    /// The same for a call that writes only indices of 32 bits.
+    /// Writes the `translated` indices of `items`. Use this only if 32-bit indices are the call's only
+    /// output.
     #[inline(always)]
     pub(super) fn write_32_bit_indices<const N: usize>(
         &self,
         items: [FastOutputItem; N],
         translated: [u32; N],
     ) {
-        store_valid_items(self.indices, items, |nth| translated[nth]);
+        store_valid_items(self.indices, items, |i| translated[i]);
     }
 
-    /// Fills the row behind its `count` items, and writes their number.
+    /// Fills the output row after its `count` items and writes `count` itself, if the call asks for either.
+    /// All threads of one block call this.
     #[inline(always)]
     pub(super) fn finish_row(&self, count: u32) {
         if count < self.row.fast_params.fill_or_count_below {
             let call = &self.row.parameter.get().call;
-            // SAFETY: fast rows have one k, and no key is read.
+            // SAFETY: all rows on the fast path have the same `k`, and no key is read through this segment.
             let segment = unsafe { Segment::<K>::for_checked_call(call, self.row.row_index.into()) };
             segment.finish_row(
                 row::OutputRowLayout { start: segment.output_start(), stride: 1 },
@@ -247,12 +261,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
     }
 }
 
+/// Stores `value_of(i)` in the slot of each valid `items[i]`.
 #[inline(always)]
 fn store_valid_items<T: Scalar, const N: usize>(
     row: Global<T>,
     items: [FastOutputItem; N],
     value_of: impl Fn(usize) -> T,
 ) {
-    // An iterator would put the arrays into local memory.
-    (0..N).for_each(|nth| row.store_if(items[nth].slot, items[nth].is_valid, value_of(nth)));
+    // Iterating over `items` itself would make the compiler put the arrays into local memory.
+    (0..N).for_each(|i| row.store_if(items[i].slot, items[i].is_valid, value_of(i)));
 }

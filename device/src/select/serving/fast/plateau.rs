@@ -1,6 +1,9 @@
-//! A *plateau* is a key with more ties than are ranked: a zero, a masked key, or a coarse score. If it is the
-//! k-th key, all better keys are selected, and then its ties in the order of preference. Each block has
-//! adjacent keys, so the blocks need only tell each other how many they have of both.
+//! Divides the selected ties of a plateau among the blocks of a group.
+//!
+//! A *plateau* is a key with too many ties to rank, such as a zero, a masked key or a coarsely quantised
+//! score. If the k-th key is on a plateau, all better keys are selected, followed by ties in order of
+//! tie-break preference. Each block has a contiguous part of the row, so the blocks only need to exchange how
+//! many better keys and how many ties they have.
 
 use super::row::FastRow;
 use crate::arch::{Vec16, warp};
@@ -10,78 +13,92 @@ use crate::select::serving::group::ServingGroup;
 use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::FastPathFlags;
 
-/// What a block has found.
+/// How the keys of one block compare with the plateau.
 #[derive(Clone, Copy)]
 pub(super) struct PlateauCounts {
-    /// Its keys that are better than the plateau.
+    /// The number of keys that are better than the plateau.
     pub(super) better_count: u32,
-    /// Its ties. It may stop counting them once it has all that are wanted.
+    /// The number of keys that equal the plateau. A block may stop counting once it has as many as the row
+    /// needs.
     pub(super) tie_count: u32,
-    /// Whether the plateau is −∞, so that the row has no other keys than these.
+    /// Whether the plateau is −∞, in which case the row has no worse keys.
     pub(super) is_neg_infinity: bool,
 }
 
-/// A block's part of the selected keys.
+/// One block's portion of the selected keys.
 #[derive(Clone, Copy)]
 pub(super) struct PlateauPortion {
-    /// False if the k-th key is another one. All blocks of the group agree, and nothing else counts then.
+    /// False if the k-th key is not on the plateau, in which case the other fields are meaningless. All
+    /// blocks of the group get the same value.
     pub(super) contains_kth_key: bool,
-    /// The ties that the block selects.
+    /// The number of ties that this block selects.
     pub(super) selected_ties: u32,
-    /// The items of the blocks of a lower rank.
+    /// The number of items that the blocks of lower rank select, including ties.
     pub(super) items_in_earlier_blocks: u32,
-    /// How many items the row has fewer than `k`.
+    /// The number of items by which the row falls short of `k`.
     pub(super) missing_items: u32,
 }
 
 impl PlateauPortion {
-    /// That of a block that has found so much. It tells its peers in the four words of its `record`.
+    /// Computes this block's portion from its `counts`. The blocks of a cluster exchange their counts through
+    /// the four words of `published_counts`.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once for a row. The group has another barrier before a
-    /// block exits.
+    /// All threads of the group must call this together, at most once per row. The group must pass another
+    /// barrier before any of its blocks exits.
     #[inline(always)]
     pub(super) unsafe fn from_counts<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
         group: ServingGroup<THREADS, IN_CLUSTER>,
-        own: PlateauCounts,
-        record: &mut SharedRegion<u32>,
+        counts: PlateauCounts,
+        published_counts: &mut SharedRegion<u32>,
     ) -> Self {
-        // The better keys and the ties of all blocks, and of those of a lower rank.
-        let mut all = [own.better_count, own.tie_count];
-        let mut ahead = [0; 2];
-        let mut is_worst = own.is_neg_infinity;
+        // The counts of `[better keys, ties]` in the whole group, and in the blocks of lower rank.
+        let mut totals = [counts.better_count, counts.tie_count];
+        let mut earlier = [0; 2];
+        let mut is_plateau_neg_infinity = counts.is_neg_infinity;
         if group.has_peers() {
-            let record = record.get_mut();
+            let published_counts = published_counts.get_mut();
             if thread_index() == 0 {
-                record.store16(0, Vec16([own.better_count, own.tie_count, own.is_neg_infinity.into(), 0]));
+                published_counts.store16(
+                    0,
+                    Vec16([counts.better_count, counts.tie_count, counts.is_neg_infinity.into(), 0]),
+                );
             }
             group.sync();
-            let Vec16([better, ties, has_worst, _]) = if lane() < group.size {
-                ServingGroup::<THREADS, IN_CLUSTER>::load16_from_block(ReadOnlyShared::new(record), lane(), 0)
+            let Vec16([better, ties, peer_is_neg_infinity, _]) = if lane() < group.size {
+                ServingGroup::<THREADS, IN_CLUSTER>::load16_from_block(
+                    ReadOnlyShared::new(published_counts),
+                    lane(),
+                    0,
+                )
             } else {
                 Vec16([0; 4])
             };
-            let is_ahead = lane() < group.rank;
-            all = [better, ties].map(|count| warp::reduce_add(warp::FULL_MASK, count));
-            ahead = [better, ties]
-                .map(|count| warp::reduce_add(warp::FULL_MASK, if is_ahead { count } else { 0 }));
-            // The blocks differ in that only if keys have changed.
-            is_worst = warp::ballot(warp::FULL_MASK, has_worst != 0) != 0;
+            let is_earlier_block = lane() < group.rank;
+            totals = [better, ties].map(|count| warp::reduce_add(warp::FULL_MASK, count));
+            earlier = [better, ties]
+                .map(|count| warp::reduce_add(warp::FULL_MASK, if is_earlier_block { count } else { 0 }));
+            // The blocks disagree about the plateau only if the keys have changed while the kernel runs.
+            is_plateau_neg_infinity = warp::ballot(warp::FULL_MASK, peer_is_neg_infinity != 0) != 0;
         }
         let k = row.fast_params.k;
-        let [all_better, all_ties] = all;
-        let [better_ahead, ties_ahead] = ahead;
-        let wanted = k.saturating_sub(all_better).min(all_ties);
-        let missing_items = k.saturating_sub(all_better + wanted);
-        // The selected ties are adjacent among all: the first ones, or the last.
-        let first = if row.has_flag(FastPathFlags::PREFER_LARGER_INDEX) { all_ties - wanted } else { 0 };
-        let selected_before = |tie: u32| tie.saturating_sub(first).min(wanted);
+        let [total_better, total_ties] = totals;
+        let [earlier_better, earlier_ties] = earlier;
+        let total_selected_ties = k.saturating_sub(total_better).min(total_ties);
+        let missing_items = k.saturating_sub(total_better + total_selected_ties);
+        // In index order, the selected ties are either the first or the last ties of the row.
+        let first_selected_tie = if row.has_flag(FastPathFlags::PREFER_LARGER_INDEX) {
+            total_ties - total_selected_ties
+        } else {
+            0
+        };
+        let selected_before = |tie: u32| tie.saturating_sub(first_selected_tie).min(total_selected_ties);
         Self {
-            contains_kth_key: (all_better <= k) & ((missing_items == 0) | is_worst),
-            selected_ties: selected_before(ties_ahead + own.tie_count) - selected_before(ties_ahead),
-            items_in_earlier_blocks: better_ahead + selected_before(ties_ahead),
+            contains_kth_key: (total_better <= k) & ((missing_items == 0) | is_plateau_neg_infinity),
+            selected_ties: selected_before(earlier_ties + counts.tie_count) - selected_before(earlier_ties),
+            items_in_earlier_blocks: earlier_better + selected_before(earlier_ties),
             missing_items,
         }
     }

@@ -1,6 +1,8 @@
-//! A fast row, as all threads that work on it see it.
+//! A row on the fast path, and the conversions between the [representations of a key](super).
 //!
-//! It is read in [vectors](crate::primitives::vectors), and may have a head.
+//! The row is read in aligned [vectors](crate::primitives::vectors) of 16 bytes, so the first vector may
+//! start with a *head* of keys that do not belong to the row. A key's *position* counts the head, and its
+//! *index* does not.
 
 use super::super::extent::RowExtent;
 use super::super::memory::{FastRowHeader, SharedCell};
@@ -19,54 +21,59 @@ use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{FastPathFlags, FastPathParams, Flags, ServingParams};
 use core::marker::PhantomData;
 
-/// The fast path makes each key an `f32` of which the largest is the best. This is the order of these.
+/// Maps the bits of an `f32` to a `u32` with the same order, and back.
 pub(super) const F32_ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
 
-/// Such a key as the value of an item to [rank](super::super::rank), of which the least is the best.
+/// Converts a normalised key to the value by which its item is [ranked](super::super::rank). The best key has
+/// the smallest value.
 #[inline(always)]
 pub(super) fn key_to_item_value(key: f32) -> u32 {
     !F32_ORDER.ordered(key.to_bits())
 }
 
-/// The key of such a value. A zero is +0.
+/// Converts an item value back to its normalised key. A zero comes back as +0.
 #[inline(always)]
 pub(super) fn item_value_to_key(value: u32) -> f32 {
     f32::from_bits(F32_ORDER.bits(!value))
 }
 
-/// The ordered key that the general path has for such a key, which is no NaN.
+/// Converts a normalised key, which must not be a NaN, to the ordered key that the general path uses.
 #[inline(always)]
 pub(in super::super) fn normalized_to_ordered<K: Key>(key: f32, params: &ServingParams) -> u32 {
-    let has = params.fast_path.flags;
-    let number = if has.contains(FastPathFlags::SMALLEST) { -key } else { key };
+    let flags = params.fast_path.flags;
+    let original_key = if flags.contains(FastPathFlags::SMALLEST) { -key } else { key };
     params.order.ordered_key(left_aligned_bits(f32_to_key::<K>(
-        number,
-        K::BYTES == 2 && has.contains(FastPathFlags::F16_KEYS),
+        original_key,
+        K::BYTES == 2 && flags.contains(FastPathFlags::F16_KEYS),
     )))
 }
 
+/// A row on the fast path. All threads that work on the row hold the same values.
 #[derive(Clone, Copy)]
 pub(super) struct FastRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     pub(super) fast_params: &'p FastPathParams,
-    /// For what few calls have.
+    /// The whole kernel parameter, for the settings that few calls use, and for reloading `fast_params`.
     pub(super) parameter: Parameter<ServingParams>,
     pub(super) row_index: u32,
+    /// The number of keys in the buffer's row that precede this row's first key.
     pub(super) start: u32,
+    /// The number of keys in the first vector that precede the row's first key.
     pub(super) head_len: u32,
     pub(super) len: u32,
-    /// The lower half of its number in the row map of the page table, if there is one. The load may still be
-    /// under way.
+    /// The low 32 bits of this row's entry in the page table's row map, if there is a row map. The load may
+    /// still be in flight.
     pub(super) row_map_entry: u32,
     key: PhantomData<K>,
 }
 
 impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THREADS, IN_CLUSTER> {
-    /// Row `number`, with the keys that may be loaded before its length is known.
+    /// Returns row `row_index` before its extent is known. Its `len` is the number of keys that may be loaded
+    /// early, together with the actual length.
     ///
     /// # Safety
     ///
-    /// In a launch of the serving kernel. The parameter describes live device memory, and has these `rows`
-    /// and that one.
+    /// The caller must be running the serving kernel. `parameter` must describe live device memory,
+    /// `fast_params` must come from `parameter`, and the call must have a row `row_index`.
     #[inline(always)]
     pub(super) unsafe fn with_early_len(
         fast_params: &'p FastPathParams,
@@ -85,44 +92,47 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         }
     }
 
-    /// The row that the block has [noted](Self::note), without its head. The assembler cannot tell that it is
-    /// the same, so it keeps nothing of earlier steps in its registers.
+    /// Reloads the row that [`store_header`](Self::store_header) has saved, with a `head_len` of 0. The
+    /// assembler cannot tell that this is the same row, so it keeps no values of earlier steps in registers.
     ///
     /// # Safety
     ///
-    /// As above, and a barrier has followed the note.
+    /// The conditions of [`with_early_len`](Self::with_early_len) apply to the saved row, and a barrier must
+    /// have followed the call of `store_header`.
     #[inline(always)]
     pub(super) unsafe fn from_header(
         fast_params: &'p FastPathParams,
         parameter: Parameter<ServingParams>,
-        note: &SharedCell<FastRowHeader>,
+        header: &SharedCell<FastRowHeader>,
     ) -> Self {
-        let FastRowHeader([row_index, start, len, row_map_entry]) = note.load();
+        let FastRowHeader([row_index, start, len, row_map_entry]) = header.load();
         Self { fast_params, parameter, row_index, start, head_len: 0, len, row_map_entry, key: PhantomData }
     }
 
-    /// Notes it for later steps. One thread, once for a row.
+    /// Saves the row in shared memory for later steps. One thread calls this, once per row.
     #[inline(always)]
-    pub(super) fn store_header(&self, note: &mut SharedCell<FastRowHeader>) {
-        note.store(FastRowHeader([self.row_index, self.start, self.len, self.row_map_entry]));
+    pub(super) fn store_header(&self, header: &mut SharedCell<FastRowHeader>) {
+        header.store(FastRowHeader([self.row_index, self.start, self.len, self.row_map_entry]));
     }
 
-    /// Starts the load of its number in the row map, which should come together with its length.
+    /// Starts loading `row_map_entry`. Call this before waiting for the row's length, so that the loads
+    /// overlap.
     #[inline(always)]
     pub(super) fn load_row_map_entry(&mut self) {
         self.row_map_entry =
             self.row_map().load_lower_half_if(self.row_index, self.has_flag(FastPathFlags::ROW_MAP));
     }
 
-    /// The row map, if the call has one.
+    /// Returns a reader for the page table's row map. Load from it only if the call has a row map.
     #[inline(always)]
     pub(super) fn row_map(&self) -> ScalarReader {
-        // SAFETY: the host checked that a row map has a number for each row, and nothing is loaded without
-        // one.
+        // SAFETY: the host has checked that a row map has an entry for each row. If the call has no row map,
+        // nothing is loaded through the reader.
         unsafe { ScalarReader::in_memory(self.fast_params.row_map()) }
     }
 
-    /// Returns false if the row then leaves the buffer or starts too far behind, and must not be read.
+    /// Sets the row's start, length and head. Returns false if the row extends past the end of the buffer, or
+    /// if its start is too large to represent. Such a row must not be read.
     #[inline(always)]
     pub(super) fn try_set_extent(&mut self, extent: RowExtent) -> bool {
         self.len = extent.len;
@@ -135,7 +145,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
             & (self.first_element() + u64::from(self.len) <= self.fast_params.keys_len)
     }
 
-    /// Gives it the head with which its vectors are aligned.
+    /// Sets `head_len` so that the row's vectors are aligned to 16 bytes.
     #[inline(always)]
     pub(super) fn align(&mut self) {
         self.head_len = head_len::<K>(self.address());
@@ -146,47 +156,52 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         self.fast_params.flags.contains(flag)
     }
 
-    /// That of its first key in the buffer.
+    /// Returns the offset of the row's first key in the buffer, in keys.
     #[inline(always)]
     fn first_element(&self) -> u64 {
         u64::from(self.row_index) * self.fast_params.pitch + u64::from(self.start)
     }
 
-    /// That of its first key.
+    /// Returns the device address of the row's first key.
     #[inline(always)]
     pub(super) fn address(&self) -> u64 {
         self.fast_params.keys.wrapping_add(self.first_element().wrapping_mul(K::BYTES.into()))
     }
 
-    /// The position behind its last key.
+    /// Returns the position just past the row's last key.
     #[inline(always)]
     pub(super) fn end_position(&self) -> u32 {
         self.head_len + self.len
     }
 
-    /// Its keys by their indices.
+    /// Returns the row's keys as an array in which element 0 is the first key.
     #[inline(always)]
     pub(super) fn keys_by_index(&self) -> Global<K> {
-        // SAFETY: the host has checked that the row lies within the buffer, or `try_set_extent` has.
+        // SAFETY: either the host or `try_set_extent` has checked that the row is inside the buffer.
         unsafe { Global::new(self.address(), self.len.into()) }
     }
 
-    /// The keys of its vectors, by their positions, once it is [aligned](Self::align).
+    /// Returns the row's keys as an array in which element 0 is the start of the first aligned vector. The
+    /// row must have been [aligned](Self::align).
     #[inline(always)]
     pub(super) fn keys_by_position(&self) -> Global<K> {
-        // SAFETY: as above. So do its vectors, unless the call has `CUT_VECTORS`; then only the row's own
-        // keys are loaded from the first and the last.
+        // SAFETY: either the host or `try_set_extent` has checked that the row is inside the buffer. Its
+        // vectors are inside too, unless the call has `PARTIAL_VECTORS`. In that case, only the row's own
+        // keys are loaded from the first and the last vector.
         unsafe { keys_by_position(self.address(), u64::MAX) }
     }
 
-    /// The same row, for which the compiler keeps no address of an earlier step in its registers.
+    /// Returns a copy with an opaque `row_index`, so that the compiler recomputes the row's addresses instead
+    /// of keeping them in registers from an earlier step.
     #[inline(always)]
     pub(super) fn rematerialize(&self) -> Self {
         Self { row_index: opaque(self.row_index), ..*self }
     }
 
-    /// The same row with another copy of the parameter's `rows`. With one that is read anew, the compiler
-    /// keeps nothing of an earlier step for the next, and computes nothing ahead of a branch.
+    /// Returns the row with another copy of its `fast_params`.
+    ///
+    /// If the copy has just been read from the kernel parameter, the compiler cannot keep values from an
+    /// earlier step in registers, or hoist computations out of a branch.
     #[inline(always)]
     pub(super) fn with_fast_params<'r>(
         &self,
@@ -196,7 +211,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         FastRow { fast_params, parameter, row_index, start, head_len, len, row_map_entry, key }
     }
 
-    /// The number of a key whose bits are the highest ones of a word.
+    /// Converts a key to `f32`. The key's bits must be left-aligned in `bits`.
     #[inline(always)]
     pub(super) fn bits_to_f32(&self, bits: u32) -> f32 {
         key_bits_to_f32(bits, self.is_f16())
@@ -207,27 +222,30 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         K::BYTES == 2 && self.has_flag(FastPathFlags::F16_KEYS)
     }
 
-    /// 1 or −1: the factor that makes the best key the largest.
+    /// Returns the factor, 1 or −1, that makes the best key the largest.
     #[inline(always)]
     pub(super) fn sign(&self) -> f32 {
         if self.has_flag(FastPathFlags::SMALLEST) { -1.0 } else { 1.0 }
     }
 
-    /// The key with these highest bits as the paths have it. Both zeros become +0.
+    /// Returns the normalised key for a key whose bits are left-aligned in `bits`. Both zeros become +0.
     #[inline(always)]
     pub(super) fn normalize_key(&self, bits: u32) -> f32 {
         multiply_add(self.bits_to_f32(bits), self.sign(), 0.0)
     }
 
-    /// Loads keys of the row as the paths have them, all at once.
+    /// Loads and normalises the keys at `indices`. All loads are in flight together.
     #[inline(always)]
     pub(super) fn load_normalized_keys<const N: usize>(&self, indices: [u32; N]) -> [f32; N] {
         let keys = self.keys_by_index();
         indices.map(|index| left_aligned_bits(keys.load(index.into()))).map(|bits| self.normalize_key(bits))
     }
 
-    /// The least magnitude of the keys that models use as masks or as forced choices: the greatest `f16`, or
-    /// 1e9 even as a `bf16`. Such keys would stretch the range of the buckets.
+    /// Returns the magnitude from which a key counts as an outlier, which would stretch the range of the
+    /// buckets.
+    ///
+    /// Models use such keys to mask an entry or to force its selection. They typically use the largest `f16`,
+    /// or 1e9. The limit of 9e8 also covers 1e9 rounded to `bf16`.
     #[inline(always)]
     pub(super) fn outlier_magnitude(&self) -> f32 {
         if self.is_f16() { 65_504.0 } else { 9e8 }
@@ -238,7 +256,8 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         TiePreference::from_flags(Flags::from_bits_retain(self.fast_params.flags.bits()), self.len)
     }
 
-    /// A key of the splitter as an item to [rank](super::super::rank).
+    /// Packs a key in the splitter into an item for [ranking](super::super::rank): its item value, followed
+    /// by its tie-break preference.
     #[inline(always)]
     pub(super) fn splitter_item(&self, value: u32, index: u32) -> u64 {
         pack_item(value, self.preference().for_index(index))

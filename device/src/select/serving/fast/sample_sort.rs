@@ -1,6 +1,8 @@
-//! The sort for items whose keys fill buckets of equal width unevenly: there is an infinity among them, or
-//! they have few values. Some of the items bound the buckets instead, so the time does not depend on the
-//! keys.
+//! A block-wide sample sort, which is the fallback when buckets of equal width would be filled unevenly. That
+//! happens if there is an infinity among the keys, or if the keys have few distinct values.
+//!
+//! The sample sort uses a sample of the items as its bucket boundaries, so its time does not depend on the
+//! distribution of the keys.
 
 use super::super::memory::GroupExchange;
 use super::super::rank::{for_each_ranked, pack_item};
@@ -19,29 +21,29 @@ use crate::stages::sort::SORT_ITEMS_PER_THREAD;
 use cluster_topk_abi::hash_u32;
 use core::array::from_fn;
 
-/// One of so many items is sampled. That is also the mean size of a bucket.
+/// One item in every `SAMPLE_STEP` is sampled, so this is also the mean size of a bucket.
 pub(super) const SAMPLE_STEP: u32 = 16;
-/// The items that are read behind the last.
+/// The number of slots past the last item that the sort may read.
 pub(super) const PADDING_ITEMS: u32 = 3;
 
-/// Whether a look at 32 of the `items` shows that a few keys make up much of them. All warps agree.
+/// Estimates from 32 of the `items` whether a few distinct keys make up a large part of them. All warps look
+/// at the same items, so they get the same result.
 ///
 /// # Safety
 ///
-/// All lanes of a warp call it together. There is an item.
+/// All lanes of a warp must call this together, and `items` must not be empty.
 #[inline(always)]
 pub(super) unsafe fn has_many_ties(items: ReadOnlyShared<u64>) -> bool {
-    // An odd distance spreads the lanes over the banks.
-    let at = (lane() * ((items.len() / WARP_SIZE) | 1)).min(items.len() - 1);
-    let value = items.cast::<u32>().load(2 * at + 1);
-    let other = warp::shuffle(warp::FULL_MASK, value, (lane() + 1) % WARP_SIZE);
-    warp::ballot(warp::FULL_MASK, value == other).count_ones() >= WARP_SIZE / 4
+    // An odd stride spreads the lanes over the banks of shared memory.
+    let slot = (lane() * ((items.len() / WARP_SIZE) | 1)).min(items.len() - 1);
+    let value = items.cast::<u32>().load(2 * slot + 1);
+    let next_lane_value = warp::shuffle(warp::FULL_MASK, value, (lane() + 1) % WARP_SIZE);
+    warp::ballot(warp::FULL_MASK, value == next_lane_value).count_ones() >= WARP_SIZE / 4
 }
 
-/// This sort, in place of the buckets of equal width.
+/// The sample sort, as the fallback of the bucket sort.
 pub(super) struct BlockSampleSort<'m> {
-    /// The buckets are not even tried if the ordered keys span more values than this, and the items are
-    /// enough.
+    /// The bucket sort is skipped if the item values span more than this and `has_enough_items` is true.
     pub(super) max_bucket_sort_span: u32,
     pub(super) has_enough_items: bool,
     pub(super) scratch: &'m mut SharedRegion<u64>,
@@ -53,8 +55,8 @@ impl FallbackSort<u32, u32> for BlockSampleSort<'_> {
     const MAY_SKIP_BUCKETS: bool = true;
 
     #[inline(always)]
-    fn should_skip_buckets(&self, least: u32, greatest: u32) -> bool {
-        (greatest - least > self.max_bucket_sort_span) & self.has_enough_items
+    fn should_skip_buckets(&self, min: u32, max: u32) -> bool {
+        (max - min > self.max_bucket_sort_span) & self.has_enough_items
     }
 
     #[inline(always)]
@@ -63,90 +65,95 @@ impl FallbackSort<u32, u32> for BlockSampleSort<'_> {
     }
 }
 
-/// Sorts the `items`: from [`SAMPLE_STEP`] to [`SORT_ITEMS_PER_THREAD`] for each thread. It overwrites as many `spare` ones and
-/// [`PADDING_ITEMS`], and ends with a barrier.
+/// Sorts `items` in place, and ends with a barrier. There must be at least [`SAMPLE_STEP`] items in total,
+/// and at most [`SORT_ITEMS_PER_THREAD`] per thread. Overwrites `items.len()` + [`PADDING_ITEMS`] elements of
+/// `scratch`.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, behind a barrier.
+/// All threads of the block must call this together, after a barrier that follows the last write to `items`.
 #[inline(always)]
 unsafe fn sort<const THREADS: u32>(
     items: Shared<u64>,
-    spare: &mut SharedRegion<u64>,
+    scratch: &mut SharedRegion<u64>,
     SampleSortMemory { sample, sorted_sample, bucket_starts }: &mut SampleSortMemory,
     exchange: &mut GroupExchange,
 ) {
     begin_stage!("sample_sort");
-    let (own, count, sampled) = (thread_index(), items.len(), items.len() / SAMPLE_STEP);
-    let (grouped, starts) = (spare.get_mut(), bucket_starts.get_mut());
-    let place_of = |nth: usize| own + nth as u32 * THREADS;
-    if own < sampled {
+    let (thread, count, sample_len) = (thread_index(), items.len(), items.len() / SAMPLE_STEP);
+    let (grouped, starts) = (scratch.get_mut(), bucket_starts.get_mut());
+    let slot_of = |i: usize| thread + i as u32 * THREADS;
+    if thread < sample_len {
         sample
             .get_mut()
-            .store(own, items.load(own * SAMPLE_STEP + hash_to_range(hash_u32(own), SAMPLE_STEP)));
+            .store(thread, items.load(thread * SAMPLE_STEP + hash_to_range(hash_u32(thread), SAMPLE_STEP)));
     }
-    if own <= sampled {
-        starts.store(own, 0);
+    if thread <= sample_len {
+        starts.store(thread, 0);
     }
     block::sync();
-    for_each_ranked::<THREADS>(sample.get().slice(0, sampled), 0..sampled, |bound| {
-        sorted_sample.get_mut().store(bound.rank, pack_item(bound.value, bound.preference));
+    for_each_ranked::<THREADS>(sample.get().slice(0, sample_len), 0..sample_len, |boundary| {
+        sorted_sample.get_mut().store(boundary.rank, pack_item(boundary.value, boundary.preference));
     });
     block::sync();
 
-    let held: [u64; SORT_ITEMS_PER_THREAD] =
-        from_fn(|nth| items.load_if_below(place_of(nth), place_of(nth), count, 0));
-    let buckets = count_below(held, sorted_sample.get().slice(0, sampled));
-    let within: [u32; SORT_ITEMS_PER_THREAD] =
-        from_fn(|nth| if place_of(nth) < count { starts.fetch_add(buckets[nth], 1) } else { 0 });
+    let thread_items: [u64; SORT_ITEMS_PER_THREAD] =
+        from_fn(|i| items.load_if_below(slot_of(i), slot_of(i), count, 0));
+    let buckets = count_below(thread_items, sorted_sample.get().slice(0, sample_len));
+    let slots_in_bucket: [u32; SORT_ITEMS_PER_THREAD] =
+        from_fn(|i| if slot_of(i) < count { starts.fetch_add(buckets[i], 1) } else { 0 });
     block::sync();
-    let size = starts.load_if_below(own, own, sampled + 1, 0);
+    let size = starts.load_if_below(thread, thread, sample_len + 1, 0);
     let (start, _) = exchange.team::<THREADS>().exclusive_sum(size);
-    if own <= sampled {
-        starts.store(own, (start + size) << 16 | start);
+    if thread <= sample_len {
+        starts.store(thread, (start + size) << 16 | start);
     }
     block::sync();
-    // Until it is ranked, the old memory of a place says where its bucket lies. That word has index 0, since
-    // it remains if an item is there twice.
-    (0..SORT_ITEMS_PER_THREAD).filter(|&nth| place_of(nth) < count).for_each(|nth| {
-        let extent = starts.load(buckets[nth]);
-        let place = (extent & 0xffff) + within[nth];
-        grouped.store(place, held[nth]);
-        items.store(place, u64::from(extent) << 32);
+    // Move each item to its bucket in `grouped`. That frees `items`, so each of its slots temporarily holds
+    // the extent of the bucket to which the slot belongs. The extent goes in the upper half, which leaves a
+    // valid index, 0, in the lower half: if an item occurs twice, one such word is never overwritten by an
+    // item.
+    (0..SORT_ITEMS_PER_THREAD).filter(|&i| slot_of(i) < count).for_each(|i| {
+        let extent = starts.load(buckets[i]);
+        let slot = (extent & 0xffff) + slots_in_bucket[i];
+        grouped.store(slot, thread_items[i]);
+        items.store(slot, u64::from(extent) << 32);
     });
-    if own < PADDING_ITEMS {
-        grouped.store(count + own, u64::MAX);
+    if thread < PADDING_ITEMS {
+        grouped.store(count + thread, u64::MAX);
     }
     block::sync();
 
     let extents: [u32; SORT_ITEMS_PER_THREAD] =
-        from_fn(|nth| (items.load_if_below(place_of(nth), place_of(nth), count, 0) >> 32) as u32);
+        from_fn(|i| (items.load_if_below(slot_of(i), slot_of(i), count, 0) >> 32) as u32);
     block::sync();
-    (0..SORT_ITEMS_PER_THREAD).filter(|&nth| place_of(nth) < count).for_each(|nth| {
-        let item = grouped.load(place_of(nth));
-        // Neighbours of the bucket are counted like its items, so that whole pairs can be loaded.
-        let first = extents[nth] & 0xfffe;
-        let rank = strided(first, extents[nth] >> 16, 4).fold(first, |rank, at| {
-            let pairs = [at, at + 2].map(|at| grouped.load16(at));
-            (0..4).fold(rank, |rank, other| count_if_less(rank, pairs[other / 2].get(other % 2), item))
+    (0..SORT_ITEMS_PER_THREAD).filter(|&i| slot_of(i) < count).for_each(|i| {
+        let item = grouped.load(slot_of(i));
+        // The loop loads aligned pairs, so it may include items of the neighbouring buckets. That is
+        // harmless: the items of earlier buckets are smaller, and those of later buckets are larger.
+        let first = extents[i] & 0xfffe;
+        let rank = strided(first, extents[i] >> 16, 4).fold(first, |rank, offset| {
+            let pairs = [offset, offset + 2].map(|offset| grouped.load16(offset));
+            (0..4).fold(rank, |rank, j| count_if_less(rank, pairs[j / 2].get(j % 2), item))
         });
         items.store(rank, item);
     });
     block::sync();
 }
 
-/// How many of the sorted `bounds` are less than each item. The searches go side by side.
+/// Returns for each item how many of the sorted `boundaries` are smaller. The binary searches advance in
+/// lockstep, so that their loads overlap.
 #[inline(always)]
 fn count_below(
     items: [u64; SORT_ITEMS_PER_THREAD],
-    bounds: ReadOnlyShared<u64>,
+    boundaries: ReadOnlyShared<u64>,
 ) -> [u32; SORT_ITEMS_PER_THREAD] {
     let mut below = [0; SORT_ITEMS_PER_THREAD];
-    let mut distance = 1u32.wrapping_shl(highest_bit(bounds.len()));
+    let mut distance = 1u32.wrapping_shl(highest_bit(boundaries.len()));
     while distance > 0 {
-        below = from_fn(|nth| {
-            let further = (below[nth] + distance).min(bounds.len());
-            if bounds.load(further - 1) < items[nth] { further } else { below[nth] }
+        below = from_fn(|i| {
+            let probe = (below[i] + distance).min(boundaries.len());
+            if boundaries.load(probe - 1) < items[i] { probe } else { below[i] }
         });
         distance /= 2;
     }

@@ -1,9 +1,11 @@
-//! The end of the fast path, for short and long rows, if the items are sorted by key. The blocks *gather* the
-//! keys that are better than the splitter in the leader, beside the splitter's own, and the leader sorts
-//! them.
+//! The last step of the fast path for sorted output, for both short and long rows.
 //!
-//! An item is a word of 64 bits, as for [ranking](super::super::rank). Ties are selected by their preference,
-//! but sorted by their index. So the splitter's items have the former, and all others the latter.
+//! The blocks *gather* their items in a list in the leader's shared memory: first all items in the splitter,
+//! and then the items that are better than the splitter. The leader sorts the list and writes the best `k`.
+//!
+//! An item is a 64-bit word with the item value in its upper half, as for [ranking](super::super::rank). Ties
+//! are selected by tie-break preference, but sorted by index. The lower half therefore holds the preference
+//! for an item in the splitter, and the index for any other item.
 
 use super::super::group::ServingGroup;
 use super::super::memory::{FastRowHeader, FastSortArguments, GatheredCounts, GroupExchange, SharedCell};
@@ -25,14 +27,18 @@ use crate::stages::sort::SORT_ITEMS_PER_THREAD;
 use cluster_topk_abi::params::{FastPathFlags, FastPathParams, ServingParams};
 use cluster_topk_abi::policy::ServingMemory;
 
-/// Up to so many items are sorted by comparing each with all others. For more, buckets take less time.
+/// The maximum number of items for the rank sort, which compares each item with all others. For more items,
+/// the bucket sort is faster.
 const MAX_RANK_SORT_ITEMS: u32 = 208;
-/// Buckets of equal width are not tried if the keys span 32 powers of two, as they do with a zero or an
-/// infinity. With many ties they are tried only if the keys have so few values that the indices spread them.
+/// The bucket sort is skipped if the item values span more than this, which is 32 powers of two of an `f32`.
+/// A zero or an infinity among the keys typically has that effect.
 const MAX_BUCKET_SORT_SPAN: u32 = 32 << 23;
+/// Replaces [`MAX_BUCKET_SORT_SPAN`] if there are many ties. The bucket sort then works well only if the keys
+/// have so few distinct values that it spreads the ties over buckets by index.
 const MAX_SPAN_WITH_TIES: u32 = 8;
-/// The lanes that compare one of few items, and the other items that they load at a time.
+/// The number of lanes that work together on one item in the rank sort.
 const LANES_PER_ITEM: u32 = 2;
+/// The number of other items with which the rank sort compares an item in each iteration of its inner loop.
 const ITEMS_PER_ITERATION: u32 = 8 * LANES_PER_ITEM;
 const _: () = assert!(
     MAX_RANK_SORT_ITEMS + ITEMS_PER_ITERATION <= ServingMemory::MAX_EXTRA_SORTED_ITEMS
@@ -40,27 +46,30 @@ const _: () = assert!(
 );
 
 impl GatheredCounts {
-    /// Ends the gathering, and notes it for [`write_sorted`]. Only the leader goes on.
+    /// Pads the list for the rank sort, stores these counts for [`write_sorted`], and waits until all items
+    /// have arrived. Returns [`JobOutcome::SORT_GATHERED_ITEMS`] in the leader, and [`JobOutcome::DONE`] in
+    /// other blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have sent their items and noted the row.
+    /// All threads of the group must call this together, after they have sent their items to the leader and
+    /// the row's header has been stored.
     #[inline(always)]
     pub(super) unsafe fn finish_gather<const THREADS: u32, const IN_CLUSTER: bool>(
         self,
         group: ServingGroup<THREADS, IN_CLUSTER>,
         items: &mut SharedRegion<u64>,
-        note: &mut SharedCell<Self>,
+        stored_counts: &mut SharedCell<Self>,
     ) -> JobOutcome {
-        // The last threads have the fewest keys.
-        let nth = THREADS - 1 - thread_index();
-        if nth < ITEMS_PER_ITERATION {
-            let all = self.better_count + self.splitter_count;
-            if all <= MAX_RANK_SORT_ITEMS {
-                items.get_mut().store(all + nth, u64::MAX);
+        // The last threads of the block do this, because they have the fewest keys.
+        let from_last = THREADS - 1 - thread_index();
+        if from_last < ITEMS_PER_ITERATION {
+            let item_count = self.better_count + self.splitter_count;
+            if item_count <= MAX_RANK_SORT_ITEMS {
+                items.get_mut().store(item_count + from_last, u64::MAX);
             }
-            if nth == 0 {
-                note.store(self);
+            if from_last == 0 {
+                stored_counts.store(self);
             }
         }
         group.sync();
@@ -68,102 +77,114 @@ impl GatheredCounts {
     }
 }
 
-/// Sorts and writes the items of a row.
+/// Sorts the items that the leader has gathered, and writes the output row.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the fast path has [gathered](JobOutcome::SORT_GATHERED_ITEMS) them.
+/// All threads of the block must call this together, after the fast path has returned
+/// [`JobOutcome::SORT_GATHERED_ITEMS`].
 #[inline(always)]
 pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
-    notes: &FastSortArguments,
+    arguments: &FastSortArguments,
     exchange: &mut GroupExchange,
 ) {
     begin_stage!("sort");
-    let rows = &parameter.get().fast_path;
-    let memory = &mut FastSortMemory::new(rows);
-    let gathering @ GatheredCounts { better_count, splitter_count, needed } = notes.gathered_counts.load();
-    // The order of the output then also says which of the splitter's items are selected.
-    let is_one_order = !rows.flags.contains(FastPathFlags::PREFER_LARGER_INDEX);
-    if is_one_order & (better_count + splitter_count <= MAX_RANK_SORT_ITEMS) {
-        rank_sort_and_write::<K, THREADS, IN_CLUSTER>(parameter, gathering, &notes.row_header, &memory.items);
+    let fast_params = &parameter.get().fast_path;
+    let memory = &mut FastSortMemory::new(fast_params);
+    let counts @ GatheredCounts { better_count, splitter_count, needed } = arguments.gathered_counts.load();
+    // If smaller indices are preferred, an item's preference is its index. A single sort then both orders the
+    // output and decides which items in the splitter are selected.
+    let preference_is_index = !fast_params.flags.contains(FastPathFlags::PREFER_LARGER_INDEX);
+    if preference_is_index & (better_count + splitter_count <= MAX_RANK_SORT_ITEMS) {
+        rank_sort_and_write::<K, THREADS, IN_CLUSTER>(
+            parameter,
+            counts,
+            &arguments.row_header,
+            &memory.items,
+        );
     } else if better_count + splitter_count > 0 {
         bucket_sort_and_write::<K, THREADS, IN_CLUSTER>(
             parameter,
-            gathering,
-            is_one_order,
-            &notes.row_header,
+            counts,
+            preference_is_index,
+            &arguments.row_header,
             memory,
             exchange,
         );
     }
-    if better_count + needed < rows.fill_or_count_below {
+    if better_count + needed < fast_params.fill_or_count_below {
         FastRow::<K, THREADS, IN_CLUSTER>::from_header(
             &parameter.get().fast_path,
             parameter,
-            &notes.row_header,
+            &arguments.row_header,
         )
         .output()
         .finish_row(better_count + needed);
     }
 }
 
-/// Writes the best of a few items, behind which lie some that are worse than any.
+/// Sorts a short list by counting the items that precede each item, and writes the selected items.
 ///
 /// # Safety
 ///
-/// As for [`write_sorted`].
+/// The conditions of [`write_sorted`] apply. The list must have at most [`MAX_RANK_SORT_ITEMS`] items, so
+/// that [`GatheredCounts::finish_gather`] has padded it with items that are worse than any real item.
 #[inline(always)]
 unsafe fn rank_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     GatheredCounts { better_count, splitter_count, needed }: GatheredCounts,
-    row: &SharedCell<FastRowHeader>,
+    row_header: &SharedCell<FastRowHeader>,
     items: &SharedRegion<u64>,
 ) {
-    let rows = &parameter.get().fast_path;
-    let (list, all) = (items.get(), better_count + splitter_count);
+    let fast_params = &parameter.get().fast_path;
+    let (list, item_count) = (items.get(), better_count + splitter_count);
     let index = thread_index();
-    let helper = index % LANES_PER_ITEM;
-    for first in strided(index / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM), all, THREADS / LANES_PER_ITEM) {
-        let own = list.load(first + index % WARP_SIZE / LANES_PER_ITEM);
-        let mut before = 0;
-        for next in strided(0, all, ITEMS_PER_ITERATION) {
-            let others = list.slice(next + 2 * helper, ITEMS_PER_ITERATION);
-            for nth in 0..ITEMS_PER_ITERATION / (2 * LANES_PER_ITEM) {
-                let pair = others.load16(2 * LANES_PER_ITEM * nth);
-                before = count_if_less(count_if_less(before, pair.get(0), own), pair.get(1), own);
+    let lane_in_item = index % LANES_PER_ITEM;
+    for first in
+        strided(index / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM), item_count, THREADS / LANES_PER_ITEM)
+    {
+        let item = list.load(first + index % WARP_SIZE / LANES_PER_ITEM);
+        let mut partial_rank = 0;
+        for next in strided(0, item_count, ITEMS_PER_ITERATION) {
+            let others = list.slice(next + 2 * lane_in_item, ITEMS_PER_ITERATION);
+            for i in 0..ITEMS_PER_ITERATION / (2 * LANES_PER_ITEM) {
+                let pair = others.load16(2 * LANES_PER_ITEM * i);
+                partial_rank =
+                    count_if_less(count_if_less(partial_rank, pair.get(0), item), pair.get(1), item);
             }
         }
-        let rank = before + warp::shuffle_xor(warp::FULL_MASK, before, 1);
-        if (helper == 0) & (own != u64::MAX) & (rank < better_count + needed) {
-            let row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(rows, parameter, row);
-            let key = item_value_to_key((own >> 32) as u32);
-            row.write_generic([FastOutputItem { slot: rank, index: own as u32, key, is_valid: true }]);
+        let rank = partial_rank + warp::shuffle_xor(warp::FULL_MASK, partial_rank, 1);
+        if (lane_in_item == 0) & (item != u64::MAX) & (rank < better_count + needed) {
+            let row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(fast_params, parameter, row_header);
+            let key = item_value_to_key((item >> 32) as u32);
+            row.write_generic([FastOutputItem { slot: rank, index: item as u32, key, is_valid: true }]);
         }
     }
 }
 
-/// Writes the best of many items. Unless they can all be sorted in one order, the splitter's winners are
-/// found first.
+/// Sorts a list with the bucket sort or the sample sort, and writes the selected items.
 ///
 /// # Safety
 ///
-/// As for [`write_sorted`]. There is an item.
+/// The conditions of [`write_sorted`] apply, and the list must not be empty.
 #[inline(always)]
 unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
     GatheredCounts { better_count, splitter_count, needed }: GatheredCounts,
-    is_one_order: bool,
-    row: &SharedCell<FastRowHeader>,
+    preference_is_index: bool,
+    row_header: &SharedCell<FastRowHeader>,
     memory: &mut FastSortMemory,
     exchange: &mut GroupExchange,
 ) {
-    let rows = &parameter.get().fast_path;
-    let row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(rows, parameter, row);
+    let fast_params = &parameter.get().fast_path;
+    let row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(fast_params, parameter, row_header);
     let mut unsorted = memory.items.get_mut().slice(0, better_count + splitter_count);
-    let most =
+    let max_sorted_items =
         (THREADS * SORT_ITEMS_PER_THREAD as u32).min(memory.items.get().len() - sample_sort::PADDING_ITEMS);
-    if !is_one_order | (unsorted.len() > most) {
+    // If one sort cannot both select and order the items, or there are too many for it, rank the items in the
+    // splitter first. The winners get their indices back, and move to the slots just before the better items.
+    if !preference_is_index | (unsorted.len() > max_sorted_items) {
         let mut winner = (u32::MAX, 0);
         for_each_winner::<THREADS>(ReadOnlyShared::new(unsorted), splitter_count, needed, |item| {
             winner = (item.rank, pack_item(item.value, row.preference().index_of(item.preference)));
@@ -175,17 +196,17 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
         }
         block::sync();
     }
-    // The sort spreads ties by their indices only if it sees that keys have few values. So it does not get
-    // the bits that a narrow key lacks.
-    let lacking = if row.is_f16() { 13 } else { 32 - 8 * K::BYTES };
+    // The bucket sort spreads ties by index only if it sees a small range of values. The low bits that a
+    // 16-bit key does not have are therefore shifted out of the item values.
+    let unused_bits = if row.is_f16() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
     let buffer = memory.sort_buffer::<THREADS>(unsorted.len());
     let has_many_ties = sample_sort::has_many_ties(ReadOnlyShared::new(unsorted));
-    let by_sample = BlockSampleSort {
+    let fallback_sort = BlockSampleSort {
         max_bucket_sort_span: if has_many_ties {
             MAX_SPAN_WITH_TIES
         } else {
-            MAX_BUCKET_SORT_SPAN >> lacking
+            MAX_BUCKET_SORT_SPAN >> unused_bits
         },
         has_enough_items: unsorted.len() > MAX_RANK_SORT_ITEMS,
         scratch: &mut memory.items,
@@ -195,13 +216,13 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
     buffer.sort(
         unsorted.len(),
         row.len - 1,
-        |at| halves.load(2 * at),
-        |at, _| halves.load(2 * at + 1) >> lacking,
-        by_sample,
-        |place, value, index| {
-            if place < better_count + needed {
-                let bits = item_value_to_key(value << lacking).to_bits() & u32::MAX << lacking;
-                let item = FastOutputItem { slot: place, index, key: f32::from_bits(bits), is_valid: true };
+        |i| halves.load(2 * i),
+        |i, _| halves.load(2 * i + 1) >> unused_bits,
+        fallback_sort,
+        |slot, value, index| {
+            if slot < better_count + needed {
+                let bits = item_value_to_key(value << unused_bits).to_bits() & u32::MAX << unused_bits;
+                let item = FastOutputItem { slot, index, key: f32::from_bits(bits), is_valid: true };
                 row.with_fast_params(&parameter.get().fast_path).write_generic([item]);
             }
         },

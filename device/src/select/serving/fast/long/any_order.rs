@@ -1,4 +1,4 @@
-//! The end of the path for long rows, if the items may come in any order.
+//! The last step for a long row whose items may be written in any order.
 
 use super::super::output::{FastOutputItem, KEY_TO_RELOAD};
 use super::super::row::item_value_to_key;
@@ -17,12 +17,15 @@ use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Each block writes its keys that are better than the splitter, and the leader the splitter's winners,
-    /// which come first.
+    /// Writes the selected keys. Each block writes its candidates that are better than the splitter. The
+    /// leader ranks the candidates in the splitter, and writes the winners to the first slots of the output
+    /// row.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter that has decided.
+    /// All threads of the group must call this together, with the splitter of [`READY_TO_RANK`].
+    ///
+    /// [`READY_TO_RANK`]: super::pass_outcome::PassOutcome::READY_TO_RANK
     #[inline(always)]
     pub(super) unsafe fn write_in_any_order(
         &self,
@@ -33,23 +36,31 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let group = self.group();
         let map = self.row.index_map();
         let output = self.row.output();
-        let decided = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
-        self.for_each_batch(decided, |batch| {
-            self.for_each_in_splitter(decided, batch, &mut counts.sent_count, |place, item| {
-                group.send_to_leader(splitter_items, place, item)
+        let selection = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        self.for_each_batch(selection, |batch| {
+            self.for_each_in_splitter(selection, batch, &mut counts.sent_count, |slot, item| {
+                group.send_to_leader(splitter_items, slot, item)
             });
         });
-        // The stores follow the arrival, or a cluster's barrier would wait until they are in memory.
-        group.sync_overlapping(|| self.write_better_keys(decided, &mut counts.listed_count));
+        // Write after arriving at the cluster barrier. Otherwise the barrier would wait for the stores to
+        // complete.
+        group.sync_overlapping(|| self.write_better_keys(selection, &mut counts.listed_count));
         if group.rank == 0 {
-            // The entry of the first item that a thread ranks is on its way meanwhile.
+            // Start loading the page entry of the first item that this thread ranks, to overlap it with the
+            // ranking.
             let index_of = |preference| self.row.preference().index_of(preference);
-            let own = thread_index() / LANES_PER_ITEM;
-            let own_index = index_of(splitter_items.get().load_if_below(own, own, splitter.count, 0) as u32);
-            let own_entry = map.load_entry_if(map.page_of(own_index), own < splitter.count);
+            let first_slot = thread_index() / LANES_PER_ITEM;
+            let first_index = index_of(splitter_items.get().load_if_below(
+                first_slot,
+                first_slot,
+                splitter.count,
+                0,
+            ) as u32);
+            let first_entry = map.load_entry_if(map.page_of(first_index), first_slot < splitter.count);
             for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.needed, |item| {
                 let index = index_of(item.preference);
-                let entry = if item.slot == own { own_entry } else { map.load_entry_for_index(index) };
+                let entry =
+                    if item.slot == first_slot { first_entry } else { map.load_entry_for_index(index) };
                 let key = if bound.filter.load().keys_were_replaced {
                     KEY_TO_RELOAD
                 } else {
@@ -60,47 +71,53 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Writes this block's keys that are better than the splitter.
+    /// Writes this block's candidates that are better than the splitter.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with the splitter that has decided.
+    /// All threads of the block must call this together, and `selection` must hold the final splitter.
     #[inline(always)]
-    unsafe fn write_better_keys(&self, decided: LongRowSelection<'_>, listed: &mut SharedRegion<u32>) {
-        // A loop for each case: together they would take more registers than there are.
+    unsafe fn write_better_keys(
+        &self,
+        selection: LongRowSelection<'_>,
+        listed_count: &mut SharedRegion<u32>,
+    ) {
+        // Each case has its own loop, because a combined loop would need more registers than are available.
         if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
-            return self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(decided, |batch| {
-                let items = better_output_items(decided.splitter, batch, listed);
+            return self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(selection, |batch| {
+                let items = better_output_items(selection.splitter, batch, listed_count);
                 self.row.with_fast_params(&self.row.parameter.get().fast_path).write_generic(items);
             });
         }
-        self.for_each_batch::<BATCH_SIZE>(decided, |batch| {
+        self.for_each_batch::<BATCH_SIZE>(selection, |batch| {
             let map = self.row.index_map();
-            let entries = batch.map(|one| map.load_entry_if(map.page_of(one.index), one.is_better));
-            let items = better_output_items(decided.splitter, batch, listed);
+            let entries =
+                batch.map(|candidate| map.load_entry_if(map.page_of(candidate.index), candidate.is_better));
+            let items = better_output_items(selection.splitter, batch, listed_count);
             self.row
                 .output()
-                .write_32_bit_indices(items, from_fn(|nth| map.translate(items[nth].index, entries[nth])));
+                .write_32_bit_indices(items, from_fn(|i| map.translate(items[i].index, entries[i])));
         });
     }
 }
 
-/// The keys of a batch that are better than the splitter, with their places in the output row.
+/// Reserves output slots for the candidates in `batch` that are better than the splitter, and returns the
+/// batch as output items. The items of the other candidates are marked invalid.
 ///
 /// # Safety
 ///
-/// All lanes of the warp call it together.
+/// All lanes of the warp must call this together.
 #[inline(always)]
 unsafe fn better_output_items<const N: usize>(
     splitter: LongRowSplitter,
     batch: [ClassifiedCandidate; N],
-    listed: &mut SharedRegion<u32>,
+    listed_count: &mut SharedRegion<u32>,
 ) -> [FastOutputItem; N] {
-    let places = reserve_better_slots(batch, listed);
-    from_fn(|nth| FastOutputItem {
-        slot: splitter.needed + splitter.better_in_earlier_blocks + places[nth],
-        index: batch[nth].index,
-        key: batch[nth].key,
-        is_valid: batch[nth].is_better,
+    let better_slots = reserve_better_slots(batch, listed_count);
+    from_fn(|i| FastOutputItem {
+        slot: splitter.needed + splitter.better_in_earlier_blocks + better_slots[i],
+        index: batch[i].index,
+        key: batch[i].key,
+        is_valid: batch[i].is_better,
     })
 }

@@ -1,8 +1,9 @@
-//! The ascending form's end of the path for long rows. Each block has read adjacent keys, so it puts its own
-//! items in order, and writes them behind those of the blocks of a lower rank.
+//! The last step for a long row whose items are written in index order. Each block has read a contiguous part
+//! of the row, so it orders its own items, and writes them after the items of the blocks of lower rank.
 //!
-//! Mostly a bitmap has a bit for each of its keys, and an item's place is the number of bits before its own.
-//! With more keys than that holds it takes an [`IndexSorter`].
+//! Usually the block has a bitmap with one bit per key, and an item's rank is the number of set bits before
+//! its own bit. If the block has too many keys or candidates for the bitmap, it uses an [`IndexSorter`]
+//! instead.
 
 use super::super::output::{FastOutputItem, KEY_TO_RELOAD};
 use super::LongRow;
@@ -22,17 +23,18 @@ use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
 use core::hint::select_unpredictable;
 
-/// The words of a bitmap that a warp adds up at a time.
+/// The number of words in a *chunk* of the bitmap, which one warp scans at a time.
 const BITMAP_CHUNK_WORDS: u32 = 4 * WARP_SIZE;
 
-/// A bit for each key of a block.
+/// One bit for each key in a block's part of the row, which is set if the key is selected.
 #[derive(Clone, Copy)]
 struct SelectionBitmap {
-    /// Whole chunks.
+    /// The bits, padded to whole [chunks](BITMAP_CHUNK_WORDS). Empty if the block has no bitmap.
     words: Shared<u32>,
-    /// For each word, the bits of its chunk before it.
+    /// For each word, the number of set bits that precede it within its chunk.
     word_prefix: Shared<u32>,
-    /// For each chunk, the bits before it. They are cleared with the counters.
+    /// For each chunk, the number of set bits in the chunks before it. This is cleared together with the
+    /// counters.
     chunk_prefix: Shared<u32>,
 }
 
@@ -42,49 +44,50 @@ impl SelectionBitmap {
         !self.words.is_empty()
     }
 
-    /// Sets the bit of a key that `is_selected`, without a branch. The keys are distinct, so adding a bit
-    /// sets it.
+    /// Sets the bit of the block's key at `offset` if `is_selected`, without a branch. No bit is set twice,
+    /// so an atomic addition acts as an OR.
     #[inline(always)]
-    fn set_if(self, key: u32, is_selected: bool) {
-        let word = select_unpredictable(is_selected, key / 32, lane());
-        self.words.add(word, u32::from(is_selected) << (key % 32));
+    fn set_if(self, offset: u32, is_selected: bool) {
+        let word = select_unpredictable(is_selected, offset / 32, lane());
+        self.words.add(word, u32::from(is_selected) << (offset % 32));
     }
 
-    /// Counts the bits before each word.
+    /// Computes `word_prefix` and `chunk_prefix` from the bits.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers.
+    /// All threads of the block must call this together, between two barriers.
     #[inline(always)]
     unsafe fn compute_prefixes<const THREADS: u32>(self) {
         for chunk in
             strided(thread_index() / WARP_SIZE, self.words.len() / BITMAP_CHUNK_WORDS, THREADS / WARP_SIZE)
         {
-            let at = chunk * BITMAP_CHUNK_WORDS + 4 * lane();
-            let counts = self.words.load16(at).0.map(u32::count_ones);
-            let own = counts.iter().sum();
-            let through = warp_inclusive_sum(own);
-            let mut before = through - own;
-            let befores = counts.map(|count| {
-                before += count;
-                before - count
+            let first_word = chunk * BITMAP_CHUNK_WORDS + 4 * lane();
+            let counts = self.words.load16(first_word).0.map(u32::count_ones);
+            let lane_total = counts.iter().sum();
+            let inclusive_sum = warp_inclusive_sum(lane_total);
+            let mut running_sum = inclusive_sum - lane_total;
+            let prefixes = counts.map(|count| {
+                running_sum += count;
+                running_sum - count
             });
-            self.word_prefix.store16(at, Vec16(befores));
-            let of_chunk = warp::shuffle(warp::FULL_MASK, through, WARP_SIZE - 1);
-            self.chunk_prefix.add(lane(), if lane() > chunk { of_chunk } else { 0 });
+            self.word_prefix.store16(first_word, Vec16(prefixes));
+            let chunk_total = warp::shuffle(warp::FULL_MASK, inclusive_sum, WARP_SIZE - 1);
+            self.chunk_prefix.add(lane(), if lane() > chunk { chunk_total } else { 0 });
         }
     }
 
-    /// The bits before that of `key`.
+    /// Returns the number of set bits before the bit of the block's key at `offset`.
     #[inline(always)]
-    fn rank(self, key: u32) -> u32 {
-        let word = key / 32;
-        let in_word = self.words.load(word) & !(u32::MAX << (key % 32));
+    fn rank(self, offset: u32) -> u32 {
+        let word = offset / 32;
+        let in_word = self.words.load(word) & !(u32::MAX << (offset % 32));
         self.chunk_prefix.load(word / BITMAP_CHUNK_WORDS) + self.word_prefix.load(word) + in_word.count_ones()
     }
 }
 
-/// Two items of a list, `THREADS` places apart. The loads of their page entries may still be under way.
+/// Two items that are `THREADS` slots apart in the list. The loads of their page entries may still be in
+/// flight.
 #[derive(Clone, Copy)]
 struct LongRowItemPair {
     first_slot: u32,
@@ -93,109 +96,119 @@ struct LongRowItemPair {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// The words of the bitmap. It has none if the block has too many keys, or so many candidates that they
-    /// reach into its place.
+    /// Returns the number of words in the block's bitmap. The result is 0 if the block has too many keys for
+    /// a bitmap, or so many candidates that they overlap the bitmap's memory.
     #[inline(always)]
-    fn bitmap_word_count(&self, kept: u32) -> u32 {
-        let long = &self.row.fast_params.long_rows;
-        let keys = self.block_key_span().1;
-        let fits = (keys <= long.bitmap_capacity) & (kept <= long.candidate_capacity);
-        (if fits { keys } else { 0 }).div_ceil(32 * BITMAP_CHUNK_WORDS) * BITMAP_CHUNK_WORDS
+    fn bitmap_word_count(&self, candidate_count: u32) -> u32 {
+        let long_params = &self.row.fast_params.long_rows;
+        let key_count = self.block_key_span().1;
+        let fits =
+            (key_count <= long_params.bitmap_capacity) & (candidate_count <= long_params.candidate_capacity);
+        (if fits { key_count } else { 0 }).div_ceil(32 * BITMAP_CHUNK_WORDS) * BITMAP_CHUNK_WORDS
     }
 
-    /// Clears the bitmap of a block with so many candidates, while the first warp finds the splitter.
+    /// Clears the bitmap of a block that has `candidate_count` candidates. The first warp does not take part,
+    /// so that it can search for the splitter in the meantime.
     ///
     /// # Safety
     ///
-    /// The other warps call it, between two barriers. No copy to the rings is under way.
+    /// All threads except those of the first warp must call this, between two barriers. No copy to the rings
+    /// may be in flight.
     #[inline(always)]
-    pub(super) unsafe fn clear_bitmap(&self, kept: u32, bitmap: &mut SharedRegion<u32>) {
-        let words = bitmap.get_mut().slice(0, self.bitmap_word_count(kept));
+    pub(super) unsafe fn clear_bitmap(&self, candidate_count: u32, bitmap: &mut SharedRegion<u32>) {
+        let words = bitmap.get_mut().slice(0, self.bitmap_word_count(candidate_count));
         strided(4 * (thread_index() - WARP_SIZE), words.len(), 4 * (THREADS - WARP_SIZE))
-            .for_each(|at| words.store16(at, Vec16([0; 4])));
+            .for_each(|offset| words.store16(offset, Vec16([0; 4])));
     }
 
-    /// Each block writes its selected keys.
+    /// Ranks the candidates in the splitter, and writes this block's selected keys in index order.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter that has decided.
+    /// All threads of the group must call this together, with the splitter of [`READY_TO_RANK`].
+    ///
+    /// [`READY_TO_RANK`]: super::pass_outcome::PassOutcome::READY_TO_RANK
     #[inline(always)]
     pub(super) unsafe fn write_ascending(
         &self,
         splitter: LongRowSplitter,
         LongRowMemory { bound, counts, splitter_items, list, slots, .. }: &mut LongRowMemory,
     ) {
-        let (first_index, keys) = self.block_key_span();
+        let (first_index, key_count) = self.block_key_span();
         let words = self.bitmap_word_count(splitter.block_candidate_count);
         let bitmap = SelectionBitmap {
             words: slots.bitmap.get_mut().slice(0, words),
             word_prefix: slots.bitmap_word_prefix.get_mut().slice(0, words),
             chunk_prefix: counts.bitmap_chunk_prefix.get_mut(),
         };
-        let decided = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
-        let (list, ahead) = self.list_selected(decided, bitmap, counts, splitter_items, list);
+        let selection = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        let (list, first_output_slot) = self.list_selected(selection, bitmap, counts, splitter_items, list);
 
         begin_stage!("order");
-        let first = self.load_item_pair(list, thread_index());
+        let first_pair = self.load_item_pair(list, thread_index());
         if bitmap.is_available() {
             bitmap.compute_prefixes::<THREADS>();
             block::sync();
-            self.write_list(list, first, |index| ahead + bitmap.rank(index.wrapping_sub(first_index)));
+            self.write_list(list, first_pair, |index| {
+                first_output_slot + bitmap.rank(index.wrapping_sub(first_index))
+            });
         } else {
-            let order = IndexSorter::<THREADS>::new(&mut slots.sort_memory, list.len(), keys - 1);
-            order.clear();
+            let sorter = IndexSorter::<THREADS>::new(&mut slots.sort_memory, list.len(), key_count - 1);
+            sorter.clear();
             block::sync();
-            order.group_by_bucket(|place| list.load(place).wrapping_sub(first_index));
-            self.write_list(list, first, |index| ahead + order.rank(index.wrapping_sub(first_index)));
+            sorter.group_by_bucket(|slot| list.load(slot).wrapping_sub(first_index));
+            self.write_list(list, first_pair, |index| {
+                first_output_slot + sorter.rank(index.wrapping_sub(first_index))
+            });
         }
     }
 
-    /// Lists the indices of this block's selected keys in any order, and sets their bits. Also returns how
-    /// many the blocks of a lower rank select.
+    /// Lists the indices of this block's selected keys in any order, and sets their bits in `bitmap` if it is
+    /// available. Returns the filled part of the list, and the number of keys that the blocks of lower rank
+    /// select.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter that has decided.
+    /// All threads of the group must call this together, and `selection` must hold the final splitter.
     #[inline(always)]
     unsafe fn list_selected(
         &self,
-        decided: LongRowSelection<'_>,
+        selection: LongRowSelection<'_>,
         bitmap: SelectionBitmap,
         counts: &mut LongRowCounts,
-        undecided: &mut SharedRegion<u64>,
+        splitter_items: &mut SharedRegion<u64>,
         list: &mut SharedRegion<u32>,
     ) -> (Shared<u32>, u32) {
         begin_stage!("list");
         let group = self.group();
-        let (first_index, keys) = self.block_key_span();
-        let (splitter, list) = (decided.splitter, list.get_mut());
-        self.for_each_batch::<BATCH_SIZE>(decided, |batch| {
-            let places = reserve_better_slots(batch, &mut counts.listed_count);
-            for nth in 0..BATCH_SIZE {
-                if batch[nth].is_better {
-                    list.store(places[nth], batch[nth].index);
+        let (first_index, key_count) = self.block_key_span();
+        let (splitter, list) = (selection.splitter, list.get_mut());
+        self.for_each_batch::<BATCH_SIZE>(selection, |batch| {
+            let better_slots = reserve_better_slots(batch, &mut counts.listed_count);
+            for i in 0..BATCH_SIZE {
+                if batch[i].is_better {
+                    list.store(better_slots[i], batch[i].index);
                 }
             }
             if bitmap.is_available() {
-                batch
-                    .into_iter()
-                    .for_each(|one| bitmap.set_if(one.index.wrapping_sub(first_index), one.is_better));
+                batch.into_iter().for_each(|candidate| {
+                    bitmap.set_if(candidate.index.wrapping_sub(first_index), candidate.is_better)
+                });
             }
-            self.for_each_in_splitter(decided, batch, &mut counts.sent_count, |place, item| {
-                group.send_to_all(undecided, place, item)
+            self.for_each_in_splitter(selection, batch, &mut counts.sent_count, |slot, item| {
+                group.send_to_all(splitter_items, slot, item)
             });
         });
         group.sync();
-        // Every block ranks all items of the splitter, which spares a barrier of the cluster.
-        for_each_winner::<THREADS>(undecided.get(), splitter.count, splitter.needed, |item| {
+        // Every block ranks all items in the splitter, which saves a cluster barrier.
+        for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.needed, |item| {
             let index = self.row.preference().index_of(item.preference);
-            if !IN_CLUSTER || index.wrapping_sub(first_index) < keys {
-                let place = reserve_slots(&mut counts.listed_count, 1);
-                // If lengths have changed, a split row may have an item twice, and so more winners than
-                // places.
-                if IN_CLUSTER || place < list.len() {
-                    list.store(place, index);
+            if !IN_CLUSTER || index.wrapping_sub(first_index) < key_count {
+                let slot = reserve_slots(&mut counts.listed_count, 1);
+                // If the lengths have changed during the launch, a split row may contain an item twice, and
+                // then there can be more winners than slots.
+                if IN_CLUSTER || slot < list.len() {
+                    list.store(slot, index);
                     if bitmap.is_available() {
                         bitmap.set_if(index.wrapping_sub(first_index), true);
                     }
@@ -205,20 +218,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
         });
         block::sync();
-        let ahead = if IN_CLUSTER {
+        let first_output_slot = if IN_CLUSTER {
             splitter.better_in_earlier_blocks + counts.winners_in_earlier_blocks.get().load(0)
         } else {
             0
         };
-        (list.slice(0, counts.listed_count.get().load(0).min(list.len())), ahead)
+        (list.slice(0, counts.listed_count.get().load(0).min(list.len())), first_output_slot)
     }
 
-    /// The items from `place` on of a `list`. Beyond its end the last one is loaded again.
+    /// Loads the items in slots `first_slot` and `first_slot + THREADS` of `list`, and starts loading their
+    /// page entries. If only the second slot is past the end of the list, the last item is loaded in its
+    /// place.
     #[inline(always)]
     fn load_item_pair(&self, list: Shared<u32>, first_slot: u32) -> LongRowItemPair {
         let map = self.row.index_map();
         let indices = [first_slot, first_slot + THREADS]
-            .map(|at| list.load_if_below(at.min(list.len().wrapping_sub(1)), first_slot, list.len(), 0));
+            .map(|slot| list.load_if_below(slot.min(list.len().wrapping_sub(1)), first_slot, list.len(), 0));
         LongRowItemPair {
             first_slot,
             indices,
@@ -226,28 +241,35 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Writes this thread's items of a `list`, from its `first` ones on, at the places of their indices.
+    /// Writes this thread's items of `list`, starting with `first_pair`. `output_slot_of` maps an item's
+    /// index to its slot in the output row.
     #[inline(always)]
-    fn write_list(&self, list: Shared<u32>, first: LongRowItemPair, place_of: impl Fn(u32) -> u32) {
+    fn write_list(
+        &self,
+        list: Shared<u32>,
+        first_pair: LongRowItemPair,
+        output_slot_of: impl Fn(u32) -> u32,
+    ) {
         begin_stage!("write");
         let map = self.row.index_map();
-        // What the other outputs need would take more uniform registers than there are.
+        // The parameters of the outputs other than 32-bit indices would need more uniform registers than
+        // exist.
         let mut row = self.row;
         row.parameter = row.parameter.non_uniform();
-        let mut listed = first;
-        while listed.first_slot < list.len() {
-            let items: [FastOutputItem; 2] = from_fn(|nth| FastOutputItem {
-                slot: place_of(listed.indices[nth]),
-                index: listed.indices[nth],
+        let mut pair = first_pair;
+        while pair.first_slot < list.len() {
+            let items: [FastOutputItem; 2] = from_fn(|i| FastOutputItem {
+                slot: output_slot_of(pair.indices[i]),
+                index: pair.indices[i],
                 key: KEY_TO_RELOAD,
-                is_valid: nth == 0 || listed.first_slot + THREADS < list.len(),
+                is_valid: i == 0 || pair.first_slot + THREADS < list.len(),
             });
-            let translated = from_fn(|nth| map.translate(listed.indices[nth], listed.page_entries[nth]));
+            let translated = from_fn(|i| map.translate(pair.indices[i], pair.page_entries[i]));
             row.output().write_batch(items, translated);
-            if listed.first_slot + 2 * THREADS >= list.len() {
+            if pair.first_slot + 2 * THREADS >= list.len() {
                 return;
             }
-            listed = self.load_item_pair(list, listed.first_slot + 2 * THREADS);
+            pair = self.load_item_pair(list, pair.first_slot + 2 * THREADS);
         }
     }
 }

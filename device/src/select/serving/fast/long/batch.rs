@@ -1,5 +1,5 @@
-//! Sorting out the candidates once the splitter is known. A thread takes several at a time, without a branch,
-//! so that their loads are in flight together.
+//! Compares the candidates of a long row with the splitter. Each thread processes a *batch* of several
+//! candidates without branching, so that their loads are in flight together.
 
 use super::super::output::KEY_TO_RELOAD;
 use super::super::row::key_to_item_value;
@@ -18,23 +18,25 @@ use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
 use core::hint::select_unpredictable;
 
-/// The candidates of a thread.
+/// The number of candidates that a thread processes at a time.
 pub(super) const BATCH_SIZE: usize = 4;
-/// Those of a step that needs their keys, too, or indices of 64 bits. More would spill registers.
+/// The batch size for steps that also need the candidates' keys or 64-bit indices. Larger batches would spill
+/// registers.
 pub(super) const BATCH_SIZE_WITH_KEYS: usize = 2;
 
-/// A candidate, and where it stands beside the splitter. One beyond the block's last is worse.
+/// A candidate that has been compared with the splitter. An entry that only pads a batch is neither better
+/// than the splitter nor in it.
 #[derive(Clone, Copy)]
 pub(super) struct ClassifiedCandidate {
     slot: u32,
     pub(super) index: u32,
-    /// The key, or [`KEY_TO_RELOAD`].
+    /// The normalised key, or [`KEY_TO_RELOAD`] if narrowing has replaced it.
     pub(super) key: f32,
     pub(super) is_better: bool,
     pub(super) is_in_splitter: bool,
 }
 
-/// The block's candidates, with the splitter that has decided.
+/// A block's candidates, together with the final splitter and the filter that defines its buckets.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowSelection<'m> {
     pub(super) splitter: LongRowSplitter,
@@ -42,45 +44,47 @@ pub(super) struct LongRowSelection<'m> {
     pub(super) candidates: &'m SharedRegion<u64>,
 }
 
-/// The places of a batch's better keys among all that the block has `listed`. Those of a warp's lanes are
-/// adjacent.
+/// Reserves a slot for each candidate in `batch` that is better than the splitter, by advancing
+/// `listed_count`. Returns the slots, of which only those of better candidates are meaningful. For each
+/// element of the batch, the lanes of a warp get consecutive slots.
 ///
 /// # Safety
 ///
-/// All lanes of the warp call it together.
+/// All lanes of the warp must call this together.
 #[inline(always)]
 pub(super) unsafe fn reserve_better_slots<const N: usize>(
     batch: [ClassifiedCandidate; N],
-    listed: &mut SharedRegion<u32>,
+    listed_count: &mut SharedRegion<u32>,
 ) -> [u32; N] {
-    let mut of_warp = 0;
-    let in_warp = batch.map(|one| {
-        let lanes = warp::ballot(warp::FULL_MASK, one.is_better);
-        let place = of_warp + (lanes & warp::lanes_below()).count_ones();
-        of_warp += lanes.count_ones();
-        place
+    let mut warp_total = 0;
+    let slots_in_warp = batch.map(|candidate| {
+        let lanes = warp::ballot(warp::FULL_MASK, candidate.is_better);
+        let slot = warp_total + (lanes & warp::lanes_below()).count_ones();
+        warp_total += lanes.count_ones();
+        slot
     });
-    // The lane, which is 0, keeps the assembler from adding up the lanes once more.
-    let first = if lane() == 0 { listed.get_mut().fetch_add(lane(), of_warp) } else { 0 };
-    let first = warp::shuffle(warp::FULL_MASK, first, 0);
-    in_warp.map(|place| first + place)
+    // The index `lane()` is 0 here. With a constant index, the assembler would sum over the lanes a second
+    // time.
+    let warp_first_slot = if lane() == 0 { listed_count.get_mut().fetch_add(lane(), warp_total) } else { 0 };
+    let warp_first_slot = warp::shuffle(warp::FULL_MASK, warp_first_slot, 0);
+    slots_in_warp.map(|slot| warp_first_slot + slot)
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Calls `each` with the batches of this thread. All lanes of a warp have equally many.
+    /// Calls `visit` with each of this thread's batches. All lanes of a warp get the same number of batches.
     #[inline(always)]
     pub(super) fn for_each_batch<const N: usize>(
         &self,
         LongRowSelection { splitter, filter, candidates }: LongRowSelection<'_>,
-        mut each: impl FnMut([ClassifiedCandidate; N]),
+        mut visit: impl FnMut([ClassifiedCandidate; N]),
     ) {
         let LongRowFilter { buckets, keys_were_replaced, .. } = filter.load();
-        // The last warps begin, since the first ones rank.
-        let of_warp = (THREADS - 1 - thread_index()) / WARP_SIZE * WARP_SIZE * N as u32;
-        for first in strided(of_warp, splitter.block_candidate_count, THREADS * N as u32) {
-            let first = first + lane();
-            each(from_fn(|nth| {
-                let slot = first + nth as u32 * WARP_SIZE;
+        // The last warps take the first candidates, because the first warps do the ranking.
+        let warp_first_slot = (THREADS - 1 - thread_index()) / WARP_SIZE * WARP_SIZE * N as u32;
+        for first_slot in strided(warp_first_slot, splitter.block_candidate_count, THREADS * N as u32) {
+            let first_slot = first_slot + lane();
+            visit(from_fn(|i| {
+                let slot = first_slot + i as u32 * WARP_SIZE;
                 let word = candidates.get().load_if_below(slot, slot, splitter.block_candidate_count, 0);
                 let LongRowCandidate { key, index } = LongRowCandidate::from_word(word);
                 let bucket = select_unpredictable(
@@ -99,22 +103,23 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Calls `send` for each key of a batch that is in the splitter: with its place among these, and its
-    /// [item](super::Row::splitter_item).
+    /// Calls `send` for each candidate of `batch` that is in the splitter. The arguments are a unique slot
+    /// among the group's items in the splitter, and the candidate's
+    /// [item](super::super::row::FastRow::splitter_item).
     #[inline(always)]
     pub(super) fn for_each_in_splitter(
         &self,
         LongRowSelection { splitter, candidates, .. }: LongRowSelection<'_>,
         batch: [ClassifiedCandidate; BATCH_SIZE],
-        sent: &mut SharedRegion<u32>,
+        sent_count: &mut SharedRegion<u32>,
         mut send: impl FnMut(u32, u64),
     ) {
-        let marks = (0..BATCH_SIZE).fold(0, |marks, nth| marks | u32::from(batch[nth].is_in_splitter) << nth);
-        for_each_set_bit(marks, |nth| {
-            let place = splitter.count_in_earlier_blocks + reserve_slots(sent, 1);
+        let mask = (0..BATCH_SIZE).fold(0, |mask, i| mask | u32::from(batch[i].is_in_splitter) << i);
+        for_each_set_bit(mask, |i| {
+            let slot = splitter.count_in_earlier_blocks + reserve_slots(sent_count, 1);
             let LongRowCandidate { key, index } =
-                LongRowCandidate::from_word(candidates.get().load(batch[0].slot + nth * WARP_SIZE));
-            send(place, self.row.splitter_item(key_to_item_value(key), index));
+                LongRowCandidate::from_word(candidates.get().load(batch[0].slot + i * WARP_SIZE));
+            send(slot, self.row.splitter_item(key_to_item_value(key), index));
         });
     }
 }

@@ -1,4 +1,4 @@
-//! The candidates of a long row, and which keys become ones.
+//! The filter that decides which keys of a long row become candidates, and the format of a candidate.
 
 use super::super::buckets;
 use crate::arch::Vec16;
@@ -10,7 +10,7 @@ pub(super) const BUCKETS: u32 = 256;
 
 pub(super) type LongRowBuckets = buckets::FastBuckets<BUCKETS>;
 
-/// A key within the bound.
+/// A normalised key that has passed the bound, with its index.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowCandidate {
     pub(super) key: f32,
@@ -29,27 +29,27 @@ impl LongRowCandidate {
     }
 }
 
-/// Which keys are candidates, and their buckets.
+/// The bound that a key must pass to become a candidate, and the buckets in which candidates are counted.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowFilter {
-    /// The least key that passes, negated. It is never −0, so both zeros pass a bound of zero.
+    /// The negation of the smallest key that passes. It is never −0, so both zeros pass a bound of zero.
     pub(super) negated_bound: f32,
     pub(super) buckets: LongRowBuckets,
-    /// False if there is an obstacle, and no key needs to be read.
+    /// False if the sample has a NaN or gave no usable bound. The block then does not filter any keys.
     pub(super) is_usable: bool,
-    /// Whether [narrowing](super::narrow) has replaced the keys of the candidates.
+    /// Whether [narrowing](super::narrow) has overwritten the keys of the candidates.
     pub(super) keys_were_replaced: bool,
 }
 
 impl LongRowFilter {
-    /// No bound lets −∞ pass. Where it would, −∞ counts as a [plateau](super::plateau).
+    /// Returns a filter that passes the keys from `bound` upwards, except that −∞ never passes. If the row
+    /// needs keys of −∞, they are treated as a [plateau](super::plateau).
     #[inline(always)]
     pub(super) fn new(bound: f32, buckets: LongRowBuckets) -> Self {
         let bound = if bound > f32::MIN { bound } else { f32::MIN };
         Self { negated_bound: 0.0 - bound, buckets, is_usable: true, keys_were_replaced: false }
     }
 
-    /// Whether all keys pass but −∞.
     #[inline(always)]
     pub(super) fn rejects_only_neg_infinity(self) -> bool {
         self.negated_bound >= f32::MAX
@@ -68,10 +68,10 @@ impl SharedCellValue for LongRowFilter {
 
     #[inline(always)]
     fn load(words: ReadOnlyShared<u32>) -> Self {
-        let Vec16([minus_bound, scale, offset, state]) = words.load16(0);
+        let Vec16([negated_bound_bits, scale, offset, state]) = words.load16(0);
         let buckets = LongRowBuckets::from_words([scale, offset]);
         Self {
-            negated_bound: f32::from_bits(minus_bound),
+            negated_bound: f32::from_bits(negated_bound_bits),
             buckets,
             is_usable: state != 0,
             keys_were_replaced: state > 1,

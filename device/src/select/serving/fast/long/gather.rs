@@ -1,4 +1,5 @@
-//! The end of the path for long rows, if the items are [sorted](super::super::sorted).
+//! The last step for a long row with [sorted](super::super::sorted) output: gathering the items in the
+//! leader.
 
 use super::super::JobOutcome;
 use super::super::row::key_to_item_value;
@@ -13,47 +14,50 @@ use crate::select::serving::non_uniform::reserve_slots;
 use crate::select::serving::rank::pack_item;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Sends the leader the keys that are better than the splitter, and those in it.
+    /// Sends the candidates in the splitter and all better candidates to the leader. Returns
+    /// [`JobOutcome::SORT_GATHERED_ITEMS`] in the leader, and [`JobOutcome::DONE`] in other blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter that has decided.
+    /// All threads of the group must call this together, with the splitter of [`READY_TO_RANK`].
+    ///
+    /// [`READY_TO_RANK`]: super::pass_outcome::PassOutcome::READY_TO_RANK
     #[inline(always)]
     pub(super) unsafe fn gather_in_leader(
         &self,
         splitter: LongRowSplitter,
         LongRowMemory { bound, counts, gathered_items: list, slots, .. }: &mut LongRowMemory,
-        note: &mut SharedCell<GatheredCounts>,
+        stored_counts: &mut SharedCell<GatheredCounts>,
     ) -> JobOutcome {
         begin_stage!("gather");
         let (row, group) = (&self.row, self.group());
         let LongRowSplitter { count: splitter_count, needed, .. } = splitter;
-        let gathering = GatheredCounts {
+        let gathered_counts = GatheredCounts {
             better_count: row.fast_params.k - splitter.missing_items() - needed,
             splitter_count,
             needed,
         };
-        let first_better = splitter_count + splitter.better_in_earlier_blocks;
-        let decided = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
-        let has_lost_keys = bound.filter.load().keys_were_replaced;
-        self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(decided, |batch| {
-            let keys = if has_lost_keys {
-                row.load_normalized_keys(batch.map(|one| one.index))
+        let first_better_slot = splitter_count + splitter.better_in_earlier_blocks;
+        let selection = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        let keys_were_replaced = bound.filter.load().keys_were_replaced;
+        self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(selection, |batch| {
+            let keys = if keys_were_replaced {
+                row.load_normalized_keys(batch.map(|candidate| candidate.index))
             } else {
-                batch.map(|one| one.key)
+                batch.map(|candidate| candidate.key)
             };
-            let places = reserve_better_slots(batch, &mut counts.listed_count);
-            for nth in 0..BATCH_SIZE_WITH_KEYS {
-                let (value, index) = (key_to_item_value(keys[nth]), batch[nth].index);
-                if batch[nth].is_better {
-                    group.send_to_leader(list, first_better + places[nth], pack_item(value, index));
+            let better_slots = reserve_better_slots(batch, &mut counts.listed_count);
+            for i in 0..BATCH_SIZE_WITH_KEYS {
+                let (value, index) = (key_to_item_value(keys[i]), batch[i].index);
+                if batch[i].is_better {
+                    group.send_to_leader(list, first_better_slot + better_slots[i], pack_item(value, index));
                 }
-                if batch[nth].is_in_splitter {
-                    let place = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
-                    group.send_to_leader(list, place, row.splitter_item(value, index));
+                if batch[i].is_in_splitter {
+                    let slot = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
+                    group.send_to_leader(list, slot, row.splitter_item(value, index));
                 }
             }
         });
-        gathering.finish_gather(group, list, note)
+        gathered_counts.finish_gather(group, list, stored_counts)
     }
 }

@@ -1,15 +1,18 @@
-//! The layout of shared memory on the path for long rows. See [that of the
-//! block](crate::select::serving::memory).
+//! The layout of shared memory on the fast path for long rows. It is part of the [block's overall
+//! layout](crate::select::serving::memory).
 //!
-//! The slots serve three steps in turn:
+//! The regions in the slot area ([`LongRowSlots`]) overlay each other:
 //!
 //! ```text
-//! while the block streams      candidates, up to their room    rings
-//! afterwards                   candidates: also those of other blocks, or ties
-//! in the ascending end         before_word                     bitmap       or else: ordering
+//! step                      first `candidate_capacity` slots    rest of the slot area
+//! streaming                 candidates                          rings
+//! after streaming           candidates                          more candidates (from the slab, or ties)
+//! index order by bitmap     bitmap_word_prefix                  bitmap
+//! index order by sorting    sort_memory                         sort_memory
 //! ```
 //!
-//! The bitmap is written while the candidates are read, so a block has one only if these keep to their room.
+//! The bitmap is written while the candidates are still being read, so a block can use it only if it has at
+//! most `candidate_capacity` candidates.
 
 use super::filter::{BUCKETS, LongRowFilter};
 use super::sample::SampleSummary;
@@ -27,73 +30,77 @@ use core::hint::select_unpredictable;
 pub(super) struct LongRowMemory {
     pub(super) bound: LongRowBoundMemory,
     pub(super) counts: LongRowCounts,
-    /// The histogram of the candidates of a cluster.
+    /// The histogram of the candidates, summed over the cluster.
     pub(super) sums: ClusterSums,
-    /// What the first warp has found in the counts.
+    /// The outcome of a pass and its splitter, which the first warp publishes to the block.
     pub(super) pass_result: SharedRegion<u32>,
-    /// What the block tells its peers of a plateau.
+    /// The counts that the block publishes to its peers if the row has a plateau.
     pub(super) plateau_counts: SharedRegion<u32>,
-    /// The items of the splitter.
+    /// The items in the splitter, which are to be ranked.
     pub(super) splitter_items: SharedRegion<u64>,
-    /// The list: the indices of the block's selected keys, or else the items that the leader sorts.
+    /// The indices of the block's selected keys. Used for output in index order.
     pub(super) list: SharedRegion<u32>,
+    /// The items that the leader sorts. Overlays `list`.
     pub(super) gathered_items: SharedRegion<u64>,
     pub(super) slots: LongRowSlots,
-    /// The counts, and behind them those of the sample.
+    /// Covers `counts` and the sample's histogram, which follows it, so that both can be cleared at once.
     cleared_per_row: SharedRegion<u32>,
 }
 
-/// The bound, and what it follows from.
+/// The filter with the current bound, and the sample from which the bound was derived.
 pub(super) struct LongRowBoundMemory {
     pub(super) filter: SharedCell<LongRowFilter>,
     pub(super) sample_summary: SharedCell<SampleSummary>,
-    /// That of the sample.
     pub(super) sample_histogram: SharedRegion<u32>,
 }
 
-/// What each stream of a row needs cleared.
+/// The histogram and the counters, which must be cleared each time that the row is streamed.
 pub(super) struct LongRowCounts {
-    /// That of the block's candidates.
+    /// The histogram of the block's candidates.
     pub(super) histogram: SharedRegion<u32>,
-    /// Its candidates, also those that have found no slot.
+    /// The number of the block's candidates, including any that did not fit in the slots.
     pub(super) candidate_count: SharedRegion<u32>,
-    /// Not 0 if it has met keys that this path cannot take.
+    /// Nonzero if the block has found a NaN or has no usable bound, so that the fast path must give up.
     pub(super) fallback_flag: SharedRegion<u32>,
-    /// The keys that it has listed, and the items of the splitter that it has sent.
+    /// The number of selected keys for which the block has reserved a slot in its list or in the output.
     pub(super) listed_count: SharedRegion<u32>,
+    /// The number of items in the splitter that the block has sent for ranking.
     pub(super) sent_count: SharedRegion<u32>,
-    /// The selected items of the splitter that blocks of a lower rank have, in the ascending form.
+    /// The number of winners in the blocks of lower rank. Used for output in index order.
     pub(super) winners_in_earlier_blocks: SharedRegion<u32>,
-    /// For each chunk of the bitmap, the bits before it.
+    /// For each chunk of the bitmap, the number of set bits in the chunks before it.
     pub(super) bitmap_chunk_prefix: SharedRegion<u32>,
-    /// What shows whether the sample of a split row is [in doubt](crate::select::serving::split::trust).
+    /// The counter for the [correlation check](crate::select::serving::split::correlation) of a split row's
+    /// sample.
     pub(super) correlation_count: SharedRegion<u32>,
-    /// A count that nobody reads.
+    /// A word that is never read, which [`count_if`](Self::count_if) increments instead of branching.
     dummy_bucket: SharedRegion<u32>,
-    /// All of these.
+    /// Covers all regions of this struct, so that they can be cleared at once.
     whole_region: SharedRegion<u32>,
 }
 
-/// See the module for which of these overlay each other.
+/// The regions in the slot area. The [module documentation](self) shows which of them overlay each other.
 pub(super) struct LongRowSlots {
-    /// The [words](super::filter::Candidate::word) of the candidates.
+    /// The candidates, each [packed into a word](super::filter::LongRowCandidate::to_word).
     pub(super) candidates: SharedRegion<u64>,
+    /// The [ring](crate::select::serving::ring) of each streaming warp.
     pub(super) rings: SharedRegion<u32>,
-    /// A bit for each key of the block.
+    /// One bit for each key in the block's part of the row, which is set if the key is selected.
     pub(super) bitmap: SharedRegion<u32>,
-    /// For each of its words, the bits of that word's chunk before it.
+    /// For each word of the bitmap, the number of set bits that precede it within its chunk.
     pub(super) bitmap_word_prefix: SharedRegion<u32>,
-    /// For an [`IndexSorter`](crate::select::serving::order::IndexSorter).
+    /// The memory for an [`IndexSorter`](crate::select::serving::index_order::IndexSorter).
     pub(super) sort_memory: SharedRegion<u32>,
 }
 
-// SAFETY: a span may be all zeros, and no region is used.
+// SAFETY: all zeros is a valid span, and no region is accessed. Evaluating the layout as a constant checks
+// that it fits.
 const _: LongRowMemory = unsafe { LongRowMemory::from_spans(core::mem::zeroed()) };
 
 impl LongRowMemory {
     /// # Safety
     ///
-    /// The block is on this path.
+    /// The block must be on the fast path for long rows, because the other paths overlay these regions.
     #[inline(always)]
     pub(super) unsafe fn new(params: &ServingParams) -> Self {
         Self::from_spans(LongRowSpans::new(&params.fast_path, &params.plan))
@@ -101,13 +108,14 @@ impl LongRowMemory {
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the call's spans.
+    /// The conditions of [`new`](Self::new) apply, and `spans` must be the spans of the current call.
     #[inline(always)]
     const unsafe fn from_spans(spans: LongRowSpans) -> Self {
-        const fn histogram_region(nth: u32) -> SharedRegion<u32> {
-            assert!((nth + 1) * BUCKETS <= FastPathParams::BUCKETS, "a plan may have no more buckets");
-            // SAFETY: every plan has these buckets, and each number is asked for once.
-            unsafe { SharedRegion::new(ServingMemory::HISTOGRAM_OFFSET + 4 * BUCKETS * nth, BUCKETS) }
+        const fn histogram_region(i: u32) -> SharedRegion<u32> {
+            assert!((i + 1) * BUCKETS <= FastPathParams::BUCKETS, "the histograms do not fit their area");
+            // SAFETY: every plan has space for `FastPathParams::BUCKETS` buckets, and each `i` is used only
+            // once.
+            unsafe { SharedRegion::new(ServingMemory::HISTOGRAM_OFFSET + 4 * BUCKETS * i, BUCKETS) }
         }
         let mut area = SharedArena::PER_PATH;
         Self {
@@ -145,14 +153,15 @@ impl LongRowMemory {
         }
     }
 
-    /// Clears what a row needs cleared. All threads of the block, and a barrier follows.
+    /// Clears the counters and both histograms for a new row. All threads of the block call this, and a
+    /// barrier must follow.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
         clear_small_region(&mut self.cleared_per_row);
     }
 }
 
-/// Clears a region that has at most a vector for each thread.
+/// Clears a region of at most one vector per thread. All threads of the block call this.
 #[inline(always)]
 pub(super) fn clear_small_region(region: &mut SharedRegion<u32>) {
     let words = region.get_mut();
@@ -162,31 +171,33 @@ pub(super) fn clear_small_region(region: &mut SharedRegion<u32>) {
 }
 
 impl LongRowCounts {
-    /// Counts a candidate in a bucket if it `is_there`, and otherwise in a word that nobody reads. To count
-    /// under a condition would take a branch.
+    /// Increments `bucket` of the histogram if `is_candidate`, and a dummy word otherwise. A conditional
+    /// atomic would need a branch.
     #[inline(always)]
-    pub(super) fn count_if(&mut self, bucket: u32, is_there: bool) {
-        let unread = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
-        self.histogram.get_mut().add(select_unpredictable(is_there, bucket, unread), 1);
+    pub(super) fn count_if(&mut self, bucket: u32, is_candidate: bool) {
+        let dummy_index = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
+        self.histogram.get_mut().add(select_unpredictable(is_candidate, bucket, dummy_index), 1);
     }
 
-    /// Adds what all lanes `want` to the kept candidates. Returns the first of this lane's slots.
+    /// Reserves `count` consecutive candidate slots for each lane, and returns the first of this lane's
+    /// slots. The slots may be past the capacity.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together.
+    /// All lanes of the warp must call this together.
     #[inline(always)]
-    pub(super) unsafe fn reserve(&mut self, want: u32) -> u32 {
-        let through = warp_inclusive_sum(want);
-        // Only the last lane adds, and its distance is 0. The assembler still makes a second scan for the
-        // case that all lanes come here, and a vote that skips it.
+    pub(super) unsafe fn reserve(&mut self, count: u32) -> u32 {
+        let inclusive_sum = warp_inclusive_sum(count);
+        // Only the last lane adds to the counter. In that lane `from_last` is 0, so it also serves as the
+        // counter's index. Although the index is opaque, the assembler still emits a second scan for the case
+        // that all lanes reach the atomic, and a vote that skips this scan.
         let from_last = opaque(WARP_SIZE - 1 - lane());
-        let first = if from_last == 0 {
-            self.candidate_count.get_mut().fetch_add(opaque(from_last), through)
+        let warp_first_slot = if from_last == 0 {
+            self.candidate_count.get_mut().fetch_add(opaque(from_last), inclusive_sum)
         } else {
             0
         };
-        warp::shuffle(warp::FULL_MASK, first, WARP_SIZE - 1) + through - want
+        warp::shuffle(warp::FULL_MASK, warp_first_slot, WARP_SIZE - 1) + inclusive_sum - count
     }
 }
 

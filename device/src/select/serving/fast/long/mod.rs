@@ -8,7 +8,7 @@
 //! if that bound is unusable, all warps look for a better one   retry, plateau
 //! keep and count the keys that pass the bound                  stream
 //! for a split row, the last block takes all candidates         split
-//! one warp finds the splitter in the group's histogram         verdict
+//! one warp finds the splitter in the group's histogram         pass_outcome
 //! separate the better keys from the splitter's keys            batch
 //! then, depending on the output order, one of:
 //!     rank the splitter's keys, and write the items            any_order, ascending
@@ -53,126 +53,133 @@ use memory::LongRowMemory;
 use pass_outcome::{LongRowSplitter, PassOutcome};
 use split::CandidateLocation;
 
-/// A long row, as one of the blocks that read it sees it.
+/// A long row, together with this block's role in reading it.
 ///
-/// All threads of the group call its unsafe methods together, and branch only on values that they share. The
-/// barriers in the methods rest on that.
+/// Unless a method says otherwise, all threads of the group must call its unsafe methods together, and may
+/// branch only on values that all of them share. The barriers in the methods rely on that.
 #[derive(Clone, Copy)]
 struct LongRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     row: FastRow<'p, K, THREADS, IN_CLUSTER>,
-    /// The block's place among all that read the row: those of its cluster, or those of a split row.
+    /// This block's rank among the blocks that read the row, which are either a cluster or the blocks of a
+    /// split row.
     reader: RowReader,
 }
 
-/// Selects from a row, or does this `reader`'s part of that.
+/// Selects from a row that does not fit in registers. If several blocks share the row, `reader` says which
+/// part this block reads.
 ///
 /// # Safety
 ///
-/// As for [`super::select`].
+/// The conditions of [`super::select`] apply.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, const IS_DIVIDED: bool>(
     row: FastRow<'_, K, THREADS, IN_CLUSTER>,
     reader: RowReader,
-    of_block: &mut ServingBlockMemory,
+    block_memory: &mut ServingBlockMemory,
 ) -> JobOutcome {
     if (row.fast_params.long_rows.streaming_warps == 0) | (row.len <= row.fast_params.k) {
         return JobOutcome::USE_GENERAL_PATH;
     }
-    let mut long = LongRow { row, reader };
+    let mut long_row = LongRow { row, reader };
     let memory = &mut LongRowMemory::new(&row.parameter.get());
-    let sample = long.load_sample();
+    let sample = long_row.load_sample();
     memory.clear();
-    // The sample's loads are now ahead of the stream, which keeps the memory busy until the bound is known.
+    // After this barrier, all loads of the sample are queued before those of the stream. The stream then
+    // keeps the memory system busy until the bound is known.
     block::sync();
-    long.start_stream(&mut memory.slots.rings);
-    long.prefetch_page_entries();
-    long.prefetch_edges();
-    let columns = long.find_bound(sample, &mut memory.bound, &mut memory.counts.fallback_flag, of_block);
+    long_row.start_stream(&mut memory.slots.rings);
+    long_row.prefetch_page_entries();
+    long_row.prefetch_edges();
+    let columns =
+        long_row.find_bound(sample, &mut memory.bound, &mut memory.counts.fallback_flag, block_memory);
     let filter = memory.bound.filter.load();
     if !filter.is_usable
-        || long.is_split() && long.is_sample_correlated(columns, filter, &mut memory.counts.correlation_count)
+        || long_row.is_split()
+            && long_row.is_sample_correlated(columns, filter, &mut memory.counts.correlation_count)
     {
-        let rows = &row.parameter.get().fast_path;
-        // The noted row shares no registers with the steps before and behind.
-        let mut noted = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
-            rows,
+        let fast_params = &row.parameter.get().fast_path;
+        // Reloading the row from shared memory keeps this step from sharing registers with the steps around
+        // it.
+        let mut reloaded_row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
+            fast_params,
             row.parameter,
-            &of_block.sort_arguments.row_header,
+            &block_memory.sort_arguments.row_header,
         );
-        noted.head_len = row.head_len;
-        let long = LongRow { row: noted, reader };
-        long.retry_bound(
+        reloaded_row.head_len = row.head_len;
+        let long_row = LongRow { row: reloaded_row, reader };
+        long_row.retry_bound(
             columns,
             &mut memory.bound,
             &mut memory.counts.fallback_flag,
-            &mut of_block.exchange,
+            &mut block_memory.exchange,
         );
         if !IN_CLUSTER && !memory.bound.filter.load().is_usable {
             copy::wait::<0>();
             return JobOutcome::USE_GENERAL_PATH;
         }
     }
-    let (mut verdict, mut splitter) = long.find_splitter(memory, of_block);
+    let (mut outcome, mut splitter) = long_row.find_splitter(memory, block_memory);
     let params = &row.parameter.get();
-    let (rows, memory) = (&params.fast_path, &mut LongRowMemory::new(params));
-    let mut noted = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
-        rows,
+    let (fast_params, memory) = (&params.fast_path, &mut LongRowMemory::new(params));
+    let mut reloaded_row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
+        fast_params,
         row.parameter,
-        &of_block.sort_arguments.row_header,
+        &block_memory.sort_arguments.row_header,
     );
-    noted.head_len = row.head_len;
-    let long = LongRow { row: noted, reader: long.reader };
-    if verdict == PassOutcome::ADD_PLATEAU_TIES {
-        (verdict, splitter) = long.add_ties(splitter, memory, &mut of_block.exchange);
+    reloaded_row.head_len = row.head_len;
+    let long_row = LongRow { row: reloaded_row, reader: long_row.reader };
+    if outcome == PassOutcome::ADD_PLATEAU_TIES {
+        (outcome, splitter) = long_row.add_ties(splitter, memory, &mut block_memory.exchange);
     }
-    if verdict != PassOutcome::READY_TO_RANK {
-        return match verdict {
+    if outcome != PassOutcome::READY_TO_RANK {
+        return match outcome {
             _ if !IS_DIVIDED => JobOutcome::USE_GENERAL_PATH,
             PassOutcome::LEFT_TO_LAST_BLOCK => JobOutcome::DONE,
             PassOutcome::RECOVER_PART => JobOutcome::RECOVER_PART,
-            // The last block reads as one that is alone, so only the job still tells that the row is split.
-            _ if of_block.jobs.current.load().reader.size > 1 => JobOutcome::RECOVER_SLAB,
+            // The last block may have reset its `reader`, so only the job still shows that the row is split.
+            _ if block_memory.jobs.current.load().reader.size > 1 => JobOutcome::RECOVER_SLAB,
             _ => JobOutcome::USE_GENERAL_PATH,
         };
     }
     if IS_ASCENDING {
-        long.write_ascending(splitter, memory);
-    } else if long.row.has_flag(FastPathFlags::SORTED) {
-        return long.gather_in_leader(splitter, memory, &mut of_block.sort_arguments.gathered_counts);
+        long_row.write_ascending(splitter, memory);
+    } else if long_row.row.has_flag(FastPathFlags::SORTED) {
+        return long_row.gather_in_leader(splitter, memory, &mut block_memory.sort_arguments.gathered_counts);
     } else {
-        long.write_in_any_order(splitter, memory);
+        long_row.write_in_any_order(splitter, memory);
     }
-    if long.group().rank == 0 {
-        long.row.output().finish_row(rows.k - splitter.missing_items());
+    if long_row.group().rank == 0 {
+        long_row.row.output().finish_row(fast_params.k - splitter.missing_items());
     }
     JobOutcome::DONE
 }
 
-/// Notes the trouble with which [`select`] has ended. That is a step of its own, so that its code does not
-/// lie between those of every row.
+/// Stores the state that the general path needs after [`select`] has returned an outcome that
+/// [needs recovery](JobOutcome::needs_recovery). This is a separate step, so that its instructions are not
+/// placed among those that every row executes.
 ///
 /// # Safety
 ///
-/// One thread calls it, and nothing has been written to shared memory since.
+/// Only one thread may call this, and shared memory must not have been written since `select` returned.
 #[inline(always)]
 pub(in super::super) unsafe fn store_recovery_state<K: Key, const THREADS: u32>(
     parameter: Parameter<ServingParams>,
-    of_block: &mut ServingBlockMemory,
+    block_memory: &mut ServingBlockMemory,
 ) {
     let params = &parameter.get();
     let mut row = FastRow::<K, THREADS, false>::from_header(
         &params.fast_path,
         parameter,
-        &of_block.sort_arguments.row_header,
+        &block_memory.sort_arguments.row_header,
     );
     row.align();
-    let trouble =
+    let recovery_state =
         LongRow { row, reader: RowReader::SINGLE_BLOCK }.recovery_state(&LongRowMemory::new(params).bound);
-    of_block.split.recovery.store(trouble);
+    block_memory.split.recovery.store(recovery_state);
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// The blocks that select together. Each block of a split row is a group of its own.
+    /// Returns the blocks that select together. Each block of a split row forms a group by itself.
     #[inline(always)]
     fn group(&self) -> ServingGroup<THREADS, IN_CLUSTER> {
         if IN_CLUSTER {
@@ -187,28 +194,30 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         !IN_CLUSTER && self.reader.size > 1
     }
 
-    /// Keeps the candidates, and counts them until their splitter can be ranked, or this block's part
-    /// has ended otherwise.
+    /// Collects the candidates, and repeats passes over the row or over the candidates until the splitter can
+    /// be ranked or another outcome ends the search. The returned splitter is meaningful only for
+    /// [`PassOutcome::READY_TO_RANK`] and [`PassOutcome::ADD_PLATEAU_TIES`].
     ///
     /// # Safety
     ///
-    /// The stream has started, and the bound is known.
+    /// All threads of the group must call this together, after the stream has started and the filter has been
+    /// stored.
     #[inline(always)]
     unsafe fn find_splitter(
         &mut self,
         memory: &mut LongRowMemory,
-        of_block: &mut ServingBlockMemory,
+        block_memory: &mut ServingBlockMemory,
     ) -> (PassOutcome, LongRowSplitter) {
         let mut pass = 0;
-        let mut streams = true;
+        let mut should_stream = true;
         loop {
-            // Candidates that come from elsewhere have all found room.
-            let mut room = u32::MAX;
-            if streams {
+            // Candidates from the slab or from an earlier pass are known to fit.
+            let mut capacity = u32::MAX;
+            if should_stream {
                 self.collect_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);
                 if self.is_split() {
                     match self.publish_candidates(
-                        &of_block.split,
+                        &block_memory.split,
                         &memory.bound.filter,
                         &mut memory.slots.candidates,
                         &mut memory.counts,
@@ -225,20 +234,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                         }
                     }
                 } else {
-                    room = self.row.fast_params.long_rows.candidate_capacity;
+                    capacity = self.row.fast_params.long_rows.candidate_capacity;
                 }
             }
-            let (verdict, splitter) = self.evaluate_pass(pass, room, memory);
-            if (verdict == PassOutcome::READY_TO_RANK) | (verdict == PassOutcome::ADD_PLATEAU_TIES) {
-                return (verdict, splitter);
+            let (outcome, splitter) = self.evaluate_pass(pass, capacity, memory);
+            if (outcome == PassOutcome::READY_TO_RANK) | (outcome == PassOutcome::ADD_PLATEAU_TIES) {
+                return (outcome, splitter);
             }
-            // What follows clears what peers may still be reading.
+            // Every following step clears shared memory that peers may still be reading.
             self.group().sync();
-            if verdict == PassOutcome::USE_GENERAL_PATH {
-                return (verdict, splitter);
+            if outcome == PassOutcome::USE_GENERAL_PATH {
+                return (outcome, splitter);
             }
-            streams = verdict == PassOutcome::RETRY_WITH_NEW_BOUND;
-            if streams {
+            should_stream = outcome == PassOutcome::RETRY_WITH_NEW_BOUND;
+            if should_stream {
                 memory.counts.clear::<THREADS>();
                 block::sync();
                 self.start_stream(&mut memory.slots.rings);
@@ -248,10 +257,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     &mut memory.bound.filter,
                     &mut memory.slots.candidates,
                     &mut memory.counts.histogram,
-                    &mut of_block.exchange,
+                    &mut block_memory.exchange,
                 );
             }
-            // Opaque, so that the loop is not unrolled.
+            // The opaque value keeps the compiler from unrolling the loop.
             pass = opaque(pass + 1);
         }
     }

@@ -1,7 +1,10 @@
-//! A splitter with more keys than are ranked: outliers have stretched the range, or the scores are coarse.
+//! Narrows a splitter that has too many keys to rank. That happens if outliers have stretched the range of
+//! the buckets, or if the keys are coarsely quantised.
 //!
-//! Its keys are counted again, over their own range. The other candidates become +∞ or −∞ for that. If its
-//! keys are all equal, they become their negated preferences.
+//! The candidates are counted again, in buckets that cover only the range of the keys in the splitter. To
+//! keep the other candidates out of that range, the keys of better candidates are replaced with +∞, and those
+//! of worse candidates with −∞. If all keys in the splitter are equal, they are replaced with their negated
+//! tie-break preferences.
 
 use super::super::row::F32_ORDER;
 use super::LongRow;
@@ -15,31 +18,31 @@ use crate::select::serving::keys::BiasedMinMax;
 use crate::select::serving::memory::{GroupExchange, SharedCell};
 use crate::select::serving::thread_index;
 
-/// The part of the new range that lies on either side of the keys, so that the infinities have buckets of
-/// their own.
+/// The fraction of the new range that is left empty on each side of the keys, so that the infinities get
+/// buckets of their own.
 const RANGE_MARGIN: f32 = 1.0 / 64.0;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Replaces the keys of the candidates, their buckets and their counts.
+    /// Replaces the candidates' keys, stores a filter with finer buckets, and rebuilds the histogram.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, behind a barrier of the group. Another one follows.
+    /// All threads of the group must call this together, between two barriers of the group.
     #[inline(always)]
     pub(super) unsafe fn narrow_splitter(
         &self,
         splitter: LongRowSplitter,
-        noted_filter: &mut SharedCell<LongRowFilter>,
+        stored_filter: &mut SharedCell<LongRowFilter>,
         candidates: &mut SharedRegion<u64>,
         histogram: &mut SharedRegion<u32>,
         exchange: &mut GroupExchange,
     ) {
         begin_stage!("narrow");
-        let filter = noted_filter.load();
+        let filter = stored_filter.load();
         let slots = candidates.get_mut();
-        let own_slots = || strided(thread_index(), splitter.block_candidate_count, THREADS);
+        let thread_slots = || strided(thread_index(), splitter.block_candidate_count, THREADS);
         let mut extremes = BiasedMinMax::EMPTY;
-        for slot in own_slots() {
+        for slot in thread_slots() {
             let key = LongRowCandidate::from_word(slots.load(slot)).key;
             if filter.buckets.bucket_of(key) == splitter.bucket {
                 extremes.include(F32_ORDER.ordered(key.to_bits()), 0);
@@ -50,18 +53,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
         let BiasedMinMax { min, biased_max } = self.group().reduce_min_max(extremes, exchange);
         let are_tied = min == biased_max;
-        let [least, top] = if are_tied {
+        let [min_key, max_key] = if are_tied {
             [-(self.row.len as f32), 0.0]
         } else {
             [min, biased_max].map(|ordered| f32::from_bits(F32_ORDER.bits(ordered)))
         };
-        let span = top - least;
+        let span = max_key - min_key;
         let buckets =
-            LongRowBuckets::from_max_and_span(top + span * RANGE_MARGIN, span, 1.0 - 2.0 * RANGE_MARGIN);
+            LongRowBuckets::from_max_and_span(max_key + span * RANGE_MARGIN, span, 1.0 - 2.0 * RANGE_MARGIN);
         if thread_index() == 0 {
-            noted_filter.store(LongRowFilter { buckets, keys_were_replaced: true, ..filter });
+            stored_filter.store(LongRowFilter { buckets, keys_were_replaced: true, ..filter });
         }
-        for slot in own_slots() {
+        for slot in thread_slots() {
             let LongRowCandidate { key, index } = LongRowCandidate::from_word(slots.load(slot));
             let bucket = filter.buckets.bucket_of(key);
             let key = if bucket < splitter.bucket {

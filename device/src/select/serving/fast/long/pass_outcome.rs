@@ -1,5 +1,5 @@
-//! What the counts of the candidates say. One warp of each block decides, and all blocks of a cluster decide
-//! alike, since they read the same counts.
+//! Finds the splitter in the histogram of the candidates, and decides what to do after each pass. One warp of
+//! each block makes the decision. All blocks of a cluster read the same counts, so they decide the same way.
 
 use super::LongRow;
 use super::filter::{BUCKETS, LongRowFilter};
@@ -15,44 +15,48 @@ use crate::select::serving::memory::ClusterSums;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::FastPathParams;
 
-/// A row is streamed at most so often: with the sample's bound, with a looser one, and with the exact one
-/// that the counts of too many candidates give.
+/// The maximum number of times that a row is streamed. That allows for the sample's bound, a looser bound if
+/// too few keys pass, and an exact bound from the candidates' histogram if too many pass.
 const MAX_ROW_READS: u32 = 3;
-/// The most passes, including those over the candidates alone.
+/// The maximum number of passes, including those that only count the stored candidates again.
 const MAX_PASSES: u32 = 6;
 
-/// How a row goes on. It passes through shared memory, so it is a word.
+/// What a block does after a pass. This is a plain word because it is passed through shared memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct PassOutcome(u32);
 
 impl PassOutcome {
-    /// The keys of the splitter can be ranked.
+    /// The splitter has few enough keys to be ranked.
     pub(super) const READY_TO_RANK: Self = Self(0);
-    /// They are too many for that.
+    /// The splitter has too many keys to rank, so it must be [narrowed](super::narrow).
     const BUCKET_TOO_FULL: Self = Self(1);
-    /// There are too few candidates, or too many for the slots. The filter has a new bound.
+    /// There are fewer than `k` candidates, or more than the slots hold. A filter with a new bound has been
+    /// stored.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
     /// The row is left to the general path.
     pub(super) const USE_GENERAL_PATH: Self = Self(3);
-    /// Another block of the split row selects.
+    /// The row is split, and the block that finishes last will select from the candidates.
     pub(super) const LEFT_TO_LAST_BLOCK: Self = Self(4);
-    /// There are too few candidates, but the first bound lay just above a [plateau](super::plateau).
+    /// There are fewer than `k` candidates, but the first bound was just above a [plateau](super::plateau),
+    /// whose ties can make up the difference.
     pub(super) const ADD_PLATEAU_TIES: Self = Self(5);
-    /// The block cannot hand over its candidates of a split row.
+    /// The row is split, and this block cannot publish its candidates: it has found a NaN, or has too many.
     pub(super) const RECOVER_PART: Self = Self(6);
 }
 
-/// The bucket of the k-th key, as a block of the group sees it.
+/// The bucket that contains the k-th key, with the counts that one block needs to write its output.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowSplitter {
     pub(super) bucket: u32,
-    /// The group's keys in it, and how many of them are selected.
+    /// The number of candidates in the bucket, over the whole group.
     pub(super) count: u32,
+    /// The number of the bucket's candidates that are selected.
     pub(super) needed: u32,
-    /// How many keys the blocks of a lower rank have in better buckets, and in this one.
+    /// The number of candidates in better buckets, over the blocks of lower rank.
     pub(super) better_in_earlier_blocks: u32,
+    /// The number of candidates in this bucket, over the blocks of lower rank.
     pub(super) count_in_earlier_blocks: u32,
-    /// The candidates of this block.
+    /// The number of this block's candidates, in all buckets.
     pub(super) block_candidate_count: u32,
 }
 
@@ -66,18 +70,23 @@ impl LongRowSplitter {
         block_candidate_count: 0,
     };
 
-    /// One that is behind all buckets, so that all candidates are selected. If the row has fewer items than
-    /// `k`, it is so many buckets further behind: no register is free for that number.
+    /// Returns a splitter past the last bucket, so that all candidates are selected. `missing_items` is
+    /// encoded as the distance past the last bucket, because no register is free for it.
     #[inline(always)]
     pub(super) fn past_last_bucket(
         block_candidate_count: u32,
         better_in_earlier_blocks: u32,
-        missing: u32,
+        missing_items: u32,
     ) -> Self {
-        Self { bucket: BUCKETS + missing, better_in_earlier_blocks, block_candidate_count, ..Self::NONE }
+        Self {
+            bucket: BUCKETS + missing_items,
+            better_in_earlier_blocks,
+            block_candidate_count,
+            ..Self::NONE
+        }
     }
 
-    /// How many items the row has fewer than `k`.
+    /// Returns the number of items by which the row falls short of `k`.
     #[inline(always)]
     pub(super) fn missing_items(self) -> u32 {
         self.bucket.saturating_sub(BUCKETS)
@@ -85,64 +94,64 @@ impl LongRowSplitter {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Waits for the counts of the group, and judges this `pass`. A block has had `room` for so many
-    /// candidates.
+    /// Waits until the group has counted its candidates, finds the splitter, and decides how to continue.
+    /// `pass` counts from 0, and `capacity` is the number of candidates that each block was able to store.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted. The group has another barrier
-    /// before a block exits.
+    /// All threads of the group must call this together, after they have counted their candidates. The group
+    /// must pass another barrier before any of its blocks exits.
     #[inline(always)]
     pub(super) unsafe fn evaluate_pass(
         &self,
         pass: u32,
-        room: u32,
+        capacity: u32,
         LongRowMemory { bound, counts, sums, pass_result, slots, .. }: &mut LongRowMemory,
     ) -> (PassOutcome, LongRowSplitter) {
         begin_stage!("scan");
         let words = pass_result.get_mut();
         self.group().sync();
         let block_candidate_count = counts.candidate_count.get().load(0);
-        let of_member = self.sum_cluster_counts(counts, sums);
+        let member_counters = self.sum_cluster_counts(counts, sums);
         if thread_index() < WARP_SIZE {
             let k = self.row.fast_params.k;
             let bucket = find_bucket_of_rank::<8>(
                 if IN_CLUSTER { sums.total.get() } else { counts.histogram.get() },
                 k,
             );
-            let [most_kept, obstacles] = of_member
+            let [max_block_candidates, fallback_flag] = member_counters
                 .map(|count| if IN_CLUSTER { warp::reduce_max(warp::FULL_MASK, count) } else { count });
-            let is_decided = (obstacles == 0)
+            let can_be_ranked = (fallback_flag == 0)
                 & (bucket.index < BUCKETS)
-                & (most_kept <= room)
+                & (max_block_candidates <= capacity)
                 & (bucket.count <= FastPathParams::MAX_RANKED_KEYS);
-            let verdict = if is_decided {
+            let outcome = if can_be_ranked {
                 PassOutcome::READY_TO_RANK
-            } else if obstacles != 0 {
+            } else if fallback_flag != 0 {
                 PassOutcome::USE_GENERAL_PATH
             } else {
-                self.plan_next_pass(pass, bucket, most_kept > room, bound)
+                self.plan_next_pass(pass, bucket, max_block_candidates > capacity, bound)
             };
-            let ahead = if IN_CLUSTER {
+            let earlier_counts = if IN_CLUSTER {
                 Self::counts_in_earlier_blocks(bucket.index, sums.prefix.get())
             } else {
                 [0; 2]
             };
             if thread_index() == 0 {
-                words.store16(0, Vec16([verdict.0, bucket.index, bucket.count, k - bucket.count_before]));
+                words.store16(0, Vec16([outcome.0, bucket.index, bucket.count, k - bucket.count_before]));
                 if IN_CLUSTER {
-                    words.store16(4, Vec16([ahead[0], ahead[1], 0, 0]));
+                    words.store16(4, Vec16([earlier_counts[0], earlier_counts[1], 0, 0]));
                 }
             }
         } else if IS_ASCENDING {
             self.clear_bitmap(block_candidate_count, &mut slots.bitmap);
         }
         block::sync();
-        let Vec16([verdict, bucket, count, needed]) = words.load16(0);
+        let Vec16([outcome, bucket, count, needed]) = words.load16(0);
         let Vec16([better_in_earlier_blocks, count_in_earlier_blocks, ..]) =
             if IN_CLUSTER { words.load16(4) } else { Vec16([0; 4]) };
         (
-            PassOutcome(verdict),
+            PassOutcome(outcome),
             LongRowSplitter {
                 bucket,
                 count,
@@ -154,19 +163,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         )
     }
 
-    /// Adds up the histograms of a cluster. Returns in the first warp the candidates and the obstacles of a
-    /// block of the group, and of each block in some lane.
+    /// Sums the histograms of the cluster's blocks into `sums`.
+    ///
+    /// Each lane of the first warp gets the candidate count and the fallback flag of one block as its result,
+    /// such that the lanes together cover all blocks of the group. The other warps get zeros.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers of the group.
+    /// All threads of the block must call this together, between two barriers of the group.
     #[inline(always)]
     unsafe fn sum_cluster_counts(&self, counts: &LongRowCounts, sums: &mut ClusterSums) -> [u32; 2] {
         let group = self.group();
-        let mut of_member = [0; 2];
+        let mut member_counters = [0; 2];
         if thread_index() < WARP_SIZE {
-            // A block that is ahead already uses the other counters.
-            of_member = [&counts.candidate_count, &counts.fallback_flag]
+            // Read only these two counters. A faster peer may already be changing its other counters.
+            member_counters = [&counts.candidate_count, &counts.fallback_flag]
                 .map(|counter| group.load_from_lane_peer(counter.get(), 0));
         }
         if IN_CLUSTER {
@@ -179,29 +190,30 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
             block::sync();
         }
-        of_member
+        member_counters
     }
 
-    /// How many keys the blocks of a lower rank have in better buckets than that one, and in it, by their
-    /// `counts`.
+    /// Returns how many candidates the blocks of lower rank have in buckets better than `bucket`, and in
+    /// `bucket` itself. `counts` is the sum of those blocks' histograms.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together, behind [`sum_cluster_counts`](Self::sum_cluster_counts).
+    /// All lanes of a warp must call this together, after [`sum_cluster_counts`](Self::sum_cluster_counts).
     #[inline(always)]
     unsafe fn counts_in_earlier_blocks(bucket: u32, counts: ReadOnlyShared<u32>) -> [u32; 2] {
         let first = lane() * (BUCKETS / WARP_SIZE);
-        let fours = [0, 4].map(|at| counts.load16(first + at).0);
-        let before = bucket.saturating_sub(first) as usize;
-        let better = (0..8).map(|nth| if nth < before { fours[nth / 4][nth % 4] } else { 0 }).sum();
+        let vectors = [0, 4].map(|offset| counts.load16(first + offset).0);
+        let better_buckets = bucket.saturating_sub(first) as usize;
+        let better = (0..8).map(|i| if i < better_buckets { vectors[i / 4][i % 4] } else { 0 }).sum();
         [warp::reduce_add(warp::FULL_MASK, better), counts.load(bucket % BUCKETS)]
     }
 
-    /// The verdict on a `pass` that has not decided. Stores the filter for another stream.
+    /// Decides how to continue after a pass that did not give a splitter that can be ranked. If the row is to
+    /// be streamed again, this also stores the new filter.
     ///
     /// # Safety
     ///
-    /// All lanes of the first warp call it together, between two barriers.
+    /// All lanes of the first warp must call this together, between two barriers.
     #[inline(always)]
     unsafe fn plan_next_pass(
         &self,
@@ -210,30 +222,31 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         has_overflowed: bool,
         bound: &mut LongRowBoundMemory,
     ) -> PassOutcome {
-        let are_too_few = splitter.index >= BUCKETS;
-        if !are_too_few && !has_overflowed {
+        let has_too_few_candidates = splitter.index >= BUCKETS;
+        if !has_too_few_candidates && !has_overflowed {
             return if pass + 1 < MAX_PASSES {
                 PassOutcome::BUCKET_TOO_FULL
             } else {
                 PassOutcome::USE_GENERAL_PATH
             };
         }
-        // Any block's plateau counts, so that all decide alike even if keys have changed.
+        // A plateau in any block counts, so that all blocks decide the same way even if the keys have
+        // changed.
         let plateau = f32::from_bits(
             self.group().load_from_lane_peer(bound.sample_summary.words(), SampleSummary::PLATEAU_OFFSET),
         );
-        if are_too_few & (pass == 0) & (warp::ballot(warp::FULL_MASK, !plateau.is_nan()) != 0) {
+        if has_too_few_candidates & (pass == 0) & (warp::ballot(warp::FULL_MASK, !plateau.is_nan()) != 0) {
             return if has_overflowed {
                 PassOutcome::USE_GENERAL_PATH
             } else {
                 PassOutcome::ADD_PLATEAU_TIES
             };
         }
-        let filter = if are_too_few {
-            let sampled = bound.sample_summary.load();
-            sampled
+        let filter = if has_too_few_candidates {
+            let summary = bound.sample_summary.load();
+            summary
                 .filter_for_rank(
-                    (2 * rank_with_margin(sampled.expected_top_k_count)).wrapping_shl(pass),
+                    (2 * rank_with_margin(summary.expected_top_k_count)).wrapping_shl(pass),
                     &bound.sample_histogram,
                 )
                 .0
@@ -241,12 +254,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let buckets = bound.filter.load().buckets;
             LongRowFilter::new(buckets.lower_edge(splitter.index), buckets)
         };
-        // The other lanes have loaded what the first one replaces.
+        // Wait until all lanes have loaded the old filter before the first lane replaces it.
         warp::sync(warp::FULL_MASK);
         if thread_index() == 0 {
             bound.filter.store(filter);
         }
-        let will_fit = are_too_few
+        let will_fit = has_too_few_candidates
             || splitter.count_before + splitter.count <= self.row.fast_params.long_rows.candidate_capacity;
         if will_fit && pass + 1 < MAX_ROW_READS {
             PassOutcome::RETRY_WITH_NEW_BOUND

@@ -1,9 +1,12 @@
-//! A long row whose bound falls on a [plateau](super::super::plateau), so that too many keys would pass.
+//! Handles a long row whose bound falls on a [plateau](super::super::plateau), so that too many keys would
+//! pass.
 //!
-//! The bound is then raised just above the plateau. If fewer than `k` keys pass, all of them are selected,
-//! and each block reads its keys again, from the preferred end on, until it has the ties that are wanted.
-//! These are a large part of the row, so that is soon. The last block of a split row would read alone, so
-//! there the blocks make sure of that first.
+//! The bound is raised to just above the plateau. If fewer than `k` keys pass it, all of them are selected.
+//! Each block then reads its keys again, starting at the end that the tie-break prefers, until it has enough
+//! ties. The ties make up a large part of the row, so this search is usually short.
+//!
+//! In a split row, the last block has to search alone. The blocks therefore first check that there are enough
+//! ties near the preferred end.
 
 use super::super::plateau::{PlateauCounts, PlateauPortion};
 use super::super::row::{item_value_to_key, key_to_item_value};
@@ -29,56 +32,69 @@ use cluster_topk_abi::hash_u32;
 use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
-/// The keys that a thread reads at a time in the search for ties.
+/// The number of keys that a thread loads in each iteration of the search for ties.
 const KEYS_PER_THREAD: usize = 12;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Whether the sample has a plateau in the `bucket` of its bound. Then it opens the `filter` for the keys
-    /// above, unless the row is split and the ties are too far apart.
+    /// Returns whether the sample has a plateau in `bucket`, which is the bucket of its bound.
+    ///
+    /// If so, this stores a usable filter that passes only the keys above the plateau, and clears
+    /// `fallback_flag`. It does neither if the plateau is +∞, or if the row is split and has too few ties
+    /// near its preferred end.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once the sample is counted. It has no NaN.
+    /// All threads of the block must call this together, after the sample has been counted. The sample must
+    /// not contain a NaN.
     #[inline(always)]
     pub(super) unsafe fn try_bound_above_plateau(
         &self,
         columns: LongRowSampleColumns,
         (filter, bucket): (LongRowFilter, HistogramBucket),
         bound: &mut LongRowBoundMemory,
-        obstacles: &mut SharedRegion<u32>,
+        fallback_flag: &mut SharedRegion<u32>,
         exchange: &mut GroupExchange,
     ) -> bool {
         begin_stage!("plateau");
-        let sampled = bound.sample_summary.load();
-        let [first, second] = columns.map(|key| sampled.buckets().bucket_of(key) == bucket.index);
-        // Each lane shows a column of the bucket. A warp names the last one if most show the same.
-        let shown = key_to_item_value(if first { columns[0] } else { columns[1] });
-        let showing = warp::ballot(warp::FULL_MASK, first | second);
-        let last = warp::shuffle(warp::FULL_MASK, shown, highest_bit(showing) % WARP_SIZE);
-        let agreeing = warp::ballot(warp::FULL_MASK, shown == last).count_ones();
-        let names_a_key = (showing != 0) & (agreeing > (showing.count_ones() / 2).max(1));
-        let named =
-            if names_a_key { BiasedMinMax { min: last, biased_max: last } } else { BiasedMinMax::EMPTY };
-        let best = ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(named, exchange).min;
+        let summary = bound.sample_summary.load();
+        let [first_in_bucket, second_in_bucket] =
+            columns.map(|key| summary.buckets().bucket_of(key) == bucket.index);
+        // Each lane that has a column in the bucket proposes its key. A warp votes for the last proposal if
+        // the lanes with that key are at least two, and outnumber half of the proposing lanes.
+        let proposal = key_to_item_value(if first_in_bucket { columns[0] } else { columns[1] });
+        let proposing_lanes = warp::ballot(warp::FULL_MASK, first_in_bucket | second_in_bucket);
+        let last_proposal =
+            warp::shuffle(warp::FULL_MASK, proposal, highest_bit(proposing_lanes) % WARP_SIZE);
+        let agreeing_count = warp::ballot(warp::FULL_MASK, proposal == last_proposal).count_ones();
+        let has_vote = (proposing_lanes != 0) & (agreeing_count > (proposing_lanes.count_ones() / 2).max(1));
+        let vote = if has_vote {
+            BiasedMinMax { min: last_proposal, biased_max: last_proposal }
+        } else {
+            BiasedMinMax::EMPTY
+        };
+        let best_vote = ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(vote, exchange).min;
 
-        // If no warp has named a key, this is a NaN. No bound lies above +∞.
-        let plateau = item_value_to_key(best);
-        let opens = plateau < f32::INFINITY
+        // If no warp has voted, `plateau` is a NaN. The comparison rejects that, and also +∞, above which
+        // there is no bound.
+        let plateau = item_value_to_key(best_vote);
+        let is_usable = plateau < f32::INFINITY
             && (!self.is_split() || self.has_ties_near_preferred_end(plateau, exchange));
-        if opens & (thread_index() == 0) {
-            bound.filter.store(LongRowFilter::new(item_value_to_key(best - 1), filter.buckets));
-            bound.sample_summary.store(SampleSummary { plateau, ..sampled });
-            obstacles.get_mut().store(0, 0);
+        if is_usable & (thread_index() == 0) {
+            bound.filter.store(LongRowFilter::new(item_value_to_key(best_vote - 1), filter.buckets));
+            bound.sample_summary.store(SampleSummary { plateau, ..summary });
+            fallback_flag.get_mut().store(0, 0);
         }
         block::sync();
         !plateau.is_nan()
     }
 
-    /// Whether the row needs no ties, or a sample of single keys shows `k` of them near its preferred end.
+    /// Returns whether a sample of single keys indicates at least `k` ties near the end of the row that the
+    /// tie-break prefers. Also returns true if the plateau is −∞ and the call skips −∞, because no ties are
+    /// needed then.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this together.
     #[inline(always)]
     unsafe fn has_ties_near_preferred_end(&self, plateau: f32, exchange: &mut GroupExchange) -> bool {
         let row = &self.row;
@@ -86,108 +102,119 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             return true;
         }
         let step = (row.len / THREADS).min(TIE_SEARCH_KEYS_PER_THREAD);
-        let nth = thread_index() * step + hash_to_range(hash_u32(thread_index()), step);
-        let [key] = row.load_normalized_keys([row.preference().index_of(nth)]);
-        #[allow(clippy::float_cmp, reason = "ties are exact")]
+        let preference = thread_index() * step + hash_to_range(hash_u32(thread_index()), step);
+        let [key] = row.load_normalized_keys([row.preference().index_of(preference)]);
+        #[allow(clippy::float_cmp, reason = "a tie means exact equality")]
         let (_, ties) = exchange.team::<THREADS>().exclusive_sum((key == plateau).into());
         ties >= rank_with_margin(row.fast_params.k as f32 * reciprocal(step as f32))
     }
 
-    /// Adds the selected ties to the candidates, which are too few. Returns a splitter behind them all.
+    /// Adds the selected ties to the candidates, of which the group has fewer than `k`.
+    ///
+    /// Returns [`PassOutcome::READY_TO_RANK`] with a splitter that selects all candidates. If the k-th key is
+    /// not on the plateau, or the slots cannot hold `k` items, returns [`PassOutcome::USE_GENERAL_PATH`].
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, with the splitter of [`PassOutcome::ADD_PLATEAU_TIES`].
+    /// All threads of the group must call this together, with the splitter of
+    /// [`PassOutcome::ADD_PLATEAU_TIES`].
     #[inline(always)]
     pub(super) unsafe fn add_ties(
         &self,
         LongRowSplitter { block_candidate_count, needed, .. }: LongRowSplitter,
-        LongRowMemory { bound, plateau_counts: record, slots, .. }: &mut LongRowMemory,
+        LongRowMemory { bound, plateau_counts, slots, .. }: &mut LongRowMemory,
         exchange: &mut GroupExchange,
     ) -> (PassOutcome, LongRowSplitter) {
         begin_stage!("ties");
         let plateau = bound.sample_summary.load().plateau;
         let is_neg_infinity = plateau == f32::NEG_INFINITY;
-        let are_absent = is_neg_infinity & self.row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY);
-        // The ties may take the place of the rings. Together with the block's candidates they are at most
-        // `k`.
-        let have_room = self.row.fast_params.k <= self.row.parameter.get().plan.slot_capacity;
-        let wanted = if have_room & !are_absent { needed } else { 0 };
+        let skips_ties = is_neg_infinity & self.row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY);
+        // The ties may overwrite the rings. The block's candidates and ties together number at most `k`.
+        let ties_fit = self.row.fast_params.k <= self.row.parameter.get().plan.slot_capacity;
+        let max_ties = if ties_fit & !skips_ties { needed } else { 0 };
         let tie_count =
-            self.collect_ties(plateau, block_candidate_count, wanted, &mut slots.candidates, exchange);
+            self.collect_ties(plateau, block_candidate_count, max_ties, &mut slots.candidates, exchange);
         block::sync();
-        let share = PlateauPortion::from_counts(
+        let portion = PlateauPortion::from_counts(
             &self.row,
             self.group(),
             PlateauCounts { better_count: block_candidate_count, tie_count, is_neg_infinity },
-            record,
+            plateau_counts,
         );
-        if !(share.contains_kth_key & have_room) {
-            // The general path clears what peers may still be reading.
+        if !(portion.contains_kth_key & ties_fit) {
+            // The general path clears shared memory that peers may still be reading.
             self.group().sync();
             return (PassOutcome::USE_GENERAL_PATH, LongRowSplitter::NONE);
         }
-        let kept = block_candidate_count + share.selected_ties;
+        let candidate_count = block_candidate_count + portion.selected_ties;
         if IS_ASCENDING {
             if thread_index() >= WARP_SIZE {
-                self.clear_bitmap(kept, &mut slots.bitmap);
+                self.clear_bitmap(candidate_count, &mut slots.bitmap);
             }
             block::sync();
         }
         (
             PassOutcome::READY_TO_RANK,
-            LongRowSplitter::past_last_bucket(kept, share.items_in_earlier_blocks, share.missing_items),
+            LongRowSplitter::past_last_bucket(
+                candidate_count,
+                portion.items_in_earlier_blocks,
+                portion.missing_items,
+            ),
         )
     }
 
-    /// Puts up to `wanted` of this block's ties into the slots from `first_slot` on, in the order of
-    /// preference. Returns their number.
+    /// Stores up to `max_ties` of this block's ties as candidates, in order of tie-break preference, starting
+    /// at `first_slot`. Returns the number of ties stored.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. Nobody uses these slots.
+    /// All threads of the block must call this together, and no thread may be using the slots from
+    /// `first_slot` on.
     #[inline(always)]
     unsafe fn collect_ties(
         &self,
         plateau: f32,
         first_slot: u32,
-        wanted: u32,
+        max_ties: u32,
         candidates: &mut SharedRegion<u64>,
         exchange: &mut GroupExchange,
     ) -> u32 {
         let row = &self.row;
-        let (first_index, keys) = self.block_key_span();
-        let from = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
-        let to = first_index.wrapping_add(keys).min(row.len);
-        let index_of = |nth: u32| from + row.preference().with_len(to - from).index_of(nth);
+        let (first_index, key_count) = self.block_key_span();
+        let start = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
+        let end = first_index.wrapping_add(key_count).min(row.len);
+        let index_of = |preference: u32| start + row.preference().with_len(end - start).index_of(preference);
 
-        let mut found = 0;
-        let mut done = 0;
-        while (found < wanted) & (done < to - from) {
-            // A warp takes adjacent keys, of which its lanes take one each in turn.
-            let first = done + thread_index() / WARP_SIZE * WARP_SIZE * KEYS_PER_THREAD as u32 + lane();
-            let numbers: [u32; KEYS_PER_THREAD] = from_fn(|nth| first + nth as u32 * WARP_SIZE);
-            let keys = row.load_normalized_keys(numbers.map(|nth| index_of(nth.min(to - from - 1))));
-            #[allow(clippy::float_cmp, reason = "ties are exact")]
-            let is_tie = |nth: usize| (numbers[nth] < to - from) & (keys[nth] == plateau);
-            let marks = (0..KEYS_PER_THREAD).fold(0, |marks, nth| marks | u32::from(is_tie(nth)) << nth);
+        let mut found_ties = 0;
+        let mut searched_keys = 0;
+        while (found_ties < max_ties) & (searched_keys < end - start) {
+            // Each warp takes a contiguous range of keys, which is striped across its lanes.
+            let first =
+                searched_keys + thread_index() / WARP_SIZE * WARP_SIZE * KEYS_PER_THREAD as u32 + lane();
+            let preferences: [u32; KEYS_PER_THREAD] = from_fn(|i| first + i as u32 * WARP_SIZE);
+            let keys = row.load_normalized_keys(
+                preferences.map(|preference| index_of(preference.min(end - start - 1))),
+            );
+            #[allow(clippy::float_cmp, reason = "a tie means exact equality")]
+            let is_tie = |i: usize| (preferences[i] < end - start) & (keys[i] == plateau);
+            let tie_mask = (0..KEYS_PER_THREAD).fold(0, |tie_mask, i| tie_mask | u32::from(is_tie(i)) << i);
 
-            let (before, of_block) = exchange.team::<THREADS>().exclusive_sum(marks.count_ones());
-            let mut next = found + warp::shuffle(warp::FULL_MASK, before, 0);
-            // Opaque, so that the loop is not unrolled.
-            for nth in strided(0, opaque(if next < wanted { KEYS_PER_THREAD as u32 } else { 0 }), 1) {
-                let is_tie = marks >> nth & 1 != 0;
+            let (earlier_ties, block_ties) = exchange.team::<THREADS>().exclusive_sum(tie_mask.count_ones());
+            let mut next_rank = found_ties + warp::shuffle(warp::FULL_MASK, earlier_ties, 0);
+            // The opaque value keeps the compiler from unrolling the loop.
+            for i in strided(0, opaque(if next_rank < max_ties { KEYS_PER_THREAD as u32 } else { 0 }), 1) {
+                let is_tie = tie_mask >> i & 1 != 0;
                 let lanes = warp::ballot(warp::FULL_MASK, is_tie);
-                let place = next + (lanes & warp::lanes_below()).count_ones();
-                if is_tie & (place < wanted) {
-                    let tie = LongRowCandidate { key: plateau, index: index_of(first + nth * WARP_SIZE) };
-                    candidates.get_mut().store(first_slot + place, tie.to_word());
+                let tie_rank = next_rank + (lanes & warp::lanes_below()).count_ones();
+                if is_tie & (tie_rank < max_ties) {
+                    let tie = LongRowCandidate { key: plateau, index: index_of(first + i * WARP_SIZE) };
+                    candidates.get_mut().store(first_slot + tie_rank, tie.to_word());
                 }
-                next += lanes.count_ones();
+                next_rank += lanes.count_ones();
             }
-            found += of_block;
-            done += THREADS * KEYS_PER_THREAD as u32;
+            found_ties += block_ties;
+            searched_keys += THREADS * KEYS_PER_THREAD as u32;
         }
-        found.min(wanted)
+        found_ties.min(max_ties)
     }
 }

@@ -1,9 +1,10 @@
-//! What a block tries if the first bound of a long row is of no use. All blocks of the row take the same
-//! steps, since they have the same sample.
+//! Looks for a better bound if the first bound of a long row is unusable, or if the sample of a split row is
+//! [correlated](crate::select::serving::split::correlation). All blocks of the row have the same sample, so
+//! they take the same steps:
 //!
-//! * A bound on a [plateau](super::plateau) is raised above it.
-//! * A split row gets a sample of single keys, which is [certain](crate::select::serving::split::correlation).
-//! * The sample is counted again over the range around the bound.
+//! * If the bound is on a [plateau](super::plateau), it is raised above the plateau.
+//! * A split row gets a new sample of single keys, which correlation between adjacent keys cannot distort.
+//! * Otherwise the sample is counted again, in finer buckets around the bound.
 
 use super::LongRow;
 use super::filter::{BUCKETS, LongRowFilter};
@@ -22,50 +23,59 @@ use crate::select::serving::thread_index;
 use cluster_topk_abi::hash_u32;
 use core::array::from_fn;
 
-/// The most times that a sample is counted again.
+/// The maximum number of times that the sample's histogram is rebuilt.
 const MAX_RECOUNTS: u32 = 3;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Whether the columns that pass a filter cast doubt on the sample.
+    /// Returns whether the columns that pass `filter` are concentrated in so few runs of adjacent keys that
+    /// the sample is [unreliable](crate::select::serving::split::correlation).
     ///
     /// # Safety
     ///
-    /// That of [`is_sample_correlated`].
+    /// All threads of the block must call this together, after a barrier that follows the clearing of
+    /// `correlation_count`.
     #[inline(always)]
     pub(super) unsafe fn is_sample_correlated(
         &self,
         columns: LongRowSampleColumns,
         filter: LongRowFilter,
-        pairs: &mut SharedRegion<u32>,
+        correlation_count: &mut SharedRegion<u32>,
     ) -> bool {
         let passing = columns.into_iter().map(|key| u32::from(key >= -filter.negated_bound)).sum();
-        is_sample_correlated(passing, THREADS / LANES_PER_RUN, pairs)
+        is_sample_correlated(passing, THREADS / LANES_PER_RUN, correlation_count)
     }
 
-    /// Stores another filter. It is closed if none is of use.
+    /// Looks for a better bound, and stores its filter. If no usable bound is found, the stored filter is
+    /// marked unusable.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, behind [`find_bound`](Self::find_bound).
+    /// All threads of the block must call this together, after [`find_bound`](Self::find_bound).
     #[inline(always)]
     pub(super) unsafe fn retry_bound(
         &self,
         mut columns: LongRowSampleColumns,
         bound: &mut LongRowBoundMemory,
-        obstacles: &mut SharedRegion<u32>,
+        fallback_flag: &mut SharedRegion<u32>,
         exchange: &mut GroupExchange,
     ) {
         let mut recounts = 0;
         let mut step = self.sample_step();
         loop {
-            let sampled = bound.sample_summary.load();
-            let (filter, bucket) = sampled
-                .filter_for_rank(rank_with_margin(sampled.expected_top_k_count), &bound.sample_histogram);
-            let has_ended = sampled.max.is_nan()
+            let summary = bound.sample_summary.load();
+            let (filter, bucket) = summary
+                .filter_for_rank(rank_with_margin(summary.expected_top_k_count), &bound.sample_histogram);
+            let is_finished = summary.max.is_nan()
                 || self.admits_too_many(bucket, step)
-                    && self.try_bound_above_plateau(columns, (filter, bucket), bound, obstacles, exchange)
+                    && self.try_bound_above_plateau(
+                        columns,
+                        (filter, bucket),
+                        bound,
+                        fallback_flag,
+                        exchange,
+                    )
                 || recounts == MAX_RECOUNTS;
-            if has_ended {
+            if is_finished {
                 return;
             }
             begin_stage!("recount");
@@ -74,15 +84,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 columns = self.sample_single_keys(step);
                 self.sample_range(columns, exchange)
             } else {
-                range_around_bound(sampled, &bound.sample_histogram)
+                range_around_bound(summary, &bound.sample_histogram)
             };
             block::sync();
             clear_small_region(&mut bound.sample_histogram);
             block::sync();
-            // Opaque, so that the loop is not unrolled.
+            // The opaque value keeps the compiler from unrolling the loop.
             recounts = opaque(recounts + 1);
-            let too_far = if recounts == MAX_RECOUNTS { u32::MAX } else { FIRST_SKEWED_BUCKET };
-            self.count_sample(columns, range, [step, too_far], bound, obstacles);
+            let first_rejected_bucket = if recounts == MAX_RECOUNTS { u32::MAX } else { FIRST_SKEWED_BUCKET };
+            self.count_sample(columns, range, [step, first_rejected_bucket], bound, fallback_flag);
             block::sync();
             if bound.filter.load().is_usable {
                 return;
@@ -90,56 +100,60 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// The greatest step whose candidates are expected to take at most half of their room.
+    /// Returns the step for a sample of single keys: the largest step for which the candidates are expected
+    /// to fill at most half of their capacity, but no less than the step of the first sample.
     ///
-    /// Each single key is a request of its own to the cache, and all blocks ask for the same ones. With the
-    /// first sample's step, that takes longer than to read a row of millions of keys.
+    /// The sample should be sparse because each key is a separate request to the cache, and all blocks
+    /// request the same keys. With the first sample's step, that would take longer than reading a row of
+    /// millions of keys.
     #[inline(always)]
     fn single_key_sample_step(&self) -> u32 {
-        let rows = &self.row.fast_params;
-        let room = self
+        let fast_params = &self.row.fast_params;
+        let capacity = self
             .row
             .parameter
             .get()
             .plan
             .slab_capacity
-            .min(rows.long_rows.candidate_capacity * self.reader.size);
-        // A safe rank leaves k + 4 √(k × step) + 5 × step keys, which is at most 3 × k + 7 × step.
-        let sparsest = (room / 2).saturating_sub(3 * rows.k) / 7;
-        sparsest.min(self.row.len / (4 * THREADS)).max(self.sample_step())
+            .min(fast_params.long_rows.candidate_capacity * self.reader.size);
+        // The rank from `rank_with_margin` admits k + 4 √(k × step) + 5 × step keys, which is at most
+        // 3 × k + 7 × step.
+        let max_step = (capacity / 2).saturating_sub(3 * fast_params.k) / 7;
+        max_step.min(self.row.len / (4 * THREADS)).max(self.sample_step())
     }
 
-    /// The columns of a sample that has one key of each `step`. The keys of a column lie far apart, so that
-    /// the best keys of a sorted row do not hide each other.
+    /// Samples one key in every `step`, and returns this thread's columns. The keys of a column are far
+    /// apart, so that the best keys of a sorted row end up in different columns.
     #[inline(always)]
     fn sample_single_keys(&self, step: u32) -> LongRowSampleColumns {
         let len = self.row.len;
         let mut columns = [f32::NEG_INFINITY; 2];
         for first in strided(thread_index() * step, len, 4 * THREADS * step) {
-            let indices: [u32; 4] = from_fn(|nth| {
-                let start = first + nth as u32 * THREADS * step;
+            let indices: [u32; 4] = from_fn(|i| {
+                let start = first + i as u32 * THREADS * step;
                 start + hash_to_range(hash_u32(start), step)
             });
             let keys = self.row.load_normalized_keys(indices.map(|index| index.min(len - 1)));
-            let key = |nth: usize| if indices[nth] < len { keys[nth] } else { f32::NEG_INFINITY };
-            columns = from_fn(|nth| max_or_nan(columns[nth], max_or_nan(key(nth), key(nth + 2))));
+            let key = |i: usize| if indices[i] < len { keys[i] } else { f32::NEG_INFINITY };
+            columns = from_fn(|i| max_or_nan(columns[i], max_or_nan(key(i), key(i + 2))));
         }
         columns
     }
 }
 
-/// The range from below twice the rank of the bound to above an eighth of it.
+/// Returns the `[min, max]` of a narrower range for the sample's histogram. It extends from just below the
+/// key at twice the bound's rank to just above the key at an eighth of that rank.
 ///
 /// # Safety
 ///
-/// All lanes of a warp call it together, behind the barrier that has followed the counting.
+/// All lanes of a warp must call this together, after a barrier that follows the counting of the sample.
 #[inline(always)]
-unsafe fn range_around_bound(sampled: SampleSummary, histogram: &SharedRegion<u32>) -> [f32; 2] {
-    let (rank, buckets) = (rank_with_margin(sampled.expected_top_k_count), sampled.buckets());
+unsafe fn range_around_bound(summary: SampleSummary, histogram: &SharedRegion<u32>) -> [f32; 2] {
+    let (rank, buckets) = (rank_with_margin(summary.expected_top_k_count), summary.buckets());
     let [low, high] =
         [2 * rank, rank / 8 + 1].map(|rank| find_bucket_of_rank::<8>(histogram.get(), rank).index);
     [
-        if low + 1 < BUCKETS - 1 { buckets.lower_edge(low + 1) } else { sampled.min },
-        if (1..BUCKETS).contains(&high) { buckets.lower_edge(high - 1) } else { sampled.max },
+        if low + 1 < BUCKETS - 1 { buckets.lower_edge(low + 1) } else { summary.min },
+        if (1..BUCKETS).contains(&high) { buckets.lower_edge(high - 1) } else { summary.max },
     ]
 }

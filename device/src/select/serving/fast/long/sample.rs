@@ -1,8 +1,11 @@
-//! The sample of a long row, and the bound that it gives.
+//! Takes a sample of a long row's keys, and estimates the bound from it.
 //!
-//! All blocks of a row take the same sample, so they get the same bound without an exchange. A thread keeps
-//! the best key of each of two *columns*. That hardly loosens the bound of independent keys. If adjacent keys
-//! resemble each other, a sample is less certain, and then it doubles the margin.
+//! All blocks of a row take the same sample, so they arrive at the same bound without communicating.
+//!
+//! In each *round*, a thread loads four adjacent keys. The first two belong to the thread's first *column*,
+//! and the other two to its second. Only the best key of each column is counted. For independent keys, that
+//! hardly loosens the bound. If adjacent keys are correlated, the sample is less reliable, but then counting
+//! only one key of each pair doubles the safety margin.
 
 use super::super::buckets::ROUNDING_BIAS;
 use super::super::row::F32_ORDER;
@@ -27,15 +30,16 @@ use cluster_topk_abi::hash_u32;
 use core::array::from_fn;
 
 const COLUMNS_PER_THREAD: usize = 2;
-/// With a bound from this bucket on, a few great keys have stretched the range, as among probabilities. Most
-/// candidates would share a bucket.
+/// A bound in this bucket or a later one means that a few large keys have stretched the range, as happens
+/// with probabilities. Most candidates would then share one bucket.
 pub(super) const FIRST_SKEWED_BUCKET: u32 = BUCKETS - BUCKETS / 16;
 
-/// The best key of each of a thread's columns, or a NaN.
+/// The best normalised key in each of a thread's [columns](self), or a NaN if the column contains one.
 pub(super) type LongRowSampleColumns = [f32; COLUMNS_PER_THREAD];
 
-/// A thread's keys of the first rounds. Their loads may still be under way.
+/// The keys that a thread samples in the first rounds. Their loads may still be in flight.
 pub(super) struct LongRowSample {
+    /// One key in every `step` is sampled.
     step: u32,
     rounds: [SampleRound; ROUNDS_IN_FLIGHT],
 }
@@ -46,14 +50,15 @@ struct SampleRound {
     is_valid: bool,
 }
 
-/// What a bound follows from, besides the counts of the sample.
+/// The values that, together with the sample's histogram, determine the bound.
 #[derive(Clone, Copy)]
 pub(super) struct SampleSummary {
     pub(super) min: f32,
     pub(super) max: f32,
-    /// How many of the `k` best keys the sample is expected to have.
+    /// The expected number of the row's `k` best keys that are in the sample.
     pub(super) expected_top_k_count: f32,
-    /// The key just below the first bound, if that is a [plateau](super::plateau). Otherwise a NaN.
+    /// The key of the [plateau](super::plateau) just below the first bound, or a NaN if there is no such
+    /// plateau.
     pub(super) plateau: f32,
 }
 
@@ -75,17 +80,18 @@ impl SharedCellValue for SampleSummary {
     }
 }
 
-/// The rank of the sampled key that bounds the `k` best, of which a sample has so many in the `mean`. That
-/// count is Poisson's, and the rank has four standard deviations to spare.
+/// Returns the rank of the sampled key to use as the bound, if the sample is expected to contain `mean` of
+/// the row's `k` best keys. The actual number has a Poisson distribution, so the rank includes a margin of
+/// four standard deviations, plus 5.
 #[inline(always)]
 pub(super) fn rank_with_margin(mean: f32) -> u32 {
-    // Half of the exponent gives a root that is at most 6 % too great.
+    // Halving the exponent gives a square root that is at most 6 % too large.
     let root = f32::from_bits((mean.to_bits() + 1f32.to_bits()) >> 1);
     multiply_add(root, 4.0, mean + (5.0 + ROUNDING_BIAS)).to_bits() - ROUNDING_BIAS.to_bits()
 }
 
 impl SampleSummary {
-    /// The word of the plateau, which peers read.
+    /// The offset of `plateau` in the stored words, for peers that read only this field.
     pub(super) const PLATEAU_OFFSET: u32 = 3;
 
     #[inline(always)]
@@ -93,11 +99,12 @@ impl SampleSummary {
         LongRowBuckets::from_max_and_span(self.max, self.max - self.min, 1.0)
     }
 
-    /// The filter for the keys up to the sampled one of `rank`, and that one's bucket.
+    /// Returns a filter that passes the best `rank` sampled keys, and the bucket of the sample's histogram
+    /// that contains the key of that rank.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together, behind the barrier that has followed the counting.
+    /// All lanes of a warp must call this together, after a barrier that follows the counting of the sample.
     #[inline(always)]
     pub(super) unsafe fn filter_for_rank(
         self,
@@ -106,15 +113,20 @@ impl SampleSummary {
     ) -> (LongRowFilter, HistogramBucket) {
         let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
         let bound = self.buckets().lower_edge(bucket.index);
-        let least = if bucket.index < BUCKETS - 1 { bound } else { self.min };
-        // A thin sample may have none of the k best, so the candidates' buckets then reach beyond its top.
-        let span = (self.max - least) * (16.0 * reciprocal(self.expected_top_k_count)).clamp(1.0, 4.0);
-        (LongRowFilter::new(bound, LongRowBuckets::from_max_and_span(least + span, span, 1.0)), bucket)
+        let min_candidate = if bucket.index < BUCKETS - 1 { bound } else { self.min };
+        // A sparse sample may miss all of the `k` best keys, so the candidates' buckets then extend above its
+        // maximum.
+        let span =
+            (self.max - min_candidate) * (16.0 * reciprocal(self.expected_top_k_count)).clamp(1.0, 4.0);
+        (
+            LongRowFilter::new(bound, LongRowBuckets::from_max_and_span(min_candidate + span, span, 1.0)),
+            bucket,
+        )
     }
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// The position behind the last four keys that may be sampled.
+    /// Returns the position just past the last aligned group of four keys that may be sampled.
     #[inline(always)]
     fn sample_end_position(&self) -> u32 {
         self.row.end_position() & !3
@@ -127,28 +139,30 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     #[inline(always)]
     fn load_round(&self, round: u32, step: u32) -> SampleRound {
-        // One hash serves all rounds of a thread.
-        let of_first_round = thread::index() / (KEYS_PER_RUN / 4);
-        let hash = hash_u32(!of_first_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
-        let run = (round * (4 * THREADS / KEYS_PER_RUN) + of_first_round) * step + hash_to_range(hash, step);
-        let at = run * KEYS_PER_RUN + 4 * thread::index() % KEYS_PER_RUN;
-        // What lies before the row may be anything, such as NaNs.
-        let at = if round == 0 { at.max(self.row.head_len.next_multiple_of(4)) } else { at };
+        // A thread computes one hash, and derives the hash of each round from it with a multiplication.
+        let run_in_round = thread::index() / (KEYS_PER_RUN / 4);
+        let hash = hash_u32(!run_in_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
+        let run = (round * (4 * THREADS / KEYS_PER_RUN) + run_in_round) * step + hash_to_range(hash, step);
+        let position = run * KEYS_PER_RUN + 4 * thread::index() % KEYS_PER_RUN;
+        // Skip the head, which may hold anything, including NaNs.
+        let position =
+            if round == 0 { position.max(self.row.head_len.next_multiple_of(4)) } else { position };
         SampleRound {
-            keys: load_four_keys(self.row.keys_by_position(), at, self.sample_end_position()),
-            is_valid: at < self.sample_end_position(),
+            keys: load_four_keys(self.row.keys_by_position(), position, self.sample_end_position()),
+            is_valid: position < self.sample_end_position(),
         }
     }
 
-    /// One of so many keys is sampled.
+    /// Returns the sampling step: one key in every `step` is sampled.
     #[inline(always)]
     pub(super) fn sample_step(&self) -> u32 {
-        let long = &self.row.fast_params.long_rows;
-        let planned = if self.reader.size > 1 { long.multi_block_sample_step } else { long.sample_step };
-        planned.min(self.row.end_position() / (4 * THREADS))
+        let long_params = &self.row.fast_params.long_rows;
+        let planned_step =
+            if self.reader.size > 1 { long_params.multi_block_sample_step } else { long_params.sample_step };
+        planned_step.min(self.row.end_position() / (4 * THREADS))
     }
 
-    /// Starts the loads of the first rounds. Every thread has keys in the very first.
+    /// Starts the loads of the first rounds of the sample. In round 0, every thread has valid keys.
     #[inline(always)]
     pub(super) fn load_sample(&self) -> LongRowSample {
         begin_stage!("long");
@@ -164,124 +178,134 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         LongRowSample { step, rounds }
     }
 
+    /// Loads the remaining rounds of the sample, and returns the best key in each of this thread's columns.
     #[inline(always)]
     fn reduce_to_columns(&self, LongRowSample { step, rounds }: LongRowSample) -> LongRowSampleColumns {
         let best_of = |round: SampleRound| -> LongRowSampleColumns {
-            let key = |nth| self.row.normalize_key(key_bits_in_vector::<K>(round.keys, nth));
+            let key = |i| self.row.normalize_key(key_bits_in_vector::<K>(round.keys, i));
             from_fn(|column| max_or_nan(key(2 * column), key(2 * column + 1)))
         };
         let mut best = best_of(rounds[0]);
         let mut add = |round: SampleRound| {
             if round.is_valid {
-                let of_round = best_of(round);
-                best = from_fn(|column| max_or_nan(best[column], of_round[column]));
+                let round_best = best_of(round);
+                best = from_fn(|column| max_or_nan(best[column], round_best[column]));
             }
         };
         if self.has_round(1, step) {
             rounds[1..].iter().copied().for_each(&mut add);
-            let mut next = ROUNDS_IN_FLIGHT as u32;
-            while self.has_round(next, step) {
-                from_fn::<_, ROUNDS_IN_FLIGHT, _>(|nth| self.load_round(next + nth as u32, step))
+            let mut next_round = ROUNDS_IN_FLIGHT as u32;
+            while self.has_round(next_round, step) {
+                from_fn::<_, ROUNDS_IN_FLIGHT, _>(|i| self.load_round(next_round + i as u32, step))
                     .into_iter()
                     .for_each(&mut add);
-                next = opaque(next + ROUNDS_IN_FLIGHT as u32);
+                next_round = opaque(next_round + ROUNDS_IN_FLIGHT as u32);
             }
         }
         best
     }
 
-    /// The least and the greatest column of the block. The latter is a NaN if any is.
-    /// [Huge](super::Row::huge) keys do not count.
+    /// Returns the minimum and the maximum of the block's columns, ignoring
+    /// [outliers](super::super::row::FastRow::outlier_magnitude). The maximum is a NaN if any column is a
+    /// NaN.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this together.
     #[inline(always)]
     pub(super) unsafe fn sample_range(
         &self,
         [first, second]: LongRowSampleColumns,
         exchange: &mut GroupExchange,
     ) -> [f32; 2] {
-        let huge = self.row.outlier_magnitude();
-        let top = max_or_nan(first, second);
-        let top = if top >= huge { -huge } else { top };
-        let least = if first < second { first } else { second };
-        let least = if least > -huge { least } else { huge };
-        let [min, biased_max] = [least, top].map(|key| F32_ORDER.ordered(key.to_bits()));
+        let outlier_magnitude = self.row.outlier_magnitude();
+        let max_key = max_or_nan(first, second);
+        let max_key = if max_key >= outlier_magnitude { -outlier_magnitude } else { max_key };
+        let min_key = if first < second { first } else { second };
+        let min_key = if min_key > -outlier_magnitude { min_key } else { outlier_magnitude };
+        let [min, biased_max] = [min_key, max_key].map(|key| F32_ORDER.ordered(key.to_bits()));
         let BiasedMinMax { min, biased_max } = ServingGroup::<THREADS, false>::SINGLE_BLOCK
             .reduce_min_max(BiasedMinMax { min, biased_max }, exchange);
         [min, biased_max].map(|ordered| f32::from_bits(F32_ORDER.bits(ordered)))
     }
 
-    /// Finds the bound of the first sample, and notes the row.
+    /// Finds the bound from the first sample and stores its filter. Also stores the row's header. Returns
+    /// this thread's columns, in case the bound has to be retried.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the clearing of the counts.
+    /// All threads of the block must call this together, after a barrier that follows the clearing of the
+    /// counts.
     #[inline(always)]
     pub(super) unsafe fn find_bound(
         &self,
         sample: LongRowSample,
         bound: &mut LongRowBoundMemory,
-        obstacles: &mut SharedRegion<u32>,
-        of_block: &mut ServingBlockMemory,
+        fallback_flag: &mut SharedRegion<u32>,
+        block_memory: &mut ServingBlockMemory,
     ) -> LongRowSampleColumns {
         begin_stage!("bound");
         let step = sample.step;
         let columns = self.reduce_to_columns(sample);
-        let range = self.sample_range(columns, &mut of_block.exchange);
-        self.count_sample(columns, range, [step, FIRST_SKEWED_BUCKET], bound, obstacles);
+        let range = self.sample_range(columns, &mut block_memory.exchange);
+        self.count_sample(columns, range, [step, FIRST_SKEWED_BUCKET], bound, fallback_flag);
         if thread_index() == 0 {
-            self.row.store_header(&mut of_block.sort_arguments.row_header);
+            self.row.store_header(&mut block_memory.sort_arguments.row_header);
         }
         block::sync();
         columns
     }
 
-    /// Counts a sample of this `step` over a range, and stores the [`LongRowFilter`]. That is closed, with an
-    /// obstacle, if the sample has a NaN, or its bound leaves too many keys, or lies in bucket `too_far` or
-    /// behind.
+    /// Counts the sample in a histogram from `min` to `max`, and stores the resulting [`LongRowFilter`] and
+    /// [`SampleSummary`].
+    ///
+    /// The filter is marked unusable, and `fallback_flag` is set, if the sample has a NaN, if the bound
+    /// admits too many keys, or if the bound is in `first_rejected_bucket` or a later bucket.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, between two barriers. The histogram is clear.
+    /// All threads of the block must call this together, between two barriers. The sample's histogram must be
+    /// zero.
     #[inline(always)]
     pub(super) unsafe fn count_sample(
         &self,
         columns: LongRowSampleColumns,
         [min, max]: [f32; 2],
-        [step, too_far]: [u32; 2],
+        [step, first_rejected_bucket]: [u32; 2],
         bound: &mut LongRowBoundMemory,
-        obstacles: &mut SharedRegion<u32>,
+        fallback_flag: &mut SharedRegion<u32>,
     ) {
-        let mut sampled = SampleSummary { min, max, expected_top_k_count: 0.0, plateau: f32::NAN };
-        let buckets = sampled.buckets();
+        let mut summary = SampleSummary { min, max, expected_top_k_count: 0.0, plateau: f32::NAN };
+        let buckets = summary.buckets();
         let histogram = bound.sample_histogram.get_mut();
         columns.into_iter().for_each(|key| histogram.add(buckets.bucket_of(key), 1));
         block::sync();
         if thread_index() < WARP_SIZE {
-            sampled.expected_top_k_count = self.row.fast_params.k as f32 * reciprocal(step as f32);
-            let (filter, bucket) = sampled
-                .filter_for_rank(rank_with_margin(sampled.expected_top_k_count), &bound.sample_histogram);
-            sampled.plateau = if filter.rejects_only_neg_infinity() { f32::NEG_INFINITY } else { f32::NAN };
-            let is_obstacle = max.is_nan() | self.admits_too_many(bucket, step) | (bucket.index >= too_far);
+            summary.expected_top_k_count = self.row.fast_params.k as f32 * reciprocal(step as f32);
+            let (filter, bucket) = summary
+                .filter_for_rank(rank_with_margin(summary.expected_top_k_count), &bound.sample_histogram);
+            summary.plateau = if filter.rejects_only_neg_infinity() { f32::NEG_INFINITY } else { f32::NAN };
+            let is_unusable =
+                max.is_nan() | self.admits_too_many(bucket, step) | (bucket.index >= first_rejected_bucket);
             if thread_index() == 0 {
-                bound.filter.store(LongRowFilter { is_usable: !is_obstacle, ..filter });
-                bound.sample_summary.store(sampled);
-                obstacles.get_mut().store(0, is_obstacle.into());
+                bound.filter.store(LongRowFilter { is_usable: !is_unusable, ..filter });
+                bound.sample_summary.store(summary);
+                fallback_flag.get_mut().store(0, is_unusable.into());
             }
         }
     }
 
-    /// Whether a bound in this bucket of a sample leaves too many keys.
+    /// Returns whether a bound in this `bucket` of the sample's histogram would admit too many keys. That is
+    /// the case if the expected candidates exceed the capacity, or if the bucket holds over a quarter of all
+    /// columns.
     #[inline(always)]
     pub(super) fn admits_too_many(&self, bucket: HistogramBucket, step: u32) -> bool {
         let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS_PER_THREAD as u32 * THREADS / 4;
-        let room = if self.is_split() {
+        let capacity = if self.is_split() {
             self.row.parameter.get().plan.slab_capacity
         } else {
             self.row.fast_params.long_rows.candidate_capacity * self.reader.size
         };
-        is_plateau | ((bucket.count_before + bucket.count) * step > room)
+        is_plateau | ((bucket.count_before + bucket.count) * step > capacity)
     }
 }

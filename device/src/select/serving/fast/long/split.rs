@@ -1,4 +1,5 @@
-//! The candidates of a [split row](crate::select::serving::split). Its slab has their words.
+//! Passes the candidates of a [split row](crate::select::serving::split) through the row's slab to the block
+//! that finishes last. Each entry of the slab is a [packed candidate](LongRowCandidate::to_word).
 
 use super::super::row::normalized_to_ordered;
 use super::LongRow;
@@ -18,53 +19,56 @@ use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
-/// Where the candidates of a split row are, once a block has handed over its own.
+/// Where the candidates of a split row are after a block has tried to publish its own.
 pub(super) enum CandidateLocation {
-    /// It is the last block, and has kept and counted them as if it had read the row alone.
+    /// This is the last block. It has stored and counted all candidates, as if it had read the row alone.
     InThisBlock,
-    /// It is not the last.
+    /// This block has published its candidates, and another block will finish the row.
     LeftToLastBlock,
-    /// It is the last, but some block has been in trouble, or its slots do not hold them.
+    /// This is the last block, but the candidates remain in the slab: either another block needed recovery,
+    /// or they do not fit in this block's slots.
     InSlab,
-    /// It has not handed them over: it has met a NaN, or they are too many.
+    /// This block has not published its candidates, because it has found a NaN or has too many.
     NotPublished,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Hands over this block's candidates.
+    /// Publishes this block's candidates to the slab. The last block then loads the candidates of all blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once they have kept the candidates of a split row.
+    /// The row must be split. All threads of the block must call this together, after
+    /// [`collect_candidates`](Self::collect_candidates).
     #[inline(always)]
     pub(super) unsafe fn publish_candidates(
         &self,
-        notes: &SplitRowState,
+        split_state: &SplitRowState,
         filter: &SharedCell<LongRowFilter>,
         candidates: &mut SharedRegion<u64>,
         counts: &mut LongRowCounts,
     ) -> CandidateLocation {
         let params = &self.row.parameter.get();
         block::sync();
-        let [kept, obstacles] =
+        let [candidate_count, fallback_flag] =
             [&counts.candidate_count, &counts.fallback_flag].map(|counter| counter.get().load(0));
         let parts = self.reader.size;
-        if (obstacles != 0) | !candidates_fit(&params.plan, parts, kept) {
+        if (fallback_flag != 0) | !candidates_fit(&params.plan, parts, candidate_count) {
             return CandidateLocation::NotPublished;
         }
-        let all = publish_to_slab::<THREADS>(params, parts, notes, counts, [kept; 2], |at| {
-            candidates.get().load(at)
-        });
-        if all > params.plan.slab_capacity {
-            return if all == NOT_LAST_BLOCK {
+        let total_count =
+            publish_to_slab::<THREADS>(params, parts, split_state, counts, [candidate_count; 2], |slot| {
+                candidates.get().load(slot)
+            });
+        if total_count > params.plan.slab_capacity {
+            return if total_count == NOT_LAST_BLOCK {
                 CandidateLocation::LeftToLastBlock
             } else {
                 CandidateLocation::InSlab
             };
         }
         self.load_slab_candidates(
-            row_slab(params, parts, notes),
-            all,
+            row_slab(params, parts, split_state),
+            total_count,
             filter.load().buckets,
             candidates,
             counts,
@@ -72,27 +76,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         CandidateLocation::InThisBlock
     }
 
-    /// What a block notes if it cannot go on. The general path then needs the bound in its own terms.
+    /// Returns the state from which the general path recovers this block's part of the row. The general path
+    /// needs the bound as an ordered key.
     #[inline(always)]
     pub(super) fn recovery_state(&self, bound: &LongRowBoundMemory) -> RecoveryState {
         let params = &self.row.parameter.get();
         let plateau = bound.sample_summary.load().plateau;
-        let least = if plateau.is_nan() { -bound.filter.load().negated_bound } else { plateau };
-        // A key next to the bound, on either side.
-        let most =
+        let threshold = if plateau.is_nan() { -bound.filter.load().negated_bound } else { plateau };
+        // Round the threshold to a value of the key type. The result may be on either side of the threshold.
+        let max_magnitude =
             if self.row.is_f16() && plateau.is_nan() { self.row.outlier_magnitude() } else { f32::INFINITY };
-        let near = if least > most {
-            most
-        } else if least < -most {
-            -most
+        let rounded = if threshold > max_magnitude {
+            max_magnitude
+        } else if threshold < -max_magnitude {
+            -max_magnitude
         } else {
-            least
+            threshold
         };
-        let near = self
+        let rounded = self
             .row
-            .normalize_key(left_aligned_bits(f32_to_key::<K>(near * self.row.sign(), self.row.is_f16())));
-        let passes = plateau.is_nan() & (near >= least);
-        let ordered = normalized_to_ordered::<K>(near, params).wrapping_sub((!passes).into());
+            .normalize_key(left_aligned_bits(f32_to_key::<K>(rounded * self.row.sign(), self.row.is_f16())));
+        let passes = plateau.is_nan() & (rounded >= threshold);
+        // The cutoff is inclusive, so if the rounded key does not pass, use the next better ordered key.
+        let ordered = normalized_to_ordered::<K>(rounded, params).wrapping_sub((!passes).into());
         let drops_nothing =
             (plateau == f32::NEG_INFINITY) & self.row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY);
         RecoveryState {
@@ -102,31 +108,32 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Copies the `all` candidates of the slab to the slots, and counts them.
+    /// Copies the first `total_count` candidates from the slab to this block's slots, and counts them in the
+    /// histogram.
     ///
     /// # Safety
     ///
-    /// All threads of the last block of a split row call it.
+    /// All threads of the last block of a split row must call this.
     #[inline(always)]
     unsafe fn load_slab_candidates(
         &self,
         slab: Global<u64>,
-        all: u32,
+        total_count: u32,
         buckets: LongRowBuckets,
         candidates: &mut SharedRegion<u64>,
         counts: &mut LongRowCounts,
     ) {
-        for first in strided(thread_index(), all, BATCH_SIZE as u32 * THREADS) {
-            // Beyond the end the last one is loaded again: without a branch all loads are in flight together.
-            let slots: [u32; BATCH_SIZE] = from_fn(|nth| first + nth as u32 * THREADS);
-            let words = slots.map(|slot| slab.load_once(slot.min(all - 1).into()));
-            for nth in 0..BATCH_SIZE {
-                let LongRowCandidate { key, index } = LongRowCandidate::from_word(words[nth]);
-                counts.count_if(buckets.bucket_of(key), slots[nth] < all);
-                // If keys or lengths have changed, the slab may have anything.
+        for first in strided(thread_index(), total_count, BATCH_SIZE as u32 * THREADS) {
+            // Past the end, load the last entry again. Without a branch, all loads are in flight together.
+            let slots: [u32; BATCH_SIZE] = from_fn(|i| first + i as u32 * THREADS);
+            let words = slots.map(|slot| slab.load_once(slot.min(total_count - 1).into()));
+            for i in 0..BATCH_SIZE {
+                let LongRowCandidate { key, index } = LongRowCandidate::from_word(words[i]);
+                counts.count_if(buckets.bucket_of(key), slots[i] < total_count);
+                // If the keys or the lengths have changed, the slab may hold anything, so clamp the index.
                 let candidate = LongRowCandidate { key, index: index.min(self.row.len - 1) };
-                if slots[nth] < all {
-                    candidates.get_mut().store(slots[nth], candidate.to_word());
+                if slots[i] < total_count {
+                    candidates.get_mut().store(slots[i], candidate.to_word());
                 }
             }
         }

@@ -1,7 +1,11 @@
-//! Reading a long row through the [rings](crate::select::serving::ring), and keeping its candidates.
+//! Streams a long row through the [rings](crate::select::serving::ring), and collects its candidates.
 //!
-//! Each block of a cluster reads adjacent keys, so that it can put its own items in order. The blocks of a
-//! split row take turns instead, so that a run of good keys fills the slots of none.
+//! A warp reads one *chunk* of 2 KiB at a time. Each block of a cluster reads a contiguous part of the row,
+//! so that it can put its own items in index order. The blocks of a split row read interleaved pieces
+//! instead, so that a run of good keys does not overflow the slots of one block.
+//!
+//! A lane's *pass mask* has one bit for each of its keys in a chunk, which is set if the key passes the
+//! bound.
 
 use super::LongRow;
 use super::filter::{LongRowCandidate, LongRowFilter};
@@ -25,27 +29,30 @@ use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::{FastPathFlags, LongRowParams, ServingPlan};
 use core::array::from_fn;
 
-/// The turns of a warp, in vectors of the row, and this lane's place in its buffers.
+/// The chunks that a warp reads. `first`, `stride` and `end` are measured in vectors of the row.
 struct WarpChunks {
     first: u32,
     stride: u32,
     end: u32,
+    /// The warp's two ring buffers, each starting at this lane's first vector.
     buffers: [Shared<u32>; 2],
 }
 
-/// A lane's keys of a turn, with a bit for each one that passes the filter.
+/// A lane's keys of one chunk, after they have been compared with the bound.
 struct FilteredChunk {
     pass_mask: u32,
     buffer: Shared<u32>,
-    /// That of its first key.
+    /// The index of the lane's first key in the chunk.
     first_index: u32,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
-    /// The turns that a warp asks for before the bound is known. With two, a block of 32 warps stands in the
-    /// memory's queue until half of them have come. Keys of 16 bits take longer to filter than to come, so
-    /// their filter must begin sooner.
+    /// The number of chunks that a warp requests before the bound is known.
+    ///
+    /// With two chunks, a block of 32 warps stalls on the memory queue until half of its chunks have arrived.
+    /// 16-bit keys take longer to filter than to load, so for them a block of that size requests only one
+    /// chunk, and starts filtering sooner.
     const PREFETCHED_CHUNKS: u32 = if K::BYTES == 2 && THREADS == 1024 { 1 } else { 2 };
 
     #[inline(always)]
@@ -53,44 +60,46 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         self.row.end_position().div_ceil(Self::KEYS_PER_VECTOR)
     }
 
-    /// The vectors that fall to each block of the group: whole turns.
+    /// Returns the number of vectors in each block's part of the row, rounded up to whole chunks.
     #[inline(always)]
     fn vectors_per_block(&self) -> u32 {
         self.group().portion_per_block(self.vector_count().div_ceil(VECTORS_PER_CHUNK)) * VECTORS_PER_CHUNK
     }
 
-    /// The index of this block's first key, which wraps around if that belongs to the row's head, and how
-    /// many keys fall to the block.
+    /// Returns the first index and the length of this block's part of the row. The index wraps around if the
+    /// part starts with the row's head, and the part may extend past the end of the row.
     #[inline(always)]
     pub(super) fn block_key_span(&self) -> (u32, u32) {
-        let keys = self.vectors_per_block() * Self::KEYS_PER_VECTOR;
-        ((self.group().rank * keys).wrapping_sub(self.row.head_len), keys)
+        let key_count = self.vectors_per_block() * Self::KEYS_PER_VECTOR;
+        ((self.group().rank * key_count).wrapping_sub(self.row.head_len), key_count)
     }
 
+    /// Returns the chunks that this warp reads. A warp that does not stream gets an empty range.
+    ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together.
+    /// All lanes of the warp must call this together.
     #[inline(always)]
     unsafe fn warp_chunks(&self, rings: &mut SharedRegion<u32>) -> WarpChunks {
-        // The shuffle gives all lanes one number. The assembler still branches on whether they have parted,
-        // before the votes in the loop over the turns.
+        // The shuffle makes the warp's index uniform. Even so, the assembler checks for divergence before the
+        // votes in the loop over the chunks.
         let warp = warp::shuffle(warp::FULL_MASK, thread_index() / WARP_SIZE, 0);
-        let readers = self.row.fast_params.long_rows.streaming_warps;
+        let streaming_warps = self.row.fast_params.long_rows.streaming_warps;
         let (rank, size) = (self.reader.rank, self.reader.size);
         let (first, stride, end) = if IN_CLUSTER {
             let first = rank * self.vectors_per_block();
             (
                 first + warp * VECTORS_PER_CHUNK,
-                readers * VECTORS_PER_CHUNK,
+                streaming_warps * VECTORS_PER_CHUNK,
                 self.vector_count().min(first + self.vectors_per_block()),
             )
         } else {
-            let (team, in_team) =
+            let (team, warp_in_team) =
                 (warp / LongRowParams::WARPS_PER_TEAM, warp % LongRowParams::WARPS_PER_TEAM);
-            let place = piece_in_round(self.reader, team);
+            let piece = piece_in_round(self.reader, team);
             (
-                ((team * size + place) * LongRowParams::WARPS_PER_TEAM + in_team) * VECTORS_PER_CHUNK,
-                readers * size * VECTORS_PER_CHUNK,
+                ((team * size + piece) * LongRowParams::WARPS_PER_TEAM + warp_in_team) * VECTORS_PER_CHUNK,
+                streaming_warps * size * VECTORS_PER_CHUNK,
                 self.vector_count(),
             )
         };
@@ -99,10 +108,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             4 * VECTORS_PER_CHUNK + LANE_SPAN_WORDS,
         );
         let buffers = [0, 4 * VECTORS_PER_CHUNK].map(|first| ring.slice(first, LANE_SPAN_WORDS));
-        WarpChunks { first: if warp < readers { first } else { end }, stride, end, buffers }
+        WarpChunks { first: if warp < streaming_warps { first } else { end }, stride, end, buffers }
     }
 
-    /// The pieces that the [turns](Self::turns) of a split row make: one for each team.
+    /// Describes how [`warp_chunks`](Self::warp_chunks) divides a split row among its blocks. A piece
+    /// consists of the adjacent chunks that one team of [`LongRowParams::WARPS_PER_TEAM`] warps reads.
     #[inline(always)]
     pub(super) fn piece_layout(&self) -> PieceLayout {
         PieceLayout {
@@ -113,73 +123,85 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Asks for the [early turns](Self::PREFETCHED_CHUNKS).
+    /// Requests the first [`PREFETCHED_CHUNKS`](Self::PREFETCHED_CHUNKS) chunks of each warp.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, and nobody uses the rings.
+    /// All threads of the block must call this together, and no thread may be using the memory of the rings.
     #[inline(always)]
     pub(super) unsafe fn start_stream(&self, rings: &mut SharedRegion<u32>) {
         let WarpChunks { first, stride, end, buffers } = self.warp_chunks(rings);
-        let inner_turns = self.last_interior_chunk_start(end);
-        // The first turn is like any other if the row's first vector may be read whole.
+        let last_interior_start = self.last_interior_chunk_start(end);
+        // The row's first chunk can be copied like an interior chunk if its first vector may be read whole.
         let is_first_whole =
-            (first == 0) & (inner_turns > 0) & !self.row.has_flag(FastPathFlags::PARTIAL_VECTORS);
-        let (mut turn, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
-        // A cluster runs almost as much code as the cache holds, so there the loop stays rolled.
-        let turns = if IN_CLUSTER && Self::PREFETCHED_CHUNKS > 1 {
+            (first == 0) & (last_interior_start > 0) & !self.row.has_flag(FastPathFlags::PARTIAL_VECTORS);
+        let (mut chunk_start, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
+        // The code that a cluster runs nearly fills the instruction cache, so there the loop is kept rolled.
+        let chunk_count = if IN_CLUSTER && Self::PREFETCHED_CHUNKS > 1 {
             opaque(Self::PREFETCHED_CHUNKS)
         } else {
             Self::PREFETCHED_CHUNKS
         };
-        for _ in strided(0, turns, 1) {
-            self.request_chunk(turn, is_whole | Self::is_interior_chunk(turn, inner_turns), end, buffer);
-            (turn, buffer, is_whole) = (turn + stride, buffers[1], false);
+        for _ in strided(0, chunk_count, 1) {
+            self.request_chunk(
+                chunk_start,
+                is_whole | Self::is_interior_chunk(chunk_start, last_interior_start),
+                end,
+                buffer,
+            );
+            (chunk_start, buffer, is_whole) = (chunk_start + stride, buffers[1], false);
         }
     }
 
-    /// The last vector with which a turn may begin that ends before vector `end`, and within the row.
+    /// Returns the last vector at which a chunk can start without extending past vector `end` or past the
+    /// row's last key.
     #[inline(always)]
     fn last_interior_chunk_start(&self, end: u32) -> u32 {
-        // Opaque, so that it takes no register from the sample.
+        // The opaque value keeps this from being computed early, when the sample needs the registers.
         end.min(opaque(self.row.end_position()) / Self::KEYS_PER_VECTOR).saturating_sub(VECTORS_PER_CHUNK)
     }
 
-    /// Whether a turn is such a one, and not the row's first. That takes one comparison.
+    /// Returns whether a chunk is an *interior* chunk: it is not the row's first, and it starts no later than
+    /// `last_interior_start`. The wrapping subtraction checks both with one comparison.
     #[inline(always)]
-    fn is_interior_chunk(turn: u32, inner_turns: u32) -> bool {
-        turn.wrapping_sub(1) < inner_turns
+    fn is_interior_chunk(chunk_start: u32, last_interior_start: u32) -> bool {
+        chunk_start.wrapping_sub(1) < last_interior_start
     }
 
-    /// Asks for a turn, unless it begins at vector `end` or behind it.
+    /// Starts copying the chunk at vector `chunk_start` to `buffer`, unless it starts at or after vector
+    /// `end`. If `is_whole` is false, any vector that may not be read whole is replaced with the nearest one
+    /// that may.
     #[inline(always)]
-    fn request_chunk(&self, turn: u32, is_whole: bool, end: u32, buffer: Shared<u32>) {
+    fn request_chunk(&self, chunk_start: u32, is_whole: bool, end: u32, buffer: Shared<u32>) {
         if is_whole {
-            copy_full_chunk(self.row.keys_by_position(), turn, buffer);
-        } else if turn < end {
+            copy_full_chunk(self.row.keys_by_position(), chunk_start, buffer);
+        } else if chunk_start < end {
             let [first, end] = self.full_vector_range().map(|position| position / Self::KEYS_PER_VECTOR);
-            for_each_lane_vector(turn, end, buffer, |to, number| {
-                copy::start(to, keys_from_vector(self.row.keys_by_position(), number.max(first)))
+            for_each_lane_vector(chunk_start, end, buffer, |destination, vector| {
+                copy::start(destination, keys_from_vector(self.row.keys_by_position(), vector.max(first)))
             });
         }
         copy::commit();
     }
 
-    /// The positions at which the vectors begin and end that may be read whole. The row's other keys are its
-    /// *edges*.
+    /// Returns the start and end positions of the vectors that may be read whole. The row's keys outside this
+    /// range are its *edges*.
     #[inline(always)]
     fn full_vector_range(&self) -> [u32; 2] {
-        // Opaque, so that nothing is computed ahead for the few turns that need it.
-        let inwards = opaque(if self.row.has_flag(FastPathFlags::PARTIAL_VECTORS) {
+        // Few chunks need this range. The opaque value keeps the compiler from computing it in advance.
+        let inward_rounding = opaque(if self.row.has_flag(FastPathFlags::PARTIAL_VECTORS) {
             Self::KEYS_PER_VECTOR - 1
         } else {
             0
         });
-        [self.row.head_len + inwards, self.row.end_position() + (Self::KEYS_PER_VECTOR - 1) - inwards]
-            .map(|position| position & !(Self::KEYS_PER_VECTOR - 1))
+        [
+            self.row.head_len + inward_rounding,
+            self.row.end_position() + (Self::KEYS_PER_VECTOR - 1) - inward_rounding,
+        ]
+        .map(|position| position & !(Self::KEYS_PER_VECTOR - 1))
     }
 
-    /// Asks for the edges to be brought to the cache.
+    /// Prefetches the row's first and last keys, if the call may have to load its edges one key at a time.
     #[inline(always)]
     pub(super) fn prefetch_edges(&self) {
         if self.row.has_flag(FastPathFlags::PARTIAL_VECTORS) && thread_index() < 2 {
@@ -188,35 +210,39 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Corrects the `marks` of a lane whose first key has this `position`, in the first or the last turn. It
-    /// loads the edges into its `buffer`.
+    /// Corrects a lane's `pass_mask` in a chunk at either end of the row, and returns the result. `position`
+    /// is the position of the lane's first key.
+    ///
+    /// Keys outside the row are removed from the mask. The [edges](Self::full_vector_range) are loaded into
+    /// `buffer` one by one, and compared with the bound.
     #[inline(always)]
     fn fix_mask_at_row_edges(
         &self,
-        marks: u32,
+        pass_mask: u32,
         position: u32,
         buffer: Shared<u32>,
         filter: LongRowFilter,
     ) -> u32 {
-        let between =
+        let mask_between =
             |[first, end]: [u32; 2]| Self::mask_before(end, position) & !Self::mask_before(first, position);
-        let in_row = between([self.row.head_len, self.row.end_position()]);
+        let row_mask = mask_between([self.row.head_len, self.row.end_position()]);
         if !self.row.has_flag(FastPathFlags::PARTIAL_VECTORS) {
-            return marks & in_row;
+            return pass_mask & row_mask;
         }
-        let whole = between(self.full_vector_range());
-        let mut marks = marks & whole;
-        for_each_set_bit(in_row & !whole, |bit| {
-            let ahead = Self::key_offset_of_bit(bit);
-            let key = self.row.keys_by_position().load((position + ahead).into());
-            buffer.cast::<K>().store(ahead, key);
+        let full_vector_mask = mask_between(self.full_vector_range());
+        let mut pass_mask = pass_mask & full_vector_mask;
+        for_each_set_bit(row_mask & !full_vector_mask, |bit| {
+            let offset = Self::key_offset_of_bit(bit);
+            let key = self.row.keys_by_position().load((position + offset).into());
+            buffer.cast::<K>().store(offset, key);
             let fails = self.row.normalize_key(left_aligned_bits(key)) < -filter.negated_bound;
-            marks |= u32::from(!fails) << bit;
+            pass_mask |= u32::from(!fails) << bit;
         });
-        marks
+        pass_mask
     }
 
-    /// How far the key that has this `bit` of the marks lies behind the lane's first.
+    /// Returns the distance, in keys, from the lane's first key to the key that belongs to `bit` of a pass
+    /// mask.
     #[inline(always)]
     fn key_offset_of_bit(bit: u32) -> u32 {
         bit.wrapping_add(
@@ -224,28 +250,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         )
     }
 
-    /// Asks for the page table's entries that the block may need. Those of a split row are left to its
-    /// first block, since only the last one writes.
+    /// Prefetches the page-table entries that the block may need. For a split row, only the first block does
+    /// so, on behalf of the block that finishes last and writes the output.
     #[inline(always)]
     pub(super) fn prefetch_page_entries(&self) {
         if IN_CLUSTER || self.reader.rank == 0 {
-            let keys = self.block_key_span().1;
-            let first = self.group().rank * keys;
-            let rows = &self.row.parameter.get().fast_path;
-            self.row.with_fast_params(rows).index_map().prefetch(
+            let key_count = self.block_key_span().1;
+            let first = self.group().rank * key_count;
+            let fast_params = &self.row.parameter.get().fast_path;
+            self.row.with_fast_params(fast_params).index_map().prefetch(
                 first,
-                self.row.len.min(first + keys),
+                self.row.len.min(first + key_count),
                 THREADS,
             );
         }
     }
 
-    /// Puts the candidates of this block's turns into the slots, and counts them, also those that find no
-    /// slot. A NaN is an obstacle.
+    /// Streams this block's chunks, stores the candidates in the slots, and counts them. The counts include
+    /// any candidates that do not fit. Sets the fallback flag if the block finds a NaN.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once the stream has started and the filter is stored.
+    /// All threads of the block must call this together, after [`start_stream`](Self::start_stream), and
+    /// after a barrier that follows the store of `filter`.
     #[inline(always)]
     pub(super) unsafe fn collect_candidates(
         &self,
@@ -257,105 +284,107 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let filter = filter.load();
         let WarpChunks { first, stride, end, buffers: [mut buffer, mut next_buffer] } =
             self.warp_chunks(&mut slots.rings);
-        let inner_turns = self.last_interior_chunk_start(end);
-        let request = |turn: u32, buffer| self.request_chunk(turn, turn <= inner_turns, end, buffer);
-        let mut greatest = 0.0;
-        let mut turn = if filter.is_usable { first } else { end };
-        while turn < end {
+        let last_interior_start = self.last_interior_chunk_start(end);
+        let request = |chunk_start: u32, buffer| {
+            self.request_chunk(chunk_start, chunk_start <= last_interior_start, end, buffer)
+        };
+        let mut max_key = 0.0;
+        let mut chunk_start = if filter.is_usable { first } else { end };
+        while chunk_start < end {
             if Self::PREFETCHED_CHUNKS == 1 {
-                request(turn + stride, next_buffer);
+                request(chunk_start + stride, next_buffer);
             }
             copy::wait::<1>();
-            let mut pass_mask =
-                self.pass_mask(from_fn(|nth| buffer.load16(4 * WARP_SIZE * nth as u32)), filter);
-            let position = (turn + lane()) * Self::KEYS_PER_VECTOR;
-            if !Self::is_interior_chunk(turn, inner_turns) {
+            let mut pass_mask = self.pass_mask(from_fn(|i| buffer.load16(4 * WARP_SIZE * i as u32)), filter);
+            let position = (chunk_start + lane()) * Self::KEYS_PER_VECTOR;
+            if !Self::is_interior_chunk(chunk_start, last_interior_start) {
                 pass_mask = self.fix_mask_at_row_edges(pass_mask, opaque(position), buffer, filter);
             }
-            let marked =
+            let chunk =
                 FilteredChunk { pass_mask, buffer, first_index: position.wrapping_sub(self.row.head_len) };
-            self.store_passing_keys(marked, filter, &mut greatest, &mut slots.candidates, counts);
+            self.store_passing_keys(chunk, filter, &mut max_key, &mut slots.candidates, counts);
             if Self::PREFETCHED_CHUNKS == 2 {
-                request(turn + 2 * stride, buffer);
+                request(chunk_start + 2 * stride, buffer);
             }
-            turn += stride;
+            chunk_start += stride;
             (buffer, next_buffer) = (next_buffer, buffer);
         }
         copy::wait::<0>();
-        if greatest.is_nan() {
+        if max_key.is_nan() {
             counts.fallback_flag.get_mut().add(0, 1);
         }
     }
 
-    /// A bit for each key of a lane's vectors that passes the filter. That is the sign of a difference, and
-    /// takes two instructions.
+    /// Returns the pass mask of a lane's vectors. Each bit is the inverted sign of the difference between a
+    /// key and the bound, which takes two instructions.
     ///
-    /// A NaN passes only if `fma` clears its sign. PTX promises a NaN, but leaves its bits unspecified; an
-    /// H200 gives 0x7fffffff. On a GPU that keeps the sign, the test `a_nan_with_its_sign_behind_the_sample`
-    /// fails, and so does `python -m cluster_topk`.
+    /// A NaN must pass so that it is detected, and it does so only if `fma` clears its sign. PTX guarantees a
+    /// NaN result but leaves its bits unspecified; an H200 returns 0x7fffffff. On a GPU that keeps the sign,
+    /// the test `a_nan_with_its_sign_behind_the_sample` fails, and so does `python -m cluster_topk`.
     #[inline(always)]
     fn pass_mask(&self, batch: [Vec16; VECTORS_PER_BATCH], filter: LongRowFilter) -> u32 {
-        let marks_of = |number_of: &dyn Fn(u32) -> f32| {
-            let key = |nth: usize| {
-                number_of(key_bits_in_vector::<K>(batch[nth / K::PER_VEC16], nth % K::PER_VEC16))
-            };
-            let difference = |nth| multiply_add(key(nth), self.row.sign(), filter.negated_bound);
+        let mask_with = |to_f32: &dyn Fn(u32) -> f32| {
+            let key = |i: usize| to_f32(key_bits_in_vector::<K>(batch[i / K::PER_VEC16], i % K::PER_VEC16));
+            let difference = |i| multiply_add(key(i), self.row.sign(), filter.negated_bound);
             !(0..VECTORS_PER_BATCH * K::PER_VEC16).rev().map(difference).fold(u32::MAX, push_sign_bit)
         };
         if self.row.is_f16() {
-            marks_of(&|bits| key_bits_to_f32(bits, true))
+            mask_with(&|bits| key_bits_to_f32(bits, true))
         } else {
-            marks_of(&f32::from_bits)
+            mask_with(&f32::from_bits)
         }
     }
 
-    /// The marks of the keys before position `end`, in a lane whose first key has position `first`.
+    /// Returns a mask of a lane's keys that precede position `end`, with the same bit order as a pass mask.
+    /// `first` is the position of the lane's first key.
     #[inline(always)]
     fn mask_before(end: u32, first: u32) -> u32 {
-        let left = end.saturating_sub(first);
-        let of_vectors = WARP_SIZE * Self::KEYS_PER_VECTOR;
+        let remaining = end.saturating_sub(first);
+        let warp_stride = WARP_SIZE * Self::KEYS_PER_VECTOR;
         !u32::MAX.unbounded_shl(
-            left / of_vectors * Self::KEYS_PER_VECTOR + (left % of_vectors).min(Self::KEYS_PER_VECTOR),
+            remaining / warp_stride * Self::KEYS_PER_VECTOR
+                + (remaining % warp_stride).min(Self::KEYS_PER_VECTOR),
         )
     }
 
-    /// Keeps and counts the marked keys of a lane.
+    /// Stores and counts the keys in a lane's pass mask. Also updates `max_key`, which becomes a NaN if any
+    /// of these keys is a NaN.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together.
+    /// All lanes of the warp must call this together.
     #[inline(always)]
     unsafe fn store_passing_keys(
         &self,
         FilteredChunk { mut pass_mask, buffer, first_index }: FilteredChunk,
         filter: LongRowFilter,
-        greatest: &mut f32,
+        max_key: &mut f32,
         candidates: &mut SharedRegion<u64>,
         counts: &mut LongRowCounts,
     ) {
         if warp::ballot(warp::FULL_MASK, pass_mask != 0) == 0 {
             return;
         }
-        let room = self.row.fast_params.long_rows.candidate_capacity;
+        let capacity = self.row.fast_params.long_rows.candidate_capacity;
         let mut slot = counts.reserve(pass_mask.count_ones());
         loop {
-            // A lane without a mark takes the same steps. Whether it branches is up to the assembler.
-            let is_there = pass_mask != 0;
+            // A lane with no keys left runs the same code. The assembler decides whether to branch around it.
+            let is_candidate = pass_mask != 0;
             let bit = highest_bit(pass_mask);
             pass_mask &= !1u32.wrapping_shl(bit);
-            let ahead = Self::key_offset_of_bit(bit);
+            let offset = Self::key_offset_of_bit(bit);
             let key = self.row.normalize_key(left_aligned_bits(buffer.cast::<K>().load_if_below(
-                ahead,
+                offset,
                 bit,
                 32,
                 K::ZERO,
             )));
-            *greatest = max_or_nan(*greatest, key);
-            counts.count_if(filter.buckets.bucket_of(key), is_there);
-            if is_there & (slot < room) {
+            *max_key = max_or_nan(*max_key, key);
+            counts.count_if(filter.buckets.bucket_of(key), is_candidate);
+            if is_candidate & (slot < capacity) {
                 candidates
                     .get_mut()
-                    .store(slot, LongRowCandidate { key, index: first_index.wrapping_add(ahead) }.to_word());
+                    .store(slot, LongRowCandidate { key, index: first_index.wrapping_add(offset) }.to_word());
             }
             slot += 1;
             if warp::ballot(warp::FULL_MASK, pass_mask != 0) == 0 {

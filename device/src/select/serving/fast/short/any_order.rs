@@ -1,4 +1,4 @@
-//! The end of the path for a row in registers, if its items may come in any order.
+//! The last step for a short row whose items may be written in any order.
 
 use super::super::output::KEY_TO_RELOAD;
 use super::super::row::item_value_to_key;
@@ -13,15 +13,18 @@ use crate::select::serving::non_uniform::reserve_slots;
 use crate::select::serving::rank::for_each_winner;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K, THREADS, IN_CLUSTER> {
-    /// Each block writes its keys that are better than the splitter, and the leader the splitter's winners.
+    /// Writes the selected keys. Each block writes its keys that are better than the splitter, and the leader
+    /// ranks the keys in the splitter and writes the winners.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn write_in_any_order(
         &self,
-        ShortRowMemory { counts, splitter_items, translated_indices, list, page_entries: kept, .. }: &mut ShortRowMemory,
+        ShortRowMemory {
+            counts, splitter_items, translated_indices, list, page_entries: cached_entries, ..
+        }: &mut ShortRowMemory,
     ) {
         begin_stage!("list");
         let Self { row, group, page_entries, splitter, .. } = *self;
@@ -32,36 +35,37 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread_index, bit))
         };
         let list = list.get_mut();
-        let mut next = if self.better_mask == 0 {
+        let mut next_slot = if self.better_mask == 0 {
             0
         } else {
             counts.listed_count.get_mut().fetch_add(0, self.better_mask.count_ones())
         };
         for_each_set_bit(self.better_mask, |bit| {
-            list.store(next, thread_index << 5 | bit);
-            next += 1;
+            list.store(next_slot, thread_index << 5 | bit);
+            next_slot += 1;
         });
         for_each_set_bit(self.splitter_mask, |bit| {
             let index = index_of(thread_index, bit);
-            let place = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
+            let slot = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
             group.send_to_leader(
                 splitter_items,
-                place,
-                row.splitter_item(self.tile.ordered_key_at_bit(bit), index),
+                slot,
+                row.splitter_item(self.tile.item_value_at_bit(bit), index),
             );
-            group.send_to_leader(translated_indices, place, page_entries.translate(index, kept));
+            group.send_to_leader(translated_indices, slot, page_entries.translate(index, cached_entries));
         });
         let output = row.output();
         group.sync_overlapping(|| {
             begin_stage!("write");
-            // The splitter's items come first. The last threads begin, since the first ones rank.
-            for nth in strided(THREADS - 1 - thread_index, counts.listed_count.get().load(0), THREADS) {
-                let mark = list.load(nth);
-                let index = index_of(mark >> 5, mark & 31);
+            // The winners take the first slots of the output row. The last threads of the block start on the
+            // list, because the first threads do the ranking.
+            for i in strided(THREADS - 1 - thread_index, counts.listed_count.get().load(0), THREADS) {
+                let thread_and_bit = list.load(i);
+                let index = index_of(thread_and_bit >> 5, thread_and_bit & 31);
                 output.write(
-                    splitter.rank + splitter.better_in_earlier_blocks + nth,
+                    splitter.rank + splitter.better_in_earlier_blocks + i,
                     index,
-                    page_entries.translate(index, kept),
+                    page_entries.translate(index, cached_entries),
                     KEY_TO_RELOAD,
                 );
             }

@@ -1,5 +1,5 @@
-//! The end of the path for a row in registers that writes the items by index. Each block holds adjacent keys,
-//! so sums over the marks give each item its place, and nothing is sorted.
+//! The last step for a short row whose items are written in index order. Each block holds a contiguous part
+//! of the row, so a prefix sum over the key masks gives each item its output slot, and no sort is needed.
 
 use super::super::output::KEY_TO_RELOAD;
 use super::ShortRowSelection;
@@ -17,70 +17,71 @@ use crate::select::serving::rank::for_each_ranked;
 use core::marker::PhantomData;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K, THREADS, IN_CLUSTER> {
-    /// Each block writes its selected keys.
+    /// Ranks the keys in the splitter, and writes this block's selected keys in index order.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn write_ascending(&self, memory: &mut ShortRowMemory) {
-        let (winners, won_ahead) = self.find_splitter_winners(
+        let (winner_mask, earlier_winners) = self.find_splitter_winners(
             &mut memory.counts,
             &mut memory.splitter_items,
             &mut memory.winner_flags,
         );
-        let ahead = self.splitter.better_in_earlier_blocks + won_ahead;
+        let first_output_slot = self.splitter.better_in_earlier_blocks + earlier_winners;
         self.write_selected(
-            self.better_mask | winners,
-            ahead,
+            self.better_mask | winner_mask,
+            first_output_slot,
             &mut memory.warp_selected_counts,
             &mut memory.list,
             &memory.page_entries,
         );
     }
 
-    /// Which of this thread's keys within the splitter are selected, and how many the blocks of a lower rank
-    /// select of theirs.
+    /// Ranks the keys in the splitter. Returns the [key mask](super::tile) of this thread's winners, and the
+    /// number of winners in the blocks of lower rank.
     ///
-    /// Every block gets all items of the splitter and ranks them itself, which spares a barrier of the
-    /// cluster.
+    /// Every block receives all items in the splitter and does its own ranking, which saves a cluster
+    /// barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     unsafe fn find_splitter_winners(
         &self,
         counts: &mut ShortRowCounts,
-        undecided: &mut SharedRegion<u64>,
-        has_won: &mut SharedRegion<u32>,
+        splitter_items: &mut SharedRegion<u64>,
+        winner_flags: &mut SharedRegion<u32>,
     ) -> (u32, u32) {
         begin_stage!("list");
         let Self { row, group, page_entries, splitter, splitter_mask, .. } = *self;
-        let has_won = has_won.get_mut();
-        let mut first_place = 0;
+        let winner_flags = winner_flags.get_mut();
+        let mut first_slot = 0;
         if splitter_mask != 0 {
-            first_place = splitter.count_in_earlier_blocks
+            first_slot = splitter.count_in_earlier_blocks
                 + reserve_slots(&mut counts.sent_count, splitter_mask.count_ones());
-            let mut place = first_place;
+            let mut slot = first_slot;
             for_each_set_bit(splitter_mask, |bit| {
                 let index = page_entries
                     .first_index
                     .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread::index(), bit));
                 group.send_to_all(
-                    undecided,
-                    place,
-                    row.splitter_item(self.tile.ordered_key_at_bit(bit), index),
+                    splitter_items,
+                    slot,
+                    row.splitter_item(self.tile.item_value_at_bit(bit), index),
                 );
-                place += 1;
+                slot += 1;
             });
         }
         group.sync();
 
-        // The splitter's items lie in the order of the blocks. Besides its own, a block ranks only those on
-        // the shorter side: if that is behind it, the other winners are ahead.
-        let looks_behind = IN_CLUSTER && 2 * splitter.count_in_earlier_blocks > splitter.count;
-        let (from, to) = if looks_behind {
+        // The splitter's items are stored in the order of the blocks. Besides its own items, a block ranks
+        // either those of the earlier blocks or, if these are the majority, those of the later blocks. In the
+        // second case, all winners that the block has not counted belong to the earlier blocks.
+        let ranks_later_blocks = IN_CLUSTER && 2 * splitter.count_in_earlier_blocks > splitter.count;
+        let (from, to) = if ranks_later_blocks {
             (splitter.count_in_earlier_blocks, splitter.count)
         } else {
             (
@@ -92,93 +93,111 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 },
             )
         };
-        for_each_ranked::<THREADS>(undecided.get().slice(0, splitter.count), from..to, |item| {
+        for_each_ranked::<THREADS>(splitter_items.get().slice(0, splitter.count), from..to, |item| {
             let wins = item.rank < splitter.rank;
-            has_won.store(item.slot, wins.into());
-            if IN_CLUSTER && wins && (looks_behind || item.slot < splitter.count_in_earlier_blocks) {
+            winner_flags.store(item.slot, wins.into());
+            if IN_CLUSTER && wins && (ranks_later_blocks || item.slot < splitter.count_in_earlier_blocks) {
                 counts.peer_winner_count.get_mut().add(0, 1);
             }
         });
         block::sync();
-        let mut winners = 0;
-        let mut place = first_place;
+        let mut winner_mask = 0;
+        let mut slot = first_slot;
         for_each_set_bit(splitter_mask, |bit| {
-            winners |= has_won.load(place) << bit;
-            place += 1;
+            winner_mask |= winner_flags.load(slot) << bit;
+            slot += 1;
         });
-        let counted = if IN_CLUSTER { counts.peer_winner_count.get().load(0) } else { 0 };
-        (winners, if looks_behind { splitter.rank - counted } else { counted })
+        let counted_winners = if IN_CLUSTER { counts.peer_winner_count.get().load(0) } else { 0 };
+        (winner_mask, if ranks_later_blocks { splitter.rank - counted_winners } else { counted_winners })
     }
 
-    /// Writes the block's `selected` keys behind the items `ahead`. A selected key has one of its two bits of
-    /// the marks.
+    /// Writes the block's selected keys in index order, starting at `first_output_slot`. `selected_mask` is
+    /// this thread's [key mask](super::tile), with one of the two bits set for each selected key.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. The output row has room for the block's items and those
-    /// ahead.
+    /// All threads of the block must call this together. The output row must have space for the block's items
+    /// from `first_output_slot` on.
     #[inline(always)]
     unsafe fn write_selected(
         &self,
-        selected: u32,
-        ahead: u32,
-        of_warps: &mut SharedRegion<u32>,
+        selected_mask: u32,
+        first_output_slot: u32,
+        warp_counts: &mut SharedRegion<u32>,
         list: &mut SharedRegion<u32>,
-        entries: &SharedRegion<u32>,
+        cached_entries: &SharedRegion<u32>,
     ) {
         begin_stage!("order");
         let VectorPrefixCounts { prefix, packed_counts, block_total } =
-            VectorPrefixCounts::from_mask::<K, THREADS>(selected, of_warps);
+            VectorPrefixCounts::from_mask::<K, THREADS>(selected_mask, warp_counts);
         let list = list.get_mut();
         let bits = ShortRowListEntry::<K>::MASK_BITS;
         self.tile.for_each_vector(|vector| {
             let field = |word: u32| word >> (vector as u32 * bits) & !(u32::MAX << bits);
-            let number = vector as u32 * THREADS + thread::index();
-            let word = ShortRowListEntry::<K>::new(number, prefix[vector], field(selected)).word;
-            let own = list.slice(prefix[vector], field(packed_counts));
-            (0..K::PER_VEC16 as u32).filter(|&nth| nth < own.len()).for_each(|nth| own.store(nth, word));
+            let vector_in_block = vector as u32 * THREADS + thread::index();
+            let word =
+                ShortRowListEntry::<K>::new(vector_in_block, prefix[vector], field(selected_mask)).word;
+            let vector_slots = list.slice(prefix[vector], field(packed_counts));
+            (0..K::PER_VEC16 as u32)
+                .filter(|&i| i < vector_slots.len())
+                .for_each(|i| vector_slots.store(i, word));
         });
         let output = self.row.output();
         block::sync();
         begin_stage!("write");
-        for nth in strided(thread::index(), block_total, THREADS) {
-            let place =
-                ShortRowListEntry::<K> { word: list.load(nth), key_type: PhantomData }.position_in_block(nth);
-            let index = self.page_entries.first_index.wrapping_add(place);
-            output.write(ahead + nth, index, self.page_entries.translate(index, entries), KEY_TO_RELOAD);
+        for i in strided(thread::index(), block_total, THREADS) {
+            let position =
+                ShortRowListEntry::<K> { word: list.load(i), key_type: PhantomData }.position_in_block(i);
+            let index = self.page_entries.first_index.wrapping_add(position);
+            output.write(
+                first_output_slot + i,
+                index,
+                self.page_entries.translate(index, cached_entries),
+                KEY_TO_RELOAD,
+            );
         }
     }
 }
 
-/// What the list has for each selected key of a vector. All get the same word, since a store with an address
-/// or a value of its own would wait until the last one has read its registers.
+/// An entry in the list of a block's selected keys.
+///
+/// All selected keys of a vector get the same entry, and the reader works out which key a slot stands for. If
+/// each store had its own address or value, it would have to wait until the previous store had read its
+/// registers.
 struct ShortRowListEntry<K> {
+    /// From the highest bits to the lowest: the vector's number in the block, the slot of its first selected
+    /// key modulo the keys per vector, and its part of the key mask.
     word: u32,
     key_type: PhantomData<K>,
 }
 
 impl<K: Key> ShortRowListEntry<K> {
     const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
-    /// The marks of a vector.
+    /// The number of bits that one vector takes in a key mask.
     const MASK_BITS: u32 = 2 * Self::KEYS_PER_VECTOR;
 
-    /// That of vector `number` of the block, whose keys with these `marks` are listed from `first` on.
+    /// Returns the entry for the block's vector `vector_in_block`, whose keys in `mask` are listed from
+    /// `first_slot` on.
     #[inline(always)]
-    fn new(number: u32, first: u32, marks: u32) -> Self {
+    fn new(vector_in_block: u32, first_slot: u32, mask: u32) -> Self {
         Self {
-            word: (number * Self::KEYS_PER_VECTOR + first % Self::KEYS_PER_VECTOR) << Self::MASK_BITS | marks,
+            word: (vector_in_block * Self::KEYS_PER_VECTOR + first_slot % Self::KEYS_PER_VECTOR)
+                << Self::MASK_BITS
+                | mask,
             key_type: PhantomData,
         }
     }
 
-    /// The place in the block of the key that is listed `at` that place.
+    /// Returns the position, relative to the block's first key, of the key that this entry stands for in
+    /// `slot` of the list.
     #[inline(always)]
-    fn position_in_block(self, at: u32) -> u32 {
-        let above_marks = self.word >> Self::MASK_BITS;
-        let nth = at.wrapping_sub(above_marks) % Self::KEYS_PER_VECTOR;
-        let marks = (1..Self::KEYS_PER_VECTOR)
-            .fold(self.word, |marks, more| marks & marks.wrapping_sub((nth >= more).into()));
-        above_marks / Self::KEYS_PER_VECTOR * Self::KEYS_PER_VECTOR
-            + highest_bit(marks & marks.wrapping_neg()) / 2
+    fn position_in_block(self, slot: u32) -> u32 {
+        let upper_bits = self.word >> Self::MASK_BITS;
+        let rank_in_vector = slot.wrapping_sub(upper_bits) % Self::KEYS_PER_VECTOR;
+        // Clear the lowest `rank_in_vector` set bits. The lowest remaining bit then belongs to the key.
+        let mask = (1..Self::KEYS_PER_VECTOR)
+            .fold(self.word, |mask, i| mask & mask.wrapping_sub((rank_in_vector >= i).into()));
+        upper_bits / Self::KEYS_PER_VECTOR * Self::KEYS_PER_VECTOR
+            + highest_bit(mask & mask.wrapping_neg()) / 2
     }
 }

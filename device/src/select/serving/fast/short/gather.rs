@@ -1,4 +1,5 @@
-//! The end of the path for a row in registers, if its items are [sorted](super::super::sorted).
+//! The last step for a short row with [sorted](super::super::sorted) output: gathering the items in the
+//! leader.
 
 use super::super::JobOutcome;
 use super::ShortRowSelection;
@@ -13,21 +14,22 @@ use crate::select::serving::non_uniform::reserve_slots;
 use crate::select::serving::rank::pack_item;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K, THREADS, IN_CLUSTER> {
-    /// Sends the leader the keys that are better than the splitter, and those in it.
+    /// Sends the keys in the splitter and all better keys to the leader's `list`. Returns
+    /// [`JobOutcome::SORT_GATHERED_ITEMS`] in the leader, and [`JobOutcome::DONE`] in other blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this together.
     #[inline(always)]
     pub(super) unsafe fn gather_in_leader(
         &self,
         counts: &mut ShortRowCounts,
         list: &mut SharedRegion<u64>,
-        notes: &mut FastSortArguments,
+        sort_arguments: &mut FastSortArguments,
     ) -> JobOutcome {
         begin_stage!("gather");
         let Self { row, group, page_entries, splitter, better_mask, splitter_mask, .. } = *self;
-        let gathering = GatheredCounts {
+        let gathered_counts = GatheredCounts {
             better_count: row.fast_params.k - splitter.missing_items - splitter.rank,
             splitter_count: splitter.count,
             needed: splitter.rank,
@@ -38,24 +40,28 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread::index(), bit))
         };
         if better_mask != 0 {
-            let in_block = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
-            let mut next = splitter.count + splitter.better_in_earlier_blocks + in_block;
+            let slot_in_block = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
+            let mut next_slot = splitter.count + splitter.better_in_earlier_blocks + slot_in_block;
             for_each_set_bit(better_mask, |bit| {
-                group.send_to_leader(list, next, pack_item(self.tile.ordered_key_at_bit(bit), index_of(bit)));
-                next += 1;
+                group.send_to_leader(
+                    list,
+                    next_slot,
+                    pack_item(self.tile.item_value_at_bit(bit), index_of(bit)),
+                );
+                next_slot += 1;
             });
         }
         for_each_set_bit(splitter_mask, |bit| {
-            let place = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
+            let slot = splitter.count_in_earlier_blocks + reserve_slots(&mut counts.sent_count, 1);
             group.send_to_leader(
                 list,
-                place,
-                row.splitter_item(self.tile.ordered_key_at_bit(bit), index_of(bit)),
+                slot,
+                row.splitter_item(self.tile.item_value_at_bit(bit), index_of(bit)),
             );
         });
         if thread::index() == THREADS - 1 {
-            row.store_header(&mut notes.row_header);
+            row.store_header(&mut sort_arguments.row_header);
         }
-        gathering.finish_gather(group, list, &mut notes.gathered_counts)
+        gathered_counts.finish_gather(group, list, &mut sort_arguments.gathered_counts)
     }
 }

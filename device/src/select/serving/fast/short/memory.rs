@@ -1,5 +1,5 @@
-//! The layout of shared memory on the path for short rows. See [that of the
-//! block](crate::select::serving::memory).
+//! The layout of shared memory on the fast path for short rows. It is part of the [block's overall
+//! layout](crate::select::serving::memory).
 
 use super::splitter::BUCKETS;
 use crate::arch::block;
@@ -12,64 +12,72 @@ use cluster_topk_abi::policy::ServingMemory;
 pub(super) struct ShortRowMemory {
     pub(super) counts: ShortRowCounts,
     pub(super) search: ShortRowSearchMemory,
-    /// What the block tells its peers of a plateau.
+    /// The counts that the block publishes to its peers if the row has a plateau.
     pub(super) plateau_counts: SharedRegion<u32>,
-    /// The items of the splitter.
+    /// The items in the splitter, which are to be ranked.
     pub(super) splitter_items: SharedRegion<u64>,
-    /// For each of these, its translated index, if the items come in any order.
+    /// The translated index of each of the `splitter_items`. Used for output in any order.
     pub(super) translated_indices: SharedRegion<u32>,
-    /// For each of these, whether it is selected, if they come by index.
+    /// 1 for each of the `splitter_items` that is selected, and 0 for the others. Used for output in index
+    /// order.
     pub(super) winner_flags: SharedRegion<u32>,
-    /// For each warp, its selected keys, if they come by index, and its ties of a plateau.
+    /// The packed counts of each warp's selected keys. Used for output in index order.
     pub(super) warp_selected_counts: SharedRegion<u32>,
+    /// The packed counts of each warp's ties on a plateau.
     pub(super) warp_tie_counts: SharedRegion<u32>,
-    /// The list: the places of the block's selected keys, or else the items that the leader sorts.
+    /// One word for each key that the block writes, which encodes the key's position. Used for unsorted
+    /// output.
     pub(super) list: SharedRegion<u32>,
+    /// The items that the leader sorts. Overlays `list`.
     pub(super) gathered_items: SharedRegion<u64>,
-    /// In the slots: an entry of the page table for each thread.
+    /// One cached page entry per thread, stored in the slot area.
     pub(super) page_entries: SharedRegion<u32>,
 }
 
-/// What a row needs cleared.
+/// The histogram and the counters, which must be cleared for each row.
 pub(super) struct ShortRowCounts {
     pub(super) histogram: SharedRegion<u32>,
-    /// The keys better than the splitter that the block has listed.
+    /// The number of keys better than the splitter that the block has listed.
     pub(super) listed_count: SharedRegion<u32>,
-    /// The items of the splitter that it has sent.
+    /// The number of items in the splitter that the block has sent for ranking.
     pub(super) sent_count: SharedRegion<u32>,
-    /// The selected ones that it has ranked for other blocks, if they come by index.
+    /// For output in index order, the number of winners in the blocks of lower rank, or else in this block
+    /// and the blocks of higher rank. The block counts whichever side it has ranked.
     pub(super) peer_winner_count: SharedRegion<u32>,
-    /// How often the keys have been counted again. No register is free for that.
+    /// The number of times that the histogram has been rebuilt. It is kept here because no register is free.
     pub(super) recounts: SharedRegion<u32>,
-    /// All of these.
+    /// Covers all regions of this struct, so that one loop can clear them.
     whole_region: SharedRegion<u32>,
 }
 
-/// Where the splitter is found.
+/// The shared memory for the search for the splitter.
 pub(super) struct ShortRowSearchMemory {
-    /// The sum of each 32 buckets.
+    /// 32 coarse buckets, each of which is the sum of 32 adjacent buckets.
     pub(super) coarse_histogram: SharedRegion<u32>,
-    /// Those of a cluster, and its sums of the 32 buckets that have the splitter.
+    /// The coarse histogram, summed over the cluster.
     pub(super) coarse_sums: ClusterSums,
+    /// The 32 buckets of the coarse bucket that contains the splitter, summed over the cluster.
     pub(super) fine_sums: ClusterSums,
+    /// The result of the search, which the first warp publishes to the block.
     pub(super) splitter: SharedRegion<u32>,
 }
 
-// SAFETY: a span may be all zeros, and no region is used.
+// SAFETY: all zeros is a valid span, and no region is accessed. Evaluating the layout as a constant checks
+// that it fits.
 const _: ShortRowMemory = unsafe { ShortRowMemory::from_spans(core::mem::zeroed()) };
 
 impl ShortRowMemory {
     /// # Safety
     ///
-    /// The block is on this path.
+    /// The block must be on the fast path for short rows, because the other paths overlay these regions.
     #[inline(always)]
-    pub(super) unsafe fn new<const THREADS: u32>(rows: &FastPathParams) -> Self {
-        Self::from_spans(ShortRowSpans::new(rows, THREADS))
+    pub(super) unsafe fn new<const THREADS: u32>(fast_params: &FastPathParams) -> Self {
+        Self::from_spans(ShortRowSpans::new(fast_params, THREADS))
     }
 
     /// # Safety
     ///
-    /// As for [`new`](Self::new), with the call's spans.
+    /// The conditions of [`new`](Self::new) apply, and `spans` must be the spans of the current call.
     #[inline(always)]
     const unsafe fn from_spans(spans: ShortRowSpans) -> Self {
         let mut area = SharedArena::PER_PATH;
@@ -102,23 +110,24 @@ impl ShortRowMemory {
 }
 
 impl ShortRowCounts {
-    /// All threads of the block, and a barrier follows.
+    /// Clears the histogram and the counters. All threads of the block call this, and a barrier must follow.
     #[inline(always)]
     pub(super) fn clear<const THREADS: u32>(&mut self) {
         clear::<THREADS>(&mut self.whole_region, thread::index());
     }
 
-    /// Clears the histogram for recount `nth`.
+    /// Clears the histogram so that it can be rebuilt, and sets the number of recounts to `recounts`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, and nobody still reads the histogram.
+    /// All threads of the block must call this together, and no thread of the group may still be reading the
+    /// histogram.
     #[inline(always)]
-    pub(super) unsafe fn begin_recount<const THREADS: u32>(&mut self, nth: u32) {
+    pub(super) unsafe fn begin_recount<const THREADS: u32>(&mut self, recounts: u32) {
         clear::<THREADS>(&mut self.histogram, thread::index());
         block::sync();
         if thread::index() == 0 {
-            self.recounts.get_mut().store(0, nth);
+            self.recounts.get_mut().store(0, recounts);
         }
     }
 }

@@ -2,13 +2,13 @@
 //! column names the module for each step.
 //!
 //! ```text
-//! load the keys, the length and the page entries at once       tile, entries
-//! count the keys in buckets of equal width
+//! load the keys, the length and the page entries at once       tile, page_entries
+//! count the keys in buckets of equal width                     tile
 //! one warp finds the splitter                                  splitter, plateau
 //! list the better keys; send the splitter's keys to the leader
 //! then, depending on the output order, one of:
 //!     each block writes its list while the leader ranks        any_order
-//!     each block ranks, and then writes in index order         ascending, places
+//!     each block ranks, and then writes in index order         ascending, prefix_counts
 //!     the leader gathers all items and sorts them              gather
 //! ```
 
@@ -40,16 +40,16 @@ use page_entries::BlockPageEntries;
 use splitter::{BUCKETS, ShortRowSplitter};
 use tile::ShortRowTile;
 
-/// The most times that the keys are counted again, in finer buckets.
+/// The maximum number of times that the histogram is rebuilt with finer buckets.
 const MAX_RECOUNTS: u32 = 2;
 
-/// The keys that the registers of a block hold.
+/// Returns the number of keys that a block of `threads` threads holds in registers.
 #[inline(always)]
 const fn keys_per_block(threads: u32) -> u32 {
     threads * FastPathParams::KEYS_PER_THREAD
 }
 
-/// Whether the registers of the block's cluster hold the row.
+/// Returns whether the row, including its head, fits in the registers of the block's cluster.
 #[inline(always)]
 pub(super) fn fits_in_registers<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
@@ -57,64 +57,73 @@ pub(super) fn fits_in_registers<K: Key, const THREADS: u32, const IN_CLUSTER: bo
     row.end_position() <= ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster().size * keys_per_block(THREADS)
 }
 
-/// A block's part of a row whose splitter is known.
+/// A block's part of a short row after the splitter has been found. Its methods write the output.
 struct ShortRowSelection<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     row: FastRow<'p, K, THREADS, IN_CLUSTER>,
     group: ServingGroup<THREADS, IN_CLUSTER>,
     page_entries: BlockPageEntries,
     tile: ShortRowTile<K, THREADS>,
     splitter: ShortRowSplitter,
-    /// The [marks](ShortRowTile::marks) of this thread's keys that are better than the splitter, and of those in it.
+    /// The [key mask](tile) of this thread's keys that are selected without ranking: those that are better
+    /// than the splitter, or, on a plateau, all selected keys.
     better_mask: u32,
+    /// The [key mask](tile) of this thread's keys in the splitter.
     splitter_mask: u32,
 }
 
-/// Selects from a row. With early loads the row's length is not yet
-/// known, and it has its bound. Beside its keys the caller leaves registers for so many `spare_vectors`: a
-/// constant, 2, 4 or 8.
+/// Selects from a row that fits in registers. Returns [`JobOutcome::USE_GENERAL_PATH`] if the row does not
+/// fit after all, or if its splitter cannot be ranked.
+///
+/// In a launch with early loads, `row.len` is still the maximum length, and the actual length is loaded here
+/// together with the keys.
+///
+/// `spare_vectors` is the number of 16-byte vectors for which there are free registers in addition to the
+/// keys. It must be a constant: 2, 4 or 8.
 ///
 /// # Safety
 ///
-/// As for [`super::select`].
+/// The conditions of [`super::select`] apply.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     mut row: FastRow<'_, K, THREADS, IN_CLUSTER>,
     spare_vectors: u32,
-    of_block: &mut ServingBlockMemory,
+    block_memory: &mut ServingBlockMemory,
 ) -> JobOutcome {
-    let rows = row.fast_params;
-    let memory = &mut ShortRowMemory::new::<THREADS>(rows);
+    let fast_params = row.fast_params;
+    let memory = &mut ShortRowMemory::new::<THREADS>(fast_params);
     let cluster = ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster();
-    let held = keys_per_block(THREADS);
-    let first_position = cluster.rank * held;
-    // It wraps around if the block begins with the row's head.
+    let block_capacity = keys_per_block(THREADS);
+    let first_position = cluster.rank * block_capacity;
+    // This wraps around if the block starts with the row's head.
     let first_index = first_position.wrapping_sub(row.head_len);
-    let is_early = rows.early_load_len != 0;
+    let loads_early = fast_params.early_load_len != 0;
 
-    let stored_length = StoredLength::load(rows, row.row_index, is_early);
+    let stored_length = StoredLength::load(fast_params, row.row_index, loads_early);
     let vectors = ShortRowTile::<K, THREADS>::load_vectors(&row, first_position);
     let page_entries = BlockPageEntries::new(&row, first_index);
-    let own_entry = page_entries.load_thread_entry(row.len.min(first_index.wrapping_add(held)));
-    if is_early {
+    let thread_entry = page_entries.load_thread_entry(row.len.min(first_index.wrapping_add(block_capacity)));
+    if loads_early {
         row.len = if row.has_flag(FastPathFlags::WIDE_LENGTHS) {
-            // Read anew, so that nothing is computed ahead of this branch.
-            let rows = row.parameter.get().fast_path.without_starts();
-            RowExtent::for_fast_row_64(&rows, row.rematerialize().row_index).len
+            // Reading the parameter again keeps the compiler from hoisting computations out of this branch.
+            let fast_params = row.parameter.get().fast_path.without_starts();
+            RowExtent::for_fast_row_64(&fast_params, row.rematerialize().row_index).len
         } else {
-            stored_length.key_count(rows, 0)
+            stored_length.key_count(fast_params, 0)
         };
     }
     if !fits_in_registers(&row) {
         return JobOutcome::USE_GENERAL_PATH;
     }
-    // Keys that are sorted, or that may be absent, must be looked at even if there is no choice.
-    let looks_at_all = rows.flags.intersects(FastPathFlags::SORTED.union(FastPathFlags::SKIPS_NEG_INFINITY));
-    let is_copied = row.len <= if looks_at_all { 0 } else { rows.k };
-    let group = if row.end_position() > held && !is_copied { cluster } else { ServingGroup::SINGLE_BLOCK };
+    // A row of at most `k` keys is simply copied to the output, unless its keys must be sorted or −∞ skipped.
+    let must_inspect_keys =
+        fast_params.flags.intersects(FastPathFlags::SORTED.union(FastPathFlags::SKIPS_NEG_INFINITY));
+    let is_copied = row.len <= if must_inspect_keys { 0 } else { fast_params.k };
+    let group =
+        if row.end_position() > block_capacity && !is_copied { cluster } else { ServingGroup::SINGLE_BLOCK };
     if cluster.rank >= group.size {
         return JobOutcome::DONE;
     }
-    page_entries.cache_thread_entry(own_entry, &mut memory.page_entries);
+    page_entries.cache_thread_entry(thread_entry, &mut memory.page_entries);
     if is_copied {
         write_whole_row(&row, page_entries, &memory.page_entries);
         return JobOutcome::DONE;
@@ -122,68 +131,78 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 
     memory.counts.clear::<THREADS>();
     let tile = ShortRowTile::<K, THREADS>::from_vectors(
-        rows.flags,
+        fast_params.flags,
         vectors,
         first_index,
         row.end_position().saturating_sub(first_position),
     );
     let (splitter, [better_mask, splitter_mask]) =
-        find_splitter_and_masks(&row, group, &tile, spare_vectors, memory, &mut of_block.exchange);
+        find_splitter_and_masks(&row, group, &tile, spare_vectors, memory, &mut block_memory.exchange);
     if !splitter.can_be_ranked() {
-        // The general path clears what other blocks may still be reading.
+        // The general path clears shared memory that other blocks may still be reading.
         group.sync();
         return JobOutcome::USE_GENERAL_PATH;
     }
-    // The end for any order spares barriers, but its loop goes round once for each key of a warp's busiest
-    // lane. Without a cluster that costs more as soon as the threads select a key each. Only the copy of
-    // this path for direct, aligned rows has both ends: ptxas spills if the others have them, too.
-    let has_both_ends = !IN_CLUSTER
+    // `write_in_any_order` needs fewer barriers than `write_ascending`, but its loop runs once for each
+    // selected key of a warp's busiest lane. Without a cluster, that makes it slower once `k` reaches one key
+    // per thread, so such calls use `write_ascending` too. Only the copy of this function for aligned rows
+    // with direct addressing contains both methods, because ptxas spills registers if the other copies do.
+    let has_both_writers = !IN_CLUSTER
         && row.has_flag(FastPathFlags::DIRECT_ADDRESSING)
         && !row.has_flag(FastPathFlags::UNALIGNED);
-    let rows = &row.parameter.get().fast_path;
-    let row = row.with_fast_params(rows).rematerialize();
-    let decided = ShortRowSelection { row, group, page_entries, tile, splitter, better_mask, splitter_mask };
-    if IS_ASCENDING || (has_both_ends && rows.k >= THREADS && !row.has_flag(FastPathFlags::SORTED)) {
-        decided.write_ascending(memory);
+    let fast_params = &row.parameter.get().fast_path;
+    let row = row.with_fast_params(fast_params).rematerialize();
+    let selection =
+        ShortRowSelection { row, group, page_entries, tile, splitter, better_mask, splitter_mask };
+    if IS_ASCENDING || (has_both_writers && fast_params.k >= THREADS && !row.has_flag(FastPathFlags::SORTED))
+    {
+        selection.write_ascending(memory);
     } else if row.has_flag(FastPathFlags::SORTED) {
-        return decided.gather_in_leader(
+        return selection.gather_in_leader(
             &mut memory.counts,
             &mut memory.gathered_items,
-            &mut of_block.sort_arguments,
+            &mut block_memory.sort_arguments,
         );
     } else {
-        decided.write_in_any_order(memory);
+        selection.write_in_any_order(memory);
     }
     if group.rank == 0 {
-        row.output().finish_row(rows.k - splitter.missing_items);
+        row.output().finish_row(fast_params.k - splitter.missing_items);
     }
     JobOutcome::DONE
 }
 
-/// Writes a row of at most `k` keys.
+/// Writes all keys of a row that has at most `k`, in index order.
 ///
 /// # Safety
 ///
-/// All threads of its first block call it together, once they have kept their entries.
+/// All threads of the row's first block must call this together, after they have called
+/// [`BlockPageEntries::cache_thread_entry`].
 #[inline(always)]
 unsafe fn write_whole_row<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
     entries: BlockPageEntries,
-    kept: &SharedRegion<u32>,
+    cached_entries: &SharedRegion<u32>,
 ) {
     let output = row.output();
     block::sync();
-    strided(thread::index(), row.len, THREADS)
-        .for_each(|index| output.write(index, index, entries.translate(index, kept), KEY_TO_RELOAD));
+    strided(thread::index(), row.len, THREADS).for_each(|index| {
+        output.write(index, index, entries.translate(index, cached_entries), KEY_TO_RELOAD)
+    });
     output.finish_row(row.len);
 }
 
-/// The splitter, and the marks of the keys that are better and of those in it. It cannot be ranked if the
-/// row has a NaN, or too many different keys in it.
+/// Finds the splitter, and returns it with two [key masks](tile): this thread's keys that are better than the
+/// splitter, and its keys in the splitter. On a [`plateau`], the splitter is empty and the first mask has all
+/// selected keys.
+///
+/// The returned splitter [cannot be ranked](ShortRowSplitter::can_be_ranked) if the row has a NaN, or if too
+/// many distinct keys share the bucket of the k-th key.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together. The group has another barrier before a block exits.
+/// All threads of the group must call this together. The group must pass another barrier before any of its
+/// blocks exits.
 #[inline(always)]
 unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
@@ -197,8 +216,8 @@ unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: 
     if has_nan {
         return (ShortRowSplitter::NONE, [0; 2]);
     }
-    let mut named = BiasedMinMax::EMPTY;
-    #[allow(clippy::while_immutable_condition, reason = "a row without a choice skips the loop")]
+    let mut votes = BiasedMinMax::EMPTY;
+    #[allow(clippy::while_immutable_condition, reason = "a row of at most `k` keys skips the loop")]
     while row.len > row.fast_params.k {
         tile.add_to_histogram(buckets, &mut memory.counts.histogram);
         let splitter = ShortRowSplitter::find(
@@ -208,20 +227,21 @@ unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: 
             &memory.counts.histogram,
             &mut memory.search,
         );
-        let marks = tile.compare_to_splitter(buckets, splitter.bucket);
+        let masks = tile.compare_to_splitter(buckets, splitter.bucket);
         if splitter.can_be_ranked() {
-            return (splitter, marks);
+            return (splitter, masks);
         }
-        // The peers have read this block's counts once they have named their keys.
-        named = plateau::vote_on_plateau_key(tile, marks[1], group, exchange);
+        // The vote includes a barrier of the group. After it, no peer is still reading this block's
+        // histogram.
+        votes = plateau::vote_on_plateau_key(tile, masks[1], group, exchange);
         let recounts = memory.counts.recounts.get().load(0);
-        if (named.min == named.biased_max) | (splitter.bucket == BUCKETS - 1) | (recounts == MAX_RECOUNTS) {
+        if (votes.min == votes.biased_max) | (splitter.bucket == BUCKETS - 1) | (recounts == MAX_RECOUNTS) {
             break;
         }
-        // A few great keys have stretched the range, as among probabilities.
+        // A few large keys have stretched the range, as happens with probabilities.
         buckets = buckets.zoom_into(splitter.bucket);
         memory.counts.begin_recount::<THREADS>(recounts + 1);
     }
-    let (splitter, selected) = plateau::select(row, tile, named, group, exchange, memory);
-    (splitter, [selected, 0])
+    let (splitter, selected_mask) = plateau::select(row, tile, votes, group, exchange, memory);
+    (splitter, [selected_mask, 0])
 }

@@ -1,5 +1,5 @@
-//! The entries of the page table for a block's keys. Each thread loads one beside its keys, and keeps it in
-//! the slots, so that no load from global memory delays the output.
+//! Caches the page-table entries for a block's keys in shared memory. Each thread loads one entry together
+//! with its keys, so that writing the output does not have to wait for a load from global memory.
 
 use super::super::output::FastIndexMap;
 use super::super::row::FastRow;
@@ -8,11 +8,13 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::SharedRegion;
 use cluster_topk_abi::params::FastPathFlags;
 
+/// Translates the indices of a block's keys, using the cached entries where possible.
 #[derive(Clone, Copy)]
 pub(super) struct BlockPageEntries {
     map: FastIndexMap,
-    /// The index of the block's first key. It wraps around if that belongs to the row's head.
+    /// The index of the block's first key. It wraps around if that key is in the row's head.
     pub(super) first_index: u32,
+    /// Whether the block's keys may span more pages than it has threads, in which case the cache is not used.
     has_small_pages: bool,
 }
 
@@ -30,10 +32,10 @@ impl BlockPageEntries {
         (self.first_index as i32).wrapping_shr(self.map.page_shift) as u32
     }
 
-    /// Starts the load of this thread's entry, if its page begins before key `end`.
+    /// Starts loading the entry that this thread will cache, if its page starts before index `end`.
     #[inline(always)]
     pub(super) fn load_thread_entry(self, end: u32) -> u32 {
-        // A branch keeps these instructions behind the loads of the keys.
+        // The branch keeps the instructions below from being scheduled before the loads of the keys.
         if !self.map.has_table() {
             return self.map.load_entry_if(0, false);
         }
@@ -41,20 +43,20 @@ impl BlockPageEntries {
         self.map.load_entry_if(page, page < self.map.page_count(end))
     }
 
-    /// Keeps what becomes of the first index of this thread's page.
+    /// Stores the translated index of the first key of this thread's page, given the page's `entry`.
     #[inline(always)]
-    pub(super) fn cache_thread_entry(self, entry: u32, kept: &mut SharedRegion<u32>) {
-        kept.get_mut().store(thread::index(), self.map.translate(0, entry));
+    pub(super) fn cache_thread_entry(self, entry: u32, cached_entries: &mut SharedRegion<u32>) {
+        cached_entries.get_mut().store(thread::index(), self.map.translate(0, entry));
     }
 
-    /// What is written for a key of the block, behind a barrier that has followed
-    /// [`cache_thread_entry`](Self::cache_thread_entry).
+    /// Returns the low 32 bits of the translated `index`, which must belong to a key of this block. A barrier
+    /// must have followed [`cache_thread_entry`](Self::cache_thread_entry).
     #[inline(always)]
-    pub(super) fn translate(self, index: u32, kept: &SharedRegion<u32>) -> u32 {
+    pub(super) fn translate(self, index: u32, cached_entries: &SharedRegion<u32>) -> u32 {
         if self.has_small_pages {
             return self.map.translate(index, self.map.load_entry_for_index(index));
         }
-        let of_page = kept.get().load(self.map.page_of(index).wrapping_sub(self.first_page()));
-        of_page.wrapping_add(self.map.offset_in_page(index))
+        let page_start = cached_entries.get().load(self.map.page_of(index).wrapping_sub(self.first_page()));
+        page_start.wrapping_add(self.map.offset_in_page(index))
     }
 }

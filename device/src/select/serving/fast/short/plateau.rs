@@ -1,8 +1,8 @@
-//! A splitter with more keys than the leader ranks. They are mostly equal then, and make a
-//! [plateau](super::super::plateau). A sum in the order of preference says which of its ties are selected,
-//! and nothing is left to rank.
+//! Handles a short row whose splitter has too many keys to rank. Usually these keys are equal, and form a
+//! [plateau](super::super::plateau). A prefix sum over the ties then determines which of them are selected,
+//! and nothing needs to be ranked.
 //!
-//! A row of at most `k` keys that is not just copied ends here, too. Its plateau is −∞.
+//! A row of at most `k` keys also comes here if it cannot simply be copied to the output. Its plateau is −∞.
 
 use super::super::plateau::{PlateauCounts, PlateauPortion};
 use super::super::row::{FastRow, key_to_item_value};
@@ -18,85 +18,91 @@ use crate::select::serving::keys::BiasedMinMax;
 use crate::select::serving::memory::GroupExchange;
 use cluster_topk_abi::params::FastPathFlags;
 
-/// A splitter without keys, and the marks of the selected keys. [`ShortRowSplitter::NONE`] if the k-th key is
-/// another one.
+/// Selects all keys that are better than the plateau, and as many of its ties as are needed. The plateau is
+/// the key on which all [`votes`](vote_on_plateau_key) agree, or −∞ if there is no such key.
 ///
-/// The plateau is the key that all have [`named`](vote_on_plateau_key), or else −∞.
+/// Returns an empty splitter and the [key mask](super::tile) of this thread's selected keys. If the k-th key
+/// is not on the plateau, the splitter is [`ShortRowSplitter::NONE`].
 ///
 /// # Safety
 ///
-/// All threads of the group call it together. The group has another barrier before a block exits.
+/// All threads of the group must call this together. The group must pass another barrier before any of its
+/// blocks exits.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
     tile: &ShortRowTile<K, THREADS>,
-    named: BiasedMinMax,
+    votes: BiasedMinMax,
     group: ServingGroup<THREADS, IN_CLUSTER>,
     exchange: &mut GroupExchange,
-    ShortRowMemory { plateau_counts: record, warp_tie_counts: of_warps, .. }: &mut ShortRowMemory,
+    ShortRowMemory { plateau_counts, warp_tie_counts, .. }: &mut ShortRowMemory,
 ) -> (ShortRowSplitter, u32) {
     begin_stage!("plateau");
     let is_reversed = row.has_flag(FastPathFlags::PREFER_LARGER_INDEX);
     let worst = key_to_item_value(f32::NEG_INFINITY);
-    let plateau = if named.min == named.biased_max { named.min } else { worst };
+    let plateau = if votes.min == votes.biased_max { votes.min } else { worst };
     let is_neg_infinity = plateau == worst;
     let [better, ties] = tile.compare_to_key(plateau);
     let ties = if is_neg_infinity & row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY) { 0 } else { ties };
-    let first = group.rank * keys_per_block(THREADS);
-    let before = |position: u32| ShortRowTile::<K, THREADS>::mask_before(position.saturating_sub(first));
-    let ties = ties & before(row.end_position()) & !before(row.head_len);
-    let (_, better_of_block) = exchange.team::<THREADS>().exclusive_sum(better.count_ones());
-    let places = VectorPrefixCounts::from_mask::<K, THREADS>(ties, of_warps);
+    let first_position = group.rank * keys_per_block(THREADS);
+    let mask_before =
+        |position: u32| ShortRowTile::<K, THREADS>::mask_before(position.saturating_sub(first_position));
+    let ties = ties & mask_before(row.end_position()) & !mask_before(row.head_len);
+    let (_, better_count) = exchange.team::<THREADS>().exclusive_sum(better.count_ones());
+    let tie_counts = VectorPrefixCounts::from_mask::<K, THREADS>(ties, warp_tie_counts);
 
-    let share = PlateauPortion::from_counts(
+    let portion = PlateauPortion::from_counts(
         row,
         group,
-        PlateauCounts { better_count: better_of_block, tie_count: places.block_total, is_neg_infinity },
-        record,
+        PlateauCounts { better_count, tie_count: tie_counts.block_total, is_neg_infinity },
+        plateau_counts,
     );
-    if !share.contains_kth_key {
+    if !portion.contains_kth_key {
         return (ShortRowSplitter::NONE, 0);
     }
-    // The selected ties are the block's first ones, or its last.
-    let skipped = if is_reversed { places.block_total - share.selected_ties } else { 0 };
-    let mut taken = 0;
-    if share.selected_ties > 0 {
+    // In index order, the selected ties are either the first or the last ties of the block.
+    let skipped = if is_reversed { tie_counts.block_total - portion.selected_ties } else { 0 };
+    let mut selected_tie_mask = 0;
+    if portion.selected_ties > 0 {
         tile.for_each_vector(|vector| {
-            let mut place = places.prefix[vector].wrapping_sub(skipped);
-            for bit in ShortRowTile::<K, THREADS>::key_indices(vector).map(|nth| 1 << (2 * nth)) {
-                taken |= if place < share.selected_ties { ties & bit } else { 0 };
-                place = place.wrapping_add(u32::from(ties & bit != 0));
+            let mut tie_rank = tie_counts.prefix[vector].wrapping_sub(skipped);
+            for bit in ShortRowTile::<K, THREADS>::key_indices(vector).map(|i| 1 << (2 * i)) {
+                selected_tie_mask |= if tie_rank < portion.selected_ties { ties & bit } else { 0 };
+                tie_rank = tie_rank.wrapping_add(u32::from(ties & bit != 0));
             }
         });
     }
     let splitter = ShortRowSplitter {
         count: 0,
-        better_in_earlier_blocks: share.items_in_earlier_blocks,
-        missing_items: share.missing_items,
+        better_in_earlier_blocks: portion.items_in_earlier_blocks,
+        missing_items: portion.missing_items,
         ..ShortRowSplitter::NONE
     };
-    (splitter, better | taken)
+    (splitter, better | selected_tie_mask)
 }
 
-/// The extremes of the keys that warps name. Each lane shows one key of the splitter. A warp names it if
-/// several lanes show the same and none shows another.
+/// Guesses the key of a plateau. Returns the minimum and the maximum of the item values for which the group's
+/// warps vote, so the two are equal if all votes agree.
+///
+/// Each lane that has keys in the splitter proposes one of them. A warp votes only if at least two of its
+/// lanes make a proposal, and all proposals are the same.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together.
+/// All threads of the group must call this together.
 #[inline(always)]
 pub(super) unsafe fn vote_on_plateau_key<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     tile: &ShortRowTile<K, THREADS>,
-    within: u32,
+    splitter_mask: u32,
     group: ServingGroup<THREADS, IN_CLUSTER>,
     exchange: &mut GroupExchange,
 ) -> BiasedMinMax {
-    let mut shown = BiasedMinMax::EMPTY;
-    let lanes = warp::ballot(warp::FULL_MASK, within != 0);
-    if within != 0 {
-        shown.include(tile.ordered_key_at_bit(31 - within.leading_zeros()), 0);
+    let mut proposed = BiasedMinMax::EMPTY;
+    let proposing_lanes = warp::ballot(warp::FULL_MASK, splitter_mask != 0);
+    if splitter_mask != 0 {
+        proposed.include(tile.item_value_at_bit(31 - splitter_mask.leading_zeros()), 0);
     }
-    let shown = shown.reduce_in_warp();
-    let names_a_key = shown.min == shown.biased_max && lanes.count_ones() > 1;
-    group.reduce_min_max(if names_a_key { shown } else { BiasedMinMax::EMPTY }, exchange)
+    let proposed = proposed.reduce_in_warp();
+    let has_vote = proposed.min == proposed.biased_max && proposing_lanes.count_ones() > 1;
+    group.reduce_min_max(if has_vote { proposed } else { BiasedMinMax::EMPTY }, exchange)
 }

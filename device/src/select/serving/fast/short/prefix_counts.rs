@@ -1,4 +1,4 @@
-//! How many marked keys of a block lie before those of each vector of a thread.
+//! A block-wide prefix sum over [key masks](super::tile), in index order.
 
 use super::tile::ShortRowTile;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -7,61 +7,73 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::SharedRegion;
 use crate::primitives::warp_inclusive_sum;
 
+/// The counts of a block's flagged keys, as one thread needs them to rank its own flagged keys by index.
 #[derive(Clone, Copy)]
 pub(super) struct VectorPrefixCounts {
-    /// For each vector of the thread. Keys of 16 bits have only two.
+    /// For each of the thread's vectors, the number of flagged keys in the block that precede it. With 16-bit
+    /// keys, a thread has only two vectors.
     pub(super) prefix: [u32; 4],
-    /// The marked keys of each, in a field as wide as its marks.
+    /// The number of flagged keys in each of the thread's vectors. Each count is a bit field as wide as the
+    /// vector's part of a key mask.
     pub(super) packed_counts: u32,
-    /// Those of the block.
+    /// The number of flagged keys in the whole block.
     pub(super) block_total: u32,
 }
 
 impl VectorPrefixCounts {
-    /// Those of keys that have one of their two bits of the [marks](ShortRowTile::marks).
+    /// Counts the keys that are flagged in each thread's [key mask](super::tile). At most one of a key's two
+    /// bits may be set.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. Nobody still reads `of_warps`.
+    /// All threads of the block must call this together, and no thread may still be reading `warp_counts`.
     #[inline(always)]
     pub(super) unsafe fn from_mask<K: Key, const THREADS: u32>(
-        marks: u32,
-        of_warps: &mut SharedRegion<u32>,
+        mask: u32,
+        warp_counts: &mut SharedRegion<u32>,
     ) -> Self {
-        // One sum over the lanes counts the keys of all vectors. Each has a field as wide as its marks.
-        let has_four = ShortRowTile::<K, THREADS>::VECTORS_PER_THREAD == 4;
-        let own = if has_four {
-            let pairs = (marks | marks >> 1) & 0x5555_5555;
+        // The counts of all vectors are packed into one word, so that a single warp scan sums all of them.
+        let has_four_vectors = ShortRowTile::<K, THREADS>::VECTORS_PER_THREAD == 4;
+        let packed_counts = if has_four_vectors {
+            let pairs = (mask | mask >> 1) & 0x5555_5555;
             let pairs = (pairs + (pairs >> 2)) & 0x3333_3333;
             (pairs + (pairs >> 4)) & 0x0f0f_0f0f
         } else {
-            (marks >> 16).count_ones() << 16 | (marks & 0xffff).count_ones()
+            (mask >> 16).count_ones() << 16 | (mask & 0xffff).count_ones()
         };
-        let through = warp_inclusive_sum(own);
+        let inclusive_sum = warp_inclusive_sum(packed_counts);
         let (lane, warp_index) = (thread::index() % WARP_SIZE, thread::index() / WARP_SIZE);
-        let of_warps = of_warps.get_mut();
+        let warp_counts = warp_counts.get_mut();
         if lane == WARP_SIZE - 1 {
-            of_warps.store(warp_index, through);
+            warp_counts.store(warp_index, inclusive_sum);
         }
         block::sync();
 
-        // A lane adds what its warp has in earlier vectors, and in the same one if that warp is earlier.
-        // These sums take halves of words.
-        let counts = of_warps.load_if_below(lane, lane, THREADS / WARP_SIZE, 0);
-        let sum = |earlier: u32, same: u32| {
-            warp::reduce_add(warp::FULL_MASK, earlier + if lane < warp_index { same } else { 0 })
+        // Lane `i` takes the counts of warp `i`. For each vector, it contributes that warp's keys in the
+        // earlier vectors, and also its keys in the same vector if that warp precedes this one. These sums
+        // need 16 bits each, so a word holds two of them.
+        let counts = warp_counts.load_if_below(lane, lane, THREADS / WARP_SIZE, 0);
+        let sum = |earlier_vectors: u32, same_vector: u32| {
+            warp::reduce_add(
+                warp::FULL_MASK,
+                earlier_vectors + if lane < warp_index { same_vector } else { 0 },
+            )
         };
-        let in_warp = through - own;
-        if !has_four {
-            let both = sum(counts << 16, counts) + in_warp;
+        let lane_prefix = inclusive_sum - packed_counts;
+        if !has_four_vectors {
+            let packed_prefix = sum(counts << 16, counts) + lane_prefix;
             let block_total = warp::reduce_add(warp::FULL_MASK, (counts >> 16) + (counts & 0xffff));
-            return Self { prefix: [both & 0xffff, both >> 16, 0, 0], packed_counts: own, block_total };
+            return Self {
+                prefix: [packed_prefix & 0xffff, packed_prefix >> 16, 0, 0],
+                packed_counts,
+                block_total,
+            };
         }
         let split = |word: u32| [word & 0x00ff_00ff, word >> 8 & 0x00ff_00ff];
-        let ([even, odd], [own_even, own_odd]) = (split(counts), split(in_warp));
+        let ([even, odd], [lane_even, lane_odd]) = (split(counts), split(lane_prefix));
         let pairs = even + odd;
-        let (even, odd) = (sum(pairs << 16, even) + own_even, sum((pairs << 16) + even, odd) + own_odd);
+        let (even, odd) = (sum(pairs << 16, even) + lane_even, sum((pairs << 16) + even, odd) + lane_odd);
         let block_total = warp::reduce_add(warp::FULL_MASK, (pairs >> 16) + (pairs & 0xffff));
-        Self { prefix: [even & 0xffff, odd & 0xffff, even >> 16, odd >> 16], packed_counts: own, block_total }
+        Self { prefix: [even & 0xffff, odd & 0xffff, even >> 16, odd >> 16], packed_counts, block_total }
     }
 }

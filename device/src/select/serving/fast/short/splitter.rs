@@ -1,4 +1,5 @@
-//! The bucket of the k-th key. One warp of each block finds it, in two steps of 32 counts.
+//! Finds the splitter of a short row, which is the bucket that contains the k-th key. One warp of each block
+//! searches 32 coarse buckets, and then the 32 buckets that make up the chosen coarse bucket.
 
 use super::memory::ShortRowSearchMemory;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -12,22 +13,25 @@ use cluster_topk_abi::params::FastPathParams;
 pub(super) const BUCKETS: u32 = WARP_SIZE * WARP_SIZE;
 const _: () = assert!(BUCKETS == FastPathParams::BUCKETS);
 
-/// A bucket, as a block of the group sees it.
+/// The bucket that contains the k-th key, with the counts that one block needs to write its output.
 #[derive(Clone, Copy)]
 pub(super) struct ShortRowSplitter {
     pub(super) bucket: u32,
-    /// The group's keys in it, and the rank of the k-th among them.
+    /// The number of keys in the bucket, over the whole group.
     pub(super) count: u32,
+    /// The rank of the k-th key within the bucket, counted from 1. This many of the bucket's keys are
+    /// selected.
     pub(super) rank: u32,
-    /// How many keys the blocks of a lower rank have in better buckets, and in this one.
+    /// The number of keys in better buckets, over the blocks of lower rank.
     pub(super) better_in_earlier_blocks: u32,
+    /// The number of keys in this bucket, over the blocks of lower rank.
     pub(super) count_in_earlier_blocks: u32,
-    /// How many items the row has fewer than `k`.
+    /// The number of items by which the row falls short of `k`.
     pub(super) missing_items: u32,
 }
 
 impl ShortRowSplitter {
-    /// That of a row that is not decided.
+    /// Means that no usable splitter was found. It [cannot be ranked](Self::can_be_ranked).
     pub(super) const NONE: Self = Self {
         bucket: 0,
         count: u32::MAX,
@@ -42,64 +46,72 @@ impl ShortRowSplitter {
         self.count <= FastPathParams::MAX_RANKED_KEYS
     }
 
-    /// That of the group's histograms, which hold more than `k` keys. The last bucket also has what lies
-    /// outside the row, so its count is more than any. [`coarse_bucket_count`] has the meaning of `at_once`.
+    /// Finds the splitter in the histograms of the group's blocks, which together must count more than `k`
+    /// keys.
+    ///
+    /// The last bucket also counts the padding outside the row. If it is the splitter, its `count` is
+    /// therefore reported as `u32::MAX`. `vectors_in_flight` is passed on to [`coarse_bucket_count`].
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, once they have counted. The group has another barrier
-    /// before a block exits.
+    /// All threads of the group must call this together, after they have added their keys to the histogram.
+    /// The group must pass another barrier before any of its blocks exits.
     #[inline(always)]
     pub(super) unsafe fn find<const THREADS: u32, const IN_CLUSTER: bool>(
         group: ServingGroup<THREADS, IN_CLUSTER>,
         k: u32,
-        at_once: u32,
+        vectors_in_flight: u32,
         histogram: &SharedRegion<u32>,
         memory: &mut ShortRowSearchMemory,
     ) -> Self {
         begin_stage!("scan");
         let coarse = memory.coarse_histogram.get_mut();
-        let found = memory.splitter.get_mut();
+        let result = memory.splitter.get_mut();
         let is_first_warp = thread::index() < WARP_SIZE;
         let lane = thread::index() % WARP_SIZE;
         block::sync();
         if is_first_warp {
-            coarse.store(lane, coarse_bucket_count(histogram.get(), lane, at_once));
+            coarse.store(lane, coarse_bucket_count(histogram.get(), lane, vectors_in_flight));
         }
         if group.has_peers() {
             group.sync();
         }
         let mut rank = k;
-        let mut better_ahead = 0;
-        let mut narrow = |sums: ReadOnlyShared<u32>, ahead: &SharedRegion<u32>| {
+        let mut earlier_better = 0;
+        // Searches 32 counts, one per lane, and moves `rank` past the buckets that precede it. Returns the
+        // lane whose bucket contains the rank, and this lane's count over the group and over the earlier
+        // blocks.
+        let mut search = |sums: ReadOnlyShared<u32>, earlier_sums: &SharedRegion<u32>| {
             let count = sums.load(lane);
-            let ahead = if group.has_peers() { ahead.get().load(lane) } else { 0 };
+            let earlier_count = if group.has_peers() { earlier_sums.get().load(lane) } else { 0 };
             let is_before = warp_inclusive_sum(count) < rank;
             rank -= warp::reduce_add(warp::FULL_MASK, if is_before { count } else { 0 });
-            better_ahead += if is_before { ahead } else { 0 };
-            (warp::ballot(warp::FULL_MASK, is_before).count_ones(), count, ahead)
+            earlier_better += if is_before { earlier_count } else { 0 };
+            (warp::ballot(warp::FULL_MASK, is_before).count_ones(), count, earlier_count)
         };
-        // Four warps add up the counts of a cluster.
+        // In a cluster, four warps add up the blocks' counts, so all four need to know the coarse bucket.
         let sums = group.sum_counts(ReadOnlyShared::new(coarse), &mut memory.coarse_sums);
-        let helpers = if group.has_peers() { 4 * WARP_SIZE } else { WARP_SIZE };
-        let part = if thread::index() < helpers { narrow(sums, &memory.coarse_sums.prefix).0 } else { 0 };
-        let sums =
-            group.sum_counts(histogram.get().slice(WARP_SIZE * part, WARP_SIZE), &mut memory.fine_sums);
+        let searching_threads = if group.has_peers() { 4 * WARP_SIZE } else { WARP_SIZE };
+        let coarse_bucket =
+            if thread::index() < searching_threads { search(sums, &memory.coarse_sums.prefix).0 } else { 0 };
+        let sums = group
+            .sum_counts(histogram.get().slice(WARP_SIZE * coarse_bucket, WARP_SIZE), &mut memory.fine_sums);
         if is_first_warp {
-            let (fine, count, ahead) = narrow(sums, &memory.fine_sums.prefix);
-            let better_ahead = if IN_CLUSTER { warp::reduce_add(warp::FULL_MASK, better_ahead) } else { 0 };
-            if lane == fine {
-                let bucket = WARP_SIZE * part + fine;
+            let (fine_bucket, count, earlier_count) = search(sums, &memory.fine_sums.prefix);
+            let earlier_better =
+                if IN_CLUSTER { warp::reduce_add(warp::FULL_MASK, earlier_better) } else { 0 };
+            if lane == fine_bucket {
+                let bucket = WARP_SIZE * coarse_bucket + fine_bucket;
                 let count = if bucket == BUCKETS - 1 { u32::MAX } else { count };
-                found.store16(0, Vec16([bucket | ahead << 16, count, rank, better_ahead]));
+                result.store16(0, Vec16([bucket | earlier_count << 16, count, rank, earlier_better]));
             }
         }
         block::sync();
-        let Vec16([both, count, rank, better_ahead]) = found.load16(0);
+        let Vec16([packed, count, rank, earlier_better]) = result.load16(0);
         let [count_in_earlier_blocks, better_in_earlier_blocks] =
-            if IN_CLUSTER { [both >> 16, better_ahead] } else { [0; 2] };
+            if IN_CLUSTER { [packed >> 16, earlier_better] } else { [0; 2] };
         Self {
-            bucket: both & 0xffff,
+            bucket: packed & 0xffff,
             count,
             rank,
             better_in_earlier_blocks,
