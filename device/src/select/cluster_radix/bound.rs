@@ -1,15 +1,16 @@
-//! Bounds the k-th key before the first radix pass, by the best key of each small group of keys (the
-//! group-maxima prefilter of "Dr. Top-k").
+//! Finds a bound on the k-th key before the first radix pass. This is the prefilter of "Dr. Top-k".
 //!
-//! The best key of such a group is its *delegate*. (The type [`RadixGroup`] is something else: the thread blocks
-//! that work on a segment.) If at least k delegates are within a bound, so are at least k keys, whatever the
-//! keys are. The bound comes from a histogram of the delegates, which takes one atomic operation per group. A
-//! histogram of all keys would take one per key, most of them on the same few buckets, since real keys are
-//! not evenly distributed.
+//! The keys are divided into small groups, one per [thread tile](super::tile), and the best key of a group is
+//! its *delegate*. (These groups of keys are unrelated to [`RadixGroup`], which is a group of thread blocks.)
+//! If at least k delegates pass a bound, then at least k keys pass it, whatever the input.
 //!
-//! If only a part of the keys stays in shared memory, the bound comes from the delegates of those keys alone,
-//! if they are enough. Such a bound is looser, but the other keys are then read only once, and kept only if
-//! they are within it.
+//! The bound comes from a histogram of the delegates, which takes one atomic operation per delegate. A
+//! histogram of all keys would take one per key, and most of those would contend for the same few buckets,
+//! because real keys are not evenly distributed.
+//!
+//! If only some of the keys fit in shared memory, and they have enough delegates, the bound comes from those
+//! delegates alone. Such a bound is looser, but the remaining keys then need to be read only once, when the
+//! candidates are collected.
 
 use super::chunk_range::ChunkRange;
 use super::destination::Destination;
@@ -26,63 +27,69 @@ use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use cluster_topk_abi::partition::{BoundSource, DelegateGroups};
 
-/// What is known of the k-th key before the first pass over keys.
+/// What is known about the k-th key before the first radix pass.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InitialBound<W> {
-    /// The interval that holds it. After [`BoundSource::ResidentDelegates`] the k-th key can also be better than the
-    /// whole interval.
+    /// The interval that contains the k-th key. With [`BoundSource::ResidentDelegates`], only the interval's
+    /// `max` is certain: the k-th key may be better than its `min`.
     pub(super) interval: KeyInterval<W>,
-    /// What bounded it.
+    /// Which delegates the bound comes from, if any.
     pub(super) source: BoundSource,
-    /// Where the keys within the bound are expected to fit.
     pub(super) expected_fit: ExpectedFit,
 }
 
-/// Where the keys within a bound are expected to fit, going by the number of delegates.
+/// An estimate, based on the number of delegates, of how many keys pass the bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpectedFit {
-    /// All of them can be [ranked](super::ranking) at once.
+    /// Few enough keys to [rank](super::ranking) them all without a radix pass.
     Rankable,
-    /// The candidate buffers.
+    /// Few enough keys to fit in the candidate buffers.
     Buffered,
-    /// Not even the candidate buffers.
+    /// Too many keys for the candidate buffers.
     Overflow,
 }
 
-/// With up to this many delegates within the bound, all keys within it can probably be ranked at once. The
-/// keys are a few more than the delegates, since a group can have several of them.
+/// Returns the maximum number of delegates that may pass the bound if all keys that pass it are to be ranked
+/// directly. This is an estimate: slightly more keys than delegates pass, because several keys of one
+/// delegate's group can pass.
 #[inline(always)]
-fn max_rankable_delegates<K: Key, T: RadixTuning>(key_groups: DelegateGroups, bound: BoundSource) -> u32 {
+fn max_rankable_delegates<K: Key, T: RadixTuning>(
+    delegate_groups: DelegateGroups,
+    source: BoundSource,
+) -> u32 {
     let max = const {
         let max = ranking::max_keys_after_bound::<K, T>();
-        // Keys that can be ranked fit the candidate buffers, too.
+        // The keys to be ranked must also fit in the candidate buffer.
         assert!(max <= T::POLICY.list_capacity);
         max
     };
-    if bound == BoundSource::ResidentDelegates { key_groups.resident_portion(max) } else { max }
+    if source == BoundSource::ResidentDelegates { delegate_groups.resident_portion(max) } else { max }
 }
 
-/// Waits for the load, and counts the delegates on the way if these bound the k-th key well.
+/// Waits for the resident keys to be loaded, and returns a bound on the `k`-th key. The delegates are counted
+/// as their keys arrive. If there are too few delegates for a good bound, the returned interval covers all
+/// keys.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after [`load::start`]; 0 < `k` < number of keys.
+/// All threads of the group must call this together, right after [`load::start`], with 0 < `k` < the
+/// segment's length.
 #[inline(always)]
 pub(super) unsafe fn find<K: Key, T>(
     range: &ChunkRange<'_, K, T>,
     group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
     k: u32,
-    key_groups: DelegateGroups,
+    delegate_groups: DelegateGroups,
 ) -> InitialBound<K::Ordered>
 where
     T: RadixTuning,
 {
     let buckets = const { RadixSharedMemory::<K, T>::BUCKETS };
-    let all = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
-    let source = key_groups.bound_source(k);
-    let (batches, is_bulk) = (LoadBatches::for_range(range), range.segment().is_contiguous());
-    let shift = all.bucket_shift(buckets);
+    let full_interval = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
+    let source = delegate_groups.bound_source(k);
+    let (batches, uses_bulk_copies) = (LoadBatches::for_range(range), range.segment().is_contiguous());
+    let shift = full_interval.bucket_shift(buckets);
     let mut min_key = K::Ordered::WORST;
     let mut count_delegate = |tile: ThreadTile| {
         let mut best = K::Ordered::WORST;
@@ -91,29 +98,29 @@ where
         min_key = min_key.min(best);
     };
     if const { T::STREAMS_CHUNKS } && source != BoundSource::None {
-        let visit = if source == BoundSource::ResidentDelegates {
+        let scope = if source == BoundSource::ResidentDelegates {
             ChunkScope::InitiallyStaged
         } else {
             ChunkScope::All
         };
-        // SAFETY: the caller's promise, and the load's barrier of the block.
-        unsafe { range.for_each_streamed_tile_unrolled(visit, &mut count_delegate) };
+        // SAFETY: all threads of the block are here, and `load::start` has ended with a block barrier.
+        unsafe { range.for_each_streamed_tile_unrolled(scope, &mut count_delegate) };
     }
-    let (mut at, mut batch) = (0, 0);
-    while at < range.resident_keys {
-        let end = (at + batches.keys_per_batch).min(range.resident_keys);
-        if is_bulk {
-            // SAFETY: the load has been started.
+    let (mut start, mut batch) = (0, 0);
+    while start < range.resident_keys {
+        let end = (start + batches.keys_per_batch).min(range.resident_keys);
+        if uses_bulk_copies {
+            // SAFETY: `load::start` has started a bulk copy for this batch.
             unsafe { load::wait_for_batch(range, batch) };
         }
         if source != BoundSource::None {
-            range.for_each_resident_tile(at, end, &mut count_delegate);
+            range.for_each_resident_tile(start, end, &mut count_delegate);
         }
-        at = end;
+        start = end;
         batch += 1;
     }
     if source == BoundSource::None {
-        return InitialBound { interval: all, source, expected_fit: ExpectedFit::Buffered };
+        return InitialBound { interval: full_interval, source, expected_fit: ExpectedFit::Buffered };
     }
     if source != BoundSource::ResidentDelegates {
         range.for_each_nonresident_tile(&mut count_delegate);
@@ -121,8 +128,9 @@ where
     if let Some((key, _)) = range.edge_item() {
         min_key = min_key.min(range.key_order.total_order(key));
     }
-    let max_rankable = max_rankable_delegates::<K, T>(key_groups, source);
-    // SAFETY: the branch is the same in the whole group, and there are at least k delegates.
+    let max_rankable = max_rankable_delegates::<K, T>(delegate_groups, source);
+    // SAFETY: `source` is the same in the whole group, so all of its threads are here. Any source but `None`
+    // has at least k delegates.
     let result = unsafe {
         group.merge_and_find_bucket(
             k,
@@ -130,10 +138,11 @@ where
             HistogramMerge::PushAfterStart,
         )
     };
-    let (min, greatest) =
-        range.key_order.from_total_order(group.min_key(), all.narrow_to_bucket(result.bucket, shift, k).max);
+    let (min, max) = range
+        .key_order
+        .from_total_order(group.min_key(), full_interval.narrow_to_bucket(result.bucket, shift, k).max);
     let overflows = group.bucket_overflows_buffers();
-    // Ranking writes the items in order, so it is worth a try if that is wanted.
+    // Ranking writes the items in sorted order, so it is worth trying if the output must be sorted.
     let expected_fit = if destination.sorts_output() && result.outcome == RadixPassOutcome::Rankable {
         ExpectedFit::Rankable
     } else if overflows {
@@ -141,5 +150,5 @@ where
     } else {
         ExpectedFit::Buffered
     };
-    InitialBound { interval: KeyInterval { min, max: greatest, k }, source, expected_fit }
+    InitialBound { interval: KeyInterval { min, max, k }, source, expected_fit }
 }

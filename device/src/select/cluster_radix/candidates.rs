@@ -1,8 +1,8 @@
-//! The candidates: the keys of a block that are within the bound.
+//! The candidates: the keys of a block that pass the bound.
 //!
-//! A block copies its candidates to a buffer in shared memory, with their indices. Later passes read this
-//! buffer instead of all keys. If a block has more candidates than its buffer holds, that block goes on with
-//! all of its keys.
+//! A block copies its candidates and their indices to the *candidate buffer* in shared memory. Later passes
+//! read this buffer instead of all keys. If a block has more candidates than its buffer can hold, that block
+//! continues to read all of its keys.
 
 use super::chunk_range::ChunkRange;
 use super::group::RadixGroup;
@@ -14,49 +14,50 @@ use crate::arch::{block, opaque, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 
-/// The candidates of a block.
+/// The keys that a block still has to consider: either its candidate buffer, or all of its keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RadixCandidates<'s, 'p, K: Key, T> {
     pub(super) range: &'s ChunkRange<'p, K, T>,
-    /// Their number, if they are in the buffer. Otherwise all keys of the range count as candidates.
+    /// The number of candidates in the buffer, or `None` if all keys of `range` count as candidates.
     buffered_count: Option<u32>,
 }
 
 impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
-    /// All keys.
+    /// Treats every key of `range` as a candidate, without using the buffer.
     #[inline(always)]
     pub(super) fn from_all_keys(range: &'s ChunkRange<'p, K, T>) -> Self {
         Self { range, buffered_count: None }
     }
 
-    /// Copies the keys whose ordered key is at most `greatest` to the buffer.
+    /// Copies each key whose ordered key is at most `bound` to the candidate buffer. Ends with a block
+    /// barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once.
+    /// All threads of the block must call this together, at most once, and under the conditions of
+    /// [`ChunkRange::for_each_tile`].
     #[inline(always)]
-    pub(super) unsafe fn collect_within_bound(range: &'s ChunkRange<'p, K, T>, greatest: K::Ordered) -> Self {
-        let greatest = range.key_order.total_order_limit(greatest);
-        let within = |tile: &ThreadTile| {
-            let mut within = 0u32;
-            tile.for_each_key(|key, number| {
-                within |= if range.key_order.total_order(key) <= greatest { 1 << number } else { 0 };
+    pub(super) unsafe fn collect_within_bound(range: &'s ChunkRange<'p, K, T>, bound: K::Ordered) -> Self {
+        let bound = range.key_order.total_order_limit(bound);
+        let candidate_mask = |tile: &ThreadTile| {
+            let mut mask = 0u32;
+            tile.for_each_key(|key, tile_slot| {
+                mask |= if range.key_order.total_order(key) <= bound { 1 << tile_slot } else { 0 };
             });
-            within
+            mask
         };
-        // A tile in registers can only be indexed by constants, so candidates are loaded again from their
-        // stage.
+        // Registers cannot be indexed by a run-time value, so each candidate is reloaded from its stage.
         let mut add_staged = |tile: ThreadTile| {
-            let mut rest = within(&tile);
-            if rest != 0 {
-                // One atomic operation for all of them.
-                let mut at = claim_slots(range, rest.count_ones());
-                while rest != 0 {
-                    let number = rest.trailing_zeros();
-                    let index = tile.key_index::<K>(number);
-                    range.store_candidate(at, index, range.staged_key(&tile, number));
-                    rest &= rest - 1;
-                    at += 1;
+            let mut remaining = candidate_mask(&tile);
+            if remaining != 0 {
+                // One atomic operation claims the slots for all candidates of the tile.
+                let mut slot = claim_slots(range, remaining.count_ones());
+                while remaining != 0 {
+                    let tile_slot = remaining.trailing_zeros();
+                    let index = tile.key_index::<K>(tile_slot);
+                    range.store_candidate(slot, index, range.staged_key(&tile, tile_slot));
+                    remaining &= remaining - 1;
+                    slot += 1;
                 }
             }
         };
@@ -66,19 +67,19 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
             range.for_each_resident_tile(0, range.resident_keys, &mut add_staged);
         }
         range.for_each_nonresident_tile(&mut |tile: ThreadTile| {
-            let within = within(&tile);
-            if within != 0 {
-                let mut at = claim_slots(range, within.count_ones());
-                tile.for_each_key(|key, number| {
-                    if within & (1 << number) != 0 {
-                        range.store_candidate(at, tile.key_index::<K>(number), key);
-                        at += 1;
+            let mask = candidate_mask(&tile);
+            if mask != 0 {
+                let mut slot = claim_slots(range, mask.count_ones());
+                tile.for_each_key(|key, tile_slot| {
+                    if mask & (1 << tile_slot) != 0 {
+                        range.store_candidate(slot, tile.key_index::<K>(tile_slot), key);
+                        slot += 1;
                     }
                 });
             }
         });
         if let Some((key, index)) = range.edge_item()
-            && range.key_order.total_order(key) <= greatest
+            && range.key_order.total_order(key) <= bound
         {
             range.store_candidate(claim_slots(range, 1), index, key);
         }
@@ -86,84 +87,92 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         Self::from_buffer(range)
     }
 
-    /// The candidates that have been stored in the buffer, if it had room for all. Any thread, after a
-    /// barrier of the block.
+    /// Returns the candidates that have been stored in the buffer, or all keys if the buffer has overflowed.
+    /// A block barrier must separate this call from the stores.
     #[inline(always)]
     pub(super) fn from_buffer(range: &'s ChunkRange<'p, K, T>) -> Self {
         let count = range.memory.state.load(state_word::CANDIDATE_COUNT);
         Self { range, buffered_count: (count <= range.memory.candidate_indices.len()).then_some(count) }
     }
 
-    /// The number of candidates in the buffer, if they fit.
+    /// Returns the number of candidates in the buffer, or `None` if all keys count as candidates.
     #[inline(always)]
     pub(super) fn buffered_count(&self) -> Option<u32> {
         self.buffered_count
     }
 
-    /// The key and the index of candidate `at` of the buffer.
+    /// Returns the key and the index of the candidate in `slot` of the buffer.
     #[inline(always)]
-    pub(super) fn item(&self, at: u32) -> (K, u32) {
+    pub(super) fn item(&self, slot: u32) -> (K, u32) {
         let memory = self.range.memory;
-        (memory.candidate_keys.load(at), memory.candidate_indices.load(at))
+        (memory.candidate_keys.load(slot), memory.candidate_indices.load(slot))
     }
 
-    /// Calls `each` with this thread's part of the `count` candidates in the buffer, and their indices.
+    /// Calls `visit(key, index)` for this thread's portion of the `count` candidates in the buffer.
     #[inline(always)]
-    pub(super) fn for_each_buffered(&self, count: u32, mut each: impl FnMut(K, u32)) {
-        for at in strided(thread::index(), count, T::POLICY.threads_per_block) {
-            let (key, index) = self.item(at);
-            each(key, index);
+    pub(super) fn for_each_buffered(&self, count: u32, mut visit: impl FnMut(K, u32)) {
+        for slot in strided(thread::index(), count, T::POLICY.threads_per_block) {
+            let (key, index) = self.item(slot);
+            visit(key, index);
         }
     }
 
-    /// Calls `act` with this thread's part of the candidates that pass `test`, and their indices. For an
-    /// `act` that is rare, and too large to be inlined for each key of a tile.
+    /// Calls `action(key, index)` for each of this thread's candidates that satisfies `predicate`. Use this
+    /// for an `action` that rarely runs, and that is too large to be inlined for every key of a tile.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier of the block has followed the last call.
+    /// The conditions of [`ChunkRange::for_each_tile`] apply.
     #[inline(always)]
-    pub(super) unsafe fn for_each_matching(&self, test: impl Fn(K) -> bool, mut act: impl FnMut(K, u32)) {
+    pub(super) unsafe fn for_each_matching(
+        &self,
+        predicate: impl Fn(K) -> bool,
+        mut action: impl FnMut(K, u32),
+    ) {
         if let Some(count) = self.buffered_count {
             self.for_each_buffered(count, |key, index| {
-                if test(key) {
-                    act(key, index);
+                if predicate(key) {
+                    action(key, index);
                 }
             });
             return;
         }
         let range = self.range;
-        let mut act_on_tile = |tile: ThreadTile| {
-            let mut passed = 0u32;
-            tile.for_each_key(|key, number| passed |= if test(key) { 1 << number } else { 0 });
-            while passed != 0 {
-                let number = passed.trailing_zeros();
-                act(range.load_tile_key(&tile, number), tile.key_index::<K>(number));
-                passed &= passed - 1;
+        let mut visit_tile = |tile: ThreadTile| {
+            let mut matches = 0u32;
+            tile.for_each_key(|key, tile_slot| matches |= if predicate(key) { 1 << tile_slot } else { 0 });
+            while matches != 0 {
+                let tile_slot = matches.trailing_zeros();
+                action(range.load_tile_key(&tile, tile_slot), tile.key_index::<K>(tile_slot));
+                matches &= matches - 1;
             }
         };
-        range.for_each_tile(&mut act_on_tile);
+        range.for_each_tile(&mut visit_tile);
         if let Some((key, index)) = range.edge_item()
-            && test(key)
+            && predicate(key)
         {
-            act(key, index);
+            action(key, index);
         }
     }
 
-    /// Counts this thread's part of the candidates, each in the bucket that `bucket` gives for its key and
-    /// index, or in the [discard bin](RadixGroup::DISCARD_BIN).
+    /// Counts this thread's candidates in the block's histogram. `bucket_of(key, index)` returns a
+    /// candidate's bucket, or the [discard bin](RadixGroup::DISCARD_BIN) to ignore the candidate.
     ///
-    /// There is no branch for each key, and a tile is counted once all its buckets are known, so that no
-    /// atomic operation waits for another.
+    /// The loop over a tile has no branch per key. It computes all buckets of the tile before it increments
+    /// any of them, so that no atomic operation waits for another.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier of the block has followed the last call.
+    /// The conditions of [`ChunkRange::for_each_tile`] apply.
     #[inline(always)]
-    pub(super) unsafe fn add_to_histogram(&self, group: &RadixGroup<K, T>, bucket: impl Fn(K, u32) -> u32) {
+    pub(super) unsafe fn add_to_histogram(
+        &self,
+        group: &RadixGroup<K, T>,
+        bucket_of: impl Fn(K, u32) -> u32,
+    ) {
         if let Some(count) = self.buffered_count {
             self.for_each_buffered(count, |key, index| {
-                let bucket = bucket(key, index);
+                let bucket = bucket_of(key, index);
                 if bucket != const { RadixGroup::<K, T>::DISCARD_BIN } {
                     group.increment_bucket(bucket);
                 }
@@ -172,10 +181,10 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         }
         let mut count_tile = |tile: ThreadTile| {
             let mut buckets = [0; ThreadTile::MAX_KEYS];
-            tile.for_each_key_branchless(|key, number, is_valid| {
-                let bucket = bucket(key, tile.key_index::<K>(number));
-                // Opaque, or the compiler would count the key at once, and branch around that.
-                buckets[number as usize] =
+            tile.for_each_key_branchless(|key, tile_slot, is_valid| {
+                let bucket = bucket_of(key, tile.key_index::<K>(tile_slot));
+                // Without `opaque`, the compiler would increment the bucket right here, behind a branch.
+                buckets[tile_slot as usize] =
                     opaque(if is_valid { bucket } else { const { RadixGroup::<K, T>::DISCARD_BIN } });
             });
             for &bucket in &buckets[..const { ThreadTile::keys_per_tile::<K>() }] {
@@ -184,12 +193,13 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         };
         self.range.for_each_tile(&mut count_tile);
         if let Some((key, index)) = self.range.edge_item() {
-            group.increment_bucket(bucket(key, index));
+            group.increment_bucket(bucket_of(key, index));
         }
     }
 }
 
-/// Claims the next `count` places of the buffer. They may lie beyond its end.
+/// Claims the next `count` slots of the candidate buffer, and returns the first. The slots may be past the
+/// end of the buffer.
 #[inline(always)]
 fn claim_slots<K: Key, T: RadixTuning>(range: &ChunkRange<'_, K, T>, count: u32) -> u32 {
     range.memory.state.fetch_add(state_word::CANDIDATE_COUNT, count)

@@ -1,9 +1,9 @@
-//! The part of a segment that one block works on: a contiguous range of chunks, and at the ends of the
-//! segment a few *edge keys*.
+//! The part of a segment that one block works on: a contiguous range of chunks and, at the ends of the
+//! segment, a few *edge keys*.
 //!
-//! One bulk copy can load a chunk, so it starts and ends at an aligned address. The edge keys are those
-//! before the first aligned address of the segment and after the last. They are loaded once, by one thread
-//! each. The loops over the keys are in [`sweep`](super::sweep).
+//! A chunk is loaded by one bulk copy, so it starts and ends at an aligned address. The edge keys are the
+//! keys before the segment's first aligned address (the *head*) and after its last one (the *tail*). Each
+//! edge key is loaded once, by one thread. The loops over the keys are in [`sweep`](super::sweep).
 
 use super::memory::RadixSharedMemory;
 use super::tile::ThreadTile;
@@ -14,26 +14,30 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::partition::{ClusterPartition, SegmentSplit};
 
-/// A block's keys. *Number* n is the n-th key of its chunks, of index `first + n` in the segment.
+/// The keys that one block works on.
+///
+/// A key's *position* counts from the start of the block's first chunk, so its index in the segment is
+/// `first_index + position`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChunkRange<'p, K: Key, T> {
-    /// The segment, as far as it is not kept in shared memory to save registers: see [`Self::segment`].
+    /// The segment. To save registers, some of its fields are reloaded from shared memory, so access it
+    /// through [`Self::segment`].
     base_segment: Segment<'p, K>,
     pub(super) key_order: KeyOrder<K>,
     pub(super) memory: RadixSharedMemory<K, T>,
-    /// The index of the first chunk's first key.
+    /// The index in the segment of the first key of this block's first chunk.
     pub(super) first_index: u32,
-    /// The number of keys that stay in stages: none if chunks are streamed.
+    /// The number of keys that stay in shared memory for the whole kernel. It is 0 if chunks are streamed.
     pub(super) resident_keys: u32,
-    /// The number of the other keys in chunks. Passes load them from global memory, or stream them through
-    /// the ring if chunks are streamed.
+    /// The number of keys in chunks that are not resident. Each sweep loads them from global memory, or
+    /// through the ring if chunks are streamed.
     pub(super) nonresident_keys: u32,
-    /// The numbers of edge keys, in one register: low half before the chunks, high half after them.
+    /// The number of head keys in the low 16 bits, and of tail keys in the high 16 bits, to save a register.
     packed_edge_counts: u32,
 }
 
 impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
-    /// The keys of block `rank`, which is not idle. Loads its edge keys, and nothing else yet.
+    /// Creates the range of block `rank`, which must not be idle. Loads the block's edge keys, but no chunks.
     #[inline(always)]
     pub(super) fn new(
         segment: &Segment<'p, K>,
@@ -44,54 +48,59 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         memory: RadixSharedMemory<K, T>,
     ) -> Self {
         let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
-        let per_vector = K::PER_VEC16 as u32;
-        let own = partition.chunks_of(rank);
-        let first_index = split.head_keys + own.first_chunk * chunk_keys;
-        // Only the last chunk of a segment can be short, and the block that has it has the tail, too.
-        let behind = split.head_keys + split.bulk_keys - first_index;
-        let keys = if own.owns_tail { behind } else { behind.min(own.chunks * chunk_keys) };
-        // Keys that are not adjacent in memory can leave a remainder that fills no vector. It joins the edge
-        // keys.
-        let vectors = keys & !(per_vector - 1);
+        let keys_per_vector = K::PER_VEC16 as u32;
+        let block_chunks = partition.chunks_of(rank);
+        let first_index = split.head_keys + block_chunks.first_chunk * chunk_keys;
+        // Only the last chunk of a segment can be short, and the block that owns that chunk also owns the
+        // tail.
+        let keys_to_end = split.head_keys + split.bulk_keys - first_index;
+        let keys = if block_chunks.owns_tail {
+            keys_to_end
+        } else {
+            keys_to_end.min(block_chunks.chunks * chunk_keys)
+        };
+        // In a strided segment, the last few keys may not fill a vector. They are treated as tail keys.
+        let vector_keys = keys & !(keys_per_vector - 1);
         let resident_keys =
-            if const { T::STREAMS_CHUNKS } { 0 } else { vectors.min(memory.staged_keys.len()) };
-        let head = if own.owns_head { split.head_keys } else { 0 };
-        let tail = keys - vectors + if own.owns_tail { split.tail_keys } else { 0 };
+            if const { T::STREAMS_CHUNKS } { 0 } else { vector_keys.min(memory.staged_keys.len()) };
+        let head = if block_chunks.owns_head { split.head_keys } else { 0 };
+        let tail = keys - vector_keys + if block_chunks.owns_tail { split.tail_keys } else { 0 };
         let range = Self {
             base_segment: *segment,
             key_order,
             memory,
             first_index,
             resident_keys,
-            nonresident_keys: vectors - resident_keys,
+            nonresident_keys: vector_keys - resident_keys,
             packed_edge_counts: head | tail << 16,
         };
-        // A thread reads its own edge key only, so no barrier is needed.
+        // A thread only reads the edge key that it has stored itself, so no barrier is needed.
         if let Some(index) = range.edge_index() {
             memory.edge_keys.store(thread::index(), segment.load_key(index));
         }
         range
     }
 
-    /// The segment. After the block barrier in [`load::start`](super::load::start).
+    /// Returns the segment, reloaded from shared memory. Call this only after the block barrier in
+    /// [`load::start`](super::load::start).
     #[inline(always)]
     pub(super) fn segment(&self) -> Segment<'p, K> {
         self.base_segment.load_from_shared(self.memory.segment_words()).0
     }
 
-    /// The flags of the call.
     #[inline(always)]
     pub(super) fn flags(&self) -> Flags {
         self.base_segment.flags()
     }
 
-    /// The number of keys in chunks.
+    /// Returns the number of keys in this block's chunks, which excludes the edge keys.
     #[inline(always)]
     pub(super) fn chunk_key_count(&self) -> u32 {
         self.resident_keys + self.nonresident_keys
     }
 
-    /// The same range, of which the compiler knows nothing.
+    /// Returns a copy of this range whose fields have passed through [`opaque`]. The compiler therefore
+    /// cannot hoist values that are computed from them out of a loop.
     #[inline(always)]
     pub(super) fn opaque(&self) -> Self {
         Self {
@@ -102,13 +111,13 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         }
     }
 
-    /// The index of this block's first key, edge keys included.
+    /// Returns the index of this block's first key, including the edge keys.
     #[inline(always)]
     pub(super) fn start_index(&self) -> u32 {
         self.first_index - self.head_key_count()
     }
 
-    /// The index after this block's last key, edge keys included.
+    /// Returns the index just past this block's last key, including the edge keys.
     #[inline(always)]
     pub(super) fn end_index(&self) -> u32 {
         self.first_index + self.chunk_key_count() + self.tail_key_count()
@@ -124,68 +133,69 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         self.packed_edge_counts >> 16
     }
 
-    /// The index of this thread's edge key, if it has one.
+    /// Returns the index of this thread's edge key, if it has one.
     #[inline(always)]
     fn edge_index(&self) -> Option<u32> {
-        let at = thread::index();
-        if at < self.head_key_count() {
-            Some(self.first_index - self.head_key_count() + at)
-        } else if at - self.head_key_count() < self.tail_key_count() {
-            Some(self.first_index + self.chunk_key_count() + (at - self.head_key_count()))
+        let thread_index = thread::index();
+        if thread_index < self.head_key_count() {
+            Some(self.first_index - self.head_key_count() + thread_index)
+        } else if thread_index - self.head_key_count() < self.tail_key_count() {
+            Some(self.first_index + self.chunk_key_count() + (thread_index - self.head_key_count()))
         } else {
             None
         }
     }
 
-    /// This thread's edge key and its index, if it has one.
+    /// Returns this thread's edge key and the key's index, if the thread has an edge key.
     #[inline(always)]
     pub(super) fn edge_item(&self) -> Option<(K, u32)> {
         self.edge_index().map(|index| (self.memory.edge_keys.load(thread::index()), index))
     }
 
-    /// Key `index` of this block's: from its stage if it is there, else from global memory.
+    /// Loads the key at `index` in the segment, which must belong to this block. The key comes from shared
+    /// memory if it is known to be staged, and from global memory otherwise.
     #[inline(always)]
     pub(super) fn load_key(&self, index: u32) -> K {
-        let at = index.wrapping_sub(self.first_index);
+        let position = index.wrapping_sub(self.first_index);
         let is_staged = if const { T::STREAMS_CHUNKS } {
-            // Which chunks a ring holds that is smaller than the range is not known here.
-            at < self.chunk_key_count() && self.chunk_key_count() <= self.memory.staged_keys.len()
+            // If the range does not fit in the ring, we cannot tell here which chunks are currently staged.
+            position < self.chunk_key_count() && self.chunk_key_count() <= self.memory.staged_keys.len()
         } else {
-            at < self.resident_keys
+            position < self.resident_keys
         };
-        if is_staged { self.memory.staged_keys.load(at) } else { self.segment().load_key(index) }
+        if is_staged { self.memory.staged_keys.load(position) } else { self.segment().load_key(index) }
     }
 
-    /// Key `number` of the tile that a loop over the keys is at.
+    /// Reloads the key in `slot` of `tile`, which must be the tile that a sweep is currently visiting.
     #[inline(always)]
-    pub(super) fn load_tile_key(&self, tile: &ThreadTile, number: u32) -> K {
+    pub(super) fn load_tile_key(&self, tile: &ThreadTile, slot: u32) -> K {
         if const { T::STREAMS_CHUNKS } {
-            self.staged_key(tile, number)
+            self.staged_key(tile, slot)
         } else {
-            self.load_key(tile.key_index::<K>(number))
+            self.load_key(tile.key_index::<K>(slot))
         }
     }
 
-    /// Key `number` of a tile whose keys are in a stage.
+    /// Reloads the key in `slot` of `tile` from shared memory. The tile's chunk must be in a stage.
     #[inline(always)]
-    pub(super) fn staged_key(&self, tile: &ThreadTile, number: u32) -> K {
-        self.memory.staged_keys.load(tile.key_index::<K>(number).wrapping_sub(tile.stage_index_bias))
+    pub(super) fn staged_key(&self, tile: &ThreadTile, slot: u32) -> K {
+        self.memory.staged_keys.load(tile.key_index::<K>(slot).wrapping_sub(tile.stage_index_bias))
     }
 
-    /// Vector `number`, 0 or 1, of a tile whose keys are in a stage.
+    /// Reloads vector 0 or 1 of `tile` from shared memory. The tile's chunk must be in a stage.
     #[inline(always)]
-    pub(super) fn staged_vector(&self, tile: &ThreadTile, number: u32) -> Vec16 {
-        let first = if number == 0 { tile.first_index } else { tile.second_index };
-        self.memory.staged_keys.load16(first.wrapping_sub(tile.stage_index_bias))
+    pub(super) fn staged_vector(&self, tile: &ThreadTile, vector: u32) -> Vec16 {
+        let first_index = if vector == 0 { tile.first_index } else { tile.second_index };
+        self.memory.staged_keys.load16(first_index.wrapping_sub(tile.stage_index_bias))
     }
 
-    /// Stores a candidate at place `at` of the buffer, if the buffer has that.
+    /// Stores a candidate in `slot` of the candidate buffer. Does nothing if `slot` is past the end.
     #[inline(always)]
-    pub(super) fn store_candidate(&self, at: u32, index: u32, key: K) {
+    pub(super) fn store_candidate(&self, slot: u32, index: u32, key: K) {
         let memory = self.memory;
-        if at < memory.candidate_indices.len() {
-            memory.candidate_indices.store(at, index);
-            memory.candidate_keys.store(at, key);
+        if slot < memory.candidate_indices.len() {
+            memory.candidate_indices.store(slot, index);
+            memory.candidate_keys.store(slot, key);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The destination of the selected items: the output row, or, if the output is sorted, a buffer in the
-//! leader's shared memory, behind its stages. The leader then sorts and writes them.
+//! The destination of the selected items. Unsorted items go directly to the output row. If the output is
+//! sorted, they go to the *sort buffer*, which follows the stages in the leader's shared memory. The leader
+//! then sorts and writes them.
 
 use super::group::RadixGroup;
 use super::memory::RadixSharedMemory;
@@ -14,20 +15,22 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, KernelParams};
 use cluster_topk_abi::policy::BucketSortLayout;
 
-/// The output row, or a sort buffer, which lies at the same place in every block.
+/// Where the selected items are stored: the output row, or the leader's sort buffer. The sort buffer has the
+/// same offset in every block's shared memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Destination<K, T> {
-    /// Where it starts, in bytes.
+    /// The byte offset of the sort buffer in shared memory.
     buffer_offset: u32,
-    /// Where its items start, in bytes.
+    /// The byte offset in shared memory of the sort buffer's array of items.
     items_offset: u32,
-    /// The number of its items: no more than the launch provides memory for. 0 if the output is not sorted.
+    /// The number of items in the sort buffer, or 0 if the output is not sorted. It never exceeds the number
+    /// for which the launch provides memory.
     sort_capacity: u32,
     marker: core::marker::PhantomData<(K, T)>,
 }
 
 impl<K: Key, T: RadixTuning> Destination<K, T> {
-    /// The destination of `k` selected items.
+    /// Creates the destination for `k` selected items.
     #[inline(always)]
     pub(super) fn new(params: &KernelParams, memory: RadixSharedMemory<K, T>, k: u32) -> Self {
         let sorts = params.flags.contains(Flags::SORTED);
@@ -56,8 +59,8 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
         BucketSortLayout::new(const { T::POLICY.order() }, <K::Ordered as Scalar>::BYTES, items)
     }
 
-    /// Stores a selected item at `offset`: of the leader's sort buffer if the output is sorted, else of the
-    /// output row. Any thread, one for each offset.
+    /// Stores a selected item at `offset` in the leader's sort buffer if the output is sorted, and in the
+    /// output row otherwise. Any thread may call this, but only one thread may write to each offset.
     #[inline(always)]
     pub(super) fn store(
         &self,
@@ -72,56 +75,57 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
             segment.write_key(offset, index, key);
         } else if offset < self.sort_capacity {
             let ordered = key_order.ordered(key);
-            let wide = <K::Ordered as Scalar>::BYTES > 4;
-            let word = if wide { ordered.widen() } else { ordered.widen() << 32 | u64::from(index) };
-            // SAFETY: the launch provides the memory of so many items.
+            let is_wide = <K::Ordered as Scalar>::BYTES > 4;
+            let word = if is_wide { ordered.widen() } else { ordered.widen() << 32 | u64::from(index) };
+            // SAFETY: the launch provides shared memory for `sort_capacity` items.
             let words = unsafe { Shared::<u64>::carve(self.items_offset, self.sort_capacity) };
-            // As in [`BucketSortLayout`]: the indices of 64-bit ordered keys lie behind these.
-            let behind = self.items_offset + 8 * self.sort_capacity;
-            // SAFETY: as above.
-            let indices = unsafe { Shared::<u32>::carve(behind, if wide { self.sort_capacity } else { 0 }) };
+            // In a `BucketSortLayout` for 64-bit ordered keys, a separate array of indices follows the keys.
+            let indices_offset = self.items_offset + 8 * self.sort_capacity;
+            // SAFETY: the memory for `sort_capacity` items includes their indices.
+            let indices =
+                unsafe { Shared::<u32>::carve(indices_offset, if is_wide { self.sort_capacity } else { 0 }) };
             if group.is_single_block() {
                 words.store(offset, word);
-                if wide {
+                if is_wide {
                     indices.store(offset, index);
                 }
             } else {
-                // SAFETY: which items are selected is known after a barrier of the group, and the leader
-                // waits at another for all of them.
+                // SAFETY: the leader has started, because selecting the items took a group barrier. It is
+                // still running, because it waits for all items at another group barrier.
                 unsafe { words.map_to_rank(group.leader_rank()) }.store(offset, word);
-                if wide {
-                    // SAFETY: as above.
+                if is_wide {
+                    // SAFETY: the leader is running, as for the previous store.
                     unsafe { indices.map_to_rank(group.leader_rank()) }.store(offset, index);
                 }
             }
         }
     }
 
-    /// Sorts the items in this block's sort buffer by ordered key and index, and writes them.
+    /// Sorts the items in this block's sort buffer by ordered key and then by index, and writes them to the
+    /// output row.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last [`Self::store`];
-    /// it [`Self::sorts`], and every item is there.
+    /// [`Self::sorts_output`] must be true. All threads of the block must call this together, after every
+    /// item has been stored by [`Self::store`] and a barrier has followed the last store.
     #[inline(always)]
     pub(super) unsafe fn write_sorted(&self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
-        let (memory, start, count) =
+        let (layout, start, count) =
             (Self::sort_layout(self.sort_capacity), self.buffer_offset, self.sort_capacity);
         let policy = const { T::POLICY.order() };
-        // SAFETY: the launch provides the memory of so many items, and nobody else uses it any more.
+        // SAFETY: the launch provides shared memory for `count` items, and all stores to it have finished.
         let items = unsafe {
-            SharedItems::<K::Ordered, u32>::carve(start + memory.items, start + memory.indices, count)
+            SharedItems::<K::Ordered, u32>::carve(start + layout.items, start + layout.indices, count)
         };
-        // SAFETY: the parts lie apart.
-        let scratch = unsafe { BucketSortScratch::carve(policy, &memory, start, count) };
-        // If keys have changed while the kernel ran, fewer items may have come than selected, and an index is
-        // whatever the memory held. The sort cuts it to the last key's, so that it leads to a key of
-        // the segment.
+        // SAFETY: in a `BucketSortLayout`, the scratch arrays do not overlap the items.
+        let scratch = unsafe { BucketSortScratch::carve(policy, &layout, start, count) };
+        // If the keys changed while the kernel ran, some slots may not have been written, and then hold
+        // arbitrary indices. The sort clamps each index to `last_index`, which keeps it inside the segment.
         let last_index = segment.len().wrapping_sub(1);
-        // SAFETY: the whole block is here.
+        // SAFETY: all threads of the block are here.
         let sorted = unsafe { T::sort(items, scratch, count, last_index) };
-        for own in strided(thread::index(), count, policy.threads) {
-            let (offset, ordered, index) = sorted.ranked_item(own);
+        for i in strided(thread::index(), count, policy.threads) {
+            let (offset, ordered, index) = sorted.ranked_item(i);
             segment.write_ordered(offset, index, ordered, key_order);
         }
     }

@@ -1,5 +1,6 @@
-//! The blocks of the cluster that work on the segment; a short segment leaves some idle. They wait for each
-//! other at a barrier, and add up their histograms in the shared memory of one of them, the leader.
+//! The *group*: the blocks of the cluster that work on the segment. For a short segment, the other blocks of
+//! the cluster are idle. The blocks of the group synchronise at a barrier, and sum their histograms in the
+//! shared memory of one block, the *leader*.
 
 use super::memory::{RadixSharedMemory, state_word};
 use super::tuning::RadixTuning;
@@ -9,7 +10,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::ties::TiePreference;
 use cluster_topk_abi::partition::{ClusterPartition, ScanOrder};
 
-/// The blocks that work on a segment, as one of them sees them.
+/// One block's view of the group of blocks that work on a segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RadixGroup<K, T> {
     pub(super) memory: RadixSharedMemory<K, T>,
@@ -19,66 +20,68 @@ pub(super) struct RadixGroup<K, T> {
 }
 
 impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
-    /// The group of a partition, for block `rank`, which is not idle.
+    /// Creates the view of block `rank`, which must not be idle in `partition`.
     #[inline(always)]
     pub(super) fn new(partition: &ClusterPartition, rank: u32, memory: RadixSharedMemory<K, T>) -> Self {
         Self { memory, rank, width: partition.effective_width, scan_order: partition.order }
     }
 
-    /// This block's rank.
+    /// Returns this block's rank in the cluster.
     #[inline(always)]
     pub(super) fn rank(&self) -> u32 {
         self.rank
     }
 
-    /// The number of blocks.
+    /// Returns the number of blocks in the group, which excludes idle blocks.
     #[inline(always)]
     pub(super) fn width(&self) -> u32 {
         self.width
     }
 
-    /// Whether this block is the only one.
     #[inline(always)]
     pub(super) fn is_single_block(&self) -> bool {
         self.width == 1
     }
 
-    /// The rank of the leader: the last block in scan order.
+    /// Returns the rank of the leader, which is the last block in [scan order](ScanOrder).
     #[inline(always)]
     pub(super) fn leader_rank(&self) -> u32 {
         self.scan_order.leader(self.width)
     }
 
-    /// Whether this block is the leader.
     #[inline(always)]
     pub(super) fn is_leader(&self) -> bool {
         self.rank == self.leader_rank()
     }
 
-    /// The blocks after this one in scan order, as a half-open range of ranks.
+    /// Returns the half-open range of the ranks that come after this block in [scan order](ScanOrder).
     #[inline(always)]
     pub(super) fn successors(&self) -> (u32, u32) {
         self.scan_order.successors(self.rank, self.width)
     }
 
-    /// The [`TiePreference::xor_mask`] of the call.
+    /// Returns the mask that, XORed with an index, gives the index's tie-break preference. See
+    /// [`TiePreference::xor_mask`].
     #[inline(always)]
     pub(super) fn preference_mask(&self) -> u32 {
         TiePreference::xor_mask(!matches!(self.scan_order, ScanOrder::Ascending))
     }
 
-    /// A barrier over the group. A thread that passes `needs_fence` executes a fence before it arrives. The
-    /// fence orders this thread's accesses to other blocks' memory, and those that any thread of its
-    /// block has made before a block barrier.
+    /// The group barrier: waits for all threads of the group.
     ///
-    /// An arrival with release semantics would make every warp wait for all its accesses, remote ones
-    /// included. So all threads arrive relaxed, and only those whose accesses matter to other blocks
-    /// fence.
+    /// If `needs_fence` is true, the thread executes a cluster-scope fence before it arrives. The fence
+    /// orders the thread's own memory accesses, and also those that other threads of its block made before a
+    /// block barrier.
+    ///
+    /// Arriving with release semantics would make every warp wait for all of its accesses, including remote
+    /// ones. Instead, all threads arrive with relaxed semantics, and only the threads whose accesses matter
+    /// to other blocks execute a fence.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. If another block relies on the order of this block's
-    /// accesses, a thread that has made them, or has passed a block barrier since, passes `needs_fence`.
+    /// All threads of the group must call this together. If another block relies on the order of an access by
+    /// this block, `needs_fence` must be true in the thread that made the access, or in a thread that has
+    /// since passed a block barrier with it.
     #[inline(always)]
     pub(super) unsafe fn sync(&self, needs_fence: bool) {
         if self.is_single_block() {
@@ -88,48 +91,49 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
                 fence::cluster();
             }
             cluster::arrive_relaxed();
-            // SAFETY: as above, and each thread has just arrived.
+            // SAFETY: all threads of the group are here, and this thread has just arrived.
             unsafe { cluster::wait() };
         }
     }
 
-    /// Loads the first of the leader's `words`, which a pass has left there. Before the barrier of the
-    /// [scatter](super::scatter).
+    /// Loads element 0 of the leader's copy of `words`. Call this only after the pass that wrote the value,
+    /// and before the group barrier of the [scatter](super::scatter).
     #[inline(always)]
     pub(super) fn load_from_leader<W: Scalar>(&self, words: Shared<W>) -> W {
         if self.is_single_block() {
             return words.load(0);
         }
-        // SAFETY: the pass has ended with a barrier of the group, and the leader does not exit before all
-        // have arrived at the scatter's.
+        // SAFETY: the leader has started, because the pass ended with a group barrier. It does not exit until
+        // all blocks have arrived at the scatter's barrier.
         unsafe { words.map_to_rank(self.leader_rank()) }.load(0)
     }
 
-    /// The least ordered key that the pass over delegates has read. After a
-    /// [sample](cluster_topk_abi::partition::Bound::ResidentDelegates), keys outside shared memory can be
-    /// less.
+    /// Returns the smallest key that any block read while it counted the delegates, as a value in the
+    /// [total order](crate::primitives::ordered_key::KeyOrder::total_order). With
+    /// [`ResidentDelegates`](cluster_topk_abi::partition::BoundSource::ResidentDelegates), the keys outside
+    /// shared memory were not read, and may be smaller.
     #[inline(always)]
     pub(super) fn min_key(&self) -> K::Ordered {
         self.load_from_leader(self.memory.min_key())
     }
 
-    /// Whether the bucket of the last pass has more items than the candidate buffers of all blocks hold.
-    /// Before the next pass.
+    /// Returns whether the bucket that the latest pass found has more items than the candidate buffers of all
+    /// blocks can hold together. Call this before the next pass, which overwrites the count.
     #[inline(always)]
     pub(super) fn bucket_overflows_buffers(&self) -> bool {
         let count = self.load_from_leader(self.memory.state.slice(state_word::MERGED_BUCKET_COUNT, 1));
         count > self.width.wrapping_mul(T::POLICY.list_capacity)
     }
 
-    /// The number of this block's items in the bucket of the last pass, of which the blocks before it in scan
-    /// order have `before`.
+    /// Returns the number of this block's items in the bucket that the latest pass found. `ties_before` is
+    /// the number of items in that bucket that belong to earlier blocks in scan order.
     #[inline(always)]
-    pub(super) fn block_tie_count(&self, before: u32) -> u32 {
+    pub(super) fn block_tie_count(&self, ties_before: u32) -> u32 {
         let state = self.memory.state;
-        // The leader's histogram is the merged one, so it does not know its own count; but as the last block
-        // it has what is left.
+        // The leader's histogram holds the merged counts, so the leader does not know its own count. But it
+        // is the last block in scan order, so it owns all items that the earlier blocks do not.
         if self.is_leader() {
-            state.load(state_word::MERGED_BUCKET_COUNT).wrapping_sub(before)
+            state.load(state_word::MERGED_BUCKET_COUNT).wrapping_sub(ties_before)
         } else {
             state.load(state_word::BLOCK_TIE_COUNT)
         }

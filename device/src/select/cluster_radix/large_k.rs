@@ -1,12 +1,13 @@
-//! The search for large k, when more items are selected than the candidate buffers can hold. Delegates would
-//! give a poor bound for such a k.
+//! The search for large k, which selects more items than the candidate buffers can hold. Delegates would give
+//! a poor bound for such a k.
 //!
-//! 1. A [`sample`] of the keys estimates an interval that contains the k-th key.
+//! 1. A [`sample`] of the keys gives an estimate of an interval that contains the k-th key.
 //! 2. The first pass counts all keys in a histogram over this interval, so that few keys share a bucket with
 //!    the k-th key.
-//! 3. A second sweep over all keys writes those that are better than this bucket, since they are certain to
-//!    be selected. It also copies the bucket's own keys to the candidate buffer ([`ScatterRound::EarlyBetterKeys`]). If they
-//!    would not fit, more passes over all keys narrow the bucket first.
+//! 3. A second sweep over all keys writes the keys that are better than this bucket, because they are certain
+//!    to be selected. It also copies the keys in the bucket to the candidate buffer
+//!    ([`ScatterRound::EarlyBetterKeys`]). If they would not fit, more passes over all keys narrow the bucket
+//!    first.
 //! 4. Later passes read only the buffer, and the remaining selected items are written from there
 //!    ([`ScatterRound::RemainingItems`]).
 
@@ -29,11 +30,12 @@ use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::Flags;
 
-/// Starts the load, selects the items by passes, and scatters them.
+/// Loads the keys, finds the `k`-th key with radix passes, and scatters the selected items to `destination`.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, first of all; 0 < `k` < number of keys.
+/// All threads of the group must call this together, before any other step of the selection, with 0 < `k` <
+/// the segment's length.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     segment: &Segment<'_, K>,
@@ -46,7 +48,8 @@ pub(super) unsafe fn select<K: Key, T>(
 {
     let sampled = sample::load::<K, T>(segment);
     load::start(segment, range, group);
-    // SAFETY: the load has cleared the histogram, before a barrier of the block.
+    // SAFETY: `load::start` has cleared the histogram and ended with a block barrier. The candidate buffer is
+    // not in use yet.
     let mut interval =
         unsafe { sample::estimate_interval(group, range.memory, range.key_order, segment.len(), k, sampled) };
     let estimate = range.memory.estimated_interval();
@@ -55,36 +58,38 @@ pub(super) unsafe fn select<K: Key, T>(
         estimate.store(1, interval.max);
     }
     let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
-    let (mut outcome, mut is_decided, mut limits) =
+    let (mut outcome, mut is_decided, mut interval_kind) =
         (RadixPassOutcome::NeedsAnotherPass, false, IntervalKind::Estimated);
     loop {
-        let mut writes_better = false;
+        let mut writes_early = false;
         if !is_decided {
             let merge = if is_buffered { HistogramMerge::Push } else { HistogramMerge::Pull };
-            // SAFETY: the interval and so the loop are the same in the whole group.
-            (interval, outcome) = unsafe { run_pass(&candidates, group, interval, limits, merge) };
-            limits = IntervalKind::Exact;
+            // SAFETY: the interval, and therefore the control flow of this loop, is the same in the whole
+            // group.
+            (interval, outcome) = unsafe { run_pass(&candidates, group, interval, interval_kind, merge) };
+            interval_kind = IntervalKind::Exact;
             is_decided = outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
-            // Buffering the keys of the interval pays if they are read more than once, and keys to be ranked
-            // always fit.
+            // Copying the interval's keys to the buffer pays off if they fit and would be read more than
+            // once. Keys that are few enough to be ranked always fit.
             let reads_again = !is_decided || range.flags().contains(Flags::DETERMINISTIC);
-            writes_better = !is_buffered
+            writes_early = !is_buffered
                 && match outcome {
                     RadixPassOutcome::Rankable => true,
                     RadixPassOutcome::NeedsAnotherPass => reads_again && !group.bucket_overflows_buffers(),
                     RadixPassOutcome::WholeBucketSelected => false,
                 };
         }
-        // One call for both rounds: it is inlined, and large.
-        if is_decided || writes_better {
-            let round = if writes_better {
+        // All rounds share one call site, because `scatter` is large and always inlined.
+        if is_decided || writes_early {
+            let round = if writes_early {
                 ScatterRound::EarlyBetterKeys
             } else if is_buffered {
                 ScatterRound::RemainingItems
             } else {
                 ScatterRound::AllItems
             };
-            // SAFETY: the passes have counted what this block holds.
+            // SAFETY: all threads of the group are here, and the passes have counted this block's candidates.
+            // The early round happens at most once, because it sets `is_buffered`.
             unsafe {
                 scatter::scatter(
                     &candidates,
@@ -103,37 +108,38 @@ pub(super) unsafe fn select<K: Key, T>(
     }
 }
 
-/// What is known of the interval of a pass.
+/// Whether the interval of a radix pass is certain to contain the k-th key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IntervalKind {
-    /// It probably holds the k-th key. Its first and its last bucket count all keys outside it, too.
+    /// The interval probably contains the k-th key. Keys outside it are counted in its first or last bucket.
     Estimated,
-    /// It holds the k-th key. Keys outside it do not count.
+    /// The interval contains the k-th key. Keys outside it are ignored.
     Exact,
 }
 
-/// A pass: counts the candidates in buckets over the interval, and narrows it to the bucket of the k-th key.
+/// Runs one radix pass: counts the candidates in a histogram over `interval`, and returns the interval of the
+/// bucket that contains the k-th key, with the outcome of the pass.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, with the same arguments; a barrier of the block has followed
-/// the last pass.
+/// All threads of the group must call this together, with the same `interval`, `interval_kind` and `merge`. A
+/// block barrier must have followed the previous sweep over the keys.
 #[inline(always)]
 unsafe fn run_pass<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
     group: &RadixGroup<K, T>,
     mut interval: KeyInterval<K::Ordered>,
-    limits: IntervalKind,
+    interval_kind: IntervalKind,
     merge: HistogramMerge,
 ) -> (KeyInterval<K::Ordered>, RadixPassOutcome)
 where
     T: RadixTuning,
 {
     let (range, buckets) = (candidates.range, const { RadixSharedMemory::<K, T>::BUCKETS });
-    let is_estimated = limits == IntervalKind::Estimated;
+    let is_estimated = interval_kind == IntervalKind::Estimated;
     let shift = interval.bucket_shift(buckets);
     let span = interval.max.wrapping_sub(interval.min);
-    let bucket = |key, _| {
+    let bucket_of = |key, _| {
         let ordered = range.key_order.ordered(key);
         let mut offset = ordered.wrapping_sub(interval.min);
         if is_estimated {
@@ -141,24 +147,25 @@ where
         }
         if offset <= span { offset.shr(shift).low_u32() } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
     };
-    // SAFETY: resolving the last pass has synchronised the block.
-    unsafe { candidates.add_to_histogram(group, bucket) };
+    // SAFETY: the caller guarantees that all threads are here, and that a barrier followed the previous
+    // sweep.
+    unsafe { candidates.add_to_histogram(group, bucket_of) };
     let counted = CountedItems::Keys { max_rankable: const { ranking::max_keys_after_pass::<K, T>() } };
     let result = group.merge_and_find_bucket(interval.k, counted, merge);
     if is_estimated {
-        // All blocks have estimated the same interval, unless keys have changed meanwhile. All take the
-        // leader's, since the number of barriers depends on it.
+        // All blocks estimate the same interval, unless the keys change while they are sampled. Every block
+        // adopts the leader's interval, because the number of barriers that follow depends on it.
         let estimate = range.memory.estimated_interval();
         interval.min = group.load_from_leader(estimate);
         interval.max = group.load_from_leader(estimate.slice(1, 1));
     }
     let (shift, span) = (interval.bucket_shift(buckets), interval.max.wrapping_sub(interval.min));
-    let last = span.shr(shift).low_u32();
+    let last_bucket = span.shr(shift).low_u32();
     interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
     if is_estimated && result.bucket == 0 {
         interval.min = K::Ordered::BEST;
     }
-    if is_estimated && result.bucket == last {
+    if is_estimated && result.bucket == last_bucket {
         interval.max = K::ONES.zero_extended();
     }
     (interval, result.outcome)

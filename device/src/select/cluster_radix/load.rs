@@ -1,8 +1,9 @@
-//! The load: initialises a block's shared memory and starts the copies of its chunks.
+//! The load step, which initialises a block's shared memory and starts copying its chunks there.
 //!
-//! Contiguous keys are loaded by bulk copies (`cp.async.bulk`), which complete on mbarriers. So a block can
-//! read its first chunks while others are on their way: in [`LoadBatches`], or one by one if they are streamed
-//! through the [`ring`]. Other keys are loaded by the threads.
+//! Contiguous keys are loaded by bulk copies (`cp.async.bulk`), which signal completion on mbarriers. A block
+//! can therefore read its first chunks while the others are still in flight. Resident chunks become available
+//! in [`LoadBatches`], and chunks that are streamed through the [`ring`] become available one by one. Strided
+//! keys are loaded by the threads themselves.
 
 use super::chunk_range::ChunkRange;
 use super::group::RadixGroup;
@@ -15,35 +16,35 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 
-/// Keys that a thread loads at once if they are not adjacent in memory and cannot be copied in bulk.
+/// The number of loads that each thread has in flight for strided keys, which cannot be copied in bulk.
 const LOADS_IN_FLIGHT: usize = 4;
 
-/// The batches of resident chunks. Each has one barrier, which all of its copies complete on, so that the
-/// first batch can be used while others are on their way.
+/// The division of a block's resident chunks into batches. All copies of a batch complete on one mbarrier, so
+/// the first batch can be used while the others are still in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadBatches {
-    /// Keys of a batch; the last may have fewer.
+    /// The number of keys in each batch. The last batch may have fewer.
     pub(super) keys_per_batch: u32,
-    /// All resident keys.
+    /// The number of keys in all batches together.
     resident_keys: u32,
 }
 
 impl LoadBatches {
-    /// The batches of a block.
+    /// Divides the resident chunks of `range` into at most `pipeline_stages` batches.
     #[inline(always)]
     pub(super) fn for_range<K: Key, T>(range: &ChunkRange<'_, K, T>) -> Self
     where
         T: RadixTuning,
     {
-        let chunk = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
-        let chunks = range.resident_keys.div_ceil(chunk);
+        let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
+        let chunks = range.resident_keys.div_ceil(chunk_keys);
         Self {
-            keys_per_batch: chunks.div_ceil(T::POLICY.pipeline_stages) * chunk,
+            keys_per_batch: chunks.div_ceil(T::POLICY.pipeline_stages) * chunk_keys,
             resident_keys: range.resident_keys,
         }
     }
 
-    /// The number of batches.
+    /// Returns the number of batches.
     #[inline(always)]
     fn count(self) -> u32 {
         self.resident_keys
@@ -52,14 +53,15 @@ impl LoadBatches {
     }
 }
 
-/// Initialises this block's memory and starts the load.
+/// Initialises this block's shared memory and starts loading its keys. Includes a block barrier.
 ///
-/// A batch is there once [`wait`] has returned for it, and a chunk of the ring once
-/// [`RingPass::wait`](ring::RingPass::wait) has. Keys that are not adjacent in memory are there at once.
+/// A batch of resident chunks can be read once [`wait_for_batch`] has returned for it, and a streamed chunk
+/// once [`RingSweep::wait_for_chunk`](ring::RingSweep::wait_for_chunk) has returned for it. Strided keys can
+/// be read as soon as this function returns.
 ///
 /// # Safety
 ///
-/// All threads of every block that works on the segment call it together, first of all.
+/// All threads of the group must call this together, before they use the stages or any barrier.
 #[inline(always)]
 pub(super) unsafe fn start<K: Key, T>(
     segment: &Segment<'_, K>,
@@ -74,7 +76,7 @@ pub(super) unsafe fn start<K: Key, T>(
         segment.store_to_shared(memory.segment_words());
         if const { T::STREAMS_CHUNKS } || segment.is_contiguous() {
             if const { T::STREAMS_CHUNKS } {
-                // SAFETY: one thread, first of all; the block's barrier is below.
+                // SAFETY: only thread 0 is here, the stages are not in use yet, and a block barrier follows.
                 unsafe { ring::start(segment, range) };
             } else {
                 start_resident_copies(segment, range);
@@ -82,38 +84,38 @@ pub(super) unsafe fn start<K: Key, T>(
             range.prefetch_nonresident(segment);
         }
     }
-    for at in strided(thread::index(), state_word::BLOCK_MIN_KEYS, threads) {
-        memory.state.store(at, 0);
+    for word in strided(thread::index(), state_word::BLOCK_MIN_KEYS, threads) {
+        memory.state.store(word, 0);
     }
     for bucket in strided(thread::index(), memory.histogram.len(), threads) {
         memory.histogram.store(bucket, 0);
     }
     if const { !T::STREAMS_CHUNKS } && !segment.is_contiguous() {
-        let mut at = thread::index();
-        while at < range.resident_keys {
+        let mut first_position = thread::index();
+        while first_position < range.resident_keys {
             let mut keys = [K::ZERO; LOADS_IN_FLIGHT];
-            for (row, key) in keys.iter_mut().enumerate() {
-                let place = at + row as u32 * threads;
-                if place < range.resident_keys {
-                    *key = segment.load_key(range.first_index + place);
+            for (i, key) in keys.iter_mut().enumerate() {
+                let position = first_position + i as u32 * threads;
+                if position < range.resident_keys {
+                    *key = segment.load_key(range.first_index + position);
                 }
             }
-            for (row, key) in keys.iter().enumerate() {
-                let place = at + row as u32 * threads;
-                if place < range.resident_keys {
-                    memory.staged_keys.store(place, *key);
+            for (i, key) in keys.iter().enumerate() {
+                let position = first_position + i as u32 * threads;
+                if position < range.resident_keys {
+                    memory.staged_keys.store(position, *key);
                 }
             }
-            at += LOADS_IN_FLIGHT as u32 * threads;
+            first_position += LOADS_IN_FLIGHT as u32 * threads;
         }
     }
     block::sync();
-    // The search for large k needs no barrier here: no block uses another's memory before the barrier of its
-    // first pass.
+    // The search for large k does not need this cluster barrier, because no block accesses another block's
+    // memory before the first barrier of the first pass.
     if const { !T::USES_LARGE_K_SEARCH } && !group.is_single_block() {
-        // Other blocks may use this block's memory once all have arrived, and wait for that as late as
-        // possible. One thread fences for the block, whose other threads the barrier above has
-        // ordered before it.
+        // Blocks may access each other's memory only after all of them have arrived here. The matching wait
+        // comes as late as possible, in the first histogram merge. Thread 0 fences for the whole block, which
+        // suffices because of the block barrier above.
         if thread::index() == 0 {
             fence::cluster();
         }
@@ -121,11 +123,11 @@ pub(super) unsafe fn start<K: Key, T>(
     }
 }
 
-/// Makes the barriers of the batches and starts the copies of all resident chunks.
+/// Initialises the mbarriers of the batches, and starts the bulk copies of all resident chunks.
 ///
 /// # Safety
 ///
-/// One thread calls it, before anyone uses the stages or the barriers.
+/// Exactly one thread of the block must call this, before any thread uses the stages or the mbarriers.
 #[inline(always)]
 unsafe fn start_resident_copies<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
 where
@@ -136,41 +138,48 @@ where
     for batch in 0..batches.count() {
         Mbarrier::new(memory.barriers, batch).init(1);
     }
-    // This thread's copies complete on them.
+    // Make the initialised mbarriers visible to the bulk copies below, which complete on them.
     fence::proxy_async();
     let keys = segment.keys();
-    let chunk = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
-    let (mut batch, mut batch_end, mut at) = (0, 0, 0);
-    while at < range.resident_keys {
-        if at == batch_end {
-            let in_batch = batches.keys_per_batch.min(range.resident_keys - at);
-            // SAFETY: this thread is the phase's only arrival, and the batch's copies bring these bytes:
-            // fewer than the shared memory of a block, hence fewer than 2^20.
-            unsafe { Mbarrier::new(memory.barriers, batch).arrive_expect(in_batch * K::BYTES) };
-            batch_end = at + in_batch;
+    let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
+    let (mut batch, mut batch_end, mut position) = (0, 0, 0);
+    while position < range.resident_keys {
+        if position == batch_end {
+            let batch_keys = batches.keys_per_batch.min(range.resident_keys - position);
+            // SAFETY: this is the only arrival of the phase, and the batch's copies transfer exactly this
+            // many bytes. The bytes fit in a block's shared memory, so their number is below the limit of
+            // 2^20.
+            unsafe { Mbarrier::new(memory.barriers, batch).arrive_expect(batch_keys * K::BYTES) };
+            batch_end = position + batch_keys;
             batch += 1;
         }
-        let len = chunk.min(range.resident_keys - at);
-        let from = keys.slice(u64::from(range.first_index + at), len.into());
-        // SAFETY: chunks start and end on lines, in global memory by the split and in shared memory by the
-        // layout; nobody has touched the stage, and the barrier's phase expects the bytes.
+        let len = chunk_keys.min(range.resident_keys - position);
+        let source = keys.slice(u64::from(range.first_index + position), len.into());
+        // SAFETY: both ends of a chunk are aligned. `SegmentSplit` ensures that in global memory, and the
+        // layout in shared memory. No thread has accessed the stage, and the mbarrier's phase expects these
+        // bytes.
         unsafe {
-            bulk::copy(memory.staged_keys.slice(at, len), from, Mbarrier::new(memory.barriers, batch - 1))
+            bulk::copy(
+                memory.staged_keys.slice(position, len),
+                source,
+                Mbarrier::new(memory.barriers, batch - 1),
+            )
         };
-        at += len;
+        position += len;
     }
 }
 
-/// Waits for a batch.
+/// Waits until the keys of `batch` have arrived in shared memory.
 ///
 /// # Safety
 ///
-/// [`start`] has returned, bulk copies bring the keys, and there is a batch of that number.
+/// [`start`] must have returned, the segment must be contiguous, and `batch` must be less than the number of
+/// [`LoadBatches`].
 #[inline(always)]
 pub(super) unsafe fn wait_for_batch<K: Key, T>(range: &ChunkRange<'_, K, T>, batch: u32)
 where
     T: RadixTuning,
 {
-    // SAFETY: the barrier was made before the block's barrier in `start`, and has one phase only, the first.
+    // SAFETY: the mbarrier was initialised before the block barrier in `start`, and only its phase 0 is used.
     unsafe { Mbarrier::new(range.memory.barriers, batch).wait(0) };
 }

@@ -1,5 +1,5 @@
-//! The shared memory of a block. Its layout is the same in every block of the cluster, so that a block finds
-//! its peers' arrays.
+//! The shared memory of a block. The layout is the same in every block of the cluster, so a block can address
+//! the arrays of the other blocks.
 
 use super::tuning::RadixTuning;
 use crate::arch::opaque;
@@ -9,64 +9,71 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::layout::{FixedRegion, TileGeometry};
 
-/// The words of the block's state, by their index. "The leader's" are used in the leader's memory, by all
-/// blocks.
+/// Indices into [`RadixSharedMemory::state`], an array of 32-bit words.
 pub(super) mod state_word {
-    /// The result of a pass, 64 bits: the leader's.
+    /// The packed result of the latest radix pass (two words). Only the leader's copy is used.
     pub(crate) const PASS_RESULT: u32 = 0;
-    /// The output offset of this block's next key that is better than the k-th.
+    /// The output offset for this block's next key that is better than the k-th key's bucket.
     pub(crate) const NEXT_BETTER_OFFSET: u32 = 2;
-    /// The output offset of this block's next tie.
+    /// The output offset for this block's next selected key in the k-th key's bucket.
     pub(crate) const NEXT_TIE_OFFSET: u32 = 3;
-    /// The number of this block's keys that are better than the k-th; not in the leader.
+    /// The number of this block's keys that are better than the k-th key's bucket. The leader does not
+    /// maintain it.
     pub(crate) const BLOCK_BETTER_COUNT: u32 = 4;
-    /// The number of this block's keys in the bucket of the last pass; not in the leader.
+    /// The number of this block's keys in the k-th key's bucket. The leader does not maintain it.
     pub(crate) const BLOCK_TIE_COUNT: u32 = 5;
-    /// The least ordered key that the pass over delegates has read, up to 64 bits: the leader's.
+    /// The smallest key that any block read while it counted the delegates (up to two words). Only the
+    /// leader's copy is used.
     pub(crate) const MIN_KEY: u32 = 6;
-    /// The number of all blocks' items in the bucket of the last pass: the leader's.
+    /// The number of items of all blocks in the bucket that the latest pass found. Only the leader's copy is
+    /// used.
     pub(crate) const MERGED_BUCKET_COUNT: u32 = 8;
-    /// Three words for a bucket of this block's own histogram: its index, the items before it, and those in
-    /// it.
+    /// Three words that describe a bucket of this block's own histogram: its index, the number of items
+    /// before it, and the number of items in it. The key sample instead stores two bucket indices here.
     pub(crate) const LOCAL_BUCKET: u32 = 9;
-    /// The output offset of this block's next key that is better than the interval, while these are written
-    /// before the k-th is known. It shares the last word of [`LOCAL_BUCKET`]: a
-    /// [sample](crate::agents::sample) uses only the first two, and the search for ties comes after the
-    /// last use of this offset.
+    /// The output offset for this block's next *early* key. The search for large k writes these keys, which
+    /// are better than its current interval, before it knows the k-th key.
+    ///
+    /// This word is also the third word of [`LOCAL_BUCKET`]. The two uses do not conflict, because the
+    /// [key sample](super::super::sample) needs only the first two words, and the search for the tie cutoff
+    /// starts after the early keys have been written.
     pub(crate) const NEXT_EARLY_OFFSET: u32 = 11;
-    /// The number of this block's candidates, also of those that the buffer had no room for.
+    /// The number of this block's candidates, including any that did not fit in the candidate buffer.
     pub(crate) const CANDIDATE_COUNT: u32 = 12;
-    /// The number of keys that this block has sent to be ranked, or of its ties that it ranks alone.
+    /// The number of keys that this block has sent to be ranked. If the block instead compares its own few
+    /// ties with each other, this word counts those ties.
     pub(crate) const SENT_COUNT: u32 = 13;
-    /// A bit for each stage of the ring: the parity of the phase in which its last copy completes.
+    /// One bit for each stage of the ring: the parity of the mbarrier phase in which the stage's latest copy
+    /// completes.
     pub(crate) const STAGE_PHASES: u32 = 14;
-    /// The stage that the next pass over the ring begins with, and its direction.
+    /// The stage at which the next sweep over the ring starts, with the sweep's direction in the highest bit.
     pub(crate) const RING_POSITION: u32 = 15;
-    /// The least ordered key that each block has read in the pass over delegates, up to 64 bits each: the
-    /// leader's. Later steps use the same words for other arrays.
+    /// For each block, the smallest key that it read while it counted the delegates (up to two words each).
+    /// Only the leader's copy is used for this. Later steps reuse the words for other values.
     pub(crate) const BLOCK_MIN_KEYS: u32 = 16;
-    /// The segment, in words of 64 bits.
+    /// The fields of the segment that are kept in shared memory to save registers, as 64-bit words.
     pub(crate) const SEGMENT: u32 = BLOCK_MIN_KEYS + 2 * cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 }
 
-/// The arrays of a block.
+/// Handles to the arrays in a block's shared memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RadixSharedMemory<K, T> {
-    /// The block's state, by [`state_word`].
+    /// Counters and other small values, indexed by the constants in [`state_word`].
     pub(super) state: Shared<u32>,
-    /// A count for each bucket, and one for the discard bin.
+    /// One count for each bucket, followed by the discard bin.
     pub(super) histogram: Shared<u32>,
-    /// Two words per warp: the scratch of scans, or an ordered key of each warp.
+    /// Two words per warp. They are scratch space for block scans, and also hold [`Self::warp_min_keys`].
     pub(super) scan_scratch: Shared<u32>,
-    /// The candidate buffer: indices.
+    /// The indices in the candidate buffer.
     pub(super) candidate_indices: Shared<u32>,
-    /// The candidate buffer: keys.
+    /// The keys in the candidate buffer.
     pub(super) candidate_keys: Shared<K>,
-    /// Barriers of bulk copies: one for each batch of chunks that stay, or two for each stage of the ring.
+    /// The mbarriers for the bulk copies: one per batch of resident chunks, or two per stage of the ring.
     pub(super) barriers: Shared<u64>,
-    /// The keys before the first chunk and after the last, each loaded by one thread.
+    /// The keys before the segment's first chunk and after its last chunk, indexed by the thread that loaded
+    /// each.
     pub(super) edge_keys: Shared<K>,
-    /// The keys of all stages, one after the other.
+    /// The keys of all stages, in one contiguous array.
     pub(super) staged_keys: Shared<K>,
     tuning: core::marker::PhantomData<T>,
 }
@@ -74,9 +81,10 @@ pub(super) struct RadixSharedMemory<K, T> {
 impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
     pub(super) const GEOMETRY: TileGeometry = TileGeometry::of(&T::POLICY, K::WIDTH, 0);
     const FIXED_REGION: FixedRegion = FixedRegion::of(&T::POLICY, K::WIDTH, 0);
-    /// Threads of a block.
+    /// The number of threads per block.
     pub(super) const THREADS: u32 = T::POLICY.threads_per_block;
-    /// Buckets of a histogram: a power of two, at most four per thread.
+    /// The number of buckets in a histogram. It is a power of two, and at most four times the number of
+    /// threads.
     pub(super) const BUCKETS: u32 = {
         let bits =
             if T::POLICY.bits_per_pass < K::WIDTH.bits() { T::POLICY.bits_per_pass } else { K::WIDTH.bits() };
@@ -87,24 +95,26 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         assert!(T::POLICY.load_align_bytes <= BASE_ALIGN);
         buckets
     };
-    /// Where the first stage starts, in bytes. It needs no more alignment than shared memory has.
+    /// The byte offset of the first stage. It is a constant because the stages need no stricter alignment
+    /// than the start of shared memory has.
     const STAGES_OFFSET: u32 = Self::GEOMETRY.stages_base(0) as u32;
-    /// Keys of a chunk, which fills a stage.
+    /// The number of keys in a full chunk, which is also the capacity of a stage.
     pub(super) const CHUNK_KEYS: u32 = Self::GEOMETRY.chunk_keys() as u32;
 
-    /// The memory of a launch with `stages` stages.
+    /// Divides the dynamic shared memory of a launch with `stages` stages into the arrays.
     ///
     /// # Safety
     ///
-    /// The launch provides the geometry's bytes for that many stages; the block's threads, and after a
-    /// cluster barrier those of its peers, use them as the documentation of each array says.
+    /// The launch must provide the bytes that [`Self::GEOMETRY`] requires for `stages` stages. Each array
+    /// must be used only as its documentation describes, and other blocks may access it only after a cluster
+    /// barrier.
     #[inline(always)]
     pub(super) unsafe fn carve(stages: u32) -> Self {
-        // SAFETY: `FixedRegion` keeps the parts apart.
-        let part = |offset, len| unsafe { Shared::<u32>::carve(offset, len) };
+        // SAFETY: the arrays of a `FixedRegion` do not overlap.
+        let carve_words = |offset, len| unsafe { Shared::<u32>::carve(offset, len) };
         let barriers =
             Shared::carve(const { Self::FIXED_REGION.barriers }, const { 2 * T::POLICY.pipeline_stages });
-        // SAFETY: the two edges lie side by side.
+        // SAFETY: the arrays for the head and the tail are adjacent, so one handle can cover both.
         let edge_keys = unsafe {
             Shared::carve(
                 const { Self::FIXED_REGION.head_edge },
@@ -113,17 +123,20 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         };
         let candidate_keys =
             Shared::carve(const { Self::FIXED_REGION.candidate_keys }, T::POLICY.list_capacity);
-        // SAFETY: the stages lie behind the fixed region.
+        // SAFETY: the stages start after the fixed region.
         let staged_keys =
             unsafe { Shared::carve(const { Self::STAGES_OFFSET }, stages.wrapping_mul(Self::CHUNK_KEYS)) };
         Self {
-            state: part(const { Self::FIXED_REGION.state }, FixedRegion::STATE_BYTES / 4),
-            histogram: part(
+            state: carve_words(const { Self::FIXED_REGION.state }, FixedRegion::STATE_BYTES / 4),
+            histogram: carve_words(
                 const { Self::FIXED_REGION.histogram },
                 const { Self::BUCKETS + FixedRegion::DISCARD_BINS },
             ),
-            scan_scratch: part(const { Self::FIXED_REGION.scan }, const { Self::THREADS / 32 * 2 }),
-            candidate_indices: part(const { Self::FIXED_REGION.candidate_indices }, T::POLICY.list_capacity),
+            scan_scratch: carve_words(const { Self::FIXED_REGION.scan }, const { Self::THREADS / 32 * 2 }),
+            candidate_indices: carve_words(
+                const { Self::FIXED_REGION.candidate_indices },
+                T::POLICY.list_capacity,
+            ),
             candidate_keys,
             barriers,
             edge_keys,
@@ -132,69 +145,75 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         }
     }
 
-    /// The same memory, with a number of stages that is [`opaque`] to the compiler.
+    /// Returns a copy of these handles in which the number of stages is hidden from the compiler by
+    /// [`opaque`].
     #[inline(always)]
     pub(super) fn opaque(self) -> Self {
         Self { staged_keys: self.staged_keys.slice(0, opaque(self.staged_keys.len())), ..self }
     }
 
-    /// Where the stages end, in bytes; a multiple of 16, since chunks are.
+    /// Returns the byte offset of the end of the stages. Like the size of a chunk, it is a multiple of 16.
     #[inline(always)]
     pub(super) fn stages_end_offset(&self) -> u32 {
         const { Self::STAGES_OFFSET }.wrapping_add(self.staged_keys.len().wrapping_mul(K::BYTES))
     }
 
-    /// The result of a pass: the leader's.
+    /// The packed result of the latest radix pass. Only the leader's copy is used.
     #[inline(always)]
     pub(super) fn pass_result(&self) -> Shared<u64> {
         self.state.slice(state_word::PASS_RESULT, 2).cast()
     }
 
-    /// What is known of the segment.
+    /// The words that [`Segment::store_to_shared`] writes.
     #[inline(always)]
     pub(super) fn segment_words(&self) -> Shared<u64> {
         self.state.slice(state_word::SEGMENT, const { 2 * Segment::<u32>::SHARED_WORDS }).cast()
     }
 
-    /// The least ordered key that the pass over delegates has read: the leader's.
+    /// The smallest key that any block read while it counted the delegates. Only the leader's copy is used.
     #[inline(always)]
     pub(super) fn min_key(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::MIN_KEY, 2).cast()
     }
 
-    /// The least ordered key that each warp has read, in the scratch of scans.
+    /// For each warp, the smallest key that it read while it counted the delegates. This array aliases
+    /// [`Self::scan_scratch`].
     #[inline(always)]
     pub(super) fn warp_min_keys(&self) -> Shared<K::Ordered> {
         self.scan_scratch.cast()
     }
 
-    /// The least ordered key that each block has read: the leader's.
+    /// For each block, the smallest key that it read while it counted the delegates. Only the leader's copy
+    /// is used.
     #[inline(always)]
     pub(super) fn block_min_keys(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::BLOCK_MIN_KEYS, 2 * MAX_CLUSTER_WIDTH).cast()
     }
 
-    /// The number of keys that each block has sent to be ranked, in the first half of
+    /// For each block, the number of keys that it has sent to be ranked. This array aliases the first half of
     /// [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn sent_counts(&self) -> Shared<u32> {
         self.state.slice(state_word::BLOCK_MIN_KEYS, MAX_CLUSTER_WIDTH)
     }
 
-    /// The ordered key below which keys have been written before the k-th was known. This and the next two
-    /// lie in the second half of [`Self::block_min_keys`].
+    /// In the search for large k, all keys whose ordered key is below this limit have been written early,
+    /// before the k-th key was known. The limit is stored in the second half of [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn early_write_limit(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::BLOCK_MIN_KEYS + MAX_CLUSTER_WIDTH, 2).cast()
     }
 
-    /// The number of keys of all blocks that have been written before the k-th was known.
+    /// In the search for large k, the number of keys that all blocks together have written early, before the
+    /// k-th key was known. The count is stored in the second half of [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn early_write_count(&self) -> Shared<u32> {
         self.state.slice(state_word::BLOCK_MIN_KEYS + MAX_CLUSTER_WIDTH + 2, 1)
     }
 
-    /// The least and the greatest value of the interval that the leader has estimated from a sample.
+    /// In the search for large k, the minimum and the maximum of the interval that was estimated from the key
+    /// sample. Other blocks read the leader's copy. It is stored in the second half of
+    /// [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn estimated_interval(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::BLOCK_MIN_KEYS + MAX_CLUSTER_WIDTH + 4, 4).cast()

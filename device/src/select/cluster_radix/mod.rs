@@ -14,6 +14,9 @@
 //! 5. *Sort.* For sorted output, the blocks instead send their items to one block, which sorts and writes
 //!    them (`destination`).
 //!
+//! The *group* is the blocks of the cluster that work on the segment, and a *group barrier* synchronises
+//! them. A *sweep* is one loop of a block over its keys.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `tuning`, `memory` | compile-time parameters; the arrays in shared memory |
@@ -23,7 +26,7 @@
 //! | `ranking` | the end of the search, which compares the last few keys with each other |
 //! | `sample`, `large_k` | the search when k is too large for the candidate buffers |
 //! | `scatter` | the output offsets, for which the blocks exchange their counts |
-//! | `selected`, `scatter_by_warps` | the loops that write a block's selected items; the second is for large k |
+//! | `selected_items`, `scatter_by_warps` | the loops that write a block's selected items; the second is for large k |
 //! | `tie_cutoff` | which ties a block selects, if the call asks for a deterministic set |
 //! | `output_row`, `destination` | coalesced writes to the output row; the buffer in which the output is sorted |
 //!
@@ -47,7 +50,7 @@
 //! because neither property relies on the counts:
 //!
 //! * Each pass leaves a smaller interval
-//!   ([`KeyInterval::narrowed`](crate::primitives::interval::KeyInterval::narrowed)).
+//!   ([`KeyInterval::narrow_to_bucket`](crate::primitives::interval::KeyInterval::narrow_to_bucket)).
 //! * Every value that determines which barriers follow is read from the leader, so all blocks agree on it.
 //! * Every address that is computed from a count is checked where it is used. An output offset is checked
 //!   against k, and an index into a buffer or a histogram is checked against its length.
@@ -95,30 +98,30 @@ use group::RadixGroup;
 use memory::RadixSharedMemory;
 use passes::RemainingWork;
 
-/// Selects segment `cluster index`.
+/// The body of the kernel. Cluster `i` selects the k best keys of segment `i`.
 ///
 /// # Safety
 ///
-/// Launched with one cluster per segment, blocks of the policy's threads, and dynamic shared memory for
-/// `params.launch.stages` stages of the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry);
-/// `params` describes live device memory.
+/// The launch must have one cluster per segment, `T::POLICY.threads_per_block` threads per block, and the
+/// dynamic shared memory that the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry) needs for
+/// `params.launch.stages` stages. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     let threads = const { T::POLICY.threads_per_block };
-    let (number, rank, width) = (cluster::index(), cluster::rank(), cluster::width());
-    if number >= params.num_segments {
+    let (segment_index, rank, width) = (cluster::index(), cluster::rank(), cluster::width());
+    if segment_index >= params.num_segments {
         return;
     }
-    let segment = Segment::<K>::new(params, number.into());
+    let segment = Segment::<K>::new(params, segment_index.into());
     let (len, k) = (segment.len(), segment.selected_count());
-    let (thread_of_cluster, threads_of_cluster) = (rank * threads + thread::index(), width * threads);
-    segment.fill_padding(thread_of_cluster, threads_of_cluster);
-    // SAFETY: the launch provides the memory.
+    let (cluster_thread_index, cluster_thread_count) = (rank * threads + thread::index(), width * threads);
+    segment.fill_padding(cluster_thread_index, cluster_thread_count);
+    // SAFETY: the caller guarantees that the launch provides shared memory for this number of stages.
     let memory = unsafe { RadixSharedMemory::<K, T>::carve(params.launch.stages) };
     let destination = Destination::new(params, memory, k);
     if k == len && !destination.sorts_output() {
-        // All keys are selected, or there are none.
-        for offset in strided(thread_of_cluster, k, threads_of_cluster) {
+        // All keys are selected, or the segment is empty, so there is nothing to search for.
+        for offset in strided(cluster_thread_index, k, cluster_thread_count) {
             segment.write_by_index(offset, offset);
         }
         return;
@@ -133,21 +136,21 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     } else {
         SegmentSplit::without_edges(&geometry, len)
     };
-    let is_single = k == len
+    let uses_single_block = k == len
         || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
     let scan = scan_order(params.flags);
     let partition = ClusterPartition::new(
         &split,
-        if is_single { 1 } else { width },
+        if uses_single_block { 1 } else { width },
         params.launch.min_chunks_per_block,
         scan,
     );
     if partition.is_idle(rank) {
-        // The cluster barrier does not wait for threads that have exited, and no other block uses this one's
-        // memory.
+        // An idle block can exit, because the cluster barrier does not wait for threads that have exited, and
+        // no other block accesses an idle block's shared memory.
         return;
     }
-    let key_groups = DelegateGroups::new(
+    let delegate_groups = DelegateGroups::new(
         &split,
         &partition,
         K::WIDTH,
@@ -157,7 +160,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     let range = ChunkRange::new(&segment, &split, &partition, rank, KeyOrder::from_params(params), memory);
     let group = RadixGroup::new(&partition, rank, memory);
     if k == len {
-        // All keys are selected, and sorted by one block.
+        // All keys are selected, so this single block only has to sort them.
         for offset in strided(thread::index(), k, threads) {
             let key = segment.load_key(offset);
             destination.store(&segment, range.key_order, &group, offset, offset, key);
@@ -165,29 +168,32 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
         if thread::index() == 0 {
             segment.store_to_shared(memory.segment_words());
         }
-        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+        // SAFETY: the branch conditions so far are block-uniform, so all threads of the block get here.
         unsafe { block::sync() };
     } else {
-        let remaining = select(&segment, &range, &group, &destination, k, key_groups);
+        let remaining = select(&segment, &range, &group, &destination, k, delegate_groups);
         if remaining == RemainingWork::Nothing || !destination.sorts_output() {
             return;
         }
-        // SAFETY: every thread may have stored items in the leader's memory.
+        // SAFETY: all threads of the group get here. Every thread fences, because any of them may have stored
+        // items in the leader's sort buffer.
         unsafe { group.sync(true) };
         if !group.is_leader() {
             return;
         }
     }
     begin_stage!("order");
-    // SAFETY: the whole block is here, after a barrier.
+    // SAFETY: the output is sorted, and all threads of the block get here. A barrier has followed the stores
+    // to the sort buffer.
     unsafe { destination.write_sorted(&range.segment(), range.key_order) };
 }
 
-/// Steps 1 to 4.
+/// Finds the k-th key and scatters the selected items to `destination`. These are steps 1 to 4 in the
+/// [module documentation](self).
 ///
 /// # Safety
 ///
-/// All threads of every block that works on the segment call it together.
+/// All threads of the group must call this together, once, with 0 < `k` < the segment's length.
 #[inline(always)]
 unsafe fn select<K: Key, T: RadixTuning>(
     segment: &Segment<'_, K>,
@@ -195,7 +201,7 @@ unsafe fn select<K: Key, T: RadixTuning>(
     group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
     k: u32,
-    key_groups: DelegateGroups,
+    delegate_groups: DelegateGroups,
 ) -> RemainingWork {
     if const { T::USES_LARGE_K_SEARCH } {
         begin_stage!("large k");
@@ -205,13 +211,13 @@ unsafe fn select<K: Key, T: RadixTuning>(
     begin_stage!("load");
     load::start(segment, range, group);
     begin_stage!("bound");
-    let start = bound::find(range, group, destination, k, key_groups);
+    let initial_bound = bound::find(range, group, destination, k, delegate_groups);
     begin_stage!("refine");
-    passes::select(range, group, destination, start)
+    passes::select(range, group, destination, initial_bound)
 }
 
-/// The order in which blocks get their output offsets: [`ScanOrder::of`] of the contract that the flags stand
-/// for.
+/// Returns the order in which the blocks get their output offsets. This is [`ScanOrder::from_contract`] for
+/// the contract that `flags` encode.
 fn scan_order(flags: Flags) -> ScanOrder {
     if flags.contains(Flags::DETERMINISTIC) && !flags.contains(Flags::PREFER_LARGER_INDEX) {
         ScanOrder::Ascending

@@ -1,5 +1,5 @@
-//! Writes a warp's selected items to consecutive offsets of the output row. It has two loops: one is faster
-//! if many keys of the warp are selected, the other if few are.
+//! Writes a warp's selected items to consecutive offsets of the output row. There are two loops: the *dense*
+//! one is faster if many of the warp's keys are selected, and the *sparse* one if few are.
 
 use super::chunk_range::ChunkRange;
 use super::tile::{ThreadTile, vectors_per_tile};
@@ -8,95 +8,98 @@ use crate::arch::warp;
 use crate::output::writer::KeyIndexRow;
 use crate::primitives::ordered_key::Key;
 
-/// An output row of keys and 32-bit indices.
+/// Writes keys and 32-bit indices to an output row, with coalesced stores by a whole warp.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WarpRowWriter<K: Key> {
     pub(super) row: KeyIndexRow<K>,
-    /// The number of its items.
+    /// The number of items in the row. Stores at larger offsets are dropped.
     pub(super) len: u32,
 }
 
-/// [`WarpRowWriter::store_dense`] is taken if more than this many of 32 keys are selected: it was faster for a
-/// quarter, and slower for an eighth.
+/// [`WarpRowWriter::store_dense`] is used if more than this many out of every 32 keys are selected. It was
+/// faster than the sparse loop when a quarter of the keys were selected, and slower for an eighth.
 const MAX_SPARSE_KEYS_PER_32: u32 = 7;
 
 impl<K: Key> WarpRowWriter<K> {
-    /// Writes the keys of a warp's tiles whose bits are set in `selected`, `count` in all of the warp, to
-    /// offsets from `first` on.
+    /// Writes the selected keys of the warp's tiles to consecutive offsets, starting at `first_offset`.
+    /// `selected_mask` has one bit per key of this lane's `tile`, and `count` is the number of selected keys
+    /// in the whole warp.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp call it together, with the same `first` and `count`.
+    /// All lanes of the warp must call this together, with the same `first_offset` and `count`.
     #[inline(always)]
     pub(super) unsafe fn store<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
-        selected: u32,
-        first: u32,
+        selected_mask: u32,
+        first_offset: u32,
         count: u32,
     ) {
         if count > const { MAX_SPARSE_KEYS_PER_32 * ThreadTile::keys_per_tile::<K>() as u32 } {
-            // SAFETY: the branch is the same for all of the warp.
-            unsafe { self.store_dense(range, tile, selected, first) };
+            // SAFETY: `count` is warp-uniform, so all lanes take this branch.
+            unsafe { self.store_dense(range, tile, selected_mask, first_offset) };
         } else {
-            self.store_sparse(range, tile, selected, first);
+            self.store_sparse(range, tile, selected_mask, first_offset);
         }
     }
 
-    /// Writes key 0 of all lanes, then key 1, and so on.
+    /// Visits every slot of the tile in turn. In each iteration, the lanes whose key in that slot is selected
+    /// write it.
     ///
     /// # Safety
     ///
-    /// As for [`Self::store`].
+    /// All lanes of the warp must call this together, with the same `next_offset`.
     #[inline(always)]
     unsafe fn store_dense<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
-        selected: u32,
-        mut first: u32,
+        selected_mask: u32,
+        mut next_offset: u32,
     ) {
-        let per_vector = K::PER_VEC16 as u32;
+        let keys_per_vector = K::PER_VEC16 as u32;
         for vector in 0..const { vectors_per_tile::<K>() } {
-            // The keys are loaded again, since the registers of a whole tile are needed before.
+            // The keys are reloaded, because keeping the whole tile in registers until here would take
+            // registers that the preceding code needs.
             let keys = range.staged_vector(tile, vector);
-            for lane in 0..per_vector {
-                let number = vector * per_vector + lane;
-                let is_selected = selected >> number & 1 != 0;
-                let lanes = warp::ballot(warp::FULL_MASK, is_selected);
-                let offset = first + (lanes & warp::lanes_below()).count_ones();
-                first += lanes.count_ones();
+            for i in 0..keys_per_vector {
+                let slot = vector * keys_per_vector + i;
+                let is_selected = selected_mask >> slot & 1 != 0;
+                let writing_lanes = warp::ballot(warp::FULL_MASK, is_selected);
+                let offset = next_offset + (writing_lanes & warp::lanes_below()).count_ones();
+                next_offset += writing_lanes.count_ones();
                 if is_selected {
-                    self.store_one(offset, tile.key_index::<K>(number), keys.get::<K>(lane as usize));
+                    self.store_one(offset, tile.key_index::<K>(slot), keys.get::<K>(i as usize));
                 }
             }
         }
     }
 
-    /// Writes the first selected key of each lane, then the second, until no lane has another.
+    /// Writes the first selected key of each lane, then the second, and so on until no lane has any left.
     ///
     /// # Safety
     ///
-    /// As for [`Self::store`].
+    /// All lanes of the warp must call this together, with the same `next_offset`.
     #[inline(always)]
     unsafe fn store_sparse<T: RadixTuning>(
         &self,
         range: &ChunkRange<'_, K, T>,
         tile: &ThreadTile,
-        mut selected: u32,
-        mut first: u32,
+        mut selected_mask: u32,
+        mut next_offset: u32,
     ) {
-        while let Some(offset) = next_lane_offset(selected, &mut first) {
-            if selected != 0 {
-                let number = selected.trailing_zeros();
-                selected &= selected - 1;
-                self.store_one(offset, tile.key_index::<K>(number), range.staged_key(tile, number));
+        while let Some(offset) = next_lane_offset(selected_mask, &mut next_offset) {
+            if selected_mask != 0 {
+                let slot = selected_mask.trailing_zeros();
+                selected_mask &= selected_mask - 1;
+                self.store_one(offset, tile.key_index::<K>(slot), range.staged_key(tile, slot));
             }
         }
     }
 
-    /// Writes an item, if the row has the offset.
+    /// Writes an item, unless `offset` is past the end of the row.
     #[inline(always)]
     fn store_one(&self, offset: u32, index: u32, key: K) {
         if offset < self.len {
@@ -105,16 +108,17 @@ impl<K: Key> WarpRowWriter<K> {
     }
 }
 
-/// The offset for this lane's next item, if it has any in `left`; `None` if no lane of the warp has. Lanes
-/// get consecutive offsets from `first` on, which moves past them.
+/// Assigns consecutive offsets, starting at `next_offset`, to the lanes whose `remaining_mask` is nonzero,
+/// and advances `next_offset` past them. Returns this lane's offset, which is meaningful only if the lane's
+/// mask is nonzero, or `None` if the masks of all lanes are zero.
 ///
 /// # Safety
 ///
-/// All lanes of the warp call it together, with the same `first`.
+/// All lanes of the warp must call this together, with the same `next_offset`.
 #[inline(always)]
-pub(super) unsafe fn next_lane_offset(left: u32, first: &mut u32) -> Option<u32> {
-    let lanes = warp::ballot(warp::FULL_MASK, left != 0);
-    let offset = *first + (lanes & warp::lanes_below()).count_ones();
-    *first += lanes.count_ones();
-    (lanes != 0).then_some(offset)
+pub(super) unsafe fn next_lane_offset(remaining_mask: u32, next_offset: &mut u32) -> Option<u32> {
+    let writing_lanes = warp::ballot(warp::FULL_MASK, remaining_mask != 0);
+    let offset = *next_offset + (writing_lanes & warp::lanes_below()).count_ones();
+    *next_offset += writing_lanes.count_ones();
+    (writing_lanes != 0).then_some(offset)
 }

@@ -1,40 +1,43 @@
-//! The result of a pass: which bucket of the merged histogram holds the k-th item, and what is left to do.
+//! The result of a radix pass: which bucket of the merged histogram contains the k-th item, and what remains
+//! to be done.
 
-/// The result of a pass, the same in every thread of the group.
+/// The result of a radix pass. It is the same in every thread of the group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PassResult {
-    /// The bucket that holds the k-th item.
+    /// The bucket that contains the k-th item.
     pub(super) bucket: u32,
-    /// How many items of that bucket are selected.
+    /// The number of selected items in `bucket`.
     pub(super) k: u32,
-    /// What is left to do.
     pub(super) outcome: RadixPassOutcome,
 }
 
-/// What the histograms of a pass count.
+/// What the histograms of a pass have counted.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CountedItems<W> {
-    /// Delegates.
+    /// The delegates, which are counted to find the [bound](super::bound).
     Delegates {
-        /// The most delegates up to the end of the bucket for the outcome to be [`RadixPassOutcome::Rankable`].
+        /// The outcome is [`RadixPassOutcome::Rankable`] if the k-th delegate's bucket and all better buckets
+        /// together have at most this many delegates.
         max_rankable: u32,
-        /// The least ordered key that this thread has read.
+        /// The smallest key that this thread has read, as a value in the
+        /// [total order](crate::primitives::ordered_key::KeyOrder::total_order).
         min_key: W,
     },
-    /// Keys.
+    /// The keys themselves.
     Keys {
-        /// The most keys in the bucket for the outcome to be [`RadixPassOutcome::Rankable`].
+        /// The outcome can be [`RadixPassOutcome::Rankable`] only if the k-th key's bucket has at most this
+        /// many keys.
         max_rankable: u32,
     },
 }
 
 impl<W> CountedItems<W> {
-    /// The outcome of a pass whose bucket has `count` items, `k` of them selected, and `before` items before
-    /// it.
+    /// Returns the outcome of a pass. The k-th item's bucket has `count` items, of which `k` are selected,
+    /// and `count_before` items precede it.
     #[inline(always)]
-    pub(super) fn outcome(&self, before: u32, count: u32, k: u32) -> RadixPassOutcome {
+    pub(super) fn outcome(&self, count_before: u32, count: u32, k: u32) -> RadixPassOutcome {
         match *self {
-            Self::Delegates { max_rankable, .. } if before.wrapping_add(count) <= max_rankable => {
+            Self::Delegates { max_rankable, .. } if count_before.wrapping_add(count) <= max_rankable => {
                 RadixPassOutcome::Rankable
             }
             Self::Delegates { .. } => RadixPassOutcome::NeedsAnotherPass,
@@ -45,14 +48,14 @@ impl<W> CountedItems<W> {
     }
 }
 
-/// What is left to do after a pass.
+/// What remains to be done with the k-th item's bucket after a radix pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RadixPassOutcome {
-    /// Nothing: all items of the bucket are selected.
+    /// All items of the bucket are selected, so the search is finished.
     WholeBucketSelected,
-    /// The bucket has so few items that [`ranking`](super::ranking) compares them with each other.
+    /// Few enough items remain for [`ranking`](super::ranking) to compare them with each other.
     Rankable,
-    /// Another pass over the bucket.
+    /// The bucket has too many items to rank, so another pass must subdivide it.
     NeedsAnotherPass,
 }
 
@@ -60,8 +63,8 @@ impl PassResult {
     const WHOLE_BUCKET_BIT: u32 = 1 << 31;
     const RANKABLE_BIT: u32 = 1 << 30;
 
-    /// Packs the result into one word, so that one load from the leader's memory reads it: bucket and outcome
-    /// in the low half, `k` in the high one.
+    /// Packs the result into 64 bits, so that other blocks can read it from the leader with a single load.
+    /// The bucket and the outcome are in the low half, and `k` is in the high half.
     #[inline(always)]
     pub(super) fn pack(self) -> u64 {
         let outcome = match self.outcome {
@@ -72,7 +75,7 @@ impl PassResult {
         u64::from(self.bucket | outcome) | u64::from(self.k) << 32
     }
 
-    /// Unpacks what [`Self::pack`] has packed.
+    /// The inverse of [`Self::pack`].
     #[inline(always)]
     pub(super) fn unpack(word: u64) -> Self {
         let low = word as u32;

@@ -1,6 +1,6 @@
-//! The radix passes. Each counts the candidates of all blocks in a histogram over the interval that holds the
-//! k-th key, and narrows the interval to one bucket. They end when all keys of the interval are selected, or
-//! all are equal, or so few are left that they are [ranked](super::ranking).
+//! The radix passes. Each pass counts the candidates of all blocks in a histogram over the interval that
+//! contains the k-th key, and narrows the interval to one bucket. The passes end when the keys in the
+//! interval are all selected, are all equal, or are few enough to be [ranked](super::ranking).
 
 use super::bound::{ExpectedFit, InitialBound};
 use super::candidates::RadixCandidates;
@@ -17,56 +17,61 @@ use super::tuning::RadixTuning;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use cluster_topk_abi::partition::BoundSource;
 
-/// What is left to do with the selected items.
+/// What remains to be done with the selected items after the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RemainingWork {
-    /// Nothing: they have been written in order.
+    /// The items have been written to the output row in sorted order.
     Nothing,
-    /// If the output is sorted, they are yet to be sorted and written. Otherwise they have been written.
+    /// If the call asks for sorted output, the items are in the sort buffer, and must still be sorted and
+    /// written. Otherwise they have been written.
     SortIfRequested,
 }
 
-/// Selects the items by passes, from what is known at the `start`, and scatters them.
+/// Finds the k-th key with radix passes, starting from `initial_bound`, and scatters the selected items to
+/// `destination`.
 ///
-/// Passes count all keys as long as those within the interval overflow the candidate buffers, and the
-/// candidates from then on. If all keys within the bound are expected to be few enough, they are ranked
-/// without a pass, which writes them in order.
+/// As long as the keys in the interval would overflow the candidate buffers, each pass reads all keys. Once
+/// they fit, they are copied to the buffers, and later passes read only those. If few enough keys are
+/// expected to pass the initial bound, they are ranked without any pass, which also writes them in sorted
+/// order.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together; the keys are loaded. At least `interval.k` ordered keys are at
-/// most `interval.max`. None is less than `interval.min`, except after [`BoundSource::ResidentDelegates`].
+/// All threads of the group must call this together, after the resident keys have been loaded. In the
+/// interval of `initial_bound`, at least `k` ordered keys must be at most `max`. No ordered key may be less
+/// than `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     range: &ChunkRange<'_, K, T>,
     group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
-    start: InitialBound<K::Ordered>,
+    initial_bound: InitialBound<K::Ordered>,
 ) -> RemainingWork
 where
     T: RadixTuning,
 {
-    let InitialBound { mut interval, source, expected_fit } = start;
-    let mut is_first = source == BoundSource::None;
-    // There can be better keys outside the sample. The first bucket takes these, too.
+    let InitialBound { mut interval, source, expected_fit } = initial_bound;
+    let mut is_first_merge = source == BoundSource::None;
+    // If only the resident keys were read, other keys may be better than `interval.min`. The first pass
+    // counts such keys in bucket 0.
     let mut is_open_below = source == BoundSource::ResidentDelegates;
     let mut overflows = expected_fit == ExpectedFit::Overflow;
-    // Until something bounds the k-th key, all keys are candidates.
+    // Until the candidates have been collected, every key counts as a candidate.
     let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
     let buckets = const { RadixSharedMemory::<K, T>::BUCKETS };
     loop {
-        if !is_first && !is_buffered && !overflows {
-            // SAFETY: what is branched on is the same in the whole group.
+        if !is_first_merge && !is_buffered && !overflows {
+            // SAFETY: the condition is the same in the whole group, and holds at most once.
             candidates = unsafe { RadixCandidates::collect_within_bound(range, interval.max) };
             is_buffered = true;
-            // SAFETY: no pass has run if all keys within the bound are expected to be rankable.
+            // SAFETY: `Rankable` implies that there is a bound and no overflow, so no radix pass has run yet.
             if expected_fit == ExpectedFit::Rankable && unsafe { ranking::try_rank_all(&candidates, group) } {
                 return RemainingWork::Nothing;
             }
         }
         let shift = interval.bucket_shift(buckets);
         let span = interval.max.wrapping_sub(interval.min);
-        let bucket = |key, _| {
+        let bucket_of = |key, _| {
             let ordered = range.key_order.ordered(key);
             let offset =
                 if is_open_below { ordered.max(interval.min) } else { ordered }.wrapping_sub(interval.min);
@@ -76,22 +81,22 @@ where
                 const { RadixGroup::<K, T>::DISCARD_BIN }
             }
         };
-        // SAFETY: resolving the last pass has synchronised the block.
-        unsafe { candidates.add_to_histogram(group, bucket) };
+        // SAFETY: all threads are here, and a block or group barrier has followed the previous sweep.
+        unsafe { candidates.add_to_histogram(group, bucket_of) };
         let counted = CountedItems::Keys { max_rankable: const { ranking::max_keys_after_pass::<K, T>() } };
-        let merge = if is_first { HistogramMerge::PushAfterStart } else { HistogramMerge::Push };
-        // SAFETY: the interval and so the loop are the same in the whole group.
+        let merge = if is_first_merge { HistogramMerge::PushAfterStart } else { HistogramMerge::Push };
+        // SAFETY: the interval, and therefore the control flow of this loop, is the same in the whole group.
         let result = unsafe { group.merge_and_find_bucket(interval.k, counted, merge) };
-        is_first = false;
+        is_first_merge = false;
         interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
         if is_open_below && result.bucket == 0 {
             interval.min = K::Ordered::BEST;
         }
         is_open_below = false;
         if result.outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max {
-            let selection = SelectionBoundary { interval, outcome: result.outcome };
-            // SAFETY: the passes have counted what this block holds.
-            unsafe { scatter::scatter(&candidates, group, destination, selection, ScatterRound::AllItems) };
+            let boundary = SelectionBoundary { interval, outcome: result.outcome };
+            // SAFETY: all threads of the group are here, and the passes have counted this block's candidates.
+            unsafe { scatter::scatter(&candidates, group, destination, boundary, ScatterRound::AllItems) };
             return RemainingWork::SortIfRequested;
         }
         overflows = overflows && group.bucket_overflows_buffers();

@@ -1,11 +1,12 @@
-//! Ranking: the end of the search if few keys are left. Every block sends its remaining keys to all blocks.
-//! Then it counts for each of its own keys how many of all keys precede it: the key's rank, and so its output
-//! offset.
+//! Ranking, which ends the search when few keys remain. Every block sends its remaining keys to all blocks.
+//! Each block then counts, for each of its own keys, how many of all the remaining keys are better. That
+//! count is the key's rank, which determines its output offset.
 //!
-//! After a pass, the keys are sent together with the counts that the [scatter](super::scatter) needs in any
-//! case. So ranking takes no further barrier of the group, where a pass takes two. Right after the bound,
-//! [`try_rank_all`] replaces both the passes and the scatter, with one barrier. If the keys do not fit the
-//! receive buffers, it takes another barrier, and the passes follow.
+//! After a radix pass, the keys are sent together with the counts that the [scatter](super::scatter) needs
+//! anyway. Ranking therefore takes no extra group barrier, whereas another pass would take two.
+//!
+//! Directly after the bound, [`try_rank_all`] replaces both the passes and the scatter, and takes one group
+//! barrier. If the keys do not fit in the receive buffers, it takes a second barrier, and the passes follow.
 
 use super::candidates::RadixCandidates;
 use super::group::RadixGroup;
@@ -19,43 +20,45 @@ use crate::primitives::strided;
 use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::params::Flags;
 
-/// Lanes that share the comparisons of an item if there are more items than warps: a power of two.
+/// The number of lanes that share the comparisons for one item, if a block has more items than warps.
+/// Otherwise each item gets a whole warp. This must be a power of two.
 const LANES_PER_ITEM: u32 = 8;
-/// Items that a lane loads at once.
+/// The number of items that a lane loads at once from the receive buffer.
 const LOADS_IN_FLIGHT: u32 = 4;
 
-/// After a pass, the keys of its bucket are ranked if there are up to this many: they then fit the receive
-/// buffer even if all are in one block. Keys of less than 32 bits are not ranked, since many of them are
-/// equal.
+/// Returns the maximum number of keys in the k-th key's bucket for which a radix pass is followed by ranking.
+/// That many keys fit in the receive buffer even if they all belong to one block. Keys narrower than 32 bits
+/// are never ranked after a pass, because many of them are equal.
 pub(super) const fn max_keys_after_pass<K: Key, T: RadixTuning>() -> u32 {
     if K::BYTES < 4 { 0 } else { ReceiveBuffer::<K>::capacity::<T>() / (2 * MAX_CLUSTER_WIDTH) }
 }
 
-/// After a bound, ranking is tried if all blocks together have up to this many candidates. It fails if one
-/// block has more than its part of the receive buffer holds.
+/// Returns the maximum number of candidates, over all blocks, for which ranking is tried directly after the
+/// bound. The attempt still fails if one block has more candidates than fit in its part of the receive
+/// buffer.
 pub(super) const fn max_keys_after_bound<K: Key, T: RadixTuning>() -> u32 {
-    let all = if ReceiveBuffer::<K>::capacity::<T>() < RadixSharedMemory::<K, T>::THREADS {
+    let limit = if ReceiveBuffer::<K>::capacity::<T>() < RadixSharedMemory::<K, T>::THREADS {
         ReceiveBuffer::<K>::capacity::<T>()
     } else {
         RadixSharedMemory::<K, T>::THREADS
     };
-    all * 7 / 8
+    limit * 7 / 8
 }
 
-/// A key to be ranked. Items compare as they are selected: better keys first, and among ties the preferred
-/// ones.
+/// A key to be ranked. Items that compare as smaller are selected first: the better key wins, and between
+/// equal keys the preferred index wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RankingItem<W> {
     ordered: W,
-    /// The index, by exclusive or with [`RadixGroup::preference_mask`].
+    /// The key's index, XORed with [`RadixGroup::preference_mask`].
     preference: u32,
 }
 
-/// Where a block receives the items of all blocks: in the memory of the histogram, which is not needed any
-/// more.
+/// The buffer in which a block receives the items of all blocks. It has an equal part for each sender, and
+/// reuses the memory of the histogram.
 #[derive(Clone, Copy)]
 struct ReceiveBuffer<K> {
-    /// One word for an item with an ordered key of 32 bits, two for one of 64.
+    /// The items. Each takes one word if its ordered key has 32 bits, and two words if it has 64.
     words: Shared<u64>,
     /// The number of items that each block can send.
     capacity_per_block: u32,
@@ -65,70 +68,70 @@ struct ReceiveBuffer<K> {
 impl<K: Key> ReceiveBuffer<K> {
     const WORDS_PER_ITEM: u32 = if <K::Ordered as Scalar>::BYTES == 4 { 1 } else { 2 };
 
-    /// The number of items that it holds.
+    /// Returns the number of items that the whole buffer can hold.
     const fn capacity<T: RadixTuning>() -> u32 {
         RadixSharedMemory::<K, T>::BUCKETS / (2 * Self::WORDS_PER_ITEM)
     }
 
     #[inline(always)]
     fn new<T: RadixTuning>(memory: RadixSharedMemory<K, T>, group: &RadixGroup<K, T>) -> Self {
-        // One place of each block stays free, so that the blocks' first items do not all lie in one memory
-        // bank.
+        // Each block's part ends with one unused slot. Otherwise all parts would start in the same bank of
+        // shared memory.
         let capacity_per_block = (const { Self::capacity::<T>() }
             >> group.width().next_power_of_two().trailing_zeros())
         .saturating_sub(1);
         Self { words: memory.histogram.cast(), capacity_per_block, marker: core::marker::PhantomData }
     }
 
-    /// The first word of item `at` of block `rank`.
+    /// Returns the offset in [`Self::words`] of the item that block `rank` has sent to `slot`.
     #[inline(always)]
-    fn word_offset(self, rank: u32, at: u32) -> u32 {
-        (rank * (self.capacity_per_block + 1) + at) * Self::WORDS_PER_ITEM
+    fn word_offset(self, rank: u32, slot: u32) -> u32 {
+        (rank * (self.capacity_per_block + 1) + slot) * Self::WORDS_PER_ITEM
     }
 
     #[inline(always)]
-    fn get(self, rank: u32, at: u32) -> RankingItem<K::Ordered> {
-        let first = self.word_offset(rank, at);
+    fn get(self, rank: u32, slot: u32) -> RankingItem<K::Ordered> {
+        let offset = self.word_offset(rank, slot);
         if Self::WORDS_PER_ITEM == 1 {
-            let word = self.words.load(first);
+            let word = self.words.load(offset);
             RankingItem { ordered: K::Ordered::truncate(word >> 32), preference: word as u32 }
         } else {
-            let both: Vec16 = self.words.load16(first);
+            let pair: Vec16 = self.words.load16(offset);
             RankingItem {
-                ordered: K::Ordered::truncate(both.get::<u64>(0)),
-                preference: both.get::<u64>(1) as u32,
+                ordered: K::Ordered::truncate(pair.get::<u64>(0)),
+                preference: pair.get::<u64>(1) as u32,
             }
         }
     }
 
-    /// Stores item `at` of this block in the receive buffer of block `rank`.
+    /// Stores `item` in the receive buffer of block `rank`, in `slot` of the part that belongs to this block.
     #[inline(always)]
     fn send<T: RadixTuning>(
         self,
         group: &RadixGroup<K, T>,
         rank: u32,
-        at: u32,
+        slot: u32,
         item: RankingItem<K::Ordered>,
     ) {
-        let first = self.word_offset(group.rank(), at);
-        let (one, two) = Self::pack_item(item);
+        let offset = self.word_offset(group.rank(), slot);
+        let (first_word, second_word) = Self::pack_item(item);
         if group.is_single_block() {
-            self.words.store(first, one);
+            self.words.store(offset, first_word);
             if const { Self::WORDS_PER_ITEM > 1 } {
-                self.words.store(first + 1, two);
+                self.words.store(offset + 1, second_word);
             }
         } else {
-            // SAFETY: a pass has gone before, with its barriers of the group, and one follows that all wait
-            // for.
+            // SAFETY: block `rank` has started, because the group barriers of a pass precede this call. It
+            // does not exit before the group barrier that follows.
             let peer = unsafe { self.words.map_to_rank(rank) };
-            peer.store(first, one);
+            peer.store(offset, first_word);
             if const { Self::WORDS_PER_ITEM > 1 } {
-                peer.store(first + 1, two);
+                peer.store(offset + 1, second_word);
             }
         }
     }
 
-    /// The words of an item. The second is used only if items take two.
+    /// Packs an item into words. The second word is used only if [`Self::WORDS_PER_ITEM`] is 2.
     #[inline(always)]
     fn pack_item(RankingItem { ordered, preference }: RankingItem<K::Ordered>) -> (u64, u64) {
         let wide = ordered.widen();
@@ -140,13 +143,14 @@ impl<K: Key> ReceiveBuffer<K> {
     }
 }
 
-/// Sends this block's keys within the interval to all blocks, and returns whether this thread has sent any.
-/// [`send_count`] is to follow a barrier of the block.
+/// Sends this block's keys in `interval` to all blocks, and returns whether this thread has sent any. The
+/// caller must then execute a block barrier, followed by [`send_count`].
 ///
 /// # Safety
 ///
-/// All threads of the group call it together. Nobody reads the histograms any more, since the keys are stored
-/// over them. A barrier of the block has followed the last pass.
+/// All threads of the group must call this together, and a block barrier must have followed the previous
+/// sweep over the keys. No thread may still be reading a histogram, because the keys overwrite the
+/// histograms.
 #[inline(always)]
 pub(super) unsafe fn send_keys_in_interval<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -160,38 +164,38 @@ where
     let (memory, receive_buffer, preference_mask) =
         (range.memory, ReceiveBuffer::<K>::new(range.memory, group), group.preference_mask());
     let mut has_sent = false;
-    let is_within = |key: K| {
+    let is_in_interval = |key: K| {
         let ordered = range.key_order.ordered(key);
         ordered >= interval.min && ordered <= interval.max
     };
     let send = |key, index: u32| {
-        let at = memory.state.fetch_add(state_word::SENT_COUNT, 1);
-        if at < receive_buffer.capacity_per_block {
+        let slot = memory.state.fetch_add(state_word::SENT_COUNT, 1);
+        if slot < receive_buffer.capacity_per_block {
             has_sent = true;
             let item =
                 RankingItem { ordered: range.key_order.ordered(key), preference: index ^ preference_mask };
             for rank in 0..group.width() {
-                receive_buffer.send(group, rank, at, item);
+                receive_buffer.send(group, rank, slot, item);
             }
         }
     };
-    candidates.for_each_matching(is_within, send);
+    candidates.for_each_matching(is_in_interval, send);
     has_sent
 }
 
-/// Sends block `rank` the number of keys that this block has sent by [`send`]. One thread for each block,
-/// after a barrier of this block.
+/// Tells block `rank` how many keys this block has sent with [`send_keys_in_interval`]. One thread calls this
+/// for each receiving block, after a block barrier.
 ///
-/// It is never more than the receive buffer holds, although keys that change while the kernel runs can be
-/// more than the last pass has counted.
+/// The count is clamped to this block's part of the receive buffer. If the keys change while the kernel runs,
+/// the interval can contain more keys than the last pass counted.
 #[inline(always)]
 pub(super) fn send_count<K: Key, T: RadixTuning>(
     memory: RadixSharedMemory<K, T>,
     group: &RadixGroup<K, T>,
     rank: u32,
 ) {
-    let per_block = ReceiveBuffer::<K>::new(memory, group).capacity_per_block;
-    store_count(memory, group, rank, memory.state.load(state_word::SENT_COUNT).min(per_block));
+    let capacity = ReceiveBuffer::<K>::new(memory, group).capacity_per_block;
+    store_count(memory, group, rank, memory.state.load(state_word::SENT_COUNT).min(capacity));
 }
 
 #[inline(always)]
@@ -204,17 +208,19 @@ fn store_count<K: Key, T: RadixTuning>(
     if group.is_single_block() {
         memory.sent_counts().store(0, count);
     } else {
-        // SAFETY: as for the items that are counted: see `ReceiveBuffer::send`.
+        // SAFETY: block `rank` has started, because the group barriers of a pass precede this call. It does
+        // not exit before the group barrier that follows.
         unsafe { memory.sent_counts().map_to_rank(rank) }.store(group.rank(), count);
     }
 }
 
-/// Ranks all candidates and writes the selected ones in order, if every block's candidates fit the receive
-/// buffer. Returns whether they did; if not, nothing has changed.
+/// If every block's candidates fit in the receive buffer, ranks them, writes the selected ones to the output
+/// row in sorted order, and returns `true`. Otherwise clears the histograms again and returns `false`, so
+/// that the radix passes can follow.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after a bound and before any pass over keys.
+/// All threads of the group must call this together, after a bound has been found and before any radix pass.
 #[inline(always)]
 pub(super) unsafe fn try_rank_all<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -225,9 +231,9 @@ where
 {
     let range = candidates.range;
     let has_sent = send_all_candidates(candidates, group);
-    // Thread 0 fences for its block, whose threads have all read the bound in the leader's memory.
+    // Thread 0 fences for its whole block, all of whose threads have read the bound from the leader's memory.
     group.sync(has_sent || thread::index() == 0);
-    // SAFETY: all has been sent.
+    // SAFETY: all threads of the block are here, and the group barrier has followed the sends.
     if unsafe { all_candidates_fit(range.memory, group) } {
         let segment = range.segment();
         let store = |rank, index, key| segment.write_key(rank, index, key);
@@ -241,15 +247,16 @@ where
     ) {
         range.memory.histogram.store(bucket, 0);
     }
-    // SAFETY: the counts are the same in the whole group.
+    // SAFETY: all blocks have received the same counts, so all threads of the group get here.
     unsafe { block::sync() };
-    // Thread 0 fences for its block, which has cleared its histogram.
+    // Thread 0 fences for its whole block, which has cleared its histogram.
     group.sync(thread::index() == 0);
     false
 }
 
-/// Sends all candidates of this block to all blocks if they fit the receive buffer, and their number in any
-/// case. Returns whether this thread has sent anything. Any thread; the group's histograms are empty.
+/// Sends the number of this block's candidates to all blocks, and also the candidates themselves if they fit
+/// in the receive buffer. Returns whether this thread has sent anything. The histograms of all blocks must be
+/// unused, because the candidates overwrite them.
 #[inline(always)]
 fn send_all_candidates<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -264,19 +271,19 @@ where
     let count = candidates.buffered_count().unwrap_or(u32::MAX);
     let mut has_sent = false;
     if count <= receive_buffer.capacity_per_block {
-        // One thread for each pair of a candidate and a block.
+        // Each thread sends one candidate to one block per iteration.
         let log_width = group.width().next_power_of_two().trailing_zeros();
         for pair in strided(thread::index(), count << log_width, const { RadixSharedMemory::<K, T>::THREADS })
         {
-            let (at, rank) = (pair >> log_width, pair & ((1 << log_width) - 1));
+            let (slot, rank) = (pair >> log_width, pair & ((1 << log_width) - 1));
             if rank < group.width() {
                 has_sent = true;
-                let (key, index) = candidates.item(at);
+                let (key, index) = candidates.item(slot);
                 let item = RankingItem {
                     ordered: range.key_order.ordered(key),
                     preference: index ^ preference_mask,
                 };
-                receive_buffer.send(group, rank, at, item);
+                receive_buffer.send(group, rank, slot, item);
             }
         }
     }
@@ -287,11 +294,12 @@ where
     has_sent
 }
 
-/// Whether every block's candidates have fitted the receive buffer.
+/// Returns whether the candidates of every block fit in the receive buffer.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the barrier of the group that follows [`send_all_candidates`].
+/// All threads of the block must call this together, after the group barrier that follows
+/// [`send_all_candidates`].
 #[inline(always)]
 unsafe fn all_candidates_fit<K: Key, T: RadixTuning>(
     memory: RadixSharedMemory<K, T>,
@@ -300,22 +308,25 @@ unsafe fn all_candidates_fit<K: Key, T: RadixTuning>(
     let lane = thread::lane();
     let fits = lane >= group.width()
         || memory.sent_counts().load(lane) <= ReceiveBuffer::<K>::new(memory, group).capacity_per_block;
-    // SAFETY: the whole block is here, so the whole warp is.
+    // SAFETY: all threads of the block are here, so all lanes of the warp are.
     let all_fit = unsafe { warp::all(warp::FULL_MASK, fits) };
-    // True in every lane, which ptxas does not know. If it takes the branch on the result for uniform, it
-    // abandons a convergence barrier there, and the shuffles of `rank_sent_keys` may run with a part of the
-    // warp: see "Abandoned barriers" in docs/maintainers/device-code.md.
+    // This is true in every lane, but ptxas cannot tell. If ptxas treats the caller's branch on the result as
+    // warp-uniform, it abandons a convergence barrier there, and the shuffles in `rank_sent_keys` may then
+    // run with only part of the warp. See "Abandoned barriers" in docs/maintainers/device-code.md.
     let depends_on_lane = warp::lanes_below() != u32::MAX;
     all_fit & depends_on_lane
 }
 
-/// Ranks this block's keys among all that were sent, and calls `store` with the rank, the index and the key
-/// of each that is among the `k` best. Ties are ranked by preference, or by index if the output is sorted.
+/// Ranks the keys that this block has sent among the keys that all blocks have sent, and calls
+/// `store(rank, index, key)` for each of them that is among the `k` best.
+///
+/// The tie-break preference decides which equal keys are selected. It also orders them, unless the output is
+/// sorted, in which case they are ordered by ascending index.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the barrier of the group that follows [`send_all_candidates`] or
-/// [`send_count`].
+/// All threads of the block must call this together, after the group barrier that follows
+/// [`send_all_candidates`] or [`send_count`].
 #[inline(always)]
 pub(super) unsafe fn rank_sent_keys<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -329,62 +340,64 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
     let memory = range.memory;
     let (receive_buffer, counts, preference_mask) =
         (ReceiveBuffer::<K>::new(memory, group), memory.sent_counts(), group.preference_mask());
-    let own = counts.load(group.rank());
-    // `sharing` neighbouring lanes share the comparisons of an item: several lanes for each block, or several
-    // blocks for each lane.
-    let sharing = if own <= const { RadixSharedMemory::<K, T>::THREADS / thread::WARP_SIZE } {
+    let item_count = counts.load(group.rank());
+    // Several adjacent lanes share the comparisons for one item, and divide the sending blocks among them.
+    // Depending on the size of the group, a sender gets several lanes, or a lane gets several senders.
+    let lanes_per_item = if item_count <= const { RadixSharedMemory::<K, T>::THREADS / thread::WARP_SIZE } {
         thread::WARP_SIZE
     } else {
         LANES_PER_ITEM
     };
-    let log_lanes = (sharing >> group.width().next_power_of_two().trailing_zeros()).max(1).trailing_zeros();
-    let lane = thread::lane() & (sharing - 1);
-    let (first_rank, ranks) = (lane >> log_lanes, sharing >> log_lanes);
-    let (first, step) = (lane & ((1 << log_lanes) - 1), 1 << log_lanes);
-    // If larger indices are preferred, selected ties are ranked in reverse, and sorted output wants them by
-    // ascending index.
+    let log_lanes_per_sender =
+        (lanes_per_item >> group.width().next_power_of_two().trailing_zeros()).max(1).trailing_zeros();
+    let sublane = thread::lane() & (lanes_per_item - 1);
+    let (first_sender, sender_step) =
+        (sublane >> log_lanes_per_sender, lanes_per_item >> log_lanes_per_sender);
+    let (first_slot, step) = (sublane & ((1 << log_lanes_per_sender) - 1), 1 << log_lanes_per_sender);
+    // If larger indices are preferred, equal keys are ranked by descending index. Sorted output needs them by
+    // ascending index, so the selected ones must be reversed.
     let reverses_ties = preference_mask != 0 && range.flags().contains(Flags::SORTED);
-    let mut first_of_warp = (thread::index() - thread::lane()) >> sharing.trailing_zeros();
-    while first_of_warp < own {
-        let at = first_of_warp + (thread::lane() >> sharing.trailing_zeros());
-        // Lanes beyond the last item stay with the warp, and compare that again.
-        let item = receive_buffer.get(group.rank(), at.min(own - 1));
-        let (mut before, mut better, mut equal) = (0u32, 0u32, 0u32);
-        for rank in strided(first_rank, group.width(), ranks) {
-            let count = counts.load(rank);
-            let mut number = first;
-            while number < count {
-                for nth in 0..LOADS_IN_FLIGHT {
-                    let number = number + nth * step;
-                    let other = receive_buffer.get(rank, number.min(count - 1));
-                    let is_valid = number < count;
-                    before += u32::from(is_valid & (other < item));
+    let mut warp_first_slot = (thread::index() - thread::lane()) >> lanes_per_item.trailing_zeros();
+    while warp_first_slot < item_count {
+        let slot = warp_first_slot + (thread::lane() >> lanes_per_item.trailing_zeros());
+        // Lanes past the last item must still take part in the shuffles, so they repeat the last item.
+        let item = receive_buffer.get(group.rank(), slot.min(item_count - 1));
+        let (mut item_rank, mut better, mut equal) = (0u32, 0u32, 0u32);
+        for sender in strided(first_sender, group.width(), sender_step) {
+            let count = counts.load(sender);
+            let mut other_slot = first_slot;
+            while other_slot < count {
+                for i in 0..LOADS_IN_FLIGHT {
+                    let other_slot = other_slot + i * step;
+                    let other_item = receive_buffer.get(sender, other_slot.min(count - 1));
+                    let is_valid = other_slot < count;
+                    item_rank += u32::from(is_valid & (other_item < item));
                     if reverses_ties {
-                        better += u32::from(is_valid & (other.ordered < item.ordered));
-                        equal += u32::from(is_valid & (other.ordered == item.ordered));
+                        better += u32::from(is_valid & (other_item.ordered < item.ordered));
+                        equal += u32::from(is_valid & (other_item.ordered == item.ordered));
                     }
                 }
-                number += LOADS_IN_FLIGHT * step;
+                other_slot += LOADS_IN_FLIGHT * step;
             }
         }
         let mut distance = 1;
-        while distance < sharing {
-            // SAFETY: the whole warp is here: its first item is the same for all of it.
-            before += unsafe { warp::shuffle_xor(warp::FULL_MASK, before, distance) };
+        while distance < lanes_per_item {
+            // SAFETY: the loop conditions are warp-uniform, so all lanes are here.
+            item_rank += unsafe { warp::shuffle_xor(warp::FULL_MASK, item_rank, distance) };
             if reverses_ties {
-                // SAFETY: so is whether ties are reversed.
+                // SAFETY: `reverses_ties` is warp-uniform too.
                 better += unsafe { warp::shuffle_xor(warp::FULL_MASK, better, distance) };
                 equal += warp::shuffle_xor(warp::FULL_MASK, equal, distance);
             }
             distance *= 2;
         }
-        if lane == 0 && at < own && before < k {
+        if sublane == 0 && slot < item_count && item_rank < k {
             if reverses_ties {
-                before = better + ((better + equal).min(k) - 1 - before);
+                item_rank = better + ((better + equal).min(k) - 1 - item_rank);
             }
             let index = item.preference ^ preference_mask;
-            store(before, index, range.load_key(index));
+            store(item_rank, index, range.load_key(index));
         }
-        first_of_warp += const { RadixSharedMemory::<K, T>::THREADS } >> sharing.trailing_zeros();
+        warp_first_slot += const { RadixSharedMemory::<K, T>::THREADS } >> lanes_per_item.trailing_zeros();
     }
 }

@@ -1,16 +1,18 @@
-//! The ring: a circular buffer of stages in shared memory, through which bulk copies stream all chunks of a
-//! block in every pass.
+//! The ring: a circular buffer of stages in shared memory. In every sweep over a block's keys, bulk copies
+//! stream all of the block's chunks through the ring.
 //!
 //! Chunk `c` uses stage `c mod S`, where `S` is the number of stages. If the block has no more chunks than
-//! stages, each chunk is copied once and stays. Otherwise each pass visits the chunks in the opposite order
-//! of the pass before. The last `S` chunks of that pass are still in their stages, so only the others are
-//! copied again.
+//! stages, each chunk is copied once and stays in its stage. Otherwise, consecutive sweeps visit the chunks
+//! in opposite directions. The last `S` chunks of the previous sweep are then still in their stages, and only
+//! the other chunks are copied again.
 //!
-//! Each stage has two mbarriers: `full_barrier` completes when its copy has landed, `empty_barrier` when every thread has
-//! read the chunk. Only thread 0 waits for `empty_barrier`, before it refills the stage, so warps need not keep in
-//! step. It refills a stage one chunk late, so that it rarely has to wait. Every thread arrives at `empty_barrier`:
-//! one arrival per warp, behind a barrier of the warp, was slower, and the compute sanitizer's racecheck does
-//! not follow that order.
+//! Each stage has two mbarriers. [`full_barrier`] completes when the copy into the stage has finished, and
+//! [`empty_barrier`] completes when every thread has read the chunk. Only thread 0 waits for the empty
+//! barrier, before it refills the stage, so the warps need not run in lockstep. Thread 0 refills each stage
+//! one chunk late, so that it rarely has to wait.
+//!
+//! Every thread arrives at the empty barrier. The alternative, a warp barrier followed by one arrival per
+//! warp, was slower, and Compute Sanitizer's racecheck does not recognise the ordering that it provides.
 
 use super::chunk_range::ChunkRange;
 use super::memory::{RadixSharedMemory, state_word};
@@ -21,44 +23,44 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use core::hint::cold_path;
 
-/// Set in [`state_word::RING_POSITION`] if the next pass goes backward.
+/// This bit of [`state_word::RING_POSITION`] is set if the next sweep goes backward.
 const BACKWARD_BIT: u32 = 1 << 31;
 
-/// The chunks that a pass visits.
+/// Which chunks a sweep over the ring visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChunkScope {
-    /// All chunks.
     All,
-    /// Those that are in stages before the first pass over all.
+    /// Only the chunks that [`start`] has copied into the stages. Use this only before the first sweep over
+    /// all chunks.
     InitiallyStaged,
 }
 
-/// A pass over the ring, the same in all threads of a block.
+/// The state of one sweep over the ring. It is the same in all threads of a block.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RingPass {
-    /// For each stage, the parity of the phase in which its last copy completes.
+pub(super) struct RingSweep {
+    /// One bit for each stage: the parity of the mbarrier phase in which the stage's latest copy completes.
     phases: u32,
     /// The current chunk.
     chunk: u32,
-    /// Its stage.
+    /// The stage that holds the current chunk.
     stage: u32,
-    /// The number of chunks yet to visit, this one included.
+    /// The number of chunks still to visit, including the current one.
     remaining_chunks: u32,
-    /// 1, or −1 backward.
+    /// The direction of the sweep: 1 for forward, or −1 in two's complement for backward.
     step: u32,
-    /// Whether stages are filled again with other chunks.
+    /// Whether the sweep visits more chunks than there are stages, and so must refill the stages.
     refills_stages: bool,
 }
 
-impl RingPass {
-    /// Begins a pass, at its first chunk.
+impl RingSweep {
+    /// Begins a sweep over the chunks in `scope`.
     #[inline(always)]
-    pub(super) fn begin<K: Key, T>(range: &ChunkRange<'_, K, T>, visit: ChunkScope) -> Self
+    pub(super) fn begin<K: Key, T>(range: &ChunkRange<'_, K, T>, scope: ChunkScope) -> Self
     where
         T: RadixTuning,
     {
         let (chunks, stages) = (chunk_count(range), stage_count(range));
-        if chunks <= stages || visit == ChunkScope::InitiallyStaged {
+        if chunks <= stages || scope == ChunkScope::InitiallyStaged {
             return Self {
                 phases: 0,
                 chunk: 0,
@@ -69,45 +71,48 @@ impl RingPass {
             };
         }
         let state = range.memory.state;
-        let ring = state.load(state_word::RING_POSITION);
-        let backward = ring & BACKWARD_BIT != 0;
+        let ring_position = state.load(state_word::RING_POSITION);
+        let is_backward = ring_position & BACKWARD_BIT != 0;
         Self {
             phases: state.load(state_word::STAGE_PHASES),
-            chunk: if backward { chunks - 1 } else { 0 },
-            stage: ring & !BACKWARD_BIT,
+            chunk: if is_backward { chunks - 1 } else { 0 },
+            stage: ring_position & !BACKWARD_BIT,
             remaining_chunks: chunks,
-            step: if backward { 1u32.wrapping_neg() } else { 1 },
+            step: if is_backward { 1u32.wrapping_neg() } else { 1 },
             refills_stages: true,
         }
     }
 
-    /// The current chunk, unless all have been visited.
+    /// Returns the current chunk, or `None` if all chunks have been visited.
     #[inline(always)]
     pub(super) fn current_chunk(&self) -> Option<u32> {
         (self.remaining_chunks > 0).then_some(self.chunk)
     }
 
-    /// Waits until the current chunk is in its stage, and returns that.
+    /// Waits until the current chunk has arrived in its stage, and returns the stage.
     ///
     /// # Safety
     ///
-    /// The load has been started, and there is a current chunk.
+    /// [`load::start`](super::load::start) must have returned, and [`Self::current_chunk`] must be `Some`.
     #[inline(always)]
     pub(super) unsafe fn wait_for_chunk<K: Key, T>(&self, range: &ChunkRange<'_, K, T>) -> u32
     where
         T: RadixTuning,
     {
-        // SAFETY: the barrier was made before the block barrier in `load::start`. The phase is that of the
-        // stage's last copy, and the next one begins only when the whole block has read the stage.
+        // SAFETY: the mbarrier was initialised before the block barrier in `load::start`. We wait for the
+        // phase of the stage's latest copy, and the next copy starts only after the whole block has read the
+        // stage.
         unsafe { full_barrier(range, self.stage).wait(self.phases >> self.stage & 1) };
         self.stage
     }
 
-    /// Moves on to the next chunk, and has stages filled again for chunks to come.
+    /// Releases the current chunk's stage and moves to the next chunk. Thread 0 also refills a stage if
+    /// needed.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it, having waited for the current chunk; this one has read it.
+    /// Every thread of the block must call this once per chunk, after it has waited for the chunk and has
+    /// finished reading it.
     #[inline(always)]
     pub(super) unsafe fn advance<K: Key, T>(&mut self, range: &ChunkRange<'_, K, T>)
     where
@@ -116,13 +121,13 @@ impl RingPass {
         let stages = stage_count(range);
         if self.refills_stages {
             if self.remaining_chunks > stages {
-                // SAFETY: each thread arrives once for each chunk that another replaces.
+                // SAFETY: each thread arrives exactly once for each chunk that will be replaced.
                 unsafe { empty_barrier(range, self.stage).arrive() };
                 self.phases ^= 1 << self.stage;
             }
             if thread::index() == 0 {
                 cold_path();
-                // SAFETY: one thread.
+                // SAFETY: only thread 0 is here, and it has made its own arrival above.
                 unsafe { self.refill(range) };
             }
         }
@@ -131,46 +136,49 @@ impl RingPass {
         self.stage = wrap_stage(self.stage.wrapping_add(self.step), stages, self.step);
     }
 
-    /// Starts the copy that refills the previous chunk's stage, if there is one, once all threads have read
-    /// that chunk.
+    /// If the stage of the previous chunk is needed for a later chunk, waits until all threads have read the
+    /// stage, and starts the copy that refills it.
     ///
     /// # Safety
     ///
-    /// One thread calls it after each chunk, having arrived for that itself.
+    /// Exactly one thread must call this after each chunk. If that chunk will be replaced, the thread must
+    /// already have arrived at the chunk's empty barrier.
     #[inline(always)]
     unsafe fn refill<K: Key, T>(&self, range: &ChunkRange<'_, K, T>)
     where
         T: RadixTuning,
     {
-        // The compiler must not compute anything of this ahead of the loop: registers are scarce there.
+        // `opaque` keeps the compiler from hoisting this code out of the loop over the chunks, where
+        // registers are scarce.
         let range = &range.opaque();
         let stages = stage_count(range);
-        // By now most threads have read the previous chunk, so its stage is refilled, not that of the current
-        // one. A single stage leaves no choice.
-        let late = u32::from(stages > 1);
-        let left = self.remaining_chunks + late;
-        if left > stages && left <= chunk_count(range) {
+        // Refill the previous chunk's stage, which most threads have finished reading by now. With a single
+        // stage, only the current chunk's stage can be refilled.
+        let lag = u32::from(stages > 1);
+        let remaining_with_lag = self.remaining_chunks + lag;
+        if remaining_with_lag > stages && remaining_with_lag <= chunk_count(range) {
             let stage = wrap_stage(
-                self.stage.wrapping_sub(self.step & late.wrapping_neg()),
+                self.stage.wrapping_sub(self.step & lag.wrapping_neg()),
                 stages,
                 self.step.wrapping_neg(),
             );
-            // Each stage takes the chunk that is `stages` further than the one it held.
-            let chunk = self.chunk.wrapping_add((stages - late).wrapping_mul(self.step));
-            // SAFETY: the phase completes with the arrivals for the chunk in the stage; there is one for each
-            // copy into it.
+            // The new chunk is `stages` chunks further along than the chunk that it replaces.
+            let chunk = self.chunk.wrapping_add((stages - lag).wrapping_mul(self.step));
+            // SAFETY: the empty barrier has one phase for each chunk that is replaced. This phase completes
+            // when all threads have arrived for the chunk that is in the stage now.
             unsafe { empty_barrier(range, stage).wait(self.phases >> stage & 1 ^ 1) };
-            // SAFETY: the whole block has read the stage, and its last copy is complete.
+            // SAFETY: the whole block has read the stage, so the stage's previous copy is complete too.
             unsafe { start_chunk_copy(&range.segment(), range, chunk, stage) };
         }
     }
 
-    /// Ends the pass: the next one begins where it ends, in the opposite direction.
+    /// Ends the sweep, and records that the next sweep starts at the last chunk of this one and goes in the
+    /// opposite direction.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after the last chunk, and a barrier of the block follows
-    /// before the next pass.
+    /// All threads of the block must call this after the last chunk, and a block barrier must precede the
+    /// next sweep.
     #[inline(always)]
     pub(super) unsafe fn end<K: Key, T>(self, range: &ChunkRange<'_, K, T>)
     where
@@ -179,19 +187,20 @@ impl RingPass {
         if !self.refills_stages {
             return;
         }
-        // All threads have read what is about to change: some chunk has replaced another, which waited for
-        // every thread.
+        // No barrier is needed before these stores. Thread 0 has refilled at least one stage, and for that it
+        // waited for every thread, so all threads have already read these words in `begin`.
         if thread::index() == 0 {
             let state = range.memory.state;
             state.store(state_word::STAGE_PHASES, self.phases);
-            let last =
+            let last_stage =
                 wrap_stage(self.stage.wrapping_sub(self.step), stage_count(range), self.step.wrapping_neg());
-            state.store(state_word::RING_POSITION, last | if self.step == 1 { BACKWARD_BIT } else { 0 });
+            state
+                .store(state_word::RING_POSITION, last_stage | if self.step == 1 { BACKWARD_BIT } else { 0 });
         }
     }
 }
 
-/// A stage that one step may have taken past the last of `stages`, or below the first, wrapped around.
+/// Wraps `stage` around if adding `step` has moved it past the last stage or below stage 0.
 #[inline(always)]
 fn wrap_stage(stage: u32, stages: u32, step: u32) -> u32 {
     if stage < stages {
@@ -203,33 +212,34 @@ fn wrap_stage(stage: u32, stages: u32, step: u32) -> u32 {
     }
 }
 
-/// Makes the barriers of the stages and starts the copies of the first wave, a chunk for each stage.
+/// Initialises the mbarriers of the stages, and starts copying the block's first chunks, one into each stage.
 ///
 /// # Safety
 ///
-/// One thread calls it, before anyone uses the stages or the barriers; a barrier of the block is to follow.
+/// Exactly one thread of the block must call this, before any thread uses the stages or the mbarriers. A
+/// block barrier must follow.
 #[inline(always)]
 pub(super) unsafe fn start<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
 where
     T: RadixTuning,
 {
-    let wave = chunk_count(range).min(stage_count(range));
-    for stage in 0..wave {
+    let used_stages = chunk_count(range).min(stage_count(range));
+    for stage in 0..used_stages {
         full_barrier(range, stage).init(1);
     }
-    if chunk_count(range) > wave {
-        for stage in 0..wave {
+    if chunk_count(range) > used_stages {
+        for stage in 0..used_stages {
             empty_barrier(range, stage).init(const { RadixSharedMemory::<K, T>::THREADS });
         }
     }
-    // This thread's copies complete on them.
+    // Make the initialised mbarriers visible to the bulk copies below, which complete on them.
     fence::proxy_async();
-    for stage in 0..wave {
+    for stage in 0..used_stages {
         start_chunk_copy(segment, range, stage, stage);
     }
 }
 
-/// The number of stages of this block.
+/// Returns the number of stages in the ring.
 #[inline(always)]
 fn stage_count<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
 where
@@ -238,7 +248,7 @@ where
     range.memory.staged_keys.len() / const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
 }
 
-/// The number of chunks of this block.
+/// Returns the number of chunks that this block works on.
 #[inline(always)]
 fn chunk_count<K: Key, T>(range: &ChunkRange<'_, K, T>) -> u32
 where
@@ -247,7 +257,7 @@ where
     range.chunk_key_count().div_ceil(const { RadixSharedMemory::<K, T>::CHUNK_KEYS })
 }
 
-/// The barrier of a stage that completes when its copy has landed.
+/// Returns the mbarrier that completes when the copy into `stage` has finished.
 #[inline(always)]
 fn full_barrier<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
 where
@@ -256,7 +266,7 @@ where
     Mbarrier::new(range.memory.barriers, stage)
 }
 
-/// The barrier of a stage that completes when every thread has read it.
+/// Returns the mbarrier that completes when every thread has read `stage`.
 #[inline(always)]
 fn empty_barrier<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrier
 where
@@ -265,12 +275,12 @@ where
     Mbarrier::new(range.memory.barriers, const { T::POLICY.pipeline_stages } + stage)
 }
 
-/// Starts the copy of a chunk into a stage.
+/// Starts the bulk copy of `chunk` into `stage`.
 ///
 /// # Safety
 ///
-/// One thread; the stage's barriers are made, its last copy, if any, is complete, and all threads have read
-/// what that brought.
+/// Only one thread may call this, and the stage's mbarriers must be initialised. If the stage has been filled
+/// before, that copy must be complete, and all threads must have finished reading it.
 #[inline(always)]
 unsafe fn start_chunk_copy<K: Key, T>(
     segment: &Segment<'_, K>,
@@ -281,19 +291,19 @@ unsafe fn start_chunk_copy<K: Key, T>(
     T: RadixTuning,
 {
     let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
-    let number = chunk * chunk_keys;
-    let len = chunk_keys.min(range.chunk_key_count() - number);
-    let to = range.memory.staged_keys.slice(stage * chunk_keys, len);
-    let from = segment.keys().slice(u64::from(range.first_index + number), len.into());
+    let position = chunk * chunk_keys;
+    let len = chunk_keys.min(range.chunk_key_count() - position);
+    let destination = range.memory.staged_keys.slice(stage * chunk_keys, len);
+    let source = segment.keys().slice(u64::from(range.first_index + position), len.into());
     let barrier = full_barrier(range, stage);
-    // SAFETY: this thread is the phase's only arrival, and the copy brings these bytes, fewer than
-    // 2^20.
+    // SAFETY: this is the only arrival of the phase, and the copy transfers exactly this many bytes, which is
+    // below the limit of 2^20.
     unsafe {
         barrier.arrive_expect(len * K::BYTES);
     }
-    // SAFETY: chunks begin on lines and are whole vectors, in global memory by the split and in shared memory
-    // by the layout.
+    // SAFETY: a chunk starts at an aligned address and consists of whole vectors. `SegmentSplit` ensures that
+    // in global memory, and the layout in shared memory.
     unsafe {
-        bulk::copy(to, from, barrier);
+        bulk::copy(destination, source, barrier);
     }
 }

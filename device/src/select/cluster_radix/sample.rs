@@ -1,13 +1,13 @@
-//! Estimates an interval that probably holds the k-th key, from a sample of one key per thread.
+//! Estimates an interval that probably contains the k-th key, from a sample of one key per thread.
 //!
-//! The k-th of many keys is at about the same quantile of any few hundred of them that are spread over the
-//! segment (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3), 1975). All blocks load the
-//! same sample, so that they agree on the interval without a barrier. The first pass then has its buckets
-//! where the k-th key is expected. Keys outside the interval count in its first and last bucket, so that a
-//! wrong estimate only takes another pass.
+//! In a sample of a few hundred keys that are spread over the segment, the k-th key is at about the same
+//! quantile as in the whole segment (Floyd and Rivest, "Expected time bounds for selection", CACM 18 (3),
+//! 1975). All blocks load the same sample, so they agree on the interval without a barrier. The first radix
+//! pass then concentrates its buckets where the k-th key is expected. Keys outside the interval are counted
+//! in the first or the last bucket, so a wrong estimate only costs another pass.
 //!
-//! If all samples near the expected rank are equal, the interval is just their key and its two neighbours.
-//! One pass then confirms it.
+//! If all sampled keys near the expected rank are equal, the interval consists of that key and its two
+//! neighbouring values. One pass then confirms that it is the k-th key.
 
 use super::group::RadixGroup;
 use super::histogram::{scan_buckets, selected_in_bucket};
@@ -19,35 +19,37 @@ use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 
-/// Neighbouring keys that are sampled together: a memory access brings no fewer.
+/// The sample consists of runs of this many adjacent keys, because a memory access would fetch them anyway.
 const SAMPLE_RUN_LEN: u32 = 8;
 
-/// Loads this thread's key of the sample; `None` if the segment has fewer keys than the block has threads. It
-/// comes before the load of the segment, which keeps the memory busy.
+/// Loads this thread's key of the sample, or returns `None` if the segment has fewer keys than the block has
+/// threads. Call this before the copies of the chunks start, because they keep the memory system busy.
 #[inline(always)]
 pub(super) fn load<K: Key, T>(segment: &Segment<'_, K>) -> Option<K>
 where
     T: RadixTuning,
 {
-    let places = const { RadixSharedMemory::<K, T>::THREADS / SAMPLE_RUN_LEN };
-    let (place, nth) = (thread::index() / SAMPLE_RUN_LEN, thread::index() % SAMPLE_RUN_LEN);
-    let distance = segment.len() / places;
-    (distance >= SAMPLE_RUN_LEN).then(|| segment.load_key(place * distance + nth))
+    let runs = const { RadixSharedMemory::<K, T>::THREADS / SAMPLE_RUN_LEN };
+    let (run, index_in_run) = (thread::index() / SAMPLE_RUN_LEN, thread::index() % SAMPLE_RUN_LEN);
+    let run_stride = segment.len() / runs;
+    (run_stride >= SAMPLE_RUN_LEN).then(|| segment.load_key(run * run_stride + index_in_run))
 }
 
-/// Bits of a number whose product with the size of the sample fits 32 bits.
+/// Returns the maximum number of bits that a number may have if its product with the sample size must fit in
+/// 32 bits.
 const fn max_multiplicand_bits<K: Key, T: RadixTuning>() -> u32 {
     RadixSharedMemory::<K, T>::THREADS.leading_zeros()
 }
 
-/// Estimates the interval that holds the `k`-th of `len` keys from the `sampled` ones. It is that of all keys
-/// if there is no sample, or if a histogram has a bucket for each ordered key.
+/// Estimates an interval that contains the `k`-th of the segment's `len` keys. The interval covers all
+/// possible keys if there is no sample, or if the keys are so narrow that a histogram has a bucket for each
+/// value.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with what [`load`] has returned; the histogram is empty, and a
-/// barrier of the block has followed the last access to it and to the scratch. Nobody uses the candidate
-/// buffer until the next barrier.
+/// All threads of the block must call this together, each with its result of [`load`] as `sampled`. The
+/// histogram must be empty, and a block barrier must have followed the last access to the histogram and to
+/// the scan scratch. Nothing else may use the candidate buffer until the next barrier after this call.
 #[inline(always)]
 pub(super) unsafe fn estimate_interval<K: Key, T>(
     group: &RadixGroup<K, T>,
@@ -60,76 +62,88 @@ pub(super) unsafe fn estimate_interval<K: Key, T>(
 where
     T: RadixTuning,
 {
-    let all = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
-    let (buckets, samples) =
+    let full_interval = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
+    let (buckets, sample_size) =
         const { (RadixSharedMemory::<K, T>::BUCKETS, RadixSharedMemory::<K, T>::THREADS) };
-    let shift = all.bucket_shift(buckets);
-    let Some(key) = sampled else { return all };
+    let shift = full_interval.bucket_shift(buckets);
+    let Some(key) = sampled else { return full_interval };
     if shift == 0 {
-        return all;
+        return full_interval;
     }
     let ordered = key_order.ordered(key);
     group.increment_bucket(ordered.shr(shift).low_u32());
-    // The expected rank in the sample, and about three standard deviations to either side. One is less than
-    // 12, so 36 is always enough.
-    let scale = (u32::BITS - len.leading_zeros()).saturating_sub(const { max_multiplicand_bits::<K, T>() });
-    let expected = ((k >> scale) * samples / (len >> scale).max(1)).min(samples);
-    let margin = (expected.min(samples - expected) / 2 + 4).min(36);
-    let (low, high) = (expected.saturating_sub(margin), expected + margin);
-    let own_first = thread::index() * 4;
+    // Compute the k-th key's expected rank in the sample, and a margin of about three standard deviations on
+    // each side. The standard deviation is less than 12, so a margin of 36 is always enough.
+    let scale_shift =
+        (u32::BITS - len.leading_zeros()).saturating_sub(const { max_multiplicand_bits::<K, T>() });
+    let expected_rank = ((k >> scale_shift) * sample_size / (len >> scale_shift).max(1)).min(sample_size);
+    let margin = (expected_rank.min(sample_size - expected_rank) / 2 + 4).min(36);
+    let (low_rank, high_rank) = (expected_rank.saturating_sub(margin), expected_rank + margin);
+    let first_bucket = thread::index() * 4;
     let mut counts = Vec16([0; 4]);
     block::sync();
-    if own_first < buckets {
-        counts = memory.histogram.load16(own_first);
-        memory.histogram.store16(own_first, Vec16([0; 4]));
+    if first_bucket < buckets {
+        counts = memory.histogram.load16(first_bucket);
+        memory.histogram.store16(first_bucket, Vec16([0; 4]));
     }
-    let mut before = scan_buckets::<K, T>(memory.scan_scratch, counts);
-    for (at, &count) in counts.0.iter().enumerate() {
-        let bucket = own_first + at as u32;
-        if selected_in_bucket(low.max(1), before, count).is_some() {
+    let mut count_before = scan_buckets::<K, T>(memory.scan_scratch, counts);
+    for (i, &count) in counts.0.iter().enumerate() {
+        let bucket = first_bucket + i as u32;
+        if selected_in_bucket(low_rank.max(1), count_before, count).is_some() {
             memory.state.store(state_word::LOCAL_BUCKET, bucket);
         }
-        if selected_in_bucket(high.min(samples), before, count).is_some() {
+        if selected_in_bucket(high_rank.min(sample_size), count_before, count).is_some() {
             memory.state.store(state_word::LOCAL_BUCKET + 1, bucket);
         }
-        before = before.wrapping_add(count);
+        count_before = count_before.wrapping_add(count);
     }
     block::sync();
-    let (first, last) =
+    let (low_bucket, high_bucket) =
         (memory.state.load(state_word::LOCAL_BUCKET), memory.state.load(state_word::LOCAL_BUCKET + 1));
-    if first == last {
-        let own = (ordered.shr(shift).low_u32() == first).then_some(ordered);
-        // SAFETY: the branch is the same in all threads.
-        if let Some(tie) = unsafe { common_key(memory, own) } {
-            // The neighbours get the first and the last bucket, which also count all keys beyond them.
+    if low_bucket == high_bucket {
+        let thread_key = (ordered.shr(shift).low_u32() == low_bucket).then_some(ordered);
+        // SAFETY: the branch is block-uniform, and the caller guarantees that the candidate buffer is unused.
+        if let Some(tie) = unsafe { common_key(memory, thread_key) } {
+            // The two neighbouring values get the first and the last bucket, which also count all keys
+            // outside the interval. The tied key thus has a bucket to itself.
             let one = K::Ordered::from_shifted(1, 0);
-            let (min, max) =
-                (tie.max(one).wrapping_sub(one), tie.min(all.max.wrapping_sub(one)).saturating_add(one));
+            let (min, max) = (
+                tie.max(one).wrapping_sub(one),
+                tie.min(full_interval.max.wrapping_sub(one)).saturating_add(one),
+            );
             return KeyInterval { min, max, k };
         }
     }
     KeyInterval {
-        min: if low == 0 { all.min } else { all.narrow_to_bucket(first, shift, k).min },
-        max: if high > samples { all.max } else { all.narrow_to_bucket(last, shift, k).max },
+        min: if low_rank == 0 {
+            full_interval.min
+        } else {
+            full_interval.narrow_to_bucket(low_bucket, shift, k).min
+        },
+        max: if high_rank > sample_size {
+            full_interval.max
+        } else {
+            full_interval.narrow_to_bucket(high_bucket, shift, k).max
+        },
         k,
     }
 }
 
-/// The ordered key of the threads that have one, if it is the same for all of them. One block barrier.
+/// If all threads whose `thread_key` is `Some` have the same key, returns that key. Takes one block barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, and nobody else uses the candidate buffer until the next
-/// barrier.
+/// All threads of the block must call this together. The candidate buffer serves as scratch space, so nothing
+/// else may use it until the next barrier after this call.
 #[inline(always)]
 unsafe fn common_key<K: Key, T: RadixTuning>(
     memory: RadixSharedMemory<K, T>,
-    own: Option<K::Ordered>,
+    thread_key: Option<K::Ordered>,
 ) -> Option<K::Ordered> {
     let warps = const { RadixSharedMemory::<K, T>::THREADS / thread::WARP_SIZE };
     // An ordered key takes up to two words.
     const { assert!(2 * extremes_scratch_len(RadixSharedMemory::<K, T>::THREADS) <= T::POLICY.list_capacity) };
-    let (least, greatest) = own.map_or((K::Ordered::WORST, K::Ordered::BEST), |own| (own, own));
-    let (least, greatest) = block_extremes_dynamic(memory.candidate_indices.cast(), warps, least, greatest);
-    (least == greatest).then_some(least)
+    let (min, max) = thread_key.map_or((K::Ordered::WORST, K::Ordered::BEST), |key| (key, key));
+    let (min, max) = block_extremes_dynamic(memory.candidate_indices.cast(), warps, min, max);
+    (min == max).then_some(min)
 }

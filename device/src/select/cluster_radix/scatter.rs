@@ -1,14 +1,16 @@
-//! The scatter: writes every selected item at its offset in the output row, or in the sort buffer if the
-//! output is sorted.
+//! The scatter step, which gives each selected item an offset and stores it there. The item goes to the
+//! output row, or to the sort buffer if the output is sorted.
 //!
-//! Keys better than the interval of the last pass fill the front of the row, and the selected keys of that
-//! interval the rest. The code calls the keys of the interval *ties*, although they need not be equal. In
-//! both parts a block's items follow those of the blocks before it in *scan order*, which is by ascending or
-//! by descending rank. For this each block adds its two counts to the counters of all blocks after it, which
-//! then hold the offsets of their first items. After one barrier of the group, each block writes its items
-//! without waiting for another.
+//! The row has two parts. The *better* keys, which are better than the interval of the last radix pass, come
+//! first. They are followed by the selected keys inside that interval. The code calls the keys inside the
+//! interval *ties*, although they need not be equal.
 //!
-//! If the last pass has left few keys, those keys are written by their rank instead: see [`ranking`].
+//! In each part, the items are grouped by block in *scan order*, which is either ascending or descending
+//! rank. Each block adds its numbers of better keys and of ties to the counters of all later blocks. After
+//! one group barrier, a block's counters therefore hold the offsets of its first items, and it can write its
+//! items without waiting for any other block.
+//!
+//! If the last pass left only a few ties, their offsets come from their ranks instead. See [`ranking`].
 
 use super::candidates::RadixCandidates;
 use super::destination::Destination;
@@ -26,42 +28,42 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 use cluster_topk_abi::params::Flags;
 
-/// What the last pass says about which keys are selected.
+/// The boundary between the selected keys and the others, as found by the latest radix pass.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SelectionBoundary<W> {
-    /// The interval that holds the k-th key. What is better is selected.
+    /// The interval that contains the k-th key. All keys that are better than this interval are selected.
     pub(super) interval: KeyInterval<W>,
-    /// Which keys of the interval are selected.
+    /// The outcome of the pass, which determines how the selected keys inside the interval are chosen.
     pub(super) outcome: RadixPassOutcome,
 }
 
-/// Writes the selected items of a round.
+/// Stores this block's selected items that belong to `round` in `destination`.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after the passes that found `selection`. [`ScatterRound::EarlyBetterKeys`]
-/// comes once, after a pass over all keys.
+/// All threads of the group must call this together, after the radix pass that found `boundary`.
+/// [`ScatterRound::EarlyBetterKeys`] may be used only once, and only after a pass over all keys.
 #[inline(always)]
 pub(super) unsafe fn scatter<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
     group: &RadixGroup<K, T>,
     destination: &Destination<K, T>,
-    selection: SelectionBoundary<K::Ordered>,
+    boundary: SelectionBoundary<K::Ordered>,
     round: ScatterRound,
 ) where
     T: RadixTuning,
 {
-    let SelectionBoundary { interval, outcome } = selection;
+    let SelectionBoundary { interval, outcome } = boundary;
     let range = candidates.range;
     let segment = range.segment();
     let better_total = segment.selected_count() - interval.k;
     let mut cutoff = TieCutoff::ALL;
-    let mut tie_offsets = TieOrder::FirstFound;
+    let mut tie_order = TieOrder::FirstFound;
     if round == ScatterRound::EarlyBetterKeys {
         exchange_better_counts(group, range.memory);
     } else {
         let exchange = if outcome == RadixPassOutcome::Rankable {
-            // SAFETY: the outcome is the same in the whole group.
+            // SAFETY: the outcome is the same in the whole group, so all of its threads are here.
             ScatterExchange::CountsAndKeys {
                 has_sent: unsafe { ranking::send_keys_in_interval(candidates, group, interval) },
             }
@@ -74,29 +76,30 @@ pub(super) unsafe fn scatter<K: Key, T>(
             let store = |rank, index, key| {
                 destination.store(&segment, range.key_order, group, better_total + rank, index, key);
             };
-            // SAFETY: the counts have been sent.
+            // SAFETY: `exchange_counts` has sent the counts and ended with a barrier.
             unsafe { ranking::rank_sent_keys(candidates, group, interval.k, store) };
         } else if range.flags().contains(Flags::DETERMINISTIC)
             && outcome != RadixPassOutcome::WholeBucketSelected
         {
-            let before = range.memory.state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
-            let own = group.block_tie_count(before);
-            let selected = interval.k.saturating_sub(before);
-            if 0 < selected
-                && selected < own
-                && own <= const { max_compared_ties::<K, T>() }
+            let ties_before = range.memory.state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
+            let block_ties = group.block_tie_count(ties_before);
+            let selected_ties = interval.k.saturating_sub(ties_before);
+            if 0 < selected_ties
+                && selected_ties < block_ties
+                && block_ties <= const { max_compared_ties::<K, T>() }
                 && candidates.buffered_count().is_some()
             {
-                tie_offsets = TieOrder::ByPreference;
+                tie_order = TieOrder::ByPreference;
             } else {
-                // SAFETY: the branch is the same in the whole block. The counters move after it only.
+                // No thread may advance the offset counters until all threads have read them above.
+                // SAFETY: the branch is block-uniform.
                 unsafe { block::sync() };
-                if selected == 0 {
+                if selected_ties == 0 {
                     cutoff = TieCutoff::NONE;
-                } else if selected < own {
-                    // SAFETY: the interval is a single value if not all of it is selected, and the passes
-                    // left the histogram empty.
-                    cutoff = unsafe { TieCutoff::find(candidates, group, interval.max, selected) };
+                } else if selected_ties < block_ties {
+                    // SAFETY: the branch is block-uniform, and the passes left the histogram empty. The
+                    // interval is a single value, because it is neither ranked nor wholly selected.
+                    cutoff = unsafe { TieCutoff::find(candidates, group, interval.max, selected_ties) };
                 }
             }
         }
@@ -104,8 +107,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
 
     let selected = SelectedItems { candidates, group, destination, segment, interval, cutoff };
     match candidates.buffered_count() {
-        // SAFETY: the counts and the cutoff are behind a barrier of the block.
-        Some(count) => unsafe { selected.scatter_candidates(count, tie_offsets) },
+        // SAFETY: a block barrier has followed the exchange of the counts and any search for the cutoff.
+        Some(count) => unsafe { selected.scatter_candidates(count, tie_order) },
         None if const { T::USES_LARGE_K_SEARCH } => scatter_by_warps::scatter_all(selected, round),
         None => selected.scatter_all(),
     }
@@ -113,7 +116,7 @@ pub(super) unsafe fn scatter<K: Key, T>(
         block::sync();
         if thread::index() == 0 {
             let memory = range.memory;
-            // All that were counted as better have been written.
+            // All keys that were counted as better have been written, so later passes count from zero.
             memory.state.store(state_word::BLOCK_BETTER_COUNT, 0);
             memory.early_write_count().store(0, better_total);
             memory.early_write_limit().store(0, interval.min);
@@ -121,52 +124,57 @@ pub(super) unsafe fn scatter<K: Key, T>(
     }
 }
 
-/// Adds this block's count of better keys to the counters of all blocks after it, before the k-th key is
-/// known. One barrier of the block, and one of the group.
+/// Adds this block's number of better keys to [`state_word::NEXT_EARLY_OFFSET`] in all later blocks in scan
+/// order. Takes one block barrier and one group barrier.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after a pass.
+/// All threads of the group must call this together, after a radix pass.
 #[inline(always)]
 unsafe fn exchange_better_counts<K: Key, T: RadixTuning>(
     group: &RadixGroup<K, T>,
     memory: RadixSharedMemory<K, T>,
 ) {
-    // Any thread may have stored the block's count.
+    // The barrier makes the block's count visible, whichever thread stored it.
     block::sync();
     if group.is_single_block() {
         return;
     }
-    let own = memory.state.load(state_word::BLOCK_BETTER_COUNT);
-    let (from, to) = group.successors();
-    // Thread 0 fences for its block, whose threads have all read other blocks' memory.
+    let block_better = memory.state.load(state_word::BLOCK_BETTER_COUNT);
+    let (first_successor, successors_end) = group.successors();
+    // Thread 0 fences for its whole block, all of whose threads have read from the leader's memory.
     let mut needs_fence = thread::index() == 0;
-    for rank in strided(from + thread::index(), to, const { RadixSharedMemory::<K, T>::THREADS }) {
+    for rank in strided(
+        first_successor + thread::index(),
+        successors_end,
+        const { RadixSharedMemory::<K, T>::THREADS },
+    ) {
         needs_fence = true;
-        // SAFETY: the barriers of a pass have gone before, and one that all wait for is below.
-        unsafe { memory.state.map_to_rank(rank) }.add(state_word::NEXT_EARLY_OFFSET, own);
+        // SAFETY: block `rank` has started, as the barriers of the pass show, and waits at the barrier below.
+        unsafe { memory.state.map_to_rank(rank) }.add(state_word::NEXT_EARLY_OFFSET, block_better);
     }
     group.sync(needs_fence);
 }
 
-/// What blocks send each other before they write.
+/// What the blocks send to each other before they write their items.
 #[derive(Clone, Copy)]
 enum ScatterExchange {
-    /// The counts that the offsets follow from.
+    /// Only the counts that determine the offsets.
     CountsOnly,
-    /// The counts, and the keys that are to be ranked, with their number.
+    /// The counts, and also the keys to be ranked and their number.
     CountsAndKeys {
-        /// Whether this thread has sent any.
+        /// Whether this thread has sent a key, in which case it must fence.
         has_sent: bool,
     },
 }
 
-/// Adds this block's counts of better keys and of ties to the counters of all blocks after it. One barrier of
-/// the group, and one of the block.
+/// Adds this block's numbers of better keys and of ties to the offset counters of all later blocks in scan
+/// order. The offsets of the ties start at `better_total`, the number of better keys in all blocks. Takes one
+/// block barrier and one group barrier.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, after the passes.
+/// All threads of the group must call this together, after the last radix pass.
 #[inline(always)]
 unsafe fn exchange_counts<K: Key, T: RadixTuning>(
     group: &RadixGroup<K, T>,
@@ -189,30 +197,35 @@ unsafe fn exchange_counts<K: Key, T: RadixTuning>(
             if thread::index() == 0 {
                 ranking::send_count(memory, group, 0);
             }
-            // SAFETY: the branch is the same in the whole block.
+            // SAFETY: the branch is block-uniform.
             unsafe { block::sync() };
         }
         return;
     }
-    // Any thread may have stored the block's counts.
+    // The barrier makes the block's counts visible, whichever thread stored them.
     block::sync();
     let sends_count = sends_keys && thread::index() < group.width();
     if sends_count {
         ranking::send_count(memory, group, thread::index());
     }
-    let (own_better, own_ties) =
+    let (block_better, block_ties) =
         (state.load(state_word::BLOCK_BETTER_COUNT), state.load(state_word::BLOCK_TIE_COUNT));
-    let (from, to) = group.successors();
-    // Thread 0 fences for its block, whose threads have all read other blocks' memory.
+    let (first_successor, successors_end) = group.successors();
+    // Thread 0 fences for its whole block, all of whose threads have read from the leader's memory.
     let mut needs_fence = matches!(exchange, ScatterExchange::CountsAndKeys { has_sent: true })
         || thread::index() == 0
         || sends_count;
-    for rank in strided(from + thread::index(), to, const { RadixSharedMemory::<K, T>::THREADS }) {
+    for rank in strided(
+        first_successor + thread::index(),
+        successors_end,
+        const { RadixSharedMemory::<K, T>::THREADS },
+    ) {
         needs_fence = true;
-        // SAFETY: the barriers of the passes have gone before, and one that all wait for is below.
+        // SAFETY: block `rank` has started, as the barriers of the passes show, and waits at the barrier
+        // below.
         let peer = unsafe { state.map_to_rank(rank) };
-        peer.add(state_word::NEXT_BETTER_OFFSET, own_better);
-        peer.add(state_word::NEXT_TIE_OFFSET, own_ties);
+        peer.add(state_word::NEXT_BETTER_OFFSET, block_better);
+        peer.add(state_word::NEXT_TIE_OFFSET, block_ties);
     }
     if thread::index() == 0 {
         state.add_in_cluster(state_word::NEXT_TIE_OFFSET, better_total);
@@ -220,7 +233,7 @@ unsafe fn exchange_counts<K: Key, T: RadixTuning>(
             state.add_in_cluster(state_word::NEXT_BETTER_OFFSET, memory.early_write_count().load(0));
         }
     }
-    // After this barrier no block uses another's memory, so each may exit when it is done. Only the sort
-    // buffer is the leader's, and has a barrier of its own.
+    // After this barrier no block accesses another block's memory, so each block may exit when it has
+    // finished. The only exception is the leader's sort buffer, which has a barrier of its own.
     group.sync(needs_fence);
 }

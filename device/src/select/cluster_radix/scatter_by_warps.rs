@@ -1,5 +1,5 @@
-//! Writes the selected items among all keys of a block, for large k. Whole warps do this together:
-//! neighbouring lanes write to neighbouring offsets, so that the writes are coalesced.
+//! The scatter's sweep over all keys of a block, for large k. The lanes of a warp cooperate so that adjacent
+//! lanes write to adjacent offsets, which coalesces the stores.
 
 use super::memory::state_word;
 use super::output_row::{WarpRowWriter, next_lane_offset};
@@ -9,13 +9,13 @@ use super::tuning::RadixTuning;
 use crate::arch::{thread, warp};
 use crate::primitives::ordered_key::Key;
 
-/// Writes the selected items of a round among all keys. In [`ScatterRound::EarlyBetterKeys`], keys within the interval go to
-/// the candidate buffer.
+/// Sweeps over all keys of the block, and writes the selected items that belong to `round`. In
+/// [`ScatterRound::EarlyBetterKeys`], it also copies the keys inside the interval to the candidate buffer.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after a barrier that has followed the last access to its
-/// counters.
+/// All threads of the block must call this together. A barrier must have followed the last access to the
+/// block's offset counters.
 #[inline(always)]
 pub(super) unsafe fn scatter_all<K: Key, T>(selected: SelectedItems<'_, '_, '_, K, T>, round: ScatterRound)
 where
@@ -24,17 +24,17 @@ where
     let SelectedItems { candidates, segment, interval, cutoff, .. } = selected;
     let range = candidates.range;
     let (state, k) = (range.memory.state, segment.selected_count());
-    let (better_counter, within_counter) = match round {
+    let (better_counter, interval_counter) = match round {
         ScatterRound::EarlyBetterKeys => (state_word::NEXT_EARLY_OFFSET, state_word::CANDIDATE_COUNT),
         ScatterRound::AllItems | ScatterRound::RemainingItems => {
             (state_word::NEXT_BETTER_OFFSET, state_word::NEXT_TIE_OFFSET)
         }
     };
-    let written_below = range.memory.early_write_limit();
+    let early_write_limit = range.memory.early_write_limit();
     let is_written = |key: K| {
-        round == ScatterRound::RemainingItems && range.key_order.ordered(key) < written_below.load(0)
+        round == ScatterRound::RemainingItems && range.key_order.ordered(key) < early_write_limit.load(0)
     };
-    // If items are a key and an index only, their row is looked up once.
+    // Fast path for unsorted output that has only keys and 32-bit indices: look up the row's addresses once.
     let row = if selected.destination.sorts_output() { None } else { segment.key_index_row() };
     let row = row.map(|row| WarpRowWriter { row, len: k });
     let store = |offset: u32, index: u32, key: K, is_better: bool| {
@@ -45,57 +45,64 @@ where
         }
     };
     let mut scatter_tile = |tile: ThreadTile| {
-        let (mut better, mut within) = (0u32, 0u32);
-        tile.for_each_key_branchless(|key, number, _| {
-            let (ordered, bit) = (range.key_order.ordered(key), 1 << number);
+        let (mut better, mut in_interval) = (0u32, 0u32);
+        tile.for_each_key_branchless(|key, slot, _| {
+            let (ordered, bit) = (range.key_order.ordered(key), 1 << slot);
             better |= if ordered < interval.min { bit } else { 0 };
-            within |= if ordered <= interval.max { bit } else { 0 };
+            in_interval |= if ordered <= interval.max { bit } else { 0 };
         });
         let valid = tile.valid_mask::<K>();
-        let within = if cutoff.selects_none() {
+        let in_interval = if cutoff.selects_none() {
             0
         } else {
-            within & !better & valid & cutoff.tile_selection_mask::<K>(&tile)
+            in_interval & !better & valid & cutoff.tile_selection_mask::<K>(&tile)
         };
         let mut better = better & valid;
         if round == ScatterRound::RemainingItems {
-            tile.for_each_key_branchless(|key, number, _| {
-                better &= if is_written(key) { !(1 << number) } else { u32::MAX };
+            tile.for_each_key_branchless(|key, slot, _| {
+                better &= if is_written(key) { !(1 << slot) } else { u32::MAX };
             });
         }
-        // SAFETY: the whole warp is here, since tiles are visited by whole warps.
-        let all =
-            unsafe { warp::reduce_add(warp::FULL_MASK, better.count_ones() | within.count_ones() << 16) };
-        if all == 0 {
+        // One reduction computes both totals: the better keys in the low half, the interval's keys in the
+        // high.
+        // SAFETY: all lanes are here, because this sweep visits the tiles with whole warps.
+        let warp_totals = unsafe {
+            warp::reduce_add(warp::FULL_MASK, better.count_ones() | in_interval.count_ones() << 16)
+        };
+        if warp_totals == 0 {
             return;
         }
-        let (counter, count) =
-            if thread::lane() == 0 { (better_counter, all & 0xffff) } else { (within_counter, all >> 16) };
-        let (first_better, first_within) = claim_warp_offsets(state, counter, count);
-        let (mut rest, mut next, mut is_better) = (better, first_better, true);
+        let (counter, count) = if thread::lane() == 0 {
+            (better_counter, warp_totals & 0xffff)
+        } else {
+            (interval_counter, warp_totals >> 16)
+        };
+        let (first_better, first_in_interval) = claim_warp_offsets(state, counter, count);
+        let (mut remaining, mut next_offset, mut is_better) = (better, first_better, true);
         if let Some(row) = row {
-            // SAFETY: what a warp has claimed is the same for all of it.
-            unsafe { row.store(range, &tile, better, first_better, all & 0xffff) };
-            (rest, next, is_better) = (within, first_within, false);
+            // SAFETY: the claimed offset and the count are warp-uniform.
+            unsafe { row.store(range, &tile, better, first_better, warp_totals & 0xffff) };
+            (remaining, next_offset, is_better) = (in_interval, first_in_interval, false);
         }
         loop {
-            // One item of each lane at a time.
-            // SAFETY: the answer is the same for all of the warp.
-            let Some(offset) = (unsafe { next_lane_offset(rest, &mut next) }) else {
+            // Each iteration writes one item per lane: first the better keys, then the keys inside the
+            // interval.
+            // SAFETY: the loop's control flow and `next_offset` are warp-uniform.
+            let Some(offset) = (unsafe { next_lane_offset(remaining, &mut next_offset) }) else {
                 if !is_better {
                     break;
                 }
-                (rest, next, is_better) = (within, first_within, false);
+                (remaining, next_offset, is_better) = (in_interval, first_in_interval, false);
                 continue;
             };
-            if rest != 0 {
-                let number = rest.trailing_zeros();
-                rest &= rest - 1;
-                store(offset, tile.key_index::<K>(number), range.load_tile_key(&tile, number), is_better);
+            if remaining != 0 {
+                let slot = remaining.trailing_zeros();
+                remaining &= remaining - 1;
+                store(offset, tile.key_index::<K>(slot), range.load_tile_key(&tile, slot), is_better);
             }
         }
     };
-    // SAFETY: the counts and the cutoff are behind a barrier of the block.
+    // SAFETY: all threads of the block are here, and a block barrier has followed the previous sweep.
     unsafe { range.for_each_streamed_tile_by_warp(&mut scatter_tile) };
     if let Some((key, index)) = range.edge_item()
         && !is_written(key)
@@ -103,7 +110,7 @@ where
         let ordered = range.key_order.ordered(key);
         let is_better = ordered < interval.min;
         if is_better || ordered <= interval.max && cutoff.selects(index) {
-            let offset = state.fetch_add(if is_better { better_counter } else { within_counter }, 1);
+            let offset = state.fetch_add(if is_better { better_counter } else { interval_counter }, 1);
             store(offset, index, key, is_better);
         }
     }

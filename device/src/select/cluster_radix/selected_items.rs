@@ -1,5 +1,5 @@
-//! The selected items of a block: the loops that find them among its candidates, or among all of its keys,
-//! and write each at its offset.
+//! The loops that find a block's selected items, either in its candidate buffer or among all of its keys, and
+//! write each item at its offset.
 
 use super::candidates::RadixCandidates;
 use super::destination::Destination;
@@ -15,7 +15,7 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use core::cell::Cell;
 
-/// Which of a block's candidates are selected, and where they go.
+/// Describes which of a block's candidates are selected, and where they are written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SelectedItems<'c, 's, 'p, K: Key, T> {
     pub(super) candidates: &'c RadixCandidates<'s, 'p, K, T>,
@@ -24,29 +24,29 @@ pub(super) struct SelectedItems<'c, 's, 'p, K: Key, T> {
     pub(super) segment: Segment<'p, K>,
     /// Keys better than this interval are selected.
     pub(super) interval: KeyInterval<K::Ordered>,
-    /// Which of the keys within it are selected.
+    /// Decides which keys inside `interval` are selected.
     pub(super) cutoff: TieCutoff,
 }
 
-/// Which of the selected items are written.
+/// Which of the selected items one call of the scatter writes. Only the search for large k uses two rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScatterRound {
-    /// All, in a single round.
+    /// All selected items, in a single round.
     AllItems,
-    /// Those better than the interval, before the k-th key is known. Keys within the interval go to the
-    /// candidate buffer.
+    /// The first of two rounds, before the k-th key is known. It writes the keys that are better than the
+    /// current interval, and copies the keys inside the interval to the candidate buffer.
     EarlyBetterKeys,
-    /// The rest, after a round of [`ScatterRound::EarlyBetterKeys`].
+    /// The second of two rounds. It writes the items that [`Self::EarlyBetterKeys`] did not write.
     RemainingItems,
 }
 
-/// How the selected ties among the candidates get their offsets.
+/// How the selected ties in the candidate buffer get their offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TieOrder {
-    /// In the order in which they are found.
+    /// Each tie takes the next free offset when a thread finds it.
     FirstFound,
-    /// By comparing them with each other, which also decides which of them are selected: there are few, and
-    /// the cutoff selects all.
+    /// The ties are ranked by their tie-break preference, which also decides which of them are selected. This
+    /// requires at most [`max_compared_ties`] ties, and a cutoff of [`TieCutoff::ALL`].
     ByPreference,
 }
 
@@ -56,47 +56,52 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
         ordered < self.interval.min || (ordered <= self.interval.max && self.cutoff.selects(index))
     }
 
-    /// Writes an item at its offset.
+    /// Stores an item at `offset` in the destination.
     #[inline(always)]
     pub(super) fn store(&self, offset: u32, index: u32, key: K) {
         let key_order = self.candidates.range.key_order;
         self.destination.store(&self.segment, key_order, self.group, offset, index, key);
     }
 
-    /// Writes the selected items among the `count` candidates of the buffer.
+    /// Writes the selected items among the `count` candidates in the candidate buffer.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last access to its
-    /// histogram and its counters. Only with [`TieOrder::ByPreference`] may [`state_word::NEXT_TIE_OFFSET`] have been
-    /// read since: it does not change then.
+    /// All threads of the block must call this together. A barrier must have followed the last access to the
+    /// block's histogram and offset counters. As an exception, [`state_word::NEXT_TIE_OFFSET`] may have been
+    /// read after that barrier with [`TieOrder::ByPreference`], which does not modify it.
     #[inline(always)]
-    pub(super) unsafe fn scatter_candidates(&self, count: u32, tie_offsets: TieOrder) {
+    pub(super) unsafe fn scatter_candidates(&self, count: u32, tie_order: TieOrder) {
         let (range, k) = (self.candidates.range, self.segment.selected_count());
         let state = range.memory.state;
-        let compares = tie_offsets == TieOrder::ByPreference;
-        let mut from = 0;
-        while from < count {
-            let at = from + thread::index();
+        let compares_ties = tie_order == TieOrder::ByPreference;
+        let mut first_slot = 0;
+        while first_slot < count {
+            let slot = first_slot + thread::index();
             let (mut key, mut index, mut is_better, mut is_tied) = (K::ZERO, 0, false, false);
-            if at < count {
-                (key, index) = self.candidates.item(at);
+            if slot < count {
+                (key, index) = self.candidates.item(slot);
                 let ordered = range.key_order.ordered(key);
                 is_better = ordered < self.interval.min;
                 is_tied = !is_better && self.contains(ordered, index);
             }
-            // SAFETY: the whole warp is here: the bounds of the loop are the same for the whole block.
-            let better = unsafe { warp::ballot(warp::FULL_MASK, is_better) };
-            let tied = warp::ballot(warp::FULL_MASK, is_tied);
+            // SAFETY: the loop's bounds are block-uniform, so all lanes of the warp are here.
+            let better_lanes = unsafe { warp::ballot(warp::FULL_MASK, is_better) };
+            let tied_lanes = warp::ballot(warp::FULL_MASK, is_tied);
             let lane = thread::lane();
-            let tie_counter = if compares { state_word::SENT_COUNT } else { state_word::NEXT_TIE_OFFSET };
-            let (counter, lanes) =
-                if lane == 0 { (state_word::NEXT_BETTER_OFFSET, better) } else { (tie_counter, tied) };
+            let tie_counter =
+                if compares_ties { state_word::SENT_COUNT } else { state_word::NEXT_TIE_OFFSET };
+            let (counter, lanes) = if lane == 0 {
+                (state_word::NEXT_BETTER_OFFSET, better_lanes)
+            } else {
+                (tie_counter, tied_lanes)
+            };
             let (first_better, first_tie) = claim_warp_offsets(state, counter, lanes.count_ones());
             if is_better || is_tied {
-                let (first, lanes) = if is_better { (first_better, better) } else { (first_tie, tied) };
-                let offset = first + (lanes & warp::lanes_below()).count_ones();
-                if is_tied && compares {
+                let (first_offset, lanes) =
+                    if is_better { (first_better, better_lanes) } else { (first_tie, tied_lanes) };
+                let offset = first_offset + (lanes & warp::lanes_below()).count_ones();
+                if is_tied && compares_ties {
                     if offset < const { max_compared_ties::<K, T>() } {
                         range.memory.histogram.store(offset, index ^ self.group.preference_mask());
                     }
@@ -104,84 +109,90 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
                     self.store(offset, index, key);
                 }
             }
-            from += const { RadixSharedMemory::<K, T>::THREADS };
+            first_slot += const { RadixSharedMemory::<K, T>::THREADS };
         }
-        if compares {
-            // SAFETY: the whole block is here: whether it compares ties is the same for all of it.
+        if compares_ties {
+            // SAFETY: `compares_ties` is block-uniform.
             unsafe { block::sync() };
             let first_tie = state.load(state_word::NEXT_TIE_OFFSET);
-            // No more than the block has counted, unless its keys have changed since.
-            let own = state.load(state_word::SENT_COUNT).min(const { max_compared_ties::<K, T>() });
-            if thread::index() < own {
-                let (preference, before) = lane_tie_rank(range.memory, own);
-                // The ties of all blocks take the last offsets.
-                if first_tie + before < k {
+            // The clamp has an effect only if the keys have changed since the block counted them.
+            let tie_count = state.load(state_word::SENT_COUNT).min(const { max_compared_ties::<K, T>() });
+            if thread::index() < tie_count {
+                let (preference, tie_rank) = lane_tie_rank(range.memory, tie_count);
+                // The ties come last in the row, so a tie is selected exactly if its offset is below k.
+                if first_tie + tie_rank < k {
                     let index = preference ^ self.group.preference_mask();
-                    self.store(first_tie + before, index, range.load_key(index));
+                    self.store(first_tie + tie_rank, index, range.load_key(index));
                 }
             }
         }
     }
 
-    /// Writes the selected items among all keys.
+    /// Sweeps over all keys of the block, and writes the selected items.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that has followed the last access to its
-    /// counters, but for reads.
+    /// All threads of the block must call this together. A barrier must have followed the last write to the
+    /// block's offset counters.
     #[inline(always)]
     pub(super) unsafe fn scatter_all(&self) {
         let (range, k) = (self.candidates.range, self.segment.selected_count());
         let (state, better_total) = (range.memory.state, k - self.interval.k);
-        let before = state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
-        let own_better = if self.group.is_leader() {
+        let ties_before = state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
+        let block_better = if self.group.is_leader() {
             better_total.wrapping_sub(state.load(state_word::NEXT_BETTER_OFFSET))
         } else {
             state.load(state_word::BLOCK_BETTER_COUNT)
         };
-        let own_ties = self.group.block_tie_count(before);
-        // SAFETY: the counters move after it only.
+        let block_ties = self.group.block_tie_count(ties_before);
+        // No thread may advance the offset counters until all threads have read them above.
+        // SAFETY: all threads of the block are here.
         unsafe { block::sync() };
-        let ties =
-            if self.cutoff.selects_none() { 0 } else { own_ties.min(self.interval.k.saturating_sub(before)) };
-        if own_better.wrapping_add(ties) == 0 {
+        let selected_ties = if self.cutoff.selects_none() {
+            0
+        } else {
+            block_ties.min(self.interval.k.saturating_sub(ties_before))
+        };
+        if block_better.wrapping_add(selected_ties) == 0 {
             return;
         }
-        // Whether this thread may stop: the block selects ties only, and their offsets are taken.
+        // A thread can stop early if the block has no better keys, and all offsets for ties have been taken.
         let is_done = Cell::new(false);
         let mut scatter_tile = |tile: ThreadTile| {
             let (mut better, mut tied) = (0u32, 0u32);
-            tile.for_each_key(|key, number| {
-                // Without branches, with which the compiler would keep both masks in memory.
-                let (ordered, bit) = (range.key_order.ordered(key), 1 << number);
+            tile.for_each_key(|key, slot| {
+                // This code avoids branches, which would make the compiler keep both masks in memory.
+                let (ordered, bit) = (range.key_order.ordered(key), 1 << slot);
                 let is_better = ordered < self.interval.min;
-                let is_tied = !is_better & self.contains(ordered, tile.key_index::<K>(number));
+                let is_tied = !is_better & self.contains(ordered, tile.key_index::<K>(slot));
                 better |= if is_better { bit } else { 0 };
                 tied |= if is_tied { bit } else { 0 };
             });
-            // One atomic operation for all better keys of the tile, and one for all ties.
-            let claim = |counter: u32, keys: u32| {
-                if keys == 0 { 0 } else { state.fetch_add(counter, keys.count_ones()) }
+            // One atomic operation claims the offsets for all better keys of the tile, and another for all
+            // ties.
+            let claim = |counter: u32, mask: u32| {
+                if mask == 0 { 0 } else { state.fetch_add(counter, mask.count_ones()) }
             };
             let (mut next_better, mut next_tie) =
                 (claim(state_word::NEXT_BETTER_OFFSET, better), claim(state_word::NEXT_TIE_OFFSET, tied));
-            is_done.set(is_done.get() | (own_better == 0 && next_tie >= k));
-            let mut rest = better | tied;
-            while rest != 0 {
-                let lowest = rest.isolate_lowest_one();
-                rest ^= lowest;
-                let is_better = better & lowest != 0;
+            is_done.set(is_done.get() | (block_better == 0 && next_tie >= k));
+            let mut remaining = better | tied;
+            while remaining != 0 {
+                let lowest_bit = remaining.isolate_lowest_one();
+                remaining ^= lowest_bit;
+                let is_better = better & lowest_bit != 0;
                 let offset = if is_better { next_better } else { next_tie };
                 next_better += u32::from(is_better);
                 next_tie += u32::from(!is_better);
                 if offset < k {
-                    let number = lowest.trailing_zeros();
-                    let (index, key) = (tile.key_index::<K>(number), range.load_tile_key(&tile, number));
+                    let slot = lowest_bit.trailing_zeros();
+                    let (index, key) = (tile.key_index::<K>(slot), range.load_tile_key(&tile, slot));
                     self.store(offset, index, key);
                 }
             }
         };
-        // SAFETY: the counts and the cutoff are behind a barrier of the block.
+        // SAFETY: all threads of the block are here, the barrier above has followed the previous sweep, and
+        // this is the last sweep.
         unsafe { range.for_each_tile_until(|| is_done.get(), &mut scatter_tile) };
         if let Some((key, index)) = range.edge_item() {
             let ordered = range.key_order.ordered(key);
@@ -200,12 +211,13 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
     }
 }
 
-/// Claims offsets for a whole warp from two counters of the block, with one atomic operation each: lane 0
-/// adds its `count` to its `counter`, and so does lane 1. Returns the first offset of each in every lane.
+/// Claims two ranges of offsets for the whole warp, from two counters in `state`. Lanes 0 and 1 each
+/// atomically add their `count` to their `counter`, and the arguments of the other lanes are ignored. Every
+/// lane receives the first offset of both ranges.
 ///
 /// # Safety
 ///
-/// All lanes of the warp call it together.
+/// All lanes of the warp must call this together.
 #[inline(always)]
 pub(super) unsafe fn claim_warp_offsets(state: Shared<u32>, counter: u32, count: u32) -> (u32, u32) {
     let mut claimed = 0;

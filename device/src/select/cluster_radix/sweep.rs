@@ -1,174 +1,187 @@
-//! Loops over a block's keys, one [tile](super::tile) at a time: over *resident* keys, which stay in shared
-//! memory, over *overflow* keys, which the threads load from global memory in every pass, and over all keys,
-//! if they are streamed through the [ring](super::ring).
+//! *Sweeps*: the loops in which each thread visits its portion of a block's keys, one [tile](super::tile) at
+//! a time. Edge keys are not included.
+//!
+//! If chunks are streamed, all keys arrive through the [ring](super::ring). Otherwise the *resident* keys
+//! stay in shared memory, and the threads load the *nonresident* keys from global memory in every sweep.
+//!
+//! A *stripe* is a run of adjacent keys that has one 16-byte vector for each thread of the block. A key's
+//! *position* counts from the start of the block's first chunk.
 
 use super::chunk_range::ChunkRange;
 use super::memory::RadixSharedMemory;
-use super::ring::{ChunkScope, RingPass};
+use super::ring::{ChunkScope, RingSweep};
 use super::tile::{ThreadTile, vectors_per_tile};
 use super::tuning::RadixTuning;
 use crate::arch::{Vec16, bulk, thread};
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 
-/// Tiles that a thread visits before it checks again whether it may stop.
+/// In [`ChunkRange::for_each_tile_until`], the number of tiles that a thread visits between two checks of
+/// whether it can stop.
 const TILES_PER_STOP_CHECK: u32 = 4;
 
-/// Rows that are prefetched ahead of the one that is loaded. A row is one vector for each thread of the
+/// The prefetch distance for nonresident keys, in stripes. A stripe has one vector for each thread of the
 /// block.
-const PREFETCHED_ROWS: u32 = 16;
+const PREFETCH_DISTANCE_STRIPES: u32 = 16;
 
-/// A chunk of the ring in its stage.
+/// A streamed chunk that has arrived in its stage.
 struct StagedChunk {
-    /// The number of its keys: whole vectors, at least one.
+    /// The number of keys in the chunk. They form a whole number of vectors, and at least one.
     len: u32,
-    /// The index of its first key.
+    /// The index in the segment of the chunk's first key.
     first_index: u32,
-    /// The place of its first key in the stages.
+    /// The offset of the chunk's first key in [`RadixSharedMemory::staged_keys`].
     stage_offset: u32,
 }
 
 impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
-    /// Calls `each` with this thread's tiles of the resident keys `from..to`, by their number, multiples of a
-    /// vector.
+    /// Calls `visit` with this thread's tiles of the resident keys at positions `start..end`. Both ends must
+    /// be multiples of the number of keys in a vector.
     #[inline(always)]
-    pub(super) fn for_each_resident_tile(&self, from: u32, to: u32, each: &mut impl FnMut(ThreadTile)) {
-        self.for_each_tile_between(from, to, each, |at| self.memory.staged_keys.load16(at));
+    pub(super) fn for_each_resident_tile(&self, start: u32, end: u32, visit: &mut impl FnMut(ThreadTile)) {
+        self.for_each_tile_between(start, end, visit, |position| self.memory.staged_keys.load16(position));
     }
 
-    /// Calls `each` with this thread's tiles of the keys that have no stage, unless chunks are streamed.
+    /// Calls `visit` with this thread's tiles of the nonresident keys, which it loads from global memory.
+    /// Does nothing if chunks are streamed.
     #[inline(always)]
-    pub(super) fn for_each_nonresident_tile(&self, each: &mut impl FnMut(ThreadTile)) {
+    pub(super) fn for_each_nonresident_tile(&self, visit: &mut impl FnMut(ThreadTile)) {
         if const { !T::STREAMS_CHUNKS } && self.nonresident_keys > 0 {
             let segment = self.segment();
-            self.for_each_tile_between(self.resident_keys, self.chunk_key_count(), each, |at| {
-                // The first thread's vector begins a row.
+            self.for_each_tile_between(self.resident_keys, self.chunk_key_count(), visit, |position| {
+                // Thread 0's vector is the first of its stripe, so thread 0 prefetches for the whole block.
                 if thread::index() == 0 {
                     self.prefetch(
                         &segment,
-                        at + const { PREFETCHED_ROWS * Self::KEYS_PER_ROW },
-                        const { Self::KEYS_PER_ROW },
+                        position + const { PREFETCH_DISTANCE_STRIPES * Self::KEYS_PER_STRIPE },
+                        const { Self::KEYS_PER_STRIPE },
                     );
                 }
-                self.load_global_vector(&segment, at)
+                self.load_global_vector(&segment, position)
             });
         }
     }
 
-    /// Prefetches the first keys that have no stage yet. One thread.
+    /// Prefetches the first keys that do not fit in the stages to the L2 cache. Only one thread should call
+    /// this.
     #[inline(always)]
     pub(super) fn prefetch_nonresident(&self, segment: &Segment<'p, K>) {
-        let behind =
+        let first_unstaged =
             if const { T::STREAMS_CHUNKS } { self.memory.staged_keys.len() } else { self.resident_keys };
-        self.prefetch(segment, behind, const { PREFETCHED_ROWS * Self::KEYS_PER_ROW });
+        self.prefetch(segment, first_unstaged, const { PREFETCH_DISTANCE_STRIPES * Self::KEYS_PER_STRIPE });
     }
 
-    /// Keys of a row: one vector for each thread.
-    const KEYS_PER_ROW: u32 = RadixSharedMemory::<K, T>::THREADS * K::PER_VEC16 as u32;
+    /// The number of keys in a stripe, which has one vector for each thread of the block.
+    const KEYS_PER_STRIPE: u32 = RadixSharedMemory::<K, T>::THREADS * K::PER_VEC16 as u32;
 
-    /// Prefetches up to `len` keys from number `at` on to the L2 cache. One thread.
+    /// Prefetches up to `len` keys, starting at `position`, to the L2 cache. Only one thread should call
+    /// this.
     #[inline(always)]
-    fn prefetch(&self, segment: &Segment<'p, K>, at: u32, len: u32) {
+    fn prefetch(&self, segment: &Segment<'p, K>, position: u32, len: u32) {
         let end = self.chunk_key_count();
-        if at < end && segment.is_contiguous() {
-            let from = segment.keys().slice(u64::from(self.first_index + at), len.min(end - at).into());
-            // SAFETY: keys without a stage begin where a chunk does, on a line, rows are whole vectors, and
-            // so are keys.
-            unsafe { bulk::prefetch(from) };
+        if position < end && segment.is_contiguous() {
+            let keys =
+                segment.keys().slice(u64::from(self.first_index + position), len.min(end - position).into());
+            // SAFETY: the range is aligned to 16 bytes. The keys without a stage start at a chunk boundary,
+            // and both a stripe and the block's chunks consist of whole vectors.
+            unsafe { bulk::prefetch(keys) };
         }
     }
 
-    /// Calls `each` with this thread's tiles of all chunks, by a single loop: for a large `each`, which the
-    /// compiler inlines once.
+    /// Calls `visit` with this thread's tiles of all chunks. It uses a single loop, so a large `visit` is
+    /// inlined only once.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; the load has been started, and a barrier of the block has
-    /// followed the last such pass. Unless chunks are streamed, [`load::wait_for_chunk`](super::load::wait_for_chunk) has
-    /// returned for every batch.
+    /// All threads of the block must call this together, after [`load::start`](super::load::start). A block
+    /// barrier must have followed the previous sweep. If the resident keys are loaded by bulk copies,
+    /// [`load::wait_for_batch`](super::load::wait_for_batch) must have returned for every batch.
     #[inline(always)]
-    pub(super) unsafe fn for_each_tile(&self, each: &mut impl FnMut(ThreadTile)) {
+    pub(super) unsafe fn for_each_tile(&self, visit: &mut impl FnMut(ThreadTile)) {
         if const { T::STREAMS_CHUNKS } {
-            self.for_each_streamed_tile(ChunkScope::All, each);
+            self.for_each_streamed_tile(ChunkScope::All, visit);
         } else {
             let (segment, end) = (self.segment(), self.chunk_key_count());
-            self.for_each_tile_between(0, end, each, |at| self.load_vector(&segment, at));
+            self.for_each_tile_between(0, end, visit, |position| self.load_vector(&segment, position));
         }
     }
 
-    /// [`Self::for_each_tile`] that a thread leaves early once it is `done`. If chunks are streamed it never
-    /// does, since a stage is filled again only when every thread has read it.
+    /// Like [`Self::for_each_tile`], but a thread may stop early once `is_done` returns true. Threads never
+    /// stop early if chunks are streamed, because a stage is refilled only after every thread has read it.
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_tile`], and no such pass follows.
+    /// The conditions of [`Self::for_each_tile`] apply, and no further sweep may follow.
     #[inline(always)]
     pub(super) unsafe fn for_each_tile_until(
         &self,
-        done: impl Fn() -> bool,
-        each: &mut impl FnMut(ThreadTile),
+        is_done: impl Fn() -> bool,
+        visit: &mut impl FnMut(ThreadTile),
     ) {
         if const { T::STREAMS_CHUNKS } {
-            self.for_each_streamed_tile(ChunkScope::All, each);
+            self.for_each_streamed_tile(ChunkScope::All, visit);
         } else {
-            let step = const { TILES_PER_STOP_CHECK * vectors_per_tile::<K>() * Self::KEYS_PER_ROW };
-            let (segment, mut from) = (self.segment(), 0);
-            while from < self.chunk_key_count() && !done() {
-                let to = self.chunk_key_count().min(from + step);
-                self.for_each_tile_between(from, to, each, |at| self.load_vector(&segment, at));
-                from = to;
+            let step = const { TILES_PER_STOP_CHECK * vectors_per_tile::<K>() * Self::KEYS_PER_STRIPE };
+            let (segment, mut start) = (self.segment(), 0);
+            while start < self.chunk_key_count() && !is_done() {
+                let end = self.chunk_key_count().min(start + step);
+                self.for_each_tile_between(start, end, visit, |position| {
+                    self.load_vector(&segment, position)
+                });
+                start = end;
             }
         }
     }
 
-    /// Calls `each` with this thread's tiles of the chunks that a pass over the ring visits.
+    /// Calls `visit` with this thread's tiles of the streamed chunks in `scope`.
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_tile`]; chunks are streamed.
+    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
-    unsafe fn for_each_streamed_tile(&self, visit: ChunkScope, each: &mut impl FnMut(ThreadTile)) {
-        self.stream_tiles::<false>(visit, each);
+    unsafe fn for_each_streamed_tile(&self, scope: ChunkScope, visit: &mut impl FnMut(ThreadTile)) {
+        self.stream_tiles::<false>(scope, visit);
     }
 
-    /// [`Self::for_each_streamed_tile`] with code of its own for full chunks, which has no conditions. This is faster,
-    /// but has a second copy of `each`.
+    /// Like [`Self::for_each_streamed_tile`], but with a separate code path for full chunks, which needs no
+    /// bounds checks. This is faster, but inlines `visit` twice.
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_streamed_tile`].
+    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     pub(super) unsafe fn for_each_streamed_tile_unrolled(
         &self,
-        visit: ChunkScope,
-        each: &mut impl FnMut(ThreadTile),
+        scope: ChunkScope,
+        visit: &mut impl FnMut(ThreadTile),
     ) {
-        self.stream_tiles::<true>(visit, each);
+        self.stream_tiles::<true>(scope, visit);
     }
 
-    /// [`Self::for_each_streamed_tile_unrolled`] or [`Self::for_each_streamed_tile`].
+    /// The shared implementation of [`Self::for_each_streamed_tile`] and
+    /// [`Self::for_each_streamed_tile_unrolled`].
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_streamed_tile`].
+    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     unsafe fn stream_tiles<const UNROLLED: bool>(
         &self,
-        visit: ChunkScope,
-        each: &mut impl FnMut(ThreadTile),
+        scope: ChunkScope,
+        visit: &mut impl FnMut(ThreadTile),
     ) {
-        let own = thread::index() * const { K::PER_VEC16 as u32 };
-        self.for_each_chunk(visit, |StagedChunk { len, first_index, stage_offset }| {
-            let load = |at: u32| self.memory.staged_keys.load16(stage_offset + at);
+        let thread_offset = thread::index() * const { K::PER_VEC16 as u32 };
+        self.for_each_chunk(scope, |StagedChunk { len, first_index, stage_offset }| {
+            let load = |offset: u32| self.memory.staged_keys.load16(stage_offset + offset);
             let stage_index_bias = first_index.wrapping_sub(stage_offset);
-            let tile = |at: u32, first_vector, second_vector, is_full| {
-                let second_index = first_index + at + const { Self::KEYS_PER_ROW };
+            let tile = |offset: u32, first_vector, second_vector, has_second_vector| {
+                let second_index = first_index + offset + const { Self::KEYS_PER_STRIPE };
                 ThreadTile {
                     first_vector,
                     second_vector,
-                    is_full,
+                    has_second_vector,
                     is_valid: true,
-                    first_index: first_index + at,
+                    first_index: first_index + offset,
                     second_index,
                     stage_index_bias,
                 }
@@ -176,57 +189,65 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
             if const { UNROLLED && Self::ONE_TILE_PER_THREAD }
                 && len == const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
             {
-                // No condition on the second vector, so that it is loaded beside the first.
-                each(tile(own, load(own), load(own + const { Self::KEYS_PER_ROW }), true));
+                // The second load is unconditional, so both loads are in flight at once.
+                visit(tile(
+                    thread_offset,
+                    load(thread_offset),
+                    load(thread_offset + const { Self::KEYS_PER_STRIPE }),
+                    true,
+                ));
             } else {
-                let mut at = own;
-                while at < len {
-                    let second = at + const { Self::KEYS_PER_ROW };
-                    let is_full = const { vectors_per_tile::<K>() > 1 } && second < len;
-                    let one = load(at);
-                    let two = if is_full { load(second) } else { Vec16([0; 4]) };
-                    each(tile(at, one, two, is_full));
-                    at += const { vectors_per_tile::<K>() * Self::KEYS_PER_ROW };
+                let mut offset = thread_offset;
+                while offset < len {
+                    let second_offset = offset + const { Self::KEYS_PER_STRIPE };
+                    let has_second_vector = const { vectors_per_tile::<K>() > 1 } && second_offset < len;
+                    let first_vector = load(offset);
+                    let second_vector = if has_second_vector { load(second_offset) } else { Vec16([0; 4]) };
+                    visit(tile(offset, first_vector, second_vector, has_second_vector));
+                    offset += const { vectors_per_tile::<K>() * Self::KEYS_PER_STRIPE };
                 }
             }
         });
     }
 
-    /// Calls `each` with this thread's tiles of all streamed chunks, by whole warps: a lane without a tile
-    /// gets one that is not valid.
+    /// Calls `visit` with this thread's tiles of all streamed chunks. All lanes of a warp call `visit`
+    /// together, so it may use warp-wide operations. A lane that has no keys gets a tile whose `is_valid` is
+    /// false.
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_streamed_tile`].
+    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
-    pub(super) unsafe fn for_each_streamed_tile_by_warp(&self, each: &mut impl FnMut(ThreadTile)) {
-        let per_vector = const { K::PER_VEC16 as u32 };
+    pub(super) unsafe fn for_each_streamed_tile_by_warp(&self, visit: &mut impl FnMut(ThreadTile)) {
+        let keys_per_vector = const { K::PER_VEC16 as u32 };
         self.for_each_chunk(ChunkScope::All, |StagedChunk { len, first_index, stage_offset }| {
-            // A lane without a tile loads the last vector, so that no condition stands before the loads.
-            let last = len - per_vector;
-            let load = |at: u32| self.memory.staged_keys.load16(stage_offset + at);
-            let is_left = |at: u32| {
+            // A lane without keys loads the chunk's last vector, so that the loads are unconditional.
+            let last_vector_offset = len - keys_per_vector;
+            let load = |offset: u32| self.memory.staged_keys.load16(stage_offset + offset);
+            let is_in_range = |offset: u32| {
                 if const { Self::CHUNK_HAS_WHOLE_TILES } {
-                    // All threads stay for a whole chunk, which saves registers: few chunks are short.
-                    at < const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
+                    // Every thread iterates as if the chunk were full. That saves registers, and few chunks
+                    // are short.
+                    offset < const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
                 } else {
-                    at - thread::lane() * per_vector < len
+                    offset - thread::lane() * keys_per_vector < len
                 }
             };
-            let mut at = thread::index() * per_vector;
-            while is_left(at) {
-                let second = at + const { Self::KEYS_PER_ROW };
-                let is_full = const { vectors_per_tile::<K>() > 1 } && second < len;
-                let (at_one, at_two) = (at.min(last), second.min(last));
+            let mut offset = thread::index() * keys_per_vector;
+            while is_in_range(offset) {
+                let second_offset = offset + const { Self::KEYS_PER_STRIPE };
+                let has_second_vector = const { vectors_per_tile::<K>() > 1 } && second_offset < len;
+                let (first_clamped, second_clamped) =
+                    (offset.min(last_vector_offset), second_offset.min(last_vector_offset));
                 let second_vector =
-                    if const { vectors_per_tile::<K>() > 1 } { load(at_two) } else { Vec16([0; 4]) };
-                let (is_valid, first_vector) = (at < len, load(at_one));
+                    if const { vectors_per_tile::<K>() > 1 } { load(second_clamped) } else { Vec16([0; 4]) };
+                let (is_valid, first_vector) = (offset < len, load(first_clamped));
                 let stage_index_bias = first_index.wrapping_sub(stage_offset);
-                let (first_index, second_index) = (first_index + at_one, first_index + at_two);
-                each(ThreadTile {
+                let (first_index, second_index) = (first_index + first_clamped, first_index + second_clamped);
+                visit(ThreadTile {
                     first_vector,
                     second_vector,
-                    is_full,
+                    has_second_vector,
                     is_valid,
                     first_index,
                     second_index,
@@ -235,89 +256,91 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
                 if const { Self::ONE_TILE_PER_THREAD } {
                     break;
                 }
-                at += const { vectors_per_tile::<K>() * Self::KEYS_PER_ROW };
+                offset += const { vectors_per_tile::<K>() * Self::KEYS_PER_STRIPE };
             }
         });
     }
 
-    /// Calls `each` with the chunks that a pass over the ring visits, each in its stage.
+    /// Sweeps over the ring, and calls `visit` with each chunk in `scope` once the chunk has arrived in its
+    /// stage.
     ///
     /// # Safety
     ///
-    /// As for [`Self::for_each_streamed_tile`].
+    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
-    unsafe fn for_each_chunk(&self, visit: ChunkScope, mut each: impl FnMut(StagedChunk)) {
+    unsafe fn for_each_chunk(&self, scope: ChunkScope, mut visit: impl FnMut(StagedChunk)) {
         let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };
-        let mut pass = RingPass::begin(self, visit);
-        while let Some(chunk) = pass.current_chunk() {
-            let stage = pass.wait_for_chunk(self);
-            let number = chunk * chunk_keys;
-            let len = chunk_keys.min(self.chunk_key_count() - number);
-            each(StagedChunk {
+        let mut sweep = RingSweep::begin(self, scope);
+        while let Some(chunk) = sweep.current_chunk() {
+            let stage = sweep.wait_for_chunk(self);
+            let position = chunk * chunk_keys;
+            let len = chunk_keys.min(self.chunk_key_count() - position);
+            visit(StagedChunk {
                 len,
-                first_index: self.first_index + number,
+                first_index: self.first_index + position,
                 stage_offset: stage * chunk_keys,
             });
-            pass.advance(self);
+            sweep.advance(self);
         }
-        pass.end(self);
+        sweep.end(self);
     }
 
-    /// Whether a chunk is a whole number of tiles for every thread.
+    /// Whether a full chunk gives every thread the same whole number of tiles.
     const CHUNK_HAS_WHOLE_TILES: bool =
-        RadixSharedMemory::<K, T>::CHUNK_KEYS.is_multiple_of(vectors_per_tile::<K>() * Self::KEYS_PER_ROW);
+        RadixSharedMemory::<K, T>::CHUNK_KEYS.is_multiple_of(vectors_per_tile::<K>() * Self::KEYS_PER_STRIPE);
 
-    /// Whether a chunk is one tile of two vectors for every thread.
+    /// Whether a full chunk gives every thread exactly one tile, of two vectors.
     const ONE_TILE_PER_THREAD: bool =
-        vectors_per_tile::<K>() == 2 && RadixSharedMemory::<K, T>::CHUNK_KEYS == 2 * Self::KEYS_PER_ROW;
+        vectors_per_tile::<K>() == 2 && RadixSharedMemory::<K, T>::CHUNK_KEYS == 2 * Self::KEYS_PER_STRIPE;
 
-    /// Loads the vector whose first key is number `at`, from its stage or, if it has none, from global
-    /// memory.
+    /// Loads the vector that starts at `position`, from shared memory if it is resident, and from global
+    /// memory otherwise.
     #[inline(always)]
-    fn load_vector(&self, segment: &Segment<'p, K>, at: u32) -> Vec16 {
-        if at < self.resident_keys {
-            self.memory.staged_keys.load16(at)
+    fn load_vector(&self, segment: &Segment<'p, K>, position: u32) -> Vec16 {
+        if position < self.resident_keys {
+            self.memory.staged_keys.load16(position)
         } else {
-            self.load_global_vector(segment, at)
+            self.load_global_vector(segment, position)
         }
     }
 
-    /// Loads the vector whose first key is number `at` from global memory.
+    /// Loads the vector that starts at `position` from global memory.
     #[inline(always)]
-    fn load_global_vector(&self, segment: &Segment<'p, K>, at: u32) -> Vec16 {
+    fn load_global_vector(&self, segment: &Segment<'p, K>, position: u32) -> Vec16 {
         if segment.is_contiguous() {
-            segment.keys().load16_once(u64::from(self.first_index + at))
+            segment.keys().load16_once(u64::from(self.first_index + position))
         } else {
-            Vec16::from_fn(|lane| segment.load_key(self.first_index + at + lane as u32))
+            Vec16::from_fn(|i| segment.load_key(self.first_index + position + i as u32))
         }
     }
 
-    /// Calls `each` with this thread's tiles of the keys `from..to`, by their number.
+    /// Calls `visit` with this thread's tiles of the keys at positions `start..end`. `load` returns the
+    /// vector that starts at a given position.
     #[inline(always)]
     fn for_each_tile_between(
         &self,
-        from: u32,
-        to: u32,
-        each: &mut impl FnMut(ThreadTile),
+        start: u32,
+        end: u32,
+        visit: &mut impl FnMut(ThreadTile),
         load: impl Fn(u32) -> Vec16,
     ) {
-        let per_vector = K::PER_VEC16 as u32;
-        let mut at = from + thread::index() * per_vector;
-        while at < to {
-            let second = at + const { Self::KEYS_PER_ROW };
-            let is_full = const { vectors_per_tile::<K>() > 1 } && second < to;
-            let first_vector = load(at);
-            let second_vector = if is_full { load(second) } else { Vec16([0; 4]) };
-            each(ThreadTile {
+        let keys_per_vector = K::PER_VEC16 as u32;
+        let mut position = start + thread::index() * keys_per_vector;
+        while position < end {
+            let second_position = position + const { Self::KEYS_PER_STRIPE };
+            let has_second_vector = const { vectors_per_tile::<K>() > 1 } && second_position < end;
+            let first_vector = load(position);
+            let second_vector = if has_second_vector { load(second_position) } else { Vec16([0; 4]) };
+            visit(ThreadTile {
                 first_vector,
                 second_vector,
-                is_full,
+                has_second_vector,
                 is_valid: true,
-                first_index: self.first_index + at,
-                second_index: self.first_index + second,
+                first_index: self.first_index + position,
+                second_index: self.first_index + second_position,
                 stage_index_bias: self.first_index,
             });
-            at += const { vectors_per_tile::<K>() * Self::KEYS_PER_ROW };
+            position += const { vectors_per_tile::<K>() * Self::KEYS_PER_STRIPE };
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Tests the steps of the cluster kernel one by one, in emulated launches. The steps before produce the input
-//! of each, and its result is compared with a plain computation over the keys. (`ranking`, `destination` and
-//! the search for large k are tested only together with all other steps, in the workspace's `tests`.)
+//! Tests the steps of the cluster radix kernel one by one, in emulated launches. Each test runs the earlier
+//! steps to produce its input, and compares the result with a simple computation over the keys. `ranking`,
+//! `destination` and the search for large k are tested only end to end, in the workspace's `tests` crate.
 
 extern crate std;
 
@@ -51,26 +51,27 @@ impl RadixTuning for TinyTuning {
 const _: () = assert!(TinyTuning::POLICY.is_valid());
 const BUCKETS: u32 = 16;
 
-/// What a thread of a working block has once the load has been started.
+/// The state of a thread in a non-idle block after `load::start`.
 struct StepContext<'p, T> {
     params: &'p KernelParams,
     range: ChunkRange<'p, u32, T>,
     group: RadixGroup<u32, T>,
-    key_groups: DelegateGroups,
+    delegate_groups: DelegateGroups,
 }
 
-/// Launches one cluster that selects the `k` smallest of `keys`, ties by the smaller index, up to `stage`;
-/// the indices that it wrote.
+/// Launches one cluster of `width` blocks, which starts loading `keys` and then runs `step` in every thread
+/// of the group. The call asks for the `k` smallest keys, and prefers smaller indices among ties. Returns the
+/// output row of indices.
 ///
-/// The keys begin 12 bytes behind a line, so that every split has a head.
+/// The keys start 12 bytes after an aligned address, so the segment always has head keys.
 fn launch_step<T: RadixTuning + 'static>(
     keys: &[u32],
     k: u32,
     [width, stages]: [u32; 2],
     seed: u64,
-    stage: impl Fn(StepContext<'_, T>) + 'static,
+    step: impl Fn(StepContext<'_, T>) + 'static,
 ) -> Vec<u32> {
-    // The ring has barriers for `pipeline_stages` stages only.
+    // The ring has mbarriers for at most `pipeline_stages` stages.
     let stages = if T::STREAMS_CHUNKS { stages.min(T::POLICY.pipeline_stages) } else { stages };
     let bytes: Vec<u8> = keys.iter().flat_map(|key| key.to_le_bytes()).collect();
     let mut global = Global::new();
@@ -98,9 +99,9 @@ fn launch_step<T: RadixTuning + 'static>(
         shared_bytes: geometry.stages_base(0) as u32 + stages * T::POLICY.chunk_bytes,
     };
     let kernel = move || {
-        // SAFETY: the launch is as `run` wants it, and the buffers live as long.
+        // SAFETY: `params` describes buffers that outlive the launch.
         let segment = unsafe { Segment::<u32>::new(&params, 0) };
-        // SAFETY: as above.
+        // SAFETY: the launch provides shared memory for `stages` stages.
         let memory = unsafe { RadixSharedMemory::<u32, T>::carve(stages) };
         let split = SegmentSplit::aligned(&geometry, segment.address(), segment.len());
         let partition = ClusterPartition::new(&split, width, 1, ScanOrder::Ascending);
@@ -108,14 +109,14 @@ fn launch_step<T: RadixTuning + 'static>(
         if partition.is_idle(rank) {
             return;
         }
-        let key_groups =
+        let delegate_groups =
             DelegateGroups::new(&split, &partition, KeyWidth::W32, stages, T::POLICY.list_capacity);
         let range =
             ChunkRange::new(&segment, &split, &partition, rank, KeyOrder::from_params(&params), memory);
         let group = RadixGroup::new(&partition, rank, memory);
-        // SAFETY: all threads of every block that works are here.
+        // SAFETY: all threads of the group are here.
         unsafe { load::start(&segment, &range, &group) };
-        stage(StepContext { params: &params, range, group, key_groups });
+        step(StepContext { params: &params, range, group, delegate_groups });
     };
     launch(&mut global, shape, Schedule::nth(seed), kernel)
         .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
@@ -128,7 +129,7 @@ fn launch_step<T: RadixTuning + 'static>(
         .collect()
 }
 
-/// Somewhere for the threads to write to.
+/// A list to which all emulated threads can append, and which the test reads after the launch.
 struct SharedLog<E>(Rc<RefCell<Vec<E>>>);
 
 impl<E> Clone for SharedLog<E> {
@@ -146,7 +147,7 @@ impl<E: Ord> SharedLog<E> {
         self.0.borrow_mut().push(entry);
     }
 
-    /// All entries, sorted.
+    /// Removes all entries, and returns them in ascending order.
     fn take_sorted(&self) -> Vec<E> {
         let mut all = core::mem::take(&mut *self.0.borrow_mut());
         all.sort_unstable();
@@ -154,29 +155,31 @@ impl<E: Ord> SharedLog<E> {
     }
 }
 
-/// Keys below `range`, in no order.
-fn random_keys(seed: u64, len: u32, range: u32) -> Vec<u32> {
+/// Returns `len` pseudo-random keys that are less than `limit`.
+fn random_keys(seed: u64, len: u32, limit: u32) -> Vec<u32> {
     (0..len)
         .map(|i| {
             (u64::from(i).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ seed).wrapping_mul(0x2545_f491_4f6c_dd1d)
         })
-        .map(|bits| ((bits >> 33) % u64::from(range)) as u32)
+        .map(|bits| ((bits >> 33) % u64::from(limit)) as u32)
         .collect()
 }
 
-/// Widths and stages: a block and several, with everything resident and with most of it not.
+/// The launch shapes to test, as `[cluster width, stages]`. They cover one block and several blocks, and
+/// range from all keys being resident to few being resident.
 const SHAPES: [[u32; 2]; 5] = [[1, 20], [1, 2], [2, 1], [3, 3], [16, 1]];
 
-/// Waits until the resident keys are there, as the bound does on its way.
+/// Waits until all resident keys have been loaded. In the real kernel, `bound::find` does this.
 fn wait_for_resident_keys<T: RadixTuning>(range: &ChunkRange<'_, u32, T>) {
     let batches = LoadBatches::for_range(range);
     for (batch, _) in (0..).zip((0..range.resident_keys).step_by(batches.keys_per_batch.max(1) as usize)) {
-        // SAFETY: the load has been started.
+        // SAFETY: `launch_step` has called `load::start`, and the keys are contiguous.
         unsafe { load::wait_for_batch(range, batch) };
     }
 }
 
-/// Every pass sees every key once, under its index, whichever way it goes.
+/// Checks that each of several sweeps visits every key exactly once and with the right index, in both
+/// directions of the ring.
 fn check_every_pass_sees_every_key<T: RadixTuning + 'static>() {
     for (seed, shape) in (0..20).zip(SHAPES.into_iter().cycle()) {
         let keys = random_keys(seed, 700 + seed as u32 * 7, u32::MAX);
@@ -185,21 +188,21 @@ fn check_every_pass_sees_every_key<T: RadixTuning + 'static>() {
         launch_step::<T>(&keys, 1, shape, seed, move |StepContext { range, group, .. }| {
             wait_for_resident_keys(&range);
             for pass in 0..4u32 {
-                let mut see = |tile: ThreadTile| {
-                    tile.for_each_key(|key: u32, number| {
-                        assert_eq!(range.load_tile_key(&tile, number), key);
-                        log.add((pass, tile.key_index::<u32>(number), key));
+                let mut log_tile = |tile: ThreadTile| {
+                    tile.for_each_key(|key: u32, slot| {
+                        assert_eq!(range.load_tile_key(&tile, slot), key);
+                        log.add((pass, tile.key_index::<u32>(slot), key));
                     });
                 };
-                // SAFETY: the whole block is here; the barrier below follows each pass.
-                unsafe { range.for_each_tile(&mut see) };
+                // SAFETY: all threads of the block are here, and the barrier below follows each sweep.
+                unsafe { range.for_each_tile(&mut log_tile) };
                 if let Some((key, index)) = range.edge_item() {
                     log.add((pass, index, key));
                 }
-                // SAFETY: as above.
+                // SAFETY: all threads of the block are here.
                 unsafe { block::sync() };
             }
-            // SAFETY: all threads of the group are here; nobody leaves while copies are under way.
+            // SAFETY: all threads of the group are here. No block exits while its copies are in flight.
             unsafe { finish_start_barrier(&group) };
         });
         let expected: Vec<_> =
@@ -218,11 +221,11 @@ fn every_pass_sees_every_key_streamed() {
     check_every_pass_sees_every_key::<RingTuning<TinyTuning>>();
 }
 
-/// Ends the wait for the start of all blocks.
+/// Completes the cluster barrier at which the threads arrived in `load::start`.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together, before any other barrier of the group.
+/// All threads of the group must call this together, before any other group barrier.
 unsafe fn finish_start_barrier<T: RadixTuning>(group: &RadixGroup<u32, T>) {
     if !group.is_single_block() {
         // SAFETY: each thread has arrived in `load::start`.
@@ -230,39 +233,40 @@ unsafe fn finish_start_barrier<T: RadixTuning>(group: &RadixGroup<u32, T>) {
     }
 }
 
-/// The bound holds the k-th key, and at least k keys; the candidate buffer has exactly the keys within it, if
-/// it has room for them.
+/// Checks that at least k keys pass the bound, and that each block's candidate buffer holds exactly the
+/// block's keys that pass it, unless they do not fit.
 fn check_bound_and_buffer<T: RadixTuning + 'static>() {
-    let mut bounded = 0;
+    let mut bounded_cases = 0;
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
-        // All but the first buckets of the first pass, at both ends of each and anywhere.
+        // Keys in buckets 3 to 15 of the first pass: at a bucket's start, at its end, or anywhere inside it.
         let spread = |bits: u32| (3 + bits % 13) << 28 | [0, 0x0fff_ffff, bits >> 4][bits as usize / 13 % 3];
         let keys: Vec<u32> = random_keys(seed, 900, u32::MAX).into_iter().map(spread).collect();
         let k = [1, 5, 20, 100][seed as usize / 5 % 4];
-        let (starts, buffered) = (SharedLog::new(), SharedLog::new());
-        let (start_log, buffer_log) = (starts.clone(), buffered.clone());
+        let (bounds, buffered) = (SharedLog::new(), SharedLog::new());
+        let (bound_log, buffer_log) = (bounds.clone(), buffered.clone());
         launch_step::<T>(
             &keys,
             k,
             shape,
             seed,
-            move |StepContext { params, range, group, key_groups, .. }| {
+            move |StepContext { params, range, group, delegate_groups, .. }| {
                 let destination = Destination::new(params, range.memory, k);
-                // SAFETY: all threads of the group are here; the load has been started.
-                let start = unsafe { bound::find(&range, &group, &destination, k, key_groups) };
-                let InitialBound { interval, source, .. } = start;
-                let (is_none, is_sample) =
+                // SAFETY: all threads of the group are here, right after `load::start`.
+                let initial_bound = unsafe { bound::find(&range, &group, &destination, k, delegate_groups) };
+                let InitialBound { interval, source, .. } = initial_bound;
+                let (has_no_bound, is_from_resident) =
                     (source == BoundSource::None, source == BoundSource::ResidentDelegates);
-                start_log.add((interval.min, interval.max, interval.k, is_none, is_sample));
-                if is_none {
-                    // Nobody leaves while copies are under way.
-                    // SAFETY: as above.
+                bound_log.add((interval.min, interval.max, interval.k, has_no_bound, is_from_resident));
+                if has_no_bound {
+                    // The sweep waits for the copies, so that no block exits while they are in flight.
+                    // SAFETY: all threads of the block are here.
                     unsafe { range.for_each_tile(&mut |_| ()) };
-                    // SAFETY: as above.
+                    // SAFETY: all threads of the group are here, and without a bound there was no group
+                    // barrier.
                     unsafe { finish_start_barrier(&group) };
                     return;
                 }
-                // SAFETY: as above.
+                // SAFETY: all threads of the block are here, after the barriers of `bound::find`.
                 let candidates = unsafe { RadixCandidates::collect_within_bound(&range, interval.max) };
                 match candidates.buffered_count() {
                     Some(count) => {
@@ -279,33 +283,38 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
                         }
                     }
                 }
-                // SAFETY: as above. The bound was read from the leader.
+                // SAFETY: all threads of the group are here. The fence covers the reads of the leader's
+                // bound.
                 unsafe { group.sync(thread::index() == 0) };
             },
         );
-        let starts = starts.take_sorted();
-        let &(least, greatest, selected, is_none, is_sample) = starts.first().expect("threads ran");
-        assert!(starts.iter().all(|start| *start == starts[0]), "the threads disagree: seed {seed}");
+        let bounds = bounds.take_sorted();
+        let &(min, max, selected, has_no_bound, is_from_resident) = bounds.first().expect("threads ran");
+        assert!(
+            bounds.iter().all(|initial_bound| *initial_bound == bounds[0]),
+            "the threads disagree: seed {seed}"
+        );
         let mut sorted = keys.clone();
         sorted.sort_unstable();
         let kth = sorted[k as usize - 1];
         assert!(
-            kth <= greatest && selected == k && (is_sample || least <= sorted[0]),
+            kth <= max && selected == k && (is_from_resident || min <= sorted[0]),
             "{shape:?}, seed {seed}"
         );
-        if is_none {
+        if has_no_bound {
             continue;
         }
-        bounded += 1;
+        bounded_cases += 1;
         let mut buffered = buffered.take_sorted();
-        let left_out: Vec<u32> =
+        let overflowed_indices: Vec<u32> =
             buffered.iter().filter(|item| item.1 == u32::MAX).map(|item| item.0).collect();
         buffered.retain(|item| item.1 != u32::MAX);
-        let within = (0..).zip(keys.iter().copied()).filter(|&(_, key)| key <= greatest);
-        let expected: Vec<_> = within.filter(|item| left_out.binary_search(&item.0).is_err()).collect();
+        let passing = (0..).zip(keys.iter().copied()).filter(|&(_, key)| key <= max);
+        let expected: Vec<_> =
+            passing.filter(|item| overflowed_indices.binary_search(&item.0).is_err()).collect();
         assert!(buffered == expected, "{shape:?}, seed {seed}: {} of {}", buffered.len(), expected.len());
     }
-    assert!(bounded > 10, "{bounded}");
+    assert!(bounded_cases > 10, "{bounded_cases}");
 }
 
 #[test]
@@ -318,12 +327,12 @@ fn the_bound_and_the_buffer_streamed() {
     check_bound_and_buffer::<RingTuning<TinyTuning>>();
 }
 
-/// A pass finds the bucket of the k-th key and how many of its keys are selected; then the scatter writes the
-/// selected items, of the ties those with the smallest indices.
+/// A radix pass finds the k-th key's bucket and the number of selected keys in it. The scatter then writes
+/// the selected items, and among the ties it picks the smallest indices.
 #[test]
 fn a_pass_and_the_scatter() {
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
-        // A bucket each.
+        // Each key value gets its own bucket.
         let keys = random_keys(seed, 800, BUCKETS);
         let k = [1, 60, 333, 700][seed as usize / 5 % 4];
         let result_log = SharedLog::new();
@@ -350,7 +359,7 @@ fn a_pass_and_the_scatter() {
                 log.add((bucket, k, outcome == RadixPassOutcome::WholeBucketSelected));
                 let interval = KeyInterval { min: bucket, max: bucket, k };
                 let destination = Destination::new(params, range.memory, k);
-                // SAFETY: as above; the pass has found them.
+                // SAFETY: all threads of the group are here, after the pass that found the boundary.
                 unsafe {
                     let selection = SelectionBoundary { interval, outcome };
                     scatter::scatter(&candidates, &group, &destination, selection, ScatterRound::AllItems);
@@ -371,7 +380,7 @@ fn a_pass_and_the_scatter() {
     }
 }
 
-/// The cutoff selects as many of a block's ties as are asked for, those with the smallest indices.
+/// The cutoff selects exactly the requested number of a block's ties, and picks the smallest indices.
 #[test]
 fn the_cutoff() {
     const TIE: u32 = 3;

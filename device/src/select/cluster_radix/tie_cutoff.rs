@@ -1,15 +1,15 @@
-//! The tie cutoff: which of a block's ties are selected, if the call asks for a deterministic set. (The
-//! [cutoff](crate::stages::cutoff) of the stages is something else: an item.)
+//! The tie cutoff, which decides which of a block's ties are selected when the call asks for a deterministic
+//! set. (It is unrelated to [`stages::cutoff`](crate::stages::cutoff), which is an item.)
 //!
-//! Ties are selected by index. The *preference* of a tie is a number, and lower numbers are selected first.
-//! It is the index, or, if larger indices are preferred, the index counted from the other end. A block
-//! selects the ties whose preference is below a limit.
+//! Ties are selected by index. A tie's *preference* is its index or, if larger indices are preferred, its
+//! index counted from the other end. Ties with lower preferences are selected first, so a block selects the
+//! ties whose preference is below some limit.
 //!
-//! Up to 32 ties in the candidate buffer are compared with each other while they are written
-//! ([`lane_tie_rank`]). For more, a scan over the keys in the order of their indices would need a barrier
-//! for every tile. Instead the block finds the limit by histograms of preferences, as the passes find the
-//! k-th key by histograms of keys: one sweep over its keys, rarely two. Ties can then be visited in any
-//! order.
+//! If a block has at most 32 ties in its candidate buffer, it compares them with each other while it writes
+//! them ([`lane_tie_rank`]). For more ties, an ordered scan over the keys would need a barrier for every
+//! tile. Instead, the block finds the limit with histograms of the preferences, just as the radix passes find
+//! the k-th key with histograms of the keys. That takes one sweep over the keys, or rarely two. Afterwards
+//! the ties can be visited in any order.
 
 use super::candidates::RadixCandidates;
 use super::group::RadixGroup;
@@ -20,87 +20,93 @@ use crate::arch::thread;
 use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::Key;
 
-/// A block with up to this many ties compares them with each other: one for each lane of a warp. They are
-/// stored in the histogram.
+/// Returns the maximum number of ties that a block ranks by comparing them with each other. Each tie needs
+/// one lane of a warp, and one word of the histogram to store its preference.
 pub(super) const fn max_compared_ties<K: Key, T: RadixTuning>() -> u32 {
     let buckets = RadixSharedMemory::<K, T>::BUCKETS;
     if buckets < thread::WARP_SIZE { buckets } else { thread::WARP_SIZE }
 }
 
-/// The preference of this lane's tie among the `own` ones in the histogram, at most [`max_compared_ties`], and how
-/// many of them precede it. For a lane without a tie, the greatest preference, and all.
+/// Returns the preference of this lane's tie, and the number of ties with a lower preference. A lane without
+/// a tie gets `u32::MAX` and `tie_count`.
 ///
-/// Any thread, after a barrier of the block that follows the last store.
+/// The first `tie_count` words of the histogram must hold the preferences, and a block barrier must have
+/// followed their stores. `tie_count` must be at most [`max_compared_ties`].
 #[inline(always)]
-pub(super) fn lane_tie_rank<K: Key, T: RadixTuning>(memory: RadixSharedMemory<K, T>, own: u32) -> (u32, u32) {
+pub(super) fn lane_tie_rank<K: Key, T: RadixTuning>(
+    memory: RadixSharedMemory<K, T>,
+    tie_count: u32,
+) -> (u32, u32) {
     let lane = thread::lane();
-    let mine = if lane < own { memory.histogram.load(lane) } else { u32::MAX };
-    let mut before = 0;
-    // The trip count is a constant, so that the loads are in flight together. Places without a tie do not
-    // count.
-    for first in (0..const { max_compared_ties::<K, T>() }).step_by(4) {
-        for (at, &its) in memory.histogram.load16(first).0.iter().enumerate() {
-            before += u32::from(first + (at as u32) < own && its < mine);
+    let lane_preference = if lane < tie_count { memory.histogram.load(lane) } else { u32::MAX };
+    let mut rank = 0;
+    // The trip count is a constant, so that all loads are in flight at once. The slots from `tie_count` on
+    // are loaded but ignored.
+    for first_slot in (0..const { max_compared_ties::<K, T>() }).step_by(4) {
+        for (i, &preference) in memory.histogram.load16(first_slot).0.iter().enumerate() {
+            rank += u32::from(first_slot + (i as u32) < tie_count && preference < lane_preference);
         }
     }
-    (mine, before)
+    (lane_preference, rank)
 }
 
-/// The ties of a block that are selected: those whose preference is below a limit.
+/// Selects the ties of a block whose preference is below a limit. The preference is the tie's index, reversed
+/// if larger indices are preferred.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TieCutoff {
-    /// The mask that turns an index into its preference, by exclusive or.
+    /// XORing an index with this mask gives its preference.
     preference_mask: u32,
     limit: u32,
 }
 
 impl TieCutoff {
-    /// All ties.
+    /// Selects every tie.
     pub(super) const ALL: Self = Self { preference_mask: 0, limit: u32::MAX };
-    /// No tie.
+    /// Selects no tie.
     pub(super) const NONE: Self = Self { preference_mask: 0, limit: 0 };
 
-    /// Whether it selects no tie.
     #[inline(always)]
     pub(super) fn selects_none(self) -> bool {
         self.limit == 0
     }
 
-    /// Whether the tie at `index` is selected.
+    /// Returns whether a tie at `index` is selected.
     #[inline(always)]
     pub(super) fn selects(self, index: u32) -> bool {
         index ^ self.preference_mask < self.limit
     }
 
-    /// The keys of a tile that are selected if they are ties, as a bit mask.
+    /// Returns a bitmask of the slots of `tile` whose keys would be selected if they were ties.
     #[inline(always)]
     pub(super) fn tile_selection_mask<K: Key>(self, tile: &ThreadTile) -> u32 {
-        let lanes = const { K::PER_VEC16 as u32 };
-        // The indices of a vector are consecutive, and those selected are on one side of an edge.
+        let keys_per_vector = const { K::PER_VEC16 as u32 };
+        // A vector's indices are consecutive, and the selected indices are all on one side of
+        // `boundary_index`.
         let prefers_larger = self.preference_mask != 0;
-        let edge = if prefers_larger {
+        let boundary_index = if prefers_larger {
             self.preference_mask.wrapping_add(1).wrapping_sub(self.limit)
         } else {
             self.limit
         };
-        let of = |first: u32| {
-            let below = (1 << edge.saturating_sub(first).min(lanes)) - 1;
-            if prefers_larger { !below & ((1 << lanes) - 1) } else { below }
+        let vector_mask = |first_index: u32| {
+            let below = (1 << boundary_index.saturating_sub(first_index).min(keys_per_vector)) - 1;
+            if prefers_larger { !below & ((1 << keys_per_vector) - 1) } else { below }
         };
-        let one = of(tile.first_index);
+        let first_mask = vector_mask(tile.first_index);
         if const { ThreadTile::keys_per_tile::<K>() > K::PER_VEC16 } {
-            one | of(tile.second_index) << lanes
+            first_mask | vector_mask(tile.second_index) << keys_per_vector
         } else {
-            one
+            first_mask
         }
     }
 
-    /// Finds the cutoff that selects `k` of this block's keys with the ordered key `tie`, fewer than all.
+    /// Finds the cutoff that selects exactly `k` of this block's keys whose ordered key is `tie`. The block
+    /// must have more than `k` such keys.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; its histogram is empty, and a barrier has followed the last
-    /// access to it.
+    /// All threads of the block must call this together. The block's histogram must be empty, and a barrier
+    /// must have followed the last access to it.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, T>(
         candidates: &RadixCandidates<'_, '_, K, T>,
@@ -119,20 +125,20 @@ impl TieCutoff {
         loop {
             let shift = interval.bucket_shift(const { RadixSharedMemory::<K, T>::BUCKETS });
             let span = interval.max - interval.min;
-            let bucket = |key, index: u32| {
+            let bucket_of = |key, index: u32| {
                 let offset = (index ^ preference_mask).wrapping_sub(interval.min);
-                let is_within = range.key_order.ordered(key) == tie && offset <= span;
-                if is_within { offset >> shift } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
+                let is_counted = range.key_order.ordered(key) == tie && offset <= span;
+                if is_counted { offset >> shift } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
             };
-            // SAFETY: the interval is the same in the whole block, which resolving a pass
-            // synchronises.
-            unsafe { candidates.add_to_histogram(group, bucket) };
-            // SAFETY: the interval is the same in the whole block and holds at least as many ties.
+            // SAFETY: the loop is block-uniform, and a block barrier has followed the previous sweep, either
+            // before this call or in `find_local_bucket`.
+            unsafe { candidates.add_to_histogram(group, bucket_of) };
+            // SAFETY: the loop is block-uniform, and the interval contains at least `interval.k` ties.
             let bucket = unsafe { group.find_local_bucket(interval.k) };
             interval =
                 interval.narrow_to_bucket(bucket.index, shift, interval.k.wrapping_sub(bucket.count_before));
-            // A single preference has one tie, which is then selected; unless keys have changed since they
-            // were counted.
+            // An interval of one preference has exactly one tie, so the first condition would suffice. The
+            // second ends the loop even if the keys have changed since they were counted.
             if bucket.count == interval.k || interval.min == interval.max {
                 return Self { preference_mask, limit: interval.max + 1 };
             }

@@ -1,92 +1,96 @@
-//! A thread tile: the one or two 16-byte vectors of keys that one thread has in registers at a time. The best
-//! key of a tile is its *delegate*, from which [`bound`](super::bound) computes a bound on the k-th key.
+//! A *thread tile*: the one or two 16-byte vectors of keys that a thread holds in registers at a time. A
+//! key's
+//! *slot* is its number within the tile. The best key of a tile is the tile's *delegate*, and
+//! [`bound`](super::bound) uses the delegates to bound the k-th key.
 
 use crate::arch::Vec16;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::partition::keys_per_delegate;
 
-/// The vectors of a full tile: one or two.
+/// Returns the number of vectors in a full tile, which is 1 or 2 depending on the key width.
 pub(super) const fn vectors_per_tile<K: Key>() -> u32 {
     keys_per_delegate(K::WIDTH) / K::PER_VEC16 as u32
 }
 
-/// A thread's tile.
+/// The one or two vectors of keys that a thread holds in registers, with their indices. The two vectors are
+/// not adjacent in the segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ThreadTile {
     pub(super) first_vector: Vec16,
-    /// The second vector, if the tile `is_full`; else any.
+    /// The second vector. Its contents are arbitrary unless `has_second_vector` is true.
     pub(super) second_vector: Vec16,
-    pub(super) is_full: bool,
-    /// The index of the first vector's first key.
+    pub(super) has_second_vector: bool,
+    /// The index in the segment of the first key of `first_vector`.
     pub(super) first_index: u32,
-    /// The index of the second vector's first key.
+    /// The index in the segment of the first key of `second_vector`.
     pub(super) second_index: u32,
-    /// Whether the tile has keys. A lane without any still takes part in the warp's operations, with the
-    /// keys of another lane.
+    /// Whether the tile has any keys. A lane that has none must still take part in warp-wide operations, so
+    /// it gets an invalid tile that repeats the keys of another lane.
     pub(super) is_valid: bool,
-    /// The difference between a key's index and its place in the stages, if it is in one.
+    /// For a tile in shared memory, subtracting this from a key's index gives the key's offset in the stages.
     pub(super) stage_index_bias: u32,
 }
 
 impl ThreadTile {
-    /// The most keys that a tile can have.
+    /// The maximum of [`Self::keys_per_tile`] over all key widths.
     pub(super) const MAX_KEYS: usize = 16;
 
-    /// The keys of a full tile.
+    /// Returns the number of keys in a full tile.
     pub(super) const fn keys_per_tile<K: Key>() -> usize {
         let keys = vectors_per_tile::<K>() as usize * K::PER_VEC16;
         assert!(keys <= Self::MAX_KEYS);
         keys
     }
 
-    /// Calls `each` with every key and its number in the tile.
+    /// Calls `visit(key, slot)` for each key of the tile.
     #[inline(always)]
-    pub(super) fn for_each_key<K: Key>(&self, mut each: impl FnMut(K, u32)) {
-        for lane in 0..K::PER_VEC16 {
-            each(self.first_vector.get(lane), lane as u32);
+    pub(super) fn for_each_key<K: Key>(&self, mut visit: impl FnMut(K, u32)) {
+        for i in 0..K::PER_VEC16 {
+            visit(self.first_vector.get(i), i as u32);
         }
-        if self.is_full {
-            for lane in 0..K::PER_VEC16 {
-                each(self.second_vector.get(lane), (lane + K::PER_VEC16) as u32);
+        if self.has_second_vector {
+            for i in 0..K::PER_VEC16 {
+                visit(self.second_vector.get(i), (i + K::PER_VEC16) as u32);
             }
         }
     }
 
-    /// Calls `each` with every key that a full tile has, its number, and whether this tile has it: without a
-    /// branch.
+    /// Calls `visit(key, slot, is_present)` for each slot of a full tile, without branching. `is_present` is
+    /// false for the slots of a missing second vector.
     #[inline(always)]
-    pub(super) fn for_each_key_branchless<K: Key>(&self, mut each: impl FnMut(K, u32, bool)) {
-        for lane in 0..K::PER_VEC16 {
-            each(self.first_vector.get(lane), lane as u32, true);
+    pub(super) fn for_each_key_branchless<K: Key>(&self, mut visit: impl FnMut(K, u32, bool)) {
+        for i in 0..K::PER_VEC16 {
+            visit(self.first_vector.get(i), i as u32, true);
         }
         if const { vectors_per_tile::<K>() > 1 } {
-            for lane in 0..K::PER_VEC16 {
-                each(self.second_vector.get(lane), (lane + K::PER_VEC16) as u32, self.is_full);
+            for i in 0..K::PER_VEC16 {
+                visit(self.second_vector.get(i), (i + K::PER_VEC16) as u32, self.has_second_vector);
             }
         }
     }
 
-    /// The numbers of the keys that the tile has, as a bit mask.
+    /// Returns a bitmask of the slots that hold a key.
     #[inline(always)]
     pub(super) fn valid_mask<K: Key>(&self) -> u32 {
-        let (all, one) = const { ((1 << Self::keys_per_tile::<K>()) - 1, (1 << K::PER_VEC16) - 1) };
+        let (full_mask, first_vector_mask) =
+            const { ((1 << Self::keys_per_tile::<K>()) - 1, (1 << K::PER_VEC16) - 1) };
         if !self.is_valid {
             0
-        } else if self.is_full {
-            all
+        } else if self.has_second_vector {
+            full_mask
         } else {
-            one
+            first_vector_mask
         }
     }
 
-    /// The index of key `number`.
+    /// Returns the index in the segment of the key in `slot`.
     #[inline(always)]
-    pub(super) fn key_index<K: Key>(&self, number: u32) -> u32 {
-        let per_vector = K::PER_VEC16 as u32;
-        if number < per_vector {
-            self.first_index + number
+    pub(super) fn key_index<K: Key>(&self, slot: u32) -> u32 {
+        let keys_per_vector = K::PER_VEC16 as u32;
+        if slot < keys_per_vector {
+            self.first_index + slot
         } else {
-            self.second_index + (number - per_vector)
+            self.second_index + (slot - keys_per_vector)
         }
     }
 }

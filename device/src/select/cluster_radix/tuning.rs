@@ -1,5 +1,5 @@
-//! The compile-time parameters of a cluster kernel: its policy (as in CUB), how it loads the keys that do not
-//! fit shared memory, and whether it has the search for large k.
+//! The compile-time parameters of a cluster radix kernel: its policy (as in CUB), how it loads the keys that
+//! do not fit in shared memory, and whether it uses the search for large k.
 
 use crate::primitives::bucket_sort::{BucketSortResult, BucketSortScratch};
 use crate::primitives::items::SharedItems;
@@ -7,24 +7,25 @@ use crate::primitives::ordered_key::OrderedKey;
 use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 
-/// The compile-time parameters of a cluster kernel.
+/// The compile-time parameters of a cluster radix kernel.
 pub trait RadixTuning: Copy + core::fmt::Debug {
-    /// The policy; valid.
+    /// The sizes of the blocks and of their buffers. The policy must be [valid](ClusterPolicy::is_valid).
     const POLICY: ClusterPolicy;
-    /// Whether all chunks are streamed through a ring of stages in shared memory, again in every pass.
-    /// Otherwise each stage keeps its chunk, and the threads load the chunks without a stage from global
-    /// memory.
+    /// Whether every sweep over the keys streams all chunks through a ring of stages in shared memory. If
+    /// not, each stage keeps one chunk for the whole kernel, and the threads load the other chunks directly
+    /// from global memory.
     const STREAMS_CHUNKS: bool = false;
-    /// Whether the search is the one for large k, which streams its chunks. It is right for any k.
+    /// Whether the kernel uses the search for large k, which requires [`Self::STREAMS_CHUNKS`]. That search
+    /// gives correct results for any k.
     const USES_LARGE_K_SEARCH: bool = false;
 
-    /// Sorts items in place by [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()), with as many
-    /// threads as the policy says, for up to as many items as its [`order`](ClusterPolicy::order) holds.
-    /// Indices above `last_index` count as that.
+    /// Sorts `count` items in place with [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()),
+    /// using all threads of the block. `count` may be up to the capacity of the policy's
+    /// [`order`](ClusterPolicy::order). Indices above `last_index` are clamped to `last_index`.
     ///
     /// # Safety
     ///
-    /// That of [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()).
+    /// The conditions of [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()) apply.
     unsafe fn sort<W: OrderedKey>(
         items: SharedItems<W, u32>,
         scratch: BucketSortScratch<W>,
@@ -33,7 +34,8 @@ pub trait RadixTuning: Copy + core::fmt::Debug {
     ) -> BucketSortResult<W, u32>;
 }
 
-/// Implements [`RadixTuning::sort`] for a number of threads, which is a compile-time parameter of the sort.
+/// Implements [`RadixTuning::sort`] for blocks of `$threads` threads. This is a macro because the sort takes
+/// the number of threads as a const generic argument, which cannot be computed from `Self::POLICY`.
 #[macro_export]
 macro_rules! impl_tuning_sort {
     ($threads:tt) => {
@@ -53,23 +55,25 @@ macro_rules! impl_tuning_sort {
                 scratch,
                 count,
                 $crate::primitives::ordered_key::OrderedKey::bit_length(last_index),
-                |at| items.index(at).min(last_index),
-                |at, _| items.ordered(at),
+                |slot| items.index(slot).min(last_index),
+                |slot, _| items.ordered(slot),
                 $crate::primitives::bucket_sort::BitonicFallback,
             )
         }
     };
 }
 
-/// The tuning `T`, but with streamed chunks, and with the search for large k or without. Its launches are
-/// over adjacent keys, with at most as many stages as [`pipeline_stages`](ClusterPolicy::pipeline_stages).
+/// The tuning `T` with streamed chunks, and with the search for large k if `LARGE_K` is true.
+///
+/// A launch with this tuning needs contiguous segments, and may have at most
+/// [`pipeline_stages`](ClusterPolicy::pipeline_stages) stages.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamedTuning<T, const LARGE_K: bool>(core::marker::PhantomData<T>);
 
-/// The search by delegates and a candidate buffer, over streamed chunks.
+/// The tuning of `radix_ring`, which streams its chunks and bounds the k-th key with delegates.
 pub type RingTuning<T> = StreamedTuning<T, false>;
 
-/// The search for large k.
+/// The tuning of `radix_large_k`, which streams its chunks and uses the search for large k.
 pub type LargeKTuning<T> = StreamedTuning<T, true>;
 
 impl<T: RadixTuning, const LARGE_K: bool> RadixTuning for StreamedTuning<T, LARGE_K> {
@@ -88,7 +92,7 @@ impl<T: RadixTuning, const LARGE_K: bool> RadixTuning for StreamedTuning<T, LARG
     }
 }
 
-/// The tuning of the library's kernels.
+/// The tuning of `radix_resident`, from which the tunings of the other two kernels are derived.
 #[derive(Clone, Copy, Debug)]
 pub struct DefaultTuning;
 
