@@ -1,7 +1,8 @@
-//! Codes. A key's code is the number of its bucket, and bucket 0 is the best.
+//! Maps keys to *codes*. A key's code is the one-byte number of its bucket, and bucket 0 holds the best keys.
 //!
-//! Codes only have to keep the order of the keys, since those of the splitter are ranked exactly. So the
-//! range of the buckets is a guess, and the first and the last one take all keys beyond it.
+//! A better key must never get a larger code than a worse key, but nothing else is required, because the keys
+//! in the splitter (the k-th key's bucket) are ranked exactly. The range of the buckets can therefore be an
+//! estimate. The first and the last bucket also take all keys outside that range.
 
 use super::row::PrefillRow;
 use crate::arch::float::{multiply_add, multiply_add_saturated, reciprocal};
@@ -12,10 +13,11 @@ use cluster_topk_abi::key_order::KeyType;
 use cluster_topk_abi::params::{PrefillParams, WordKeyOrder};
 use cluster_topk_abi::policy::PrefillMemory;
 
-/// The worst code.
+/// The code of the worst bucket.
 pub(super) const MAX_CODE: u32 = PrefillMemory::BUCKETS - 1;
 
-/// Buckets of equal width over the keys as numbers. It has no place for NaNs.
+/// Maps floating-point keys to buckets of equal width, by a linear function of their value. The first pass
+/// uses this encoder. It does not order NaNs correctly.
 #[derive(Clone, Copy)]
 pub(super) struct FloatEncoder {
     scale: f32,
@@ -23,37 +25,43 @@ pub(super) struct FloatEncoder {
 }
 
 impl FloatEncoder {
-    /// The shares of the buckets that lie before the best sampled key, and behind the worst. Many keys of a
-    /// long row are better than the whole sample.
+    /// The fraction of the buckets that is reserved for keys better than the sampled range. It is large
+    /// because a long row has many keys that are better than the whole sample.
     const MARGIN_BEFORE_SAMPLE: f32 = 0.2;
+    /// The fraction of the buckets that is reserved for keys worse than the sampled range.
     const MARGIN_AFTER_SAMPLE: f32 = 0.02;
 
-    /// The first warp guesses the range, and tells the others. One barrier.
+    /// Estimates the range of the buckets from a sample of the row. Warp 0 takes the sample, and publishes
+    /// the encoder in shared memory. Takes one block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once.
+    /// All threads of the block must call this together, and only once.
     #[inline(always)]
     pub(super) unsafe fn from_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) -> Self {
         begin_stage!("sample");
-        let told = row.memory().float_encoder;
+        let published = row.memory().float_encoder;
         if THREADS == thread::WARP_SIZE || thread::warp_index() == 0 {
             let Self { scale, offset } = Self::estimate_by_warp(row);
             if thread::lane() == 0 {
-                told.store(0, u64::from(offset.to_bits()) << 32 | u64::from(scale.to_bits()));
+                published.store(0, u64::from(offset.to_bits()) << 32 | u64::from(scale.to_bits()));
             }
         }
         block::sync();
-        let words = told.load(0);
-        Self { scale: f32::from_bits(words as u32), offset: f32::from_bits((words >> 32) as u32) }
+        let packed = published.load(0);
+        Self { scale: f32::from_bits(packed as u32), offset: f32::from_bits((packed >> 32) as u32) }
     }
 
-    /// From four keys of each lane, which are spread over the row.
+    /// Computes an encoder from 128 sampled keys. Each lane loads four adjacent keys, and the lanes are
+    /// spread evenly over the row.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together.
-    #[allow(clippy::disallowed_methods, reason = "a NaN is not to count for the range")]
+    /// All lanes of a warp must call this together.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "`min` and `max` drop NaNs, which must not affect the range"
+    )]
     #[inline(always)]
     unsafe fn estimate_by_warp<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) -> Self {
         let params = &row.params();
@@ -62,14 +70,15 @@ impl FloatEncoder {
             vectors.start + vectors.end.saturating_sub(vectors.start) * thread::lane() / thread::WARP_SIZE;
         let position = vector * PrefillRow::<K, THREADS>::KEYS_PER_VECTOR;
         let keys = row.keys.load16_once_if_below(position.into(), vector, vectors.end);
-        let [a, b, c, d] = [0, 1, 2, 3].map(|nth| {
-            params.sign * key_bits_to_f32(key_bits_in_vector::<K>(keys, nth), has_f16_keys::<K>(params))
+        let [a, b, c, d] = [0, 1, 2, 3].map(|i| {
+            params.sign * key_bits_to_f32(key_bits_in_vector::<K>(keys, i), has_f16_keys::<K>(params))
         });
 
         let best = a.min(b).min(c.min(d));
-        // The k-th key of a small share is better than the best of some lane.
+        // If at most a quarter of the keys are selected, the k-th key is very likely better than the best key
+        // of some lane. The range can then end at the worst of the lanes' best keys.
         let worst = if 4 * row.k <= row.end { best } else { a.max(b).max(c.max(d)) };
-        // Masks and forced keys would stretch the range, and do not count.
+        // Ignore huge values, which mask keys or force their selection, because they would stretch the range.
         let best = if best > -params.huge_magnitude { best } else { params.huge_magnitude };
         let worst = if worst < params.huge_magnitude { worst } else { -params.huge_magnitude };
         let best = from_sortable_bits(warp::reduce_min(warp::FULL_MASK, to_sortable_bits(best)));
@@ -77,18 +86,23 @@ impl FloatEncoder {
         Self::from_range(best, worst, params.sign)
     }
 
-    /// `best` and `worst` are products of keys with `sign`.
+    /// Creates an encoder for the sampled range from `best` to `worst`. Both have already been multiplied by
+    /// `sign`, which makes the best key the smallest.
     #[inline(always)]
     fn from_range(best: f32, worst: f32, sign: f32) -> Self {
         let scale = (1.0 - Self::MARGIN_BEFORE_SAMPLE - Self::MARGIN_AFTER_SAMPLE) * reciprocal(worst - best);
         let offset = multiply_add(-best, scale, Self::MARGIN_BEFORE_SAMPLE);
-        // Any finite numbers keep the order of the keys if the scale is positive.
+        // Any finite offset and positive scale preserve the order of the keys, so the fallback is correct
+        // too.
         let is_usable = scale > 0.0 && offset.abs() < f32::INFINITY;
         if is_usable { Self { scale: sign * scale, offset } } else { Self { scale: sign, offset: 0.5 } }
     }
 
-    /// The result of the second multiplication is subnormal, so its bits are the code. Adding +0 rules out
-    /// −0.
+    /// Returns the code of `key`.
+    ///
+    /// The first multiply-add maps the key to the range from 0 to 1. The second multiplies by the subnormal
+    /// float whose bits are `MAX_CODE`, so the bits of the product are the code, and no conversion to an
+    /// integer is needed. Adding +0 turns a product of −0 into +0.
     #[inline(always)]
     pub(super) fn encode(self, key: f32) -> u32 {
         multiply_add(multiply_add_saturated(key, self.scale, self.offset), f32::from_bits(MAX_CODE), 0.0)
@@ -96,32 +110,34 @@ impl FloatEncoder {
     }
 }
 
-/// Whether the keys are `f16`.
+/// Returns whether the keys are `f16`, rather than `bf16` or `f32`.
 #[inline(always)]
 pub(super) fn has_f16_keys<K: Key>(params: &PrefillParams) -> bool {
     K::BYTES == 2 && params.call.key_type == KeyType::F16
 }
 
-/// An integer that compares as the number does. A warp has reductions only for integers.
+/// Maps a float to an unsigned integer with the same order, because warp reductions support only integers.
 #[inline(always)]
-fn to_sortable_bits(number: f32) -> u32 {
-    let bits = number.to_bits();
+fn to_sortable_bits(value: f32) -> u32 {
+    let bits = value.to_bits();
     bits ^ ((bits as i32 >> 31) as u32 | 1 << 31)
 }
 
+/// The inverse of [`to_sortable_bits`].
 #[inline(always)]
 fn from_sortable_bits(word: u32) -> f32 {
     f32::from_bits(word ^ (!(word as i32 >> 31) as u32 | 1 << 31))
 }
 
-/// The ordered keys from `min` to `max`. It is empty if they are reversed.
+/// An inclusive range of ordered keys. It is empty if `min` is greater than `max`.
 #[derive(Clone, Copy)]
 pub(super) struct PrefillKeyRange {
     pub(super) min: u32,
     pub(super) max: u32,
 }
 
-/// Buckets of 2^`shift` ordered keys from `base` on. It orders all keys, and a bucket can be a single one.
+/// Maps ordered keys to buckets of 2^`shift` consecutive values, starting at `base`. Unlike [`FloatEncoder`],
+/// it orders all keys including NaNs, and it can give a single value its own bucket.
 #[derive(Clone, Copy)]
 pub(super) struct IntegerEncoder {
     base: u32,
@@ -129,7 +145,8 @@ pub(super) struct IntegerEncoder {
 }
 
 impl IntegerEncoder {
-    /// A range that is not empty gets at most half of the buckets, in their middle.
+    /// Creates an encoder that maps `range` to the middle buckets, using at most half of all buckets. The
+    /// range must not be empty.
     #[inline(always)]
     pub(super) fn centered_on(range: PrefillKeyRange) -> Self {
         let span = range.max - range.min;
@@ -143,7 +160,7 @@ impl IntegerEncoder {
         (ordered.saturating_sub(self.base) >> self.shift).min(MAX_CODE)
     }
 
-    /// The ordered keys of a code that some key has.
+    /// Returns the range of ordered keys that map to `code`. At least one key must map to it.
     #[inline(always)]
     pub(super) fn key_range(self, code: u32) -> PrefillKeyRange {
         let first = self.base + (code << self.shift);
@@ -154,7 +171,8 @@ impl IntegerEncoder {
     }
 }
 
-/// The ordered key of a key whose bits are the highest ones of a word. Neighbouring values differ by 1.
+/// Converts a key, given in the highest bits of `bits`, to its ordered key in the lowest bits of the result.
+/// Consecutive key values then differ by 1.
 #[inline(always)]
 pub(super) fn to_ordered_key<K: Key>(order: &WordKeyOrder, bits: u32) -> u32 {
     order.ordered_key(bits) >> (32 - 8 * K::BYTES)

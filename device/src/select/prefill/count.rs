@@ -1,4 +1,5 @@
-//! A pass over the row. It counts the keys of each code, and keeps the code of each key.
+//! A counting pass over the row. It computes the code of every key, counts the codes in the histogram, and
+//! stores them in shared memory.
 
 use super::code::{FloatEncoder, IntegerEncoder, has_f16_keys, to_ordered_key};
 use super::row::PrefillRow;
@@ -8,42 +9,48 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::vectors::{key_bits_in_vector, key_bits_to_f32};
 use cluster_topk_abi::policy::PrefillMemory;
 
-/// A pass that has begun: the first loads of a thread are in flight while the code is chosen.
-pub(super) struct PrefillCountPass<'r, K, const THREADS: u32, const AT_ONCE: usize> {
+/// A counting pass whose first loads have been issued. A pass is split into [`Self::begin`] and the counting
+/// itself, so that these loads are in flight while the block chooses the encoder.
+pub(super) struct PrefillCountPass<'r, K, const THREADS: u32, const VECTORS_IN_FLIGHT: usize> {
     row: &'r PrefillRow<K, THREADS>,
-    /// The first vector of the batch. The others follow at distances of `THREADS`.
+    /// The number of the first vector in `batch`. The other vectors follow with a stride of `THREADS`.
     first_vector: u32,
-    batch: [Vec16; AT_ONCE],
-    /// A few keys at either end of the row lie in no whole vector. The first threads get one of these each,
-    /// and the others a position behind the row.
+    batch: [Vec16; VECTORS_IN_FLIGHT],
+    /// The position of this thread's edge key. *Edge keys* are the few keys at either end of the row that are
+    /// not part of a whole vector. The first threads get one each, and the other threads get a position past
+    /// the end.
     edge_position: u32,
     edge_key: u32,
 }
 
-impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, K, THREADS, AT_ONCE> {
+impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
+    PrefillCountPass<'r, K, THREADS, VECTORS_IN_FLIGHT>
+{
     const KEYS_PER_VECTOR: u32 = PrefillRow::<K, THREADS>::KEYS_PER_VECTOR;
 
-    /// Starts the loads, and clears the counts. A barrier must follow.
+    /// Issues the first loads, and clears the histogram and the counters. A block barrier must follow before
+    /// the keys are counted.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it, and none still reads what an earlier pass has left.
+    /// All threads of the block must call this, and no thread may still be reading the results of an earlier
+    /// pass.
     #[inline(always)]
     pub(super) unsafe fn begin(row: &'r PrefillRow<K, THREADS>) -> Self {
         begin_stage!("load");
         let vectors = row.whole_vectors();
-        let nth = row.start + thread::index();
-        let is_in_front = nth < vectors.start * Self::KEYS_PER_VECTOR;
-        let edge_position = if is_in_front {
-            nth
+        let position = row.start + thread::index();
+        let is_before_vectors = position < vectors.start * Self::KEYS_PER_VECTOR;
+        let edge_position = if is_before_vectors {
+            position
         } else {
-            nth + vectors.end.saturating_sub(vectors.start) * Self::KEYS_PER_VECTOR
+            position + vectors.end.saturating_sub(vectors.start) * Self::KEYS_PER_VECTOR
         };
         let edge_key = if edge_position < row.end { row.load_key_bits(edge_position) } else { 0 };
         let mut pass = Self {
             row,
             first_vector: vectors.start + thread::index(),
-            batch: [Vec16([0; 4]); AT_ONCE],
+            batch: [Vec16([0; 4]); VECTORS_IN_FLIGHT],
             edge_position,
             edge_key,
         };
@@ -55,7 +62,8 @@ impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, 
             memory.collected_count.store(0, 0);
             memory.nan_thread_count.store(0, 0);
         }
-        // Chunks are read whole, so the places before and behind the row's codes need some value.
+        // Chunks are always read whole, so the unused positions in the first and last chunks must be
+        // initialised.
         const WORDS_PER_CHUNK: u32 = PrefillMemory::KEYS_PER_CHUNK / 4;
         if thread::index() < WORDS_PER_CHUNK {
             let words = memory.codes.cast::<u32>();
@@ -65,57 +73,63 @@ impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, 
         pass
     }
 
-    /// Returns whether the row has a NaN: the codes then say nothing certain.
+    /// Finishes the pass with a [`FloatEncoder`], and ends with a block barrier. Returns whether the row
+    /// contains a NaN, in which case the codes are unreliable.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier.
+    /// All threads of the block must call this together, and a block barrier must have followed
+    /// [`Self::begin`].
     #[inline(always)]
-    pub(super) unsafe fn count_floats(self, code: FloatEncoder) -> bool {
+    pub(super) unsafe fn count_floats(self, encoder: FloatEncoder) -> bool {
         begin_stage!("count");
         let row = self.row;
         let mut has_nan = false;
-        let mut code_of = |bits: u32, is_half: bool| {
-            let key = key_bits_to_f32(bits, is_half);
+        let mut code_of = |bits: u32, is_f16: bool| {
+            let key = key_bits_to_f32(bits, is_f16);
             has_nan |= key.is_nan();
-            code.encode(key)
+            encoder.encode(key)
         };
-        // A loop for each type, so that none has a branch for each key.
+        // Each key type gets its own copy of the loop, which avoids a branch per key.
         if has_f16_keys::<K>(&row.params()) {
             self.count_and_store_codes(|bits| code_of(bits, true));
         } else {
             self.count_and_store_codes(|bits| code_of(bits, false));
         }
-        let nans = row.memory().nan_thread_count;
+        let nan_count = row.memory().nan_thread_count;
         if has_nan {
-            nans.add(0, 1);
+            nan_count.add(0, 1);
         }
         block::sync();
-        nans.load(0) != 0
+        nan_count.load(0) != 0
     }
 
+    /// Finishes the pass with an [`IntegerEncoder`], and ends with a block barrier.
+    ///
     /// # Safety
     ///
-    /// As for [`count_floats`](Self::count_floats).
+    /// All threads of the block must call this together, and a block barrier must have followed
+    /// [`Self::begin`].
     #[inline(always)]
-    pub(super) unsafe fn count_integers(self, code: IntegerEncoder) {
+    pub(super) unsafe fn count_integers(self, encoder: IntegerEncoder) {
         begin_stage!("count again");
         let order = &self.row.params().order;
-        self.count_and_store_codes(|bits| code.encode(to_ordered_key::<K>(order, bits)));
+        self.count_and_store_codes(|bits| encoder.encode(to_ordered_key::<K>(order, bits)));
         block::sync();
     }
 
-    /// Counts and keeps the codes of this thread's keys. `code_of` gets a key in the highest bits of a word.
+    /// Counts and stores the codes of this thread's keys. `code_of` receives a key in the highest bits of a
+    /// word.
     #[inline(always)]
     fn count_and_store_codes(mut self, mut code_of: impl FnMut(u32) -> u32) {
         let memory = self.row.memory();
-        let mut counted = |bits| {
+        let mut encode_and_count = |bits| {
             let code = code_of(bits);
             memory.histogram.add(code, 1);
             code
         };
         if self.edge_position < self.row.end {
-            memory.codes.store(self.edge_position, counted(self.edge_key) as u8);
+            memory.codes.store(self.edge_position, encode_and_count(self.edge_key) as u8);
         }
         let end = self.row.whole_vectors().end;
         if self.first_vector >= end {
@@ -123,14 +137,14 @@ impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, 
         }
         loop {
             let codes = memory.codes.slice(self.first_vector * Self::KEYS_PER_VECTOR, u32::MAX);
-            for nth in 0..AT_ONCE {
-                let vector = nth as u32 * THREADS;
-                if nth > 0 && vector >= end - self.first_vector {
+            for i in 0..VECTORS_IN_FLIGHT {
+                let vector = i as u32 * THREADS;
+                if i > 0 && vector >= end - self.first_vector {
                     break;
                 }
-                let mut four_codes = |from: usize| {
-                    let [a, b, c, d] =
-                        [0, 1, 2, 3].map(|key| counted(key_bits_in_vector::<K>(self.batch[nth], from + key)));
+                let mut four_codes = |first_key: usize| {
+                    let [a, b, c, d] = [0, 1, 2, 3]
+                        .map(|j| encode_and_count(key_bits_in_vector::<K>(self.batch[i], first_key + j)));
                     a + (b << 8) + (c << 16) + (d << 24)
                 };
                 if K::BYTES == 4 {
@@ -141,7 +155,7 @@ impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, 
                         .store(vector, u64::from(four_codes(0)) | u64::from(four_codes(4)) << 32);
                 }
             }
-            self.first_vector += AT_ONCE as u32 * THREADS;
+            self.first_vector += VECTORS_IN_FLIGHT as u32 * THREADS;
             if self.first_vector >= end {
                 return;
             }
@@ -149,18 +163,19 @@ impl<'r, K: Key, const THREADS: u32, const AT_ONCE: usize> PrefillCountPass<'r, 
         }
     }
 
-    /// Starts the loads of those vectors of the batch that the row has.
+    /// Issues the loads for the batch that starts at `first_vector`, except for vectors past the end of the
+    /// row.
     #[inline(always)]
     fn load_batch(&mut self) {
         let keys = self.row.keys.slice((self.first_vector * Self::KEYS_PER_VECTOR).into(), u64::MAX);
-        let left = self.row.whole_vectors().end.saturating_sub(self.first_vector);
-        for nth in 0..AT_ONCE {
-            let vector = nth as u32 * THREADS;
+        let remaining_vectors = self.row.whole_vectors().end.saturating_sub(self.first_vector);
+        for i in 0..VECTORS_IN_FLIGHT {
+            let vector = i as u32 * THREADS;
             keys.reload16_if_below(
                 (vector * Self::KEYS_PER_VECTOR).into(),
                 vector,
-                left,
-                &mut self.batch[nth],
+                remaining_vectors,
+                &mut self.batch[i],
             );
         }
     }

@@ -1,4 +1,5 @@
-//! The list of the selected keys' indices, in ascending order. From it adjacent threads write adjacent items.
+//! Builds the list of the selected keys' indices in shared memory, in ascending order. With this list,
+//! adjacent threads can write adjacent output items, so the stores are coalesced.
 
 use super::row::PrefillRow;
 use crate::arch::compare::highest_bit;
@@ -10,75 +11,81 @@ use cluster_topk_abi::policy::PrefillMemory;
 
 const CHUNK_KEYS: u32 = PrefillMemory::KEYS_PER_CHUNK;
 
-/// If more than one key in so many is selected, it is faster to test every bit than to search for those that
-/// are set.
+/// If more than one in this many keys is selected, testing every bit of the bitmap is faster than searching
+/// for the set bits.
 const DENSE_SELECTION_RATIO: u32 = 6;
 
-/// Lists the keys of the bitmap.
+/// Converts the bitmap of the selected keys to the index list. Ends with a block barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, once the bitmap is complete.
+/// All threads of the block must call this together, after the bitmap is complete.
 #[inline(always)]
 pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     begin_stage!("list");
     let memory = row.memory();
-    let own: u32 = row.thread_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
-    // A GPU finds the highest bit faster than the lowest, so each thread fills its part from the end.
-    let mut listed =
-        memory.index_list.slice(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, own) + own, 0);
+    let thread_count: u32 = row.thread_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
+    // A GPU finds the highest set bit faster than the lowest, so each thread fills its part of the list
+    // backwards.
+    let mut list = memory
+        .index_list
+        .slice(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, thread_count) + thread_count, 0);
     let is_dense = DENSE_SELECTION_RATIO * row.k > row.end;
     for chunk in row.thread_chunks().rev() {
         let bits = memory.bitmap.load(chunk);
-        let first = (CHUNK_KEYS * chunk).wrapping_sub(row.start);
+        let first_index = (CHUNK_KEYS * chunk).wrapping_sub(row.start);
         if bits == u32::MAX {
-            prepend_full_chunk(&mut listed, first);
+            prepend_full_chunk(&mut list, first_index);
         } else if is_dense && bits != 0 {
-            prepend_dense_chunk(&mut listed, first, bits);
+            prepend_dense_chunk(&mut list, first_index, bits);
         } else {
-            prepend_sparse_chunk(&mut listed, first, bits);
+            prepend_sparse_chunk(&mut list, first_index, bits);
         }
     }
     block::sync();
 }
 
-/// Lists a whole chunk, whose first position has index `first`. Where the best keys lie side by side, the
-/// parts of all lanes begin in the same bank of shared memory. So each lane begins with another key.
+/// Prepends all 32 indices of a chunk, starting at `first_index`, to `list`.
+///
+/// If a long run of keys is selected, the lanes' parts of the list all start in the same bank of shared
+/// memory. To avoid bank conflicts, each lane starts at a different key of its chunk.
 #[inline(always)]
-fn prepend_full_chunk(listed: &mut Shared<u16>, first: u32) {
-    // So that nothing is computed ahead for rows without such a chunk.
-    let (lane, first) = (opaque(thread::lane()), opaque(first));
+fn prepend_full_chunk(list: &mut Shared<u16>, first_index: u32) {
+    // `opaque` keeps the compiler from hoisting this work, which would slow down rows without a full chunk.
+    let (lane, first_index) = (opaque(thread::lane()), opaque(first_index));
     for step in 0..CHUNK_KEYS {
         let bit = (step + 2 * lane) % CHUNK_KEYS;
-        listed.store(bit.wrapping_sub(CHUNK_KEYS), (first + bit) as u16);
+        list.store(bit.wrapping_sub(CHUNK_KEYS), (first_index + bit) as u16);
     }
-    // The address moves only now. If it moves before the loop, ptxas can give a store a wrong address.
-    *listed = listed.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
+    // Move the handle only after the loop. If it moves before the loop, ptxas can give a store a wrong
+    // address.
+    *list = list.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
 }
 
-/// Lists those keys of a chunk whose `bits` are set, by a test of each.
+/// Prepends the indices of the chunk's set `bits` to `list`, by testing each of the 32 bits.
 #[inline(always)]
-fn prepend_dense_chunk(listed: &mut Shared<u16>, first: u32, bits: u32) {
+fn prepend_dense_chunk(list: &mut Shared<u16>, first_index: u32, bits: u32) {
     for bit in (0..CHUNK_KEYS).rev() {
-        listed.prepend_if(bits & 1 << bit, first.wrapping_add(bit));
+        list.prepend_if(bits & 1 << bit, first_index.wrapping_add(bit));
     }
 }
 
-/// The same by a search for each.
+/// Prepends the indices of the chunk's set `bits` to `list`, by repeatedly finding the highest set bit.
 #[inline(always)]
-fn prepend_sparse_chunk(listed: &mut Shared<u16>, first: u32, mut bits: u32) {
+fn prepend_sparse_chunk(list: &mut Shared<u16>, first_index: u32, mut bits: u32) {
     while bits != 0 {
         let bit = highest_bit(bits);
-        listed.prepend_if(1, first.wrapping_add(bit));
+        list.prepend_if(1, first_index.wrapping_add(bit));
         bits ^= 1u32.unbounded_shl(bit);
     }
 }
 
-/// Lists all keys of a row that has no more than `k`, or none if `k` is 0.
+/// Builds the index list for a row that needs no selection: all indices if the row has at most `k` keys, and
+/// none if `k` is 0. Ends with a block barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together.
+/// All threads of the block must call this together.
 #[inline(always)]
 pub(super) unsafe fn build_from_first_keys<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     let list = row.memory().index_list;

@@ -1,4 +1,4 @@
-//! The regions of a block's shared memory. [`PrefillMemory`] says what each holds.
+//! The arrays in a block's shared memory. [`PrefillMemory`] defines their layout.
 
 use super::row::PrefillRow;
 use crate::arch::shared::Shared;
@@ -6,18 +6,27 @@ use crate::primitives::block_scan_scratch_words;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::policy::PrefillMemory;
 
-/// Handles to all of them.
+/// Handles to the arrays in a block's shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct PrefillSharedMemory {
+    /// The number of keys with each code.
     pub(super) histogram: Shared<u32>,
+    /// A counter of the splitter's keys, used while they are collected for ranking or sampled.
     pub(super) collected_count: Shared<u32>,
+    /// The number of threads that have seen a NaN.
     pub(super) nan_thread_count: Shared<u32>,
+    /// The scale and the offset of the first pass's encoder, which warp 0 publishes here.
     pub(super) float_encoder: Shared<u64>,
     pub(super) scan_scratch: Shared<u32>,
+    /// Ordered keys sampled from the splitter, from which the next pass chooses its buckets.
     pub(super) sample: Shared<u32>,
+    /// The splitter's keys while they are [ranked](super::rank).
     pub(super) splitter_items: Shared<u64>,
+    /// The code of each key, indexed by position.
     pub(super) codes: Shared<u8>,
+    /// One bit per position, which is set if the key is selected.
     pub(super) bitmap: Shared<u32>,
+    /// The indices of the selected keys, in ascending order.
     pub(super) index_list: Shared<u16>,
 }
 
@@ -31,9 +40,9 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
             )
         };
         let layout = self.params().memory;
-        let items = PrefillMemory::max_ranked_keys(THREADS) + PrefillMemory::ITEMS_PER_COMPARE_STEP;
-        // SAFETY: the launch has the bytes of this layout, which is for the longest row and the most items.
-        // Each step ends with a barrier if the next one reads what other threads have written.
+        let item_capacity = PrefillMemory::max_ranked_keys(THREADS) + PrefillMemory::ITEMS_PER_COMPARE_STEP;
+        // SAFETY: the launch provides the bytes of this layout, which is sized for the longest row and the
+        // largest k. Each step ends with a barrier if the next step reads what other threads have written.
         unsafe {
             PrefillSharedMemory {
                 histogram: Shared::carve(PrefillMemory::HISTOGRAM_OFFSET, PrefillMemory::BUCKETS),
@@ -45,7 +54,7 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
                     block_scan_scratch_words(THREADS),
                 ),
                 sample: Shared::carve(PrefillMemory::SAMPLE_OFFSET, PrefillMemory::MAX_SAMPLED_KEYS),
-                splitter_items: Shared::carve(PrefillMemory::RANKED_ITEMS_OFFSET, items),
+                splitter_items: Shared::carve(PrefillMemory::RANKED_ITEMS_OFFSET, item_capacity),
                 codes: Shared::carve(layout.codes, PrefillMemory::KEYS_PER_CHUNK * self.chunk_count()),
                 bitmap: Shared::carve(layout.bitmap, self.chunk_count()),
                 index_list: Shared::carve(layout.list, self.selected_count()),

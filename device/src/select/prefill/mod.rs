@@ -16,9 +16,10 @@
 //! | convert the bitmap to indices, which come out in ascending order | [`list`] |
 //! | translate the indices and write them | [`output`] |
 //!
-//! If the row has a NaN, or the splitter is *crowded* (it has too many keys to rank), further passes
-//! [`narrow`] the splitter. If it is still crowded after that, its keys are [`ties`]. The kernel therefore
-//! needs no fallback, and its result is the same under every contract.
+//! If the row has a NaN, or the splitter is *overfull* (it has too many keys to rank), further passes
+//! [`narrow`] the splitter. If it is still overfull after that, all of its keys are equal, and [`ties`]
+//! selects among them by index. The kernel therefore needs no fallback, and its result is the same under
+//! every contract.
 //!
 //! If the keys change while the kernel runs, the result is arbitrary. But a pass counts exactly the codes
 //! that it stores, so the bitmap always has `k` bits set, and no access is out of bounds.
@@ -43,18 +44,21 @@ use count::PrefillCountPass;
 use row::PrefillRow;
 use splitter::PrefillSplitter;
 
-/// Selects from the row of this block. Each thread has `AT_ONCE` vectors of keys in flight.
+/// The body of the kernel. Each block selects the k best keys of one row. While it reads the row, each thread
+/// has `VECTORS_IN_FLIGHT` 16-byte loads in flight.
 ///
 /// # Safety
 ///
-/// Launched as the planner says: with a block of `THREADS` threads for each row, and the shared memory of
-/// [`PrefillParams::memory`]. The parameter describes live device memory.
+/// The launch must have one block of `THREADS` threads per row, and the dynamic shared memory that
+/// [`PrefillParams::memory`] describes. `parameter` must describe live device memory.
 #[inline(always)]
-pub unsafe fn run<K: Key, const THREADS: u32, const AT_ONCE: usize>(parameter: Parameter<PrefillParams>) {
+pub unsafe fn run<K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>(
+    parameter: Parameter<PrefillParams>,
+) {
     let row = &PrefillRow::<K, THREADS>::for_block(parameter);
     output::prefetch_page_table(row);
     if row.needs_selection() {
-        let pass = PrefillCountPass::<K, THREADS, AT_ONCE>::begin(row);
+        let pass = PrefillCountPass::<K, THREADS, VECTORS_IN_FLIGHT>::begin(row);
         let has_nan = pass.count_floats(FloatEncoder::from_sample(row));
         let mut splitter = PrefillSplitter::find(row);
         if has_nan || splitter.is_overfull(THREADS) {

@@ -1,8 +1,10 @@
-//! Further passes, with codes of ordered keys, for a row with a NaN or a crowded splitter.
+//! Further counting passes for a row that has a NaN or an overfull splitter. These passes compute the codes
+//! from ordered keys, using an [`IntegerEncoder`].
 //!
-//! The first of them spread their buckets over a sample of the splitter's keys. One pass then decides nearly
-//! every row, also where most keys are masked or equal. If samples mislead, the next passes divide the range
-//! that is known to hold the k-th key, each by 64 or more.
+//! The first of these passes spread their buckets over the range of a sample of the splitter's keys. One such
+//! pass is enough for nearly every row, even if most keys are masked or equal. If the samples are misleading,
+//! later passes subdivide the range that is known to contain the k-th key. Each of them shrinks that range by
+//! a factor of at least 64.
 
 use super::chunk;
 use super::code::{IntegerEncoder, PrefillKeyRange, to_ordered_key};
@@ -15,48 +17,59 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::PrefillMemory;
 
-/// The passes that follow a sample.
+/// The maximum number of passes that choose their buckets from a sample. Later passes use the known range.
 const MAX_SAMPLED_PASSES: u32 = 2;
 
-/// The vectors of a thread that are in flight together. With more, these passes would spill registers.
+/// The number of 16-byte loads that each thread has in flight. With more, these passes would spill registers.
 const VECTORS_IN_FLIGHT: usize = 2;
 
-/// Returns a splitter that is not crowded, or whose keys are equal.
+/// Repeats the counting pass with finer buckets, until the splitter is not overfull or all of its keys are
+/// equal, and returns that splitter. It also stops if it detects that the keys have changed.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with the splitter of the first pass.
+/// All threads of the block must call this together, with the splitter that the first pass found.
 #[inline(always)]
 pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
     mut splitter: PrefillSplitter,
 ) -> PrefillSplitter {
-    let mut known = PrefillKeyRange { min: 0, max: u32::MAX >> PrefillRow::<K, THREADS>::UNUSED_BITS };
+    let mut known_range = PrefillKeyRange { min: 0, max: u32::MAX >> PrefillRow::<K, THREADS>::UNUSED_BITS };
     let mut passes = 0;
     loop {
-        let sampled = take_sample(row, splitter);
+        let sample_size = take_sample(row, splitter);
         block::sync();
         let pass = PrefillCountPass::<K, THREADS, VECTORS_IN_FLIGHT>::begin(row);
-        let guess = sample_range(row, sampled);
-        let code = IntegerEncoder::centered_on(if passes < MAX_SAMPLED_PASSES { guess } else { known });
+        let sampled_range = sample_range(row, sample_size);
+        let encoder = IntegerEncoder::centered_on(if passes < MAX_SAMPLED_PASSES {
+            sampled_range
+        } else {
+            known_range
+        });
         block::sync();
-        pass.count_integers(code);
+        pass.count_integers(encoder);
         splitter = PrefillSplitter::find(row);
         passes += 1;
 
-        let keys = code.key_range(splitter.code);
-        known = PrefillKeyRange { min: known.min.max(keys.min), max: known.max.min(keys.max) };
-        let are_ties = keys.min == keys.max;
-        let have_keys_changed = known.min > known.max;
-        // One exit, so that the assembler abandons no convergence barrier.
-        if !splitter.is_overfull(THREADS) | are_ties | have_keys_changed {
+        let splitter_range = encoder.key_range(splitter.code);
+        known_range = PrefillKeyRange {
+            min: known_range.min.max(splitter_range.min),
+            max: known_range.max.min(splitter_range.max),
+        };
+        let are_all_equal = splitter_range.min == splitter_range.max;
+        let have_keys_changed = known_range.min > known_range.max;
+        // The loop has a single exit, with `|` instead of `||`, so that ptxas does not abandon a convergence
+        // barrier. See "Abandoned barriers" in docs/maintainers/device-code.md.
+        if !splitter.is_overfull(THREADS) | are_all_equal | have_keys_changed {
             return splitter;
         }
     }
 }
 
-/// Numbers the splitter's keys in any order, and leaves one in the sample for each multiple of a step.
-/// Returns how many these are.
+/// Stores a sample of the splitter's ordered keys in shared memory, and returns the size of the sample.
+///
+/// The splitter's keys are numbered in an arbitrary order, and one key is sampled for each number that is a
+/// multiple of a fixed step.
 #[inline(always)]
 fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) -> u32 {
     begin_stage!("sample again");
@@ -64,37 +77,38 @@ fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitte
     let step = splitter.key_count.div_ceil(PrefillMemory::MAX_SAMPLED_KEYS).next_power_of_two();
     let multiples_below = |number: u32| (number + step - 1) >> highest_bit(step);
     for chunk in strided(thread::index(), row.chunk_count(), THREADS) {
-        let mut within = chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter;
-        let first = memory.collected_count.fetch_add(0, within.count_ones());
-        // The chunk has no more multiples than keys, so any of these can stand for each.
-        for place in multiples_below(first)..multiples_below(first + within.count_ones()) {
-            let bit = highest_bit(within);
+        let mut in_splitter = chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter;
+        let first_number = memory.collected_count.fetch_add(0, in_splitter.count_ones());
+        // Each multiple among this chunk's numbers gives one slot of the sample. There are at most as many
+        // multiples as keys, and it does not matter which of the chunk's keys fills which slot.
+        for slot in multiples_below(first_number)..multiples_below(first_number + in_splitter.count_ones()) {
+            let bit = highest_bit(in_splitter);
             let key = row.load_key_bits(PrefillMemory::KEYS_PER_CHUNK * chunk + bit);
-            memory.sample.store(place, to_ordered_key::<K>(&row.params().order, key));
-            within ^= 1u32.unbounded_shl(bit);
+            memory.sample.store(slot, to_ordered_key::<K>(&row.params().order, key));
+            in_splitter ^= 1u32.unbounded_shl(bit);
         }
     }
     multiples_below(splitter.key_count)
 }
 
-/// From the least to the greatest of so many `sampled` keys. But if most of them are equal, the range is that
-/// key alone: it then gets a bucket of its own.
+/// Returns the range from the smallest to the largest sampled key. If more than half of the sample equals its
+/// middle entry, the range contains only that key, which then gets a bucket to itself.
 ///
 /// # Safety
 ///
-/// All lanes of a warp call it together.
+/// All lanes of a warp must call this together.
 #[inline(always)]
 unsafe fn sample_range<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
-    sampled: u32,
+    sample_size: u32,
 ) -> PrefillKeyRange {
-    let is_sampled = thread::lane() < sampled;
-    let middle = row.memory().sample.load(sampled / 2);
-    let own = row.memory().sample.load_if_below(thread::lane(), thread::lane(), sampled, middle);
-    let equal = warp::ballot(warp::FULL_MASK, is_sampled & (own == middle)).count_ones();
-    let own = if 2 * equal > sampled { middle } else { own };
+    let is_sampled = thread::lane() < sample_size;
+    let middle = row.memory().sample.load(sample_size / 2);
+    let lane_key = row.memory().sample.load_if_below(thread::lane(), thread::lane(), sample_size, middle);
+    let equal_count = warp::ballot(warp::FULL_MASK, is_sampled & (lane_key == middle)).count_ones();
+    let lane_key = if 2 * equal_count > sample_size { middle } else { lane_key };
     PrefillKeyRange {
-        min: warp::reduce_min(warp::FULL_MASK, own),
-        max: warp::reduce_max(warp::FULL_MASK, own),
+        min: warp::reduce_min(warp::FULL_MASK, lane_key),
+        max: warp::reduce_max(warp::FULL_MASK, lane_key),
     }
 }

@@ -1,4 +1,4 @@
-//! Writes the listed items, and the fill behind them, to each output of the call in turn.
+//! Writes the items in the index list to each output of the call in turn, followed by any padding.
 
 use super::row::{self, PrefillRow};
 use crate::arch::global::Global;
@@ -11,24 +11,25 @@ use crate::primitives::scalars::ScalarReader;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, IndexMapForm, PrefillIndexMap, PrefillParams, ValueKind};
 
-/// The items of a thread whose loads are in flight together.
+/// The number of items for which each thread has loads in flight at once.
 const ITEMS_IN_FLIGHT: usize = 4;
 
-/// Asks for the first entries of the row's page table, so that they are in a cache when the items are known.
+/// Prefetches the first entries of the row's page table, so that they are cached by the time the selected
+/// indices are translated. Does nothing unless the index map has the form [`IndexMapForm::PageTable`].
 #[inline(always)]
 pub(super) fn prefetch_page_table<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     let params = &row.params();
     if params.map.form != IndexMapForm::PageTable {
         return;
     }
-    // SAFETY: this handle loads nothing.
+    // SAFETY: the reader is only asked for the size of its entries, and loads nothing.
     let page = unsafe { ScalarReader::new(params.map.entries) }.scalars_per_sector() * thread::index();
     if row.len() > 0 && page <= page_of(&params.map, row.len() - 1) {
         page_translation(params, row.map_entry_low).entries.prefetch(page);
     }
 }
 
-/// All threads of the block, once the list is complete.
+/// Writes all outputs of the row. Every thread of the block must call this, after the index list is complete.
 #[inline(always)]
 pub(super) fn write<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     begin_stage!("write");
@@ -46,20 +47,21 @@ pub(super) fn write<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
         fill_padding(row, out, call.fill_key);
     }
     if call.options.item_counts != 0 && thread::index() == 0 {
-        // SAFETY: the host checked that the output holds a number for each row.
+        // SAFETY: the host has checked that `item_counts` has one element per row.
         let counts = unsafe { Global::new(call.options.item_counts, call.num_segments.into()) };
         counts.store(row::block_row_index(params).into(), row.selected_count());
     }
 }
 
-/// Writes the translated indices and the raw ones, whose type is `I`.
+/// Writes the indices as type `I`, translated by the call's index map. Also writes the untranslated indices
+/// if the call asks for them.
 #[inline(always)]
 fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THREADS>) {
     let params = &row.params();
     let PrefillParams { call, map, .. } = params;
     let out = output_row(params, call.values_out);
     if map.form == IndexMapForm::Offset {
-        // SAFETY: the host checked that there is an offset for each row.
+        // SAFETY: the host has checked that there is one offset per row.
         let offsets = unsafe { ScalarReader::new(map.row_values) };
         let upper_half =
             if I::BYTES == 8 { offsets.load_upper_half_if(row::block_row_index(params), true) } else { 0 };
@@ -74,7 +76,8 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THRE
             I::truncate(if I::BYTES == 8 {
                 pages.translate_u64(pages.entries.load_halves_if(page, true), index - page * pages.page_size)
             } else {
-                // The index itself lies so many pages further, which spares a multiplication.
+                // entry * page_size + index % page_size equals (entry - page) * page_size + index, which
+                // takes one multiplication fewer.
                 pages
                     .translate_u32(pages.entries.load_lower_half_if(page, true).wrapping_sub(page), index)
                     .into()
@@ -93,36 +96,43 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THRE
     }
 }
 
-/// The page of an index below 2^16. The reciprocal is too small by at most 2^−32, which the 1 makes up for.
+/// Returns `index / page_size` for an index below 2^16. The fixed-point reciprocal is too small by at most
+/// 2^−32, and adding 1 to the index compensates for that.
 #[inline(always)]
 fn page_of(map: &PrefillIndexMap, index: u32) -> u32 {
     multiply_high(index + 1, map.page_size_reciprocal)
 }
 
-/// The pages of this block's row, in a call whose map has the form [`IndexMapForm::PageTable`].
+/// Returns the page translation for this block's row. The call's index map must have the form
+/// [`IndexMapForm::PageTable`], and `map_entry_low` is [`PrefillRow::map_entry_low`].
 #[inline(always)]
-fn page_translation(params: &PrefillParams, map_word: u32) -> PageTranslation {
+fn page_translation(params: &PrefillParams, map_entry_low: u32) -> PageTranslation {
     let table = &params.call.options.index_map.pages;
-    // SAFETY: the host checked that a row map has a number for each row, and that the buffer holds all rows
-    // of the table. In this form there is one, and each has an entry for every key of the longest segment.
-    let (row_map, all) =
+    // SAFETY: the host has checked that a row map has one element per row, and that the buffer holds all rows
+    // of the page table. With this form, the table has at least one row, and each row covers the longest
+    // segment.
+    let (row_map, all_entries) =
         unsafe { (ScalarReader::new(params.map.row_values), ScalarReader::in_memory(params.map.entries)) };
-    let number = row::block_row_index(params);
-    let wanted = if row_map.is_in_memory() { map_word } else { number };
-    let table_row = row_map.table_row(number, wanted, table.rows.count as u32 - 1);
-    PageTranslation { entries: all.skip(u64::from(table_row) * table.rows.pitch), page_size: table.page_size }
+    let row_index = row::block_row_index(params);
+    let table_row_low = if row_map.is_in_memory() { map_entry_low } else { row_index };
+    let table_row = row_map.table_row(row_index, table_row_low, table.rows.count as u32 - 1);
+    PageTranslation {
+        entries: all_entries.skip(u64::from(table_row) * table.rows.pitch),
+        page_size: table.page_size,
+    }
 }
 
-/// This block's row of the output at `address`.
+/// Returns this block's row of the output buffer that starts at `address`.
 #[inline(always)]
 fn output_row<T: Scalar>(params: &PrefillParams, address: u64) -> Global<T> {
     let pitch = params.call.output_pitch;
-    // SAFETY: the host checked that every row lies within each output.
-    let all = unsafe { Global::new(address, u64::MAX) };
-    all.slice(u64::from(row::block_row_index(params)) * pitch, u64::MAX)
+    // SAFETY: the host has checked that each output buffer is large enough for all rows.
+    let buffer = unsafe { Global::new(address, u64::MAX) };
+    buffer.slice(u64::from(row::block_row_index(params)) * pitch, u64::MAX)
 }
 
-/// Writes the value of each listed index, `BATCH` at a time.
+/// Writes `value_of(index)` to `out` for each index in the index list. A thread computes `BATCH` values
+/// before it stores any, so that their loads overlap.
 #[inline(always)]
 fn write_items<K: Key, const THREADS: u32, T: Scalar, const BATCH: usize>(
     row: &PrefillRow<K, THREADS>,
@@ -132,27 +142,27 @@ fn write_items<K: Key, const THREADS: u32, T: Scalar, const BATCH: usize>(
     let list = row.memory().index_list;
     let count = row.selected_count();
     let step = BATCH as u32 * THREADS;
-    let in_batches = if BATCH == 1 { 0 } else { count - count % step };
-    for first in strided(thread::index(), in_batches, step) {
-        let (list, out) = (list.slice(first, step), out.slice(first.into(), step.into()));
-        let values: [T; BATCH] = core::array::from_fn(|nth| value_of(list.load(nth as u32 * THREADS).into()));
-        (0..BATCH).for_each(|nth| out.store((nth as u32 * THREADS).into(), values[nth]));
+    let batched_count = if BATCH == 1 { 0 } else { count - count % step };
+    for first_slot in strided(thread::index(), batched_count, step) {
+        let (list, out) = (list.slice(first_slot, step), out.slice(first_slot.into(), step.into()));
+        let values: [T; BATCH] = core::array::from_fn(|i| value_of(list.load(i as u32 * THREADS).into()));
+        (0..BATCH).for_each(|i| out.store((i as u32 * THREADS).into(), values[i]));
     }
-    for nth in strided(in_batches + thread::index(), count, THREADS) {
-        out.store(nth.into(), value_of(list.load(nth).into()));
+    for slot in strided(batched_count + thread::index(), count, THREADS) {
+        out.store(slot.into(), value_of(list.load(slot).into()));
     }
 }
 
-/// Fills the row behind its items with the low bits of `bits`, if the call asks for that.
+/// Fills the output row after the selected items with the low bits of `bits`, if the call asks for padding.
 #[inline(always)]
 fn fill_padding<K: Key, const THREADS: u32, T: Scalar>(
     row: &PrefillRow<K, THREADS>,
     out: Global<T>,
     bits: u64,
 ) {
-    let mut nth = u64::from(row.selected_count() + thread::index());
-    while nth < row.params().fill_len {
-        out.store(nth, T::truncate(bits));
-        nth += u64::from(THREADS);
+    let mut slot = u64::from(row.selected_count() + thread::index());
+    while slot < row.params().fill_len {
+        out.store(slot, T::truncate(bits));
+        slot += u64::from(THREADS);
     }
 }

@@ -1,7 +1,9 @@
-//! The usual end of a selection: the splitter has few keys, and each is compared with all others.
+//! Finishes the selection in the typical case, where the splitter has few keys. Each of these keys is ranked
+//! by comparing it with all the others.
 //!
-//! An *item* is a word of 64 bits: an ordered key, and behind it a [preference](crate::primitives::ties). No
-//! two are equal, and the least is the best.
+//! Here an *item* is a 64-bit word, with an ordered key in the high half and a
+//! [tie-break preference](crate::primitives::ties) in the low half. No two items are equal, and the smallest
+//! item is the best.
 
 use super::chunk::{self, ChunkMasks};
 use super::code::to_ordered_key;
@@ -18,11 +20,13 @@ use cluster_topk_abi::policy::PrefillMemory;
 const CHUNK_KEYS: u32 = PrefillMemory::KEYS_PER_CHUNK;
 const ITEMS_PER_STEP: u32 = PrefillMemory::ITEMS_PER_COMPARE_STEP;
 
-/// Fills the bitmap with the keys that are better than the splitter, and with the best of its own.
+/// Fills the bitmap with the keys that are better than the splitter, and with the best
+/// `splitter.selected_count` keys of the splitter. Ends with a block barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with the splitter of the last pass, which is not crowded.
+/// All threads of the block must call this together, with the splitter that the latest pass found. The
+/// splitter must not be overfull.
 #[inline(always)]
 pub(super) unsafe fn select_by_ranking<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -36,7 +40,8 @@ pub(super) unsafe fn select_by_ranking<K: Key, const THREADS: u32>(
     block::sync();
 }
 
-/// Marks the better keys, and leaves the positions of the splitter's in the place of their items.
+/// Initialises the bitmap with the keys that are better than the splitter. Also stores the position of each
+/// of the splitter's keys in a slot of `splitter_items`.
 #[inline(always)]
 fn collect_splitter_positions<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -50,53 +55,55 @@ fn collect_splitter_positions<K: Key, const THREADS: u32>(
         if in_splitter == 0 {
             continue;
         }
-        let mut place = memory.collected_count.fetch_add(0, in_splitter.count_ones());
+        let mut slot = memory.collected_count.fetch_add(0, in_splitter.count_ones());
         while in_splitter != 0 {
             let bit = highest_bit(in_splitter);
-            memory.splitter_items.cast::<u32>().store(2 * place, CHUNK_KEYS * chunk + bit);
+            memory.splitter_items.cast::<u32>().store(2 * slot, CHUNK_KEYS * chunk + bit);
             in_splitter ^= 1u32.unbounded_shl(bit);
-            place += 1;
+            slot += 1;
         }
     }
 }
 
-/// Loads the keys at these positions, all at once. The padding behind their items is worse than any.
+/// Replaces each position in `splitter_items` with the item for the key at that position. This is a separate
+/// step so that all loads are in flight at once. The array is padded with items that are worse than any key.
 #[inline(always)]
 fn load_splitter_items<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) {
     begin_stage!("rank");
     let items = row.memory().splitter_items;
-    for place in strided(thread::index(), splitter.key_count + ITEMS_PER_STEP - 1, THREADS) {
+    for slot in strided(thread::index(), splitter.key_count + ITEMS_PER_STEP - 1, THREADS) {
         let mut item = u64::MAX;
-        if place < splitter.key_count {
-            let position = items.cast::<u32>().load(2 * place);
+        if slot < splitter.key_count {
+            let position = items.cast::<u32>().load(2 * slot);
             let key = to_ordered_key::<K>(&row.params().order, row.load_key_bits(position));
             item = u64::from(key) << 32 | u64::from(position ^ preference_mask(row));
         }
-        items.store(place, item);
+        items.store(slot, item);
     }
 }
 
+/// Ranks each of the splitter's items, and sets the bitmap's bit for those that are selected.
 #[inline(always)]
 fn flag_best_items<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) {
     let memory = row.memory();
-    for place in strided(thread::index(), splitter.key_count, THREADS) {
-        let own = memory.splitter_items.load(place);
-        let mut ahead = 0;
-        for first in strided(0, splitter.key_count, ITEMS_PER_STEP) {
-            for half in 0..ITEMS_PER_STEP / 2 {
-                let pair = memory.splitter_items.load16(first + 2 * half);
-                ahead = count_if_less(ahead, pair.get(0), own);
-                ahead = count_if_less(ahead, pair.get(1), own);
+    for slot in strided(thread::index(), splitter.key_count, THREADS) {
+        let item = memory.splitter_items.load(slot);
+        let mut rank = 0;
+        for first_slot in strided(0, splitter.key_count, ITEMS_PER_STEP) {
+            for pair_index in 0..ITEMS_PER_STEP / 2 {
+                let pair = memory.splitter_items.load16(first_slot + 2 * pair_index);
+                rank = count_if_less(rank, pair.get(0), item);
+                rank = count_if_less(rank, pair.get(1), item);
             }
         }
-        if ahead < splitter.selected_count {
-            let position = own as u32 ^ preference_mask(row);
+        if rank < splitter.selected_count {
+            let position = item as u32 ^ preference_mask(row);
             memory.bitmap.add(position / CHUNK_KEYS, 1 << (position % CHUNK_KEYS));
         }
     }
 }
 
-/// What turns a position into a preference, and back.
+/// Returns the mask that, by XOR, converts a position to its tie-break preference and back.
 #[inline(always)]
 fn preference_mask<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) -> u32 {
     TiePreference::xor_mask(row.params().call.flags.contains(Flags::PREFER_LARGER_INDEX))

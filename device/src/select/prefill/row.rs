@@ -1,4 +1,8 @@
-//! A row, as all threads of its block see it. It is read in [vectors](crate::primitives::vectors).
+//! The row that a block works on.
+//!
+//! The row is read in aligned 16-byte [vectors](crate::primitives::vectors). A key's *position* counts from
+//! the start of the first vector, which may begin before the row. Its *index* counts from the row's first
+//! key.
 
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
@@ -10,46 +14,52 @@ use cluster_topk_abi::params::{Flags, PrefillParams};
 use cluster_topk_abi::policy::PrefillMemory;
 use core::ops::Range;
 
+/// The row that a block works on. All threads of the block hold the same value.
 pub(super) struct PrefillRow<K, const THREADS: u32> {
     parameter: Parameter<PrefillParams>,
-    /// The keys by their positions. Only those from `head` to `end` may be read.
+    /// The keys, indexed by position. Only the positions in `start..end` may be read.
     pub(super) keys: Global<K>,
+    /// The position of the row's first key, which is the key's offset within its aligned vector.
     pub(super) start: u32,
-    /// The position behind its last key.
+    /// The position just past the row's last key.
     pub(super) end: u32,
-    /// The items of its output row.
+    /// The number of keys to select. It may exceed the row's length.
     pub(super) k: u32,
-    /// The lower half of its number in the [map](PrefillParams::map): an offset, or a row of the page table.
+    /// The low 32 bits of this row's entry in the [index map](PrefillParams::map). The entry is either an
+    /// offset or the number of a row of the page table.
     pub(super) map_entry_low: u32,
 }
 
 impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
     pub(super) const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
 
+    /// Locates this block's row, which includes loading its start and length if they are in device memory.
+    ///
     /// # Safety
     ///
-    /// In a launch of [`run`](super::run), with its parameter.
+    /// The conditions of [`run`](super::run) apply, and `parameter` must be that kernel's parameter.
     #[inline(always)]
     pub(super) unsafe fn for_block(parameter: Parameter<PrefillParams>) -> Self {
         begin_stage!("row");
         let params = &parameter.get();
-        let number = block_row_index(params);
-        let map_entry_low = ScalarReader::new(params.map.row_values).load_lower_half_if(number, true);
-        let (first, len) = load_row_extent(params, number);
+        let row_index = block_row_index(params);
+        let map_entry_low = ScalarReader::new(params.map.row_values).load_lower_half_if(row_index, true);
+        let (first, len) = load_row_extent(params, row_index);
         let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
-        let head = head_len::<K>(address);
-        let end = head + len;
+        let start = head_len::<K>(address);
+        let end = start + len;
         Self {
             parameter,
             keys: keys_by_position(address, end.into()),
-            start: head,
+            start,
             end,
             k: params.rows.k,
             map_entry_low,
         }
     }
 
-    /// Each step reads the parameter anew, so that it takes no registers from the others.
+    /// Reads the kernel parameters. Each step reads them again, so that they occupy no registers during other
+    /// steps.
     #[inline(always)]
     pub(super) fn params(&self) -> PrefillParams {
         self.parameter.get()
@@ -65,72 +75,89 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
         self.k.min(self.len())
     }
 
-    /// Whether some of its keys are selected, and some are not.
+    /// Returns whether the row needs a search, which is not the case if all of its keys or none are selected.
     #[inline(always)]
     pub(super) fn needs_selection(&self) -> bool {
         0 < self.k && self.k < self.len()
     }
 
-    /// The vectors that lie wholly within it. If there are none, the range may be reversed.
+    /// Returns the numbers of the vectors that are entirely inside the row. If there are none, the range's
+    /// start may be greater than its end.
     #[inline(always)]
     pub(super) fn whole_vectors(&self) -> Range<u32> {
         u32::from(self.start != 0)..self.end / Self::KEYS_PER_VECTOR
     }
 
-    #[allow(clippy::manual_div_ceil, reason = "the sum cannot overflow, and takes fewer instructions")]
+    #[allow(
+        clippy::manual_div_ceil,
+        reason = "the sum cannot overflow, and `div_ceil` takes more instructions"
+    )]
     #[inline(always)]
     pub(super) fn chunk_count(&self) -> u32 {
         (self.end + PrefillMemory::KEYS_PER_CHUNK - 1) / PrefillMemory::KEYS_PER_CHUNK
     }
 
-    /// The adjacent chunks that this thread takes where their order matters.
-    #[allow(clippy::manual_div_ceil, reason = "the sum cannot overflow, and takes fewer instructions")]
+    /// Returns this thread's contiguous range of chunks, for the steps that must process the keys in index
+    /// order.
+    #[allow(
+        clippy::manual_div_ceil,
+        reason = "the sum cannot overflow, and `div_ceil` takes more instructions"
+    )]
     #[inline(always)]
     pub(super) fn thread_chunks(&self) -> Range<u32> {
-        let each = (self.chunk_count() + THREADS - 1) / THREADS;
-        let first = thread::index() * each;
-        first..(first + each).min(self.chunk_count())
+        let chunks_per_thread = (self.chunk_count() + THREADS - 1) / THREADS;
+        let first = thread::index() * chunks_per_thread;
+        first..(first + chunks_per_thread).min(self.chunk_count())
     }
 
-    /// The bits of the key at a position, in the highest ones of a word.
+    /// Loads the key at `position`, and returns it in the highest bits of a word.
     #[inline(always)]
     pub(super) fn load_key_bits(&self, position: u32) -> u32 {
         left_aligned_bits(self.keys.load(position.into()))
     }
 
-    /// Those of a word that a key leaves.
+    /// The number of bits in a 32-bit word that a key does not occupy.
     pub(super) const UNUSED_BITS: u32 = 32 - 8 * K::BYTES;
 }
 
-/// The number of this block's row. In a prefill the last rows are the longest, so they start first.
+/// Returns the index of this block's row. Blocks take the rows in reverse order, because the last rows of a
+/// prefill are the longest and should start first.
 #[inline(always)]
 pub(super) fn block_row_index(params: &PrefillParams) -> u32 {
     params.call.num_segments - 1 - thread::block_index()
 }
 
-/// The element of a row's first key, and its length, [sanitized](cluster_topk_abi::sanitize). Its length and
-/// its start are loaded together.
+/// Returns the offset of the row's first key in the key buffer, and the row's length after it has been
+/// [sanitized](cluster_topk_abi::sanitize). The loads of the start and of the length are in flight at once.
 ///
 /// # Safety
 ///
-/// The parameters describe live device memory, and have that row.
+/// `params` must describe live device memory, and `row_index` must be less than the number of rows.
 #[inline(always)]
-unsafe fn load_row_extent(params: &PrefillParams, number: u32) -> (u64, u32) {
+unsafe fn load_row_extent(params: &PrefillParams, row_index: u32) -> (u64, u32) {
     let PrefillParams { rows, call, .. } = params;
-    let (nth_length, keys_less) = rows.length_index_and_deficit(number, call.next_n);
+    let (length_index, length_deficit) = rows.length_index_and_deficit(row_index, call.next_n);
     let (starts, lengths) = (ScalarReader::new(rows.starts), ScalarReader::new(rows.lengths));
-    let are_ends = call.flags.contains(Flags::LENGTHS_ARE_ENDS);
-    let row = u64::from(number) * call.segment_stride;
+    let lengths_are_ends = call.flags.contains(Flags::LENGTHS_ARE_ENDS);
+    let row_offset = u64::from(row_index) * call.segment_stride;
     let (first, len) = if rows.has_wide_scalars != 0 {
-        let [start, len] = load_start_and_len([starts, lengths], number, (nth_length, keys_less), are_ends);
-        (row.saturating_add(start), len.min(u32::MAX.into()) as u32)
+        let [start, len] = load_start_and_len(
+            [starts, lengths],
+            row_index,
+            (length_index, length_deficit),
+            lengths_are_ends,
+        );
+        (row_offset.saturating_add(start), len.min(u32::MAX.into()) as u32)
     } else {
-        let length = lengths.load_lower_half_if(nth_length, true);
-        let start = starts.non_negative_word(starts.load_lower_half_if(number, true));
-        let in_front = if are_ends { start } else { 0 };
-        let len = lengths.non_negative_word(length).saturating_sub(keys_less).saturating_sub(in_front);
-        (row + u64::from(start), len)
+        let length = lengths.load_lower_half_if(length_index, true);
+        let start = starts.non_negative_word(starts.load_lower_half_if(row_index, true));
+        let keys_before_start = if lengths_are_ends { start } else { 0 };
+        let len = lengths
+            .non_negative_word(length)
+            .saturating_sub(length_deficit)
+            .saturating_sub(keys_before_start);
+        (row_offset + u64::from(start), len)
     };
-    let in_buffer = call.keys_len.saturating_sub(first).min(call.size.max as u64) as u32;
-    (first, len.min(in_buffer))
+    let max_len = call.keys_len.saturating_sub(first).min(call.size.max as u64) as u32;
+    (first, len.min(max_len))
 }

@@ -1,4 +1,4 @@
-//! The splitter: the bucket of the k-th key.
+//! Finds the *splitter*: the histogram bucket that contains the k-th key.
 
 use super::row::PrefillRow;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -7,22 +7,25 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::warp_inclusive_sum;
 use cluster_topk_abi::policy::PrefillMemory;
 
+/// The histogram bucket that contains the k-th key.
 #[derive(Clone, Copy)]
 pub(super) struct PrefillSplitter {
+    /// The number of the bucket, which is the code of all of its keys.
     pub(super) code: u32,
-    /// Its keys.
+    /// The number of keys in the bucket.
     pub(super) key_count: u32,
-    /// How many of them are selected: at least one.
+    /// The number of the bucket's keys that are selected. It is at least 1.
     pub(super) selected_count: u32,
 }
 
 impl PrefillSplitter {
-    /// Searches the counts in two steps: among the sums of eight adjacent buckets, and within one of these
-    /// groups. Each warp does that for itself, which spares a barrier.
+    /// Finds the splitter in the histogram. The search first picks a group of eight adjacent buckets, and
+    /// then a bucket within that group. Every warp runs the whole search itself, which saves a barrier.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together, after a pass over a row that [has a choice](PrefillRow::needs_selection).
+    /// All lanes of a warp must call this together, after a counting pass. [`PrefillRow::needs_selection`]
+    /// must be true.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) -> Self {
         begin_stage!("splitter");
@@ -32,33 +35,34 @@ impl PrefillSplitter {
 
         let [a, b, c, d] =
             counts.load16(BUCKETS_PER_LANE * lane).wrapping_add(counts.load16(BUCKETS_PER_LANE * lane + 4)).0;
-        let (group, wanted) = find_lane_with_rank(a + b + c + d, row.k);
-        // The search ends within the first eight lanes.
+        let (group, rank_in_group) = find_lane_with_rank(a + b + c + d, row.k);
+        // Lanes 8 to 31 repeat the counts of lanes 0 to 7, which is harmless because the key is among the
+        // first eight.
         let count = counts.load(BUCKETS_PER_LANE * group + lane % BUCKETS_PER_LANE);
-        let (nth, selected_count) = find_lane_with_rank(count, wanted);
+        let (bucket_in_group, selected_count) = find_lane_with_rank(count, rank_in_group);
         Self {
-            code: BUCKETS_PER_LANE * group + nth,
-            key_count: warp::shuffle(warp::FULL_MASK, count, nth),
+            code: BUCKETS_PER_LANE * group + bucket_in_group,
+            key_count: warp::shuffle(warp::FULL_MASK, count, bucket_in_group),
             selected_count,
         }
     }
 
-    /// Whether it has more keys than a block of so many threads ranks.
+    /// Returns whether the splitter has too many keys to be ranked by a block of `threads` threads.
     #[inline(always)]
     pub(super) fn is_overfull(self, threads: u32) -> bool {
         self.key_count > PrefillMemory::max_ranked_keys(threads)
     }
 }
 
-/// Each lane has a `count` of keys. Returns the lane with the key of this `rank` among all, and its rank
-/// there. Ranks count from 1.
+/// Finds the key with the given `rank`, where each lane has `count` keys, and the keys are ranked in lane
+/// order. Returns the lane that has this key, and the key's rank within that lane. Ranks start at 1.
 ///
 /// # Safety
 ///
-/// All lanes of a warp call it together, and there is such a key.
+/// All lanes of a warp must call this together, and `rank` must be between 1 and the sum of the counts.
 #[inline(always)]
 unsafe fn find_lane_with_rank(count: u32, rank: u32) -> (u32, u32) {
-    let up_to_lane = warp_inclusive_sum(count);
-    let lane = warp::ballot(warp::FULL_MASK, up_to_lane < rank).count_ones();
-    (lane, rank - warp::shuffle(warp::FULL_MASK, up_to_lane - count, lane))
+    let inclusive_sum = warp_inclusive_sum(count);
+    let lane = warp::ballot(warp::FULL_MASK, inclusive_sum < rank).count_ones();
+    (lane, rank - warp::shuffle(warp::FULL_MASK, inclusive_sum - count, lane))
 }

@@ -1,4 +1,5 @@
-//! The other end of a selection: the splitter has many keys, and all are equal.
+//! Finishes the selection when the splitter has too many keys to rank, and all of them are equal. The ties
+//! are then selected by index.
 
 use super::chunk::{self, ChunkMasks};
 use super::row::PrefillRow;
@@ -8,12 +9,13 @@ use crate::primitives::block_exclusive_sum_no_total;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::Flags;
 
-/// Fills the bitmap with the keys that are better than the splitter, and with the first or the last of its
-/// own.
+/// Fills the bitmap with the keys that are better than the splitter, and with the required number of the
+/// splitter's keys. These are the ones with the smallest indices, or the largest if the call prefers larger
+/// indices. Ends with a block barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with the splitter of the last pass.
+/// All threads of the block must call this together, with the splitter that the latest pass found.
 #[inline(always)]
 pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -22,25 +24,28 @@ pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
     begin_stage!("ties");
     let memory = row.memory();
     let prefers_last = row.params().call.flags.contains(Flags::PREFER_LARGER_INDEX);
-    let own: u32 = row
+    let thread_ties: u32 = row
         .thread_chunks()
         .map(|chunk| chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter.count_ones())
         .sum();
 
-    // The ties in front of a cut are selected, or those behind it.
+    // In index order, the first `cut` ties are selected, or all but the first `cut` if larger indices are
+    // preferred.
     let cut =
         if prefers_last { splitter.key_count - splitter.selected_count } else { splitter.selected_count };
-    let mut until_cut = cut.saturating_sub(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, own));
+    let mut ties_until_cut =
+        cut.saturating_sub(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, thread_ties));
     for chunk in row.thread_chunks() {
         let ChunkMasks { better, in_splitter } = chunk::compare_with_splitter(row, chunk, splitter.code);
-        let behind_cut = clear_lowest_set_bits(in_splitter, until_cut);
-        memory.bitmap.store(chunk, better | if prefers_last { behind_cut } else { in_splitter ^ behind_cut });
-        until_cut = until_cut.saturating_sub(in_splitter.count_ones());
+        let after_cut = clear_lowest_set_bits(in_splitter, ties_until_cut);
+        memory.bitmap.store(chunk, better | if prefers_last { after_cut } else { in_splitter ^ after_cut });
+        ties_until_cut = ties_until_cut.saturating_sub(in_splitter.count_ones());
     }
     block::sync();
 }
 
-/// Clears the lowest `count` bits that are set. Only the chunk with the cut needs the loop.
+/// Clears the lowest `count` set bits of `bits`. The loop does work only for the one chunk that contains the
+/// cut.
 #[inline(always)]
 fn clear_lowest_set_bits(bits: u32, count: u32) -> u32 {
     if count >= bits.count_ones() {
