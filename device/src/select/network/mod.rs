@@ -27,13 +27,13 @@ use cluster_topk_abi::policy::NetworkPolicy;
 use tile::NetworkTile;
 use words::LaneWords;
 
-/// Selects from the rows of one tile with each warp.
+/// The body of the kernel. Each warp selects the k best keys of every row in one tile.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`NetworkPolicy::WARPS_PER_BLOCK`] warps, and [`NetworkPolicy::warp_bytes`] of dynamic shared memory for
-/// each. `params` describes live device memory, and is [`Flags::CHECKED`]. Rows have at most
-/// [`NetworkPolicy::MAX_LEN`] keys.
+/// The launch must have [`NetworkPolicy::WARPS_PER_BLOCK`] warps per block, and [`NetworkPolicy::warp_bytes`]
+/// of dynamic shared memory per warp. `params` must describe live device memory, and have the flag
+/// [`Flags::HOST_CHECKED`]. Rows may have at most [`NetworkPolicy::MAX_LEN`] keys.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     let tile = NetworkTile::<K>::new(
@@ -44,7 +44,7 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
         return;
     }
     tile.load();
-    // SAFETY: the lanes of a warp have the same tile, so all are here, and take the same branches below.
+    // SAFETY: all lanes of a warp have the same tile, so every branch in this function is warp-uniform.
     unsafe { warp::sync(warp::FULL_MASK) };
 
     begin_stage!("sort");
@@ -52,17 +52,19 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     let mut position_flip = 0;
     if tile.selected_per_row < tile.row_len || params.flags.contains(Flags::SORTED) {
         let mut has_lost_bits = K::BYTES == 4;
-        let mut has_other_order = needs_reorder(params.flags, tile.is_reversed);
-        // One loop for all sorts, since a copy of the network for each would overflow the instruction cache.
+        let mut is_reorder_pending = needs_reorder(params.flags, tile.is_reversed);
+        // All sorts share one loop, because a copy of the network for each would overflow the instruction
+        // cache. The flags are cleared with `opaque(0) != 0` so that the compiler cannot unroll the loop into
+        // such copies.
         loop {
-            // SAFETY: as above.
+            // SAFETY: the loop is warp-uniform.
             unsafe { words.sort() };
-            // SAFETY: as above. All lanes get the same answer.
+            // SAFETY: the loop is warp-uniform, and the call returns the same result in all lanes.
             if has_lost_bits && unsafe { words.refine_if_ambiguous(&tile) } {
                 has_lost_bits = opaque(0) != 0;
-            } else if has_other_order {
+            } else if is_reorder_pending {
                 position_flip = words.rekey_for_output_order(&tile, params.flags.contains(Flags::BY_INDEX));
-                (has_lost_bits, has_other_order) = (false, opaque(0) != 0);
+                (has_lost_bits, is_reorder_pending) = (false, opaque(0) != 0);
             } else {
                 break;
             }
@@ -70,16 +72,19 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     }
 
     begin_stage!("write");
-    // SAFETY: as above. Other lanes may have read this lane's ordered keys to refine their words.
+    // Other lanes may have read this lane's ordered keys to refine their words, and the store overwrites
+    // them.
+    // SAFETY: all lanes of the warp are here.
     unsafe { warp::sync(warp::FULL_MASK) };
     words.store(&tile);
-    // SAFETY: as above.
+    // SAFETY: all lanes of the warp are here.
     unsafe { warp::sync(warp::FULL_MASK) };
     tile.write(position_flip);
     tile.fill_padding();
 }
 
-/// Whether the output is not in the order of keys and positions.
+/// Returns whether the output order differs from the order used for selecting, which is by key and then by
+/// position.
 #[inline(always)]
 fn needs_reorder(flags: Flags, is_reversed: bool) -> bool {
     flags.contains(Flags::BY_INDEX) || (flags.contains(Flags::STABLE) && is_reversed)

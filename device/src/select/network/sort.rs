@@ -1,34 +1,39 @@
-//! The sorting network. A lane sorts its own words by Batcher's odd-even merges, which need the fewest
-//! comparators. Lanes merge theirs by bitonic merges, in which every word has a partner at each step.
+//! The sorting network. Each lane first sorts its own words with Batcher's odd-even merges, which need the
+//! fewest comparators. The lanes' runs are then combined with bitonic merges, in which every word has a
+//! partner in every step.
 
 use super::tile::SLOTS_PER_LANE;
 use crate::arch::{opaque, thread, warp};
 
-/// Sorts each run of `len` slots, a power of two up to 512. A lane's words are in adjacent slots.
+/// Sorts each aligned run of `len` slots of the warp in ascending order. `len` is a power of two up to 512,
+/// and each lane's `words` occupy adjacent slots.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `len`.
+/// All 32 lanes must call this together, with the same `len`.
 #[inline(always)]
 pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     sort_within_lane(words, len);
-    // The words of so many lanes are sorted. Opaque, so that the loops stay rolled and the code short.
-    let mut lanes = opaque(1);
-    while lanes * (SLOTS_PER_LANE as u32) < len {
-        // The second run of each pair is read backwards, so both ascend afterwards.
-        let mirrored = core::array::from_fn(|nth| words[SLOTS_PER_LANE - 1 - nth]);
-        compare_across_lanes(words, mirrored, 2 * lanes - 1, lanes);
-        let mut half = lanes / 2;
-        while half > 0 {
-            compare_across_lanes(words, *words, half, half);
-            half /= 2;
+    // The number of lanes that each sorted run spans. `opaque` keeps the compiler from unrolling the loops,
+    // which keeps the code small.
+    let mut run_lanes = opaque(1);
+    while run_lanes * (SLOTS_PER_LANE as u32) < len {
+        // The first step of a merge reads the partner run backwards, so that both runs can be in ascending
+        // order.
+        let mirrored = core::array::from_fn(|i| words[SLOTS_PER_LANE - 1 - i]);
+        compare_across_lanes(words, mirrored, 2 * run_lanes - 1, run_lanes);
+        let mut distance = run_lanes / 2;
+        while distance > 0 {
+            compare_across_lanes(words, *words, distance, distance);
+            distance /= 2;
         }
         merge_bitonic(words);
-        lanes *= 2;
+        run_lanes *= 2;
     }
 }
 
-/// Sorts each run of `len` words, or all if there are fewer.
+/// Sorts each aligned run of `len` words of this lane, or all of the lane's words if `len` is larger than
+/// that.
 #[inline(always)]
 fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     const { assert!(SLOTS_PER_LANE == 16) };
@@ -38,7 +43,7 @@ fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     merge_odd_even::<8>(words, len);
 }
 
-/// Merges sorted runs of `RUN` words two by two, unless runs of `len` are all that is wanted.
+/// Merges pairs of sorted runs of `RUN` words. Does nothing if the runs already have the target length `len`.
 #[inline(always)]
 fn merge_odd_even<const RUN: usize>(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     if len <= RUN as u32 {
@@ -47,15 +52,15 @@ fn merge_odd_even<const RUN: usize>(words: &mut [u32; SLOTS_PER_LANE], len: u32)
     for step in 0..RUN.ilog2() + 1 {
         let distance = RUN >> step;
         for low in 0..SLOTS_PER_LANE {
-            let is_in_one_pair = low / (2 * RUN) == (low + distance) / (2 * RUN);
-            if is_in_one_pair && (low & distance == 0) == (step == 0) {
+            let is_in_same_merge = low / (2 * RUN) == (low + distance) / (2 * RUN);
+            if is_in_same_merge && (low & distance == 0) == (step == 0) {
                 compare_and_swap(words, low, low + distance);
             }
         }
     }
 }
 
-/// Sorts words that first rise and then fall, or a rotation of such.
+/// Sorts a bitonic sequence: one that first rises and then falls, or a rotation of such a sequence.
 #[inline(always)]
 fn merge_bitonic(words: &mut [u32; SLOTS_PER_LANE]) {
     for step in 0..SLOTS_PER_LANE.ilog2() {
@@ -68,29 +73,30 @@ fn merge_bitonic(words: &mut [u32; SLOTS_PER_LANE]) {
     }
 }
 
-/// A comparator.
+/// Puts the smaller of two words at index `low`, and the larger at index `high`.
 #[inline(always)]
 fn compare_and_swap(words: &mut [u32; SLOTS_PER_LANE], low: usize, high: usize) {
     (words[low], words[high]) = (words[low].min(words[high]), words[low].max(words[high]));
 }
 
-/// Compares each word with the one that is `offered` by the lane whose number differs in the bits `lanes`.
-/// The lane without the bit `high` keeps the lesser.
+/// Compares each of this lane's `words` with the corresponding element of the partner lane's `sent_words`.
+/// The partner is lane `lane ^ partner_mask`. Of the two lanes, the one in whose number `high_bit` is clear
+/// keeps the smaller word, and the other keeps the larger.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `lanes`, which is below 32.
+/// All 32 lanes must call this together, with the same `partner_mask`, which must be below 32.
 #[inline(always)]
 unsafe fn compare_across_lanes(
     words: &mut [u32; SLOTS_PER_LANE],
-    offered: [u32; SLOTS_PER_LANE],
-    lanes: u32,
-    high: u32,
+    sent_words: [u32; SLOTS_PER_LANE],
+    partner_mask: u32,
+    high_bit: u32,
 ) {
-    let is_low = thread::lane() & high == 0;
-    for (word, &offered) in words.iter_mut().zip(&offered) {
-        let other = warp::shuffle_xor(warp::FULL_MASK, offered, lanes);
-        *word = if is_low { other.min(*word) } else { other.max(*word) };
+    let is_low = thread::lane() & high_bit == 0;
+    for (word, &sent) in words.iter_mut().zip(&sent_words) {
+        let partner_word = warp::shuffle_xor(warp::FULL_MASK, sent, partner_mask);
+        *word = if is_low { partner_word.min(*word) } else { partner_word.max(*word) };
     }
 }
 
@@ -98,7 +104,8 @@ unsafe fn compare_across_lanes(
 mod tests {
     use super::*;
 
-    /// A comparator network that is right for all inputs of zeros and ones is right for all inputs.
+    /// By the zero-one principle, a comparator network that sorts all inputs of zeros and ones sorts every
+    /// input.
     #[test]
     fn a_lane_sorts_all_zeros_and_ones() {
         for len in [1, 2, 4, 8, 16] {

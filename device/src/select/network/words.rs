@@ -1,4 +1,5 @@
-//! The words that the network sorts: what orders a key, and in the lowest bits its position.
+//! The 32-bit *words* that the network sorts. The high bits of a word determine the order of its key, and the
+//! low bits hold the key's position in its row.
 
 use super::sort::sort;
 use super::tile::{NetworkTile, SLOTS_PER_LANE};
@@ -7,45 +8,50 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::warp_exclusive_sum;
 use cluster_topk_abi::policy::NetworkPolicy;
 
-/// The words in a lane's adjacent slots. After a sort, the position of a slot is the rank of its word.
+/// The words in one lane's adjacent slots. After a sort, the slot at position `r` of a row holds the word of
+/// rank `r`.
 pub(super) struct LaneWords {
     words: [u32; SLOTS_PER_LANE],
-    /// The bits of a word that are the position of its key.
+    /// The mask of the low bits of a word, which hold the position of its key.
     position_mask: u32,
 }
 
-/// The number of this lane's slot `nth` in the tile.
+/// Returns this lane's `i`-th slot in the *blocked* arrangement, in which each lane has a run of adjacent
+/// slots.
 #[inline(always)]
-fn blocked_slot(nth: usize) -> u32 {
-    thread::lane() * SLOTS_PER_LANE as u32 + nth as u32
+fn blocked_slot(i: usize) -> u32 {
+    thread::lane() * SLOTS_PER_LANE as u32 + i as u32
 }
 
-/// A bit for each of the first `count` slots of a lane.
+/// Returns a bitmask of a lane's first `count` slots, or of all of its slots if `count` is larger.
 #[inline(always)]
 fn first_slots_mask(count: u32) -> u32 {
     1u32.wrapping_shl(count.min(SLOTS_PER_LANE as u32)) - 1
 }
 
 impl LaneWords {
-    /// Those of the ordered keys that the tile has loaded. Any lane, after a barrier.
+    /// Builds this lane's words from the ordered keys in `tile`. A warp barrier must have followed
+    /// [`NetworkTile::load`].
     #[inline(always)]
     pub(super) fn from_tile<K: Key<Ordered = u32>>(tile: &NetworkTile<'_, K>) -> Self {
         let position_mask = tile.position_mask();
-        let own = tile.words.slice(NetworkPolicy::word_of_slot(blocked_slot(0)), SLOTS_PER_LANE as u32);
-        let vectors: [Vec16; SLOTS_PER_LANE / 4] = core::array::from_fn(|nth| own.load16(4 * nth as u32));
-        let words = core::array::from_fn(|nth| {
-            let ordered = vectors[nth / 4].0[nth % 4] << (32 - 8 * K::BYTES);
-            (ordered & !position_mask) | (blocked_slot(nth) & position_mask)
+        let lane_slots =
+            tile.words.slice(NetworkPolicy::word_of_slot(blocked_slot(0)), SLOTS_PER_LANE as u32);
+        let vectors: [Vec16; SLOTS_PER_LANE / 4] = core::array::from_fn(|i| lane_slots.load16(4 * i as u32));
+        let words = core::array::from_fn(|i| {
+            let ordered = vectors[i / 4].0[i % 4] << (32 - 8 * K::BYTES);
+            (ordered & !position_mask) | (blocked_slot(i) & position_mask)
         });
         Self { words, position_mask }
     }
 
-    /// Stores them in place of the ordered keys. Any lane.
+    /// Stores this lane's words in the tile's shared memory, where they overwrite the ordered keys.
     #[inline(always)]
     pub(super) fn store<K: Key>(&self, tile: &NetworkTile<'_, K>) {
-        let own = tile.words.slice(NetworkPolicy::word_of_slot(blocked_slot(0)), SLOTS_PER_LANE as u32);
-        for (nth, &four) in self.words.as_chunks::<4>().0.iter().enumerate() {
-            own.store16(4 * nth as u32, Vec16(four));
+        let lane_slots =
+            tile.words.slice(NetworkPolicy::word_of_slot(blocked_slot(0)), SLOTS_PER_LANE as u32);
+        for (i, &vector) in self.words.as_chunks::<4>().0.iter().enumerate() {
+            lane_slots.store16(4 * i as u32, Vec16(vector));
         }
     }
 
@@ -53,57 +59,61 @@ impl LaneWords {
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this together.
     #[inline(always)]
     pub(super) unsafe fn sort(&mut self) {
         sort(&mut self.words, self.position_mask + 1);
     }
 
-    /// If the bits that sorted words have lost could change the first items of a row, makes words that order
-    /// the keys exactly, and returns `true`.
+    /// Checks whether the key bits that the positions displaced could change which keys are selected, or
+    /// their order. If so, replaces the words with words that order the keys exactly, and returns `true`. The
+    /// words must be sorted before this call, and must be sorted again if it returns `true`.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this together.
     #[inline(always)]
     pub(super) unsafe fn refine_if_ambiguous<K: Key<Ordered = u32>>(
         &mut self,
         tile: &NetworkTile<'_, K>,
     ) -> bool {
-        let of_next_lane = warp::shuffle(warp::FULL_MASK, self.words[0], thread::lane() + 1);
-        // The slots whose word differs from the next in more than the position. Each ends a run.
-        let mut ends = 0u32;
-        for nth in 0..SLOTS_PER_LANE {
-            let next = if nth + 1 < SLOTS_PER_LANE { self.words[nth + 1] } else { of_next_lane };
-            if self.words[nth] ^ next > self.position_mask {
-                ends |= 1 << nth;
+        let next_lane_first_word = warp::shuffle(warp::FULL_MASK, self.words[0], thread::lane() + 1);
+        // A *run* is a sequence of words that differ only in their positions. Flag the last slot of each run.
+        let mut run_ends = 0u32;
+        for i in 0..SLOTS_PER_LANE {
+            let next = if i + 1 < SLOTS_PER_LANE { self.words[i + 1] } else { next_lane_first_word };
+            if self.words[i] ^ next > self.position_mask {
+                run_ends |= 1 << i;
             }
         }
-        // No key follows the last one.
-        let deciding_ranks =
+        // The order is certain if each selected key ends a run. A row's last key is exempt, since no key
+        // follows it.
+        let selected_ranks =
             self.mask_positions_below(tile.selected_per_row.min(tile.row_len.saturating_sub(1)));
-        let decisive = deciding_ranks & first_slots_mask(tile.used_slots().saturating_sub(blocked_slot(0)));
-        if warp::all(warp::FULL_MASK, decisive & !ends == 0) {
+        let slots_to_check =
+            selected_ranks & first_slots_mask(tile.used_slots().saturating_sub(blocked_slot(0)));
+        if warp::all(warp::FULL_MASK, slots_to_check & !run_ends == 0) {
             return false;
         }
-        // A run's number has 9 bits, and the lost bits and the position have up to 8 each.
-        let mut run = warp_exclusive_sum(ends.count_ones());
-        for (nth, word) in self.words.iter_mut().enumerate() {
+        // A new word consists of the run's number (9 bits), the lost key bits (up to 8) and the position (up
+        // to 8).
+        let mut run = warp_exclusive_sum(run_ends.count_ones());
+        for (i, word) in self.words.iter_mut().enumerate() {
             let position = *word & self.position_mask;
-            let source = (blocked_slot(nth) & !self.position_mask) | position;
-            let lost = tile.words.load(NetworkPolicy::word_of_slot(source)) & self.position_mask;
-            *word = run << 16 | lost << 8 | position;
-            run += ends >> nth & 1;
+            let source_slot = (blocked_slot(i) & !self.position_mask) | position;
+            let lost_bits = tile.words.load(NetworkPolicy::word_of_slot(source_slot)) & self.position_mask;
+            *word = run << 16 | lost_bits << 8 | position;
+            run += run_ends >> i & 1;
         }
         true
     }
 
-    /// Bit `nth` says whether the position of this lane's slot `nth` is below `end`, which is below the
-    /// number of a row's slots.
+    /// Returns a bitmask of this lane's slots whose position is below `end`. `end` must be less than the
+    /// number of slots per row.
     #[inline(always)]
     fn mask_positions_below(&self, end: u32) -> u32 {
         let mut bits = first_slots_mask(end.saturating_sub(blocked_slot(0) & self.position_mask));
-        // A lane that has several rows repeats the bits of its first.
+        // If the lane holds several short rows, repeat the first row's bits for the other rows.
         for &slots in &[2, 4, 8] {
             if self.position_mask < slots {
                 bits |= bits << slots;
@@ -112,20 +122,24 @@ impl LaneWords {
         bits
     }
 
-    /// Makes words that keep the selected keys in front, but order them by index, or else by key and then by
-    /// index. The present words are sorted exactly. Returns the bits that it has flipped in the positions.
+    /// Replaces the words, which must be exactly sorted, with words whose sorted order is the output order.
+    /// The selected keys stay at the front of their row. They are ordered by index if `by_index` is true, and
+    /// otherwise by key and then by index.
+    ///
+    /// Returns the mask with which the positions have been XORed to undo a reversed load.
     #[inline(always)]
     pub(super) fn rekey_for_output_order<K: Key<Ordered = u32>>(
         &mut self,
         tile: &NetworkTile<'_, K>,
         by_index: bool,
     ) -> u32 {
-        let kept = if by_index { self.position_mask } else { u32::MAX };
+        let kept_bits = if by_index { self.position_mask } else { u32::MAX };
         let flip = if tile.is_reversed { self.position_mask } else { 0 };
-        for (nth, word) in self.words.iter_mut().enumerate() {
-            // A selected word may have all bits set, too. Then either gives the same item.
-            *word = if blocked_slot(nth) & self.position_mask < tile.selected_per_row {
-                (*word ^ flip) & kept
+        for (i, word) in self.words.iter_mut().enumerate() {
+            // A selected word can also equal `u32::MAX`. That is harmless, because equal words decode to the
+            // same item.
+            *word = if blocked_slot(i) & self.position_mask < tile.selected_per_row {
+                (*word ^ flip) & kept_bits
             } else {
                 u32::MAX
             };
