@@ -1,13 +1,13 @@
-//! What a GPU of a given compute capability can do.
+//! The capabilities and resource limits of each compute capability.
 
 use core::fmt;
 
-/// A compute capability, ordered by major, then minor number.
+/// The compute capability of a GPU. Values are ordered by major version, and then by minor version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ComputeCapability {
-    /// Major number: 9 in 9.0.
+    /// The major version, such as 9 in 9.0.
     pub major: u8,
-    /// Minor number: 0 in 9.0. At most 9.
+    /// The minor version, such as 0 in 9.0. It is at most 9.
     pub minor: u8,
 }
 
@@ -15,25 +15,26 @@ impl ComputeCapability {
     /// The first compute capability with thread-block clusters.
     pub const FIRST_WITH_CLUSTERS: Self = Self::new(9, 0);
 
-    /// `major.minor`.
+    /// Returns the compute capability `major.minor`.
     #[must_use]
     pub const fn new(major: u8, minor: u8) -> Self {
         Self { major, minor }
     }
 
-    /// Whether `self` is `other` or newer: `>=` for `const` contexts.
+    /// Returns whether `self` is `other` or newer. Unlike `>=`, it can be used in `const` contexts.
     #[must_use]
     pub const fn at_least(self, other: Self) -> bool {
         self.major > other.major || (self.major == other.major && self.minor >= other.minor)
     }
 
-    /// Whether this GPU launches thread-block clusters and has distributed shared memory.
+    /// Returns whether GPUs of this compute capability support thread-block clusters and distributed shared
+    /// memory.
     #[must_use]
     pub const fn cluster_capable(self) -> bool {
         self.at_least(Self::FIRST_WITH_CLUSTERS)
     }
 
-    /// What the vendor's table says of this compute capability; see [`DeviceLimits::of`].
+    /// Returns the limits that NVIDIA documents for this compute capability. See [`DeviceLimits::of`].
     #[must_use]
     pub const fn limits(self) -> Option<DeviceLimits> {
         DeviceLimits::of(self)
@@ -46,51 +47,51 @@ impl fmt::Display for ComputeCapability {
     }
 }
 
-/// The cluster width that every GPU with clusters launches without an opt-in.
+/// The largest cluster width that every GPU with clusters supports without an opt-in.
 pub const MAX_PORTABLE_CLUSTER_WIDTH: u32 = 8;
 
-/// The widest cluster any GPU launches, after an opt-in to non-portable sizes.
+/// The largest cluster width that any GPU supports, with an opt-in to non-portable sizes.
 pub const MAX_CLUSTER_WIDTH: u32 = 16;
 
 /// Dynamic shared memory that a launch may use on any GPU without an opt-in, in bytes: 48 KiB.
 pub const PORTABLE_SMEM_BYTES: u32 = 48 << 10;
 
-/// Per-device limits that launch planning needs, in the units of the vendor's table.
+/// The resource limits of a compute capability that are needed to plan a launch.
 ///
-/// The number of multiprocessors differs between products of one compute capability, so it is not here: it is
-/// a run-time figure.
+/// The number of SMs is not included. It differs between GPUs of the same compute capability, and so must be
+/// queried at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceLimits {
-    /// Most shared memory of one thread block after an opt-in, in bytes.
+    /// Maximum shared memory per block with an opt-in, in bytes.
     pub smem_per_block_optin_bytes: u32,
-    /// Shared memory of one multiprocessor, in bytes. Each resident block takes
-    /// [`smem_reserved_per_block_bytes`](Self::smem_reserved_per_block_bytes) of it on top of its own.
+    /// Shared memory per SM, in bytes. Each resident block uses
+    /// [`smem_reserved_per_block_bytes`](Self::smem_reserved_per_block_bytes) in addition to what it
+    /// requests.
     pub smem_per_sm_bytes: u32,
     /// Shared memory that the system reserves in each thread block, in bytes.
     pub smem_reserved_per_block_bytes: u32,
-    /// Most resident threads of one multiprocessor.
+    /// Maximum number of resident threads per SM.
     pub max_threads_per_sm: u32,
-    /// Most resident thread blocks of one multiprocessor.
+    /// Maximum number of resident blocks per SM.
     pub max_blocks_per_sm: u32,
-    /// Widest cluster without an opt-in: 8, or 1 where there are no clusters.
+    /// Maximum cluster width without an opt-in: 8, or 1 on a GPU without clusters.
     pub max_portable_cluster_width: u32,
-    /// Widest cluster with an opt-in to non-portable sizes, as an upper bound: the driver's occupancy query
-    /// has the last word, since a product with disabled multiprocessors may hold less.
+    /// Upper bound on the cluster width with an opt-in to non-portable sizes. A GPU with disabled SMs may
+    /// support less, so the driver's occupancy query gives the actual limit.
     pub max_cluster_width: u32,
 }
 
 impl DeviceLimits {
-    /// The limits of a compute capability, or `None` for one that the table does not hold (too old, or newer
-    /// than this library): ask the driver instead.
+    /// Returns the limits of a compute capability. Returns `None` if it is too old or too new for this
+    /// library's table, in which case the caller should query the driver.
     ///
-    /// Source: CUDA C++ Programming Guide, "Compute Capabilities", technical specifications per compute
-    /// capability, and "Thread Block Clusters" for the widths. 99, 163 and 227 KiB are the opt-in limits
-    /// of one block; 100, 164 and 228 KiB are per multiprocessor, 1 KiB of which the system keeps per
-    /// block.
+    /// The values come from the CUDA C++ Programming Guide: the technical specifications in "Compute
+    /// Capabilities", and "Thread Block Clusters" for the cluster widths. The opt-in limit per block is 1 KiB
+    /// less than the shared memory per SM, because the system reserves 1 KiB for each block.
     #[must_use]
     pub const fn of(cc: ComputeCapability) -> Option<Self> {
         const KIB: u32 = 1 << 10;
-        // (opt-in KiB per block, KiB per multiprocessor, threads, blocks, widest cluster)
+        // (opt-in KiB per block, KiB per SM, threads per SM, blocks per SM, maximum cluster width)
         let (block_kib, sm_kib, threads, blocks, width) = match (cc.major, cc.minor) {
             (8, 0) => (163, 164, 2048, 32, 1),
             (8, 6) => (99, 100, 1536, 16, 1),
@@ -98,7 +99,7 @@ impl DeviceLimits {
             (8, 9) => (99, 100, 1536, 24, 1),
             (9, 0) => (227, 228, 2048, 32, MAX_CLUSTER_WIDTH),
             (10, 0 | 3) => (227, 228, 2048, 32, MAX_CLUSTER_WIDTH),
-            // Wider than the portable width is undocumented for these GPUs, so they keep to the portable one.
+            // Non-portable cluster widths are not documented for these GPUs.
             (11, 0) => (227, 228, 1536, 24, MAX_PORTABLE_CLUSTER_WIDTH),
             (12, 0 | 1) => (99, 100, 1536, 24, MAX_PORTABLE_CLUSTER_WIDTH),
             _ => return None,
@@ -153,7 +154,7 @@ mod tests {
             let cc = ComputeCapability::new(major, minor);
             let limits = cc.limits().unwrap();
             assert_eq!(limits.smem_per_block_optin_bytes, kib * 1024, "{cc}");
-            // One block must fit its multiprocessor together with what the system keeps.
+            // The largest block and its reserved memory must fill exactly one SM.
             assert_eq!(
                 limits.smem_per_block_optin_bytes + limits.smem_reserved_per_block_bytes,
                 limits.smem_per_sm_bytes,

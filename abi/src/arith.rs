@@ -1,6 +1,6 @@
-//! Total integer arithmetic: nothing here panics, whatever it is given.
+//! Integer arithmetic that never panics, for any arguments.
 
-/// `a / b` rounded down; 0 where `b` is 0.
+/// Returns `a / b` rounded down, or 0 if `b` is 0.
 pub(crate) const fn div_floor(a: u64, b: u64) -> u64 {
     match a.checked_div(b) {
         Some(quotient) => quotient,
@@ -8,39 +8,39 @@ pub(crate) const fn div_floor(a: u64, b: u64) -> u64 {
     }
 }
 
-/// `a / b` rounded up; 0 where `b` is 0.
+/// Returns `a / b` rounded up, or 0 if `b` is 0.
 pub(crate) const fn div_ceil(a: u64, b: u64) -> u64 {
-    // Written without `a + b - 1`, which could leave 64 bits.
+    // The usual `(a + b - 1) / b` could overflow.
     let quotient = div_floor(a, b);
     if quotient.wrapping_mul(b) < a && b != 0 { quotient.wrapping_add(1) } else { quotient }
 }
 
-/// `a` rounded down to a multiple of `b`; 0 where `b` is 0.
+/// Returns `a` rounded down to a multiple of `b`, or 0 if `b` is 0.
 pub(crate) const fn round_down(a: u64, b: u64) -> u64 {
     div_floor(a, b).wrapping_mul(b)
 }
 
-/// `a` rounded up to a multiple of `b`, saturating at `u64::MAX`; 0 where `b` is 0.
+/// Returns `a` rounded up to a multiple of `b`, or 0 if `b` is 0. The result saturates at `u64::MAX`.
 pub(crate) const fn round_up(a: u64, b: u64) -> u64 {
     div_ceil(a, b).saturating_mul(b)
 }
 
-/// The smaller of two numbers (`Ord::min` is not `const`).
+/// Returns the smaller of two numbers. Unlike `Ord::min`, it is `const`.
 pub(crate) const fn min(a: u64, b: u64) -> u64 {
     if a < b { a } else { b }
 }
 
-/// The larger of two numbers (`Ord::max` is not `const`).
+/// Returns the larger of two numbers. Unlike `Ord::max`, it is `const`.
 pub(crate) const fn max(a: u64, b: u64) -> u64 {
     if a > b { a } else { b }
 }
 
-/// A number whose highest bits depend on all of `number`'s.
+/// Returns a cheap hash of `value`. The high bits of the hash depend on all bits of `value`.
 #[must_use]
 #[inline(always)]
-pub const fn hash_u32(number: u32) -> u32 {
-    let once = (number ^ number >> 16).wrapping_mul(0x9E37_79B1);
-    (once ^ once >> 15).wrapping_mul(0x85EB_CA6B)
+pub const fn hash_u32(value: u32) -> u32 {
+    let mixed = (value ^ value >> 16).wrapping_mul(0x9E37_79B1);
+    (mixed ^ mixed >> 15).wrapping_mul(0x85EB_CA6B)
 }
 
 #[cfg(test)]
@@ -51,7 +51,7 @@ mod tests {
     proptest! {
         #[test]
         fn rounding_agrees_with_wide_arithmetic(
-            // Small numbers, where one divides the other often enough, and all numbers.
+            // Small numbers are included because they often divide each other exactly.
             a in prop_oneof![0u64..200, any::<u64>()],
             b in prop_oneof![0u64..=16, any::<u64>()],
         ) {

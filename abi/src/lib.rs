@@ -1,37 +1,38 @@
-//! What the host library and the device kernels must agree on, and nothing else.
+//! The definitions that the host library and the device kernels must agree on.
 //!
-//! Everything here is plain data and pure functions over it, `const` wherever the language allows. The same
-//! source is compiled for the host and for NVPTX, so that a launch planned on one side is read the same way
-//! on the other.
+//! This crate contains only plain data and pure functions, which are `const` wherever the language allows.
+//! The same source is compiled for the host and for NVPTX, so a kernel interprets a launch exactly as the
+//! host planned it.
 //!
-//! | question | module |
+//! | module | subject |
 //! | --- | --- |
-//! | which request is this, and is it legal | [`requirement`] |
-//! | which key comes before which | [`key_order`] |
-//! | what is the probability of a logit | [`logits`] |
-//! | which token is sampled | [`sampling`] |
-//! | how many keys fit in shared memory | [`layout`] |
-//! | which thread block works on which keys | [`partition`] |
-//! | what is tunable, and within what limits | [`policy`] |
-//! | what can this GPU do | [`arch`] |
-//! | which backend serves this request | [`selector`] |
-//! | how wide is a cluster, with how much shared memory | [`plan`] |
-//! | what does a kernel receive | [`params`] |
-//! | what if a value in device memory is wrong | [`sanitize`] |
+//! | [`requirement`] | the guarantees that a call asks for, and which combinations are valid |
+//! | [`key_order`] | the order of keys |
+//! | [`logits`] | the conversion of logits to probabilities |
+//! | [`sampling`] | the arithmetic that decides which token is sampled |
+//! | [`layout`] | how many keys fit in shared memory |
+//! | [`partition`] | which block of a cluster works on which keys |
+//! | [`policy`] | the kernels' tuning constants and memory layouts |
+//! | [`arch`] | the capabilities and limits of each GPU architecture |
+//! | [`selector`] | which backend handles a request |
+//! | [`plan`] | the planner, which chooses the kernel and its launch configuration |
+//! | [`params`] | the parameters that the kernels receive |
+//! | [`sanitize`] | how invalid sizes and offsets in device memory are made safe |
 //!
 //! # What is public
 //!
 //! [`layout`], [`key_order`] and [`requirement`] are public. So are the types that the crate `cluster-topk`
 //! shows in its API. **All other modules are internal**, and may change in any version.
 //!
-//! # Two kinds of function
+//! # Conventions
 //!
-//! Functions that a kernel calls with run-time values are *total*: they index nothing, divide by nothing that
-//! could be zero and saturate where a product could leave 64 bits, so that no panic path reaches the device
-//! code. The few constructors that do assert are meant for `const` items; each says so under `# Panics`.
+//! Functions that a kernel calls with run-time values never panic, so that the device code contains no panic
+//! path. They do not index slices or divide by a value that could be zero, and they saturate where a product
+//! could overflow 64 bits. The few constructors that assert are meant for `const` items, and each says so
+//! under `# Panics`.
 //!
-//! Sizes are in keys or in bytes, as each name says; byte counts are 64-bit throughout, because 2^31 − 1 keys
-//! of eight bytes need 34 bits.
+//! The name of a size says whether it counts keys or bytes. Sizes of buffers in global memory have 64 bits,
+//! because 2^31 − 1 keys of 8 bytes need 34 bits.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -51,10 +52,10 @@ pub mod sanitize;
 pub mod selector;
 mod tiles;
 
-/// The longest segment that any backend takes: 2^31 − 1 keys, the largest index that fits an `i32`.
+/// Maximum number of keys in a segment on any backend. It is 2^31 − 1, so that every index fits in an `i32`.
 pub const MAX_SEGMENT_SIZE: u64 = (1 << 31) - 1;
 
-/// The most thread blocks that a grid may have along its first axis: 2^31 − 1.
+/// Maximum number of thread blocks in the x dimension of a grid: 2^31 − 1.
 ///
-/// With one cluster per segment, a launch of width `w` serves at most `MAX_GRID_BLOCKS / w` segments.
+/// With one cluster of `w` blocks per segment, a launch can handle at most `MAX_GRID_BLOCKS / w` segments.
 pub const MAX_GRID_BLOCKS: u64 = (1 << 31) - 1;

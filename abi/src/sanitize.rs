@@ -1,32 +1,32 @@
-//! Sanitizing sizes, offsets and k that lie in device memory, where the host cannot check them.
+//! Sanitises the sizes, offsets and `k` that are stored in device memory, where the host cannot check them.
 //!
-//! They may be computed on the device just before the call. A kernel passes each through one of these
-//! functions: whatever the value, the result addresses nothing outside the buffers. A wrong value gives a
-//! wrong answer for its segment and no other.
+//! An earlier kernel may compute these values just before the call. Every kernel therefore passes them
+//! through the functions in this module, which ensure that no value can cause an access outside the buffers.
+//! An invalid value gives a wrong result for its own segment, but does not affect other segments.
 //!
-//! | value | becomes |
+//! | invalid value | replacement |
 //! | --- | --- |
-//! | a negative size, start or k | 0 |
-//! | a size or k above its declared upper bound | that bound |
-//! | a size that leaves the key buffer | what the buffer still holds |
+//! | a negative size, start or `k` | 0 |
+//! | a size or `k` above its declared upper bound | that bound |
+//! | a size that extends past the key buffer | the number of keys that remain in the buffer |
 //! | an offset outside the key buffer | the nearest end of the buffer |
-//! | an end before its begin | an empty segment |
-//! | a k above the size or the output pitch | the smaller of the two |
+//! | an end that precedes its begin | an empty segment |
+//! | a `k` above the size or the output pitch | the smaller of the size and the pitch |
 //!
-//! The CPU engine returns an error for a size above its bound, a `k` outside its bounds and offsets outside
-//! the keys instead.
+//! The CPU engine can check these values. It returns an error for a size above its bound, a `k` outside its
+//! bounds, or an offset outside the key buffer.
 
 use crate::arith;
 use crate::params::KernelParams;
 use crate::{MAX_SEGMENT_SIZE, params::ScalarSource, params::SegmentForm};
 
-/// Where the keys of one segment lie: `len` keys from element `first`, [`stride`](Self::stride) elements
-/// apart.
+/// The location of one segment in the key buffer: `len` keys that start at element `first` and are
+/// [`stride`](Self::stride) elements apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SegmentRange {
-    /// Element of the first key in the key buffer. 0 where the segment is empty.
+    /// Offset of the first key in the key buffer, in elements; 0 if the segment is empty.
     pub first: u64,
-    /// Distance between two keys, in elements.
+    /// Distance between consecutive keys, in elements.
     pub stride: u64,
     /// Number of keys: 0 to 2^31 − 1.
     pub len: u32,
@@ -36,7 +36,8 @@ impl SegmentRange {
     /// A segment without keys.
     pub const EMPTY: Self = Self { first: 0, stride: 1, len: 0 };
 
-    /// The element of key `index`, which must be below [`len`](Self::len), in the key buffer.
+    /// Returns the offset of key `index` in the key buffer, in elements. `index` must be less than
+    /// [`len`](Self::len).
     #[must_use]
     #[inline(always)]
     pub const fn element(self, index: u32) -> u64 {
@@ -44,8 +45,8 @@ impl SegmentRange {
     }
 }
 
-/// `value` cut to the declared upper bound of `source`; 0 for a negative value. At most 2^31 − 1 even where
-/// the bound is not.
+/// Clamps `value` to the range from 0 to the declared upper bound of `source`. The result is at most
+/// 2^31 − 1, even if the bound is larger.
 #[must_use]
 pub const fn clamp_to_bound(source: &ScalarSource, value: i64) -> u32 {
     let value = if value > source.max { source.max } else { value };
@@ -58,21 +59,23 @@ pub const fn clamp_to_bound(source: &ScalarSource, value: i64) -> u32 {
     }
 }
 
-/// How many keys lie in a buffer of `buffer_len` elements from element `first` on, `stride` elements apart.
+/// Returns how many keys fit in a buffer of `buffer_len` elements, if they start at element `first` and are
+/// `stride` elements apart.
 ///
-/// A stride of 0, which no valid call has, counts as 1.
+/// A stride of 0 does not occur in a valid call, and is treated as 1.
 #[must_use]
 pub const fn keys_remaining(buffer_len: u64, first: u64, stride: u64) -> u64 {
     let elements = buffer_len.saturating_sub(first);
-    // The common case without a 64-bit division, which costs a GPU about a hundred instructions.
+    // The common case avoids a 64-bit division, which takes about a hundred instructions on a GPU.
     if stride <= 1 { elements } else { arith::div_ceil(elements, stride) }
 }
 
-/// The keys of segment `segment` of a [`SegmentForm::Strided`] batch, given its size and its start as read.
+/// Returns the range of a segment in a [`SegmentForm::Strided`] batch, given its unchecked `size` and
+/// `start`.
 #[must_use]
 pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, start: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);
-    // Saturation keeps an absurd product outside the buffer.
+    // If the product overflows, it saturates instead of wrapping back into the buffer.
     let mut first = segment.saturating_mul(params.segment_stride);
     if start > 0 {
         first = first.saturating_add((start as u64).saturating_mul(stride));
@@ -81,21 +84,21 @@ pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, sta
     range_or_empty(first, stride, arith::min(size, keys_remaining(params.keys_len, first, stride)))
 }
 
-/// The keys of a segment of a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its begin and
-/// its end as read.
+/// Returns the range of a segment in a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its
+/// unchecked `begin` and `end`.
 #[must_use]
 pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);
-    let keys = keys_remaining(params.keys_len, 0, stride);
-    let begin = arith::min(non_negative(begin), keys);
-    let end = arith::min(non_negative(end), keys);
+    let buffer_keys = keys_remaining(params.keys_len, 0, stride);
+    let begin = arith::min(non_negative(begin), buffer_keys);
+    let end = arith::min(non_negative(end), buffer_keys);
     let len = arith::min(end.saturating_sub(begin), clamp_to_bound(&params.size, i64::MAX) as u64);
-    // In range: `begin` is at most `keys`, and the last key lies inside the buffer.
+    // The product cannot overflow for a non-empty segment, because its first key is inside the buffer.
     range_or_empty(begin.wrapping_mul(stride), stride, len)
 }
 
-/// The keys of segment `segment`, given what was read for it: `size` and `begin` for
-/// [`SegmentForm::Strided`], `begin` and `end` for the other forms.
+/// Returns the range of a segment in a batch of any form, given its unchecked values.
+/// [`SegmentForm::Strided`] uses `size` and `begin`, and the other forms use `begin` and `end`.
 #[must_use]
 pub const fn segment_range(
     params: &KernelParams,
@@ -110,16 +113,18 @@ pub const fn segment_range(
     }
 }
 
-/// The length of a segment's output row, given its k as read: k cut to its bound and the output pitch.
+/// Returns the length of a segment's output row, which is its unchecked `k` clamped to the declared bound and
+/// to the output pitch.
 ///
-/// Of these items, [`selected_count`] are keys of the segment; the rest are filled on request, else left alone.
+/// The first [`selected_count`] slots of the row receive items. The remaining slots are padded if the call
+/// asks for it, and are otherwise left unchanged.
 #[must_use]
 pub const fn output_row_len(params: &KernelParams, k: i64) -> u32 {
     let k = clamp_to_bound(&params.k, k);
     arith::min(k as u64, params.output_pitch) as u32
 }
 
-/// How many keys of a segment of `len` keys are selected into a row of `row_len` items.
+/// Returns the number of items that a segment of `len` keys yields for an output row of `row_len` slots.
 #[must_use]
 pub const fn selected_count(row_len: u32, len: u32) -> u32 {
     if row_len < len { row_len } else { len }
@@ -133,7 +138,7 @@ const fn range_or_empty(first: u64, stride: u64, len: u64) -> SegmentRange {
     if len == 0 {
         SegmentRange::EMPTY
     } else {
-        // Both callers cut `len` to a declared bound of at most 2^31 - 1.
+        // The cast is lossless, because both callers have clamped `len` to at most 2^31 - 1.
         SegmentRange { first, stride, len: len as u32 }
     }
 }

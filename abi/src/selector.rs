@@ -1,14 +1,15 @@
-//! Which backend serves a request on a given GPU: a pure function of three facts.
+//! Chooses the backend for a request, from the GPU's compute capability, the maximum segment length and the
+//! caller's override.
 //!
-//! It is `const`: a library that declares the architectures it serves checks a request against the whole list
-//! in a `const` item, and what cannot be served does not compile.
+//! The functions are `const`. A library that declares its target architectures can therefore check a request
+//! against all of them in a `const` item, so that an unsupported request fails to compile.
 
 use core::fmt;
 
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::ComputeCapability;
 
-/// The longest segment that the baseline serves, in keys: its largest tile.
+/// Maximum segment length of the baseline backend, in keys. It is the size of that backend's largest tile.
 pub const BASELINE_MAX_SEGMENT_SIZE: u64 = 16_384;
 
 /// A strategy for running a request on a GPU.
@@ -51,23 +52,23 @@ pub enum BackendOverride {
     ForceGrid,
 }
 
-/// Why no backend serves a request.
+/// The reason why no backend supports a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnsupportedRequest {
-    /// No backend takes segments longer than [`MAX_SEGMENT_SIZE`].
+    /// The segments may be longer than [`MAX_SEGMENT_SIZE`], which no backend supports.
     SegmentTooLong {
-        /// The upper bound of their length, in keys.
+        /// The upper bound on the segment length, in keys.
         max_segment_size: u64,
     },
-    /// The baseline was forced, and does not cover segments of this length.
+    /// The baseline backend was forced, but the segments may be longer than [`BASELINE_MAX_SEGMENT_SIZE`].
     BaselineTooSmall {
-        /// The upper bound of their length, in keys.
+        /// The upper bound on the segment length, in keys.
         max_segment_size: u64,
     },
-    /// The cluster backend was forced, and this GPU has no clusters.
+    /// The cluster backend was forced, but the GPU does not support clusters.
     ForcedClusterNeedsClusters {
-        /// The GPU.
+        /// The compute capability of the GPU.
         cc: ComputeCapability,
     },
 }
@@ -93,36 +94,39 @@ impl fmt::Display for UnsupportedRequest {
 
 impl core::error::Error for UnsupportedRequest {}
 
-/// The backend for segments of up to `max_segment_size` keys on a GPU of compute capability `cc`:
+/// Returns the backend for segments of up to `max_segment_size` keys, on a GPU of compute capability `cc`.
 ///
-/// | | below 9.0 | 9.0 and newer |
+/// | segment length | below 9.0 | 9.0 and newer |
 /// | --- | --- | --- |
-/// | the baseline covers them | baseline | baseline |
-/// | it does not | grid | cluster |
+/// | up to [`BASELINE_MAX_SEGMENT_SIZE`] | baseline | baseline |
+/// | longer | grid | cluster |
 ///
-/// Where this says cluster, the engine takes the grid backend if that is
-/// [faster](crate::plan::Planner::choose) and has the workspace that it needs. Where this says baseline, a
-/// call with a workspace goes to the backend of longer segments if it sorts more items than the baseline's
-/// [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and a block cannot sort all its keys.
-/// All backends serve every contract, so it does not matter here. A forced backend is taken where it can
-/// serve the request, and never replaced by another one.
+/// The engine departs from this table in two cases:
+///
+/// * It uses the grid backend instead of the cluster backend if that is
+///   [faster](crate::plan::Planner::choose) and the call provides enough workspace.
+/// * It uses the backend for longer segments instead of the baseline if the call has a workspace, sorts more
+///   items than the baseline's [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and has
+///   segments that are too long for one block to sort whole.
+///
+/// All backends support every contract, so the contract does not affect the choice. A forced backend is used
+/// if it supports the request, and is never replaced by another backend.
 ///
 /// # Errors
 ///
-/// If no backend serves the request there.
+/// Returns an error if the segments are too long for any backend, or if a forced backend does not support the
+/// request.
 pub const fn select_backend(
     cc: ComputeCapability,
     max_segment_size: u64,
     backend: BackendOverride,
 ) -> Result<Backend, UnsupportedRequest> {
-    let baseline_covers = max_segment_size <= BASELINE_MAX_SEGMENT_SIZE;
+    let fits_baseline = max_segment_size <= BASELINE_MAX_SEGMENT_SIZE;
     if max_segment_size > MAX_SEGMENT_SIZE {
         return Err(UnsupportedRequest::SegmentTooLong { max_segment_size });
     }
     match backend {
-        BackendOverride::Automatic | BackendOverride::ForceBaseline if baseline_covers => {
-            Ok(Backend::Baseline)
-        }
+        BackendOverride::Automatic | BackendOverride::ForceBaseline if fits_baseline => Ok(Backend::Baseline),
         BackendOverride::ForceBaseline => Err(UnsupportedRequest::BaselineTooSmall { max_segment_size }),
         BackendOverride::ForceCluster if !cc.cluster_capable() => {
             Err(UnsupportedRequest::ForcedClusterNeedsClusters { cc })
@@ -133,11 +137,12 @@ pub const fn select_backend(
     }
 }
 
-/// Whether every GPU of a list serves the request; an empty list serves anything of legal length.
+/// Checks that a GPU of each compute capability in `ccs` supports the request. With an empty list, only the
+/// segment length is checked.
 ///
 /// # Errors
 ///
-/// The reason of the first GPU that does not.
+/// Returns the error for the first compute capability that does not support the request.
 pub const fn check_all_supported(
     ccs: &[ComputeCapability],
     max_segment_size: u64,

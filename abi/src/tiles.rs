@@ -1,27 +1,32 @@
-//! The table of tiles. A *tile* is the keys of a segment that a subwarp, a warp or a block holds in
-//! registers, and each has its own kernel.
+//! The table of tile sizes. A *tile* is the set of keys that a subwarp, a warp or a block holds in registers.
+//! Each tile size has its own kernel.
 
-/// Calls a macro with the table of tiles: the planner makes [`TILES`](crate::plan::TILES) of it, and the
-/// device code its entry points. A line reads
+/// Passes the table of tile sizes to the macro `$then`. The planner builds [`TILES`](crate::plan::TILES) from
+/// this table, and the device crate generates its entry points from it. Each entry has this form:
 ///
 /// ```text
-/// family target "module" "suffix", threads of a block: keys of a thread / their groups x threads,
-///     bits of a key => blocks of a multiprocessor, …;
+/// family target "module" "suffix", threads per block:
+///     keys per thread / groups per thread x threads per segment,
+///     key bits => blocks per SM, … | options: key bits => blocks per SM, …;
 /// ```
 ///
-/// The tiles of a family ascend for each width of keys.
+/// Only the block kernels have `/ groups per thread`, which is the number of delegates that each thread
+/// contributes. The `options` part lists the key widths for which the kernel also has a form that supports
+/// options.
+///
+/// For each family and key width, the tiles are listed in ascending size.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! with_tiles {
     ($then:ident! { $($rest:tt)* }) => {
         $then! {
             [
-                // The suffix is the longest segment.
+                // The suffix is the maximum segment length.
                 Subwarp any "subwarp" "x64", 128: 16 x 4, 8 => 6, 16 => 6, 32 => 6;
                 Subwarp any "subwarp" "x128", 128: 32 x 4, 8 => 5, 16 => 5, 32 => 6;
                 Subwarp any "subwarp" "x256", 128: 32 x 8, 8 => 5, 16 => 6, 32 => 6;
 
-                // The keys of a lane.
+                // The suffix is the number of keys per lane.
                 Warp any "warp" "x2", 128: 2 x 32, 8 => 5, 16 => 5, 32 => 5, 64 => 5;
                 Warp any "warp" "x4", 128: 4 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6;
                 Warp any "warp" "x8", 128: 8 x 32, 8 => 7, 16 => 7, 32 => 7, 64 => 6
@@ -30,7 +35,8 @@ macro_rules! with_tiles {
                 Warp any "warp" "x32", 128: 32 x 32, 8 => 5, 16 => 6, 32 => 6, 64 => 3
                     | options: 16 => 6, 32 => 6;
 
-                // The longest segment, and the threads of the form for few segments.
+                // The suffix is the maximum segment length. The kernels for few segments add their thread
+                // count.
                 Block any "block" "x1024", 128: 8 / 1 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
                 Block any "block" "x2048", 128: 16 / 2 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
                 Block any "block" "x4096", 128: 32 / 4 x 128, 8 => 6, 16 => 6, 32 => 6, 64 => 3;

@@ -1,3 +1,5 @@
+//! The direction of a selection.
+
 use core::fmt;
 
 /// Whether a call selects the largest or the smallest keys.

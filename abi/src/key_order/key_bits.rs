@@ -1,3 +1,5 @@
+//! The unsigned integer types that hold the bits of a key.
+
 use core::fmt::Debug;
 use core::hash::Hash;
 

@@ -1,3 +1,5 @@
+//! Run-time descriptions of the supported key types.
+
 use core::fmt;
 
 use super::KeyMasks;

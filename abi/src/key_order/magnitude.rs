@@ -1,3 +1,5 @@
+//! Absolute values of keys, for selection by magnitude.
+
 use super::{KeyBits, KeyKind, KeyType};
 
 /// The map from keys to their absolute values. A NaN becomes the positive one with its payload.

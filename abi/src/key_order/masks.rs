@@ -1,3 +1,5 @@
+//! The bitmasks that map a key to an unsigned integer of the same order.
+
 /// The run-time masks of the order-preserving map, for keys whose bits are held in a `U`.
 ///
 /// [`KeyType::masks`](super::KeyType::masks) gives them in 64 bits, as the kernel parameter block carries
@@ -40,7 +42,7 @@ macro_rules! impl_key_masks {
             #[must_use]
             #[inline(always)]
             pub const fn bits(self, ordered: $unsigned) -> $unsigned {
-                // The map flips the sign bit of every float, so a clear one here stood for a negative key.
+                // `ordered` flips the sign bit of every float, so a clear top bit means that the key was negative.
                 ordered ^ ((((!ordered as $signed) >> ($unsigned::BITS - 1)) as $unsigned & self.m1) | self.m2)
             }
         }

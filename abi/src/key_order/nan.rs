@@ -1,3 +1,5 @@
+//! The position of NaNs in the order of keys.
+
 use super::{Direction, KeyKind, KeyType, KeyWidth};
 
 /// How NaNs are ordered relative to other keys.
@@ -99,7 +101,7 @@ mod tests {
     use super::*;
     use std::vec::Vec;
 
-    /// −NaN, −∞, −1, 0, 1, +∞, +NaN: the first and the last of each kind of NaN.
+    /// −NaN, −∞, −1, 0, 1, +∞ and +NaN, with the first and the last NaN of each sign.
     const KEYS: [f32; 9] = [
         f32::from_bits(0xffff_ffff),
         f32::from_bits(0xff80_0001),

@@ -1,3 +1,5 @@
+//! The layout of the part of shared memory whose size does not depend on the launch.
+
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::key_order::KeyWidth;
 use crate::policy::ClusterPolicy;
@@ -76,7 +78,7 @@ impl FixedRegion {
     }
 }
 
-/// The first multiple of 16 that is at least `size` bytes after `offset`.
+/// Returns the first multiple of 16 that is at least `offset + size`.
 const fn next_aligned_offset(offset: u32, size: u32) -> u32 {
     offset.saturating_add(size).saturating_add(15) & !15
 }

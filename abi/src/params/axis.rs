@@ -1,42 +1,46 @@
-/// Strides of segments that run along one axis of an array. 24 bytes.
+//! Addressing of segments that run along one axis of a multi-dimensional array.
+
+/// The strides that locate segments which run along one axis of an array. The array is viewed as having the
+/// shape `[outer, axis, inner]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct AxisStrides {
     /// Stride of the dimensions before the axis, in elements of the key buffer.
     pub outer_stride: u64,
-    /// Stride of the dimensions after it.
+    /// Stride of the dimensions after the axis, in elements of the key buffer.
     pub inner_stride: u64,
-    /// The product of the dimensions after it; 1 if segments do not run along an axis.
+    /// Product of the dimensions after the axis; 1 if the segments do not run along an axis.
     pub inner_size: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 
 impl AxisStrides {
-    /// Segments do not run along an axis.
+    /// The strides of a call whose segments do not run along an axis.
     pub const NONE: Self = Self { outer_stride: 0, inner_stride: 0, inner_size: 1, reserved: 0 };
 
-    /// The element of the key buffer that holds the first key of segment `line`.
+    /// Returns the offset of the first key of `segment` in the key buffer, in elements.
     #[must_use]
     #[inline(always)]
-    pub const fn first_key_offset(self, line: u64) -> u64 {
-        let (outer, inner) = self.outer_and_inner(line);
+    pub const fn first_key_offset(self, segment: u64) -> u64 {
+        let (outer, inner) = self.outer_and_inner(segment);
         outer.wrapping_mul(self.outer_stride).wrapping_add(inner.wrapping_mul(self.inner_stride))
     }
 
-    /// The element of an output that holds item 0 of segment `line`, in an output whose axis has the length
-    /// `pitch`. The next item lies [`inner`](Self::inner) elements further.
+    /// Returns the offset of the first item of `segment`, in elements of an output whose axis has the length
+    /// `pitch`. Consecutive items of a segment are [`inner_size`](Self::inner_size) elements apart.
     #[must_use]
     #[inline(always)]
-    pub const fn first_item_offset(self, line: u64, pitch: u64) -> u64 {
-        let (outer, inner) = self.outer_and_inner(line);
+    pub const fn first_item_offset(self, segment: u64, pitch: u64) -> u64 {
+        let (outer, inner) = self.outer_and_inner(segment);
         outer.wrapping_mul(pitch).wrapping_mul(self.inner_size as u64).wrapping_add(inner)
     }
 
+    /// Splits the index of a segment into its coordinates before and after the axis.
     #[inline(always)]
-    const fn outer_and_inner(self, line: u64) -> (u64, u64) {
-        let inner = if self.inner_size == 0 { 1 } else { self.inner_size as u64 };
-        (line / inner, line % inner)
+    const fn outer_and_inner(self, segment: u64) -> (u64, u64) {
+        let inner_size = if self.inner_size == 0 { 1 } else { self.inner_size as u64 };
+        (segment / inner_size, segment % inner_size)
     }
 }
 
@@ -46,7 +50,8 @@ const _: () = assert!(size_of::<AxisStrides>() == 24 && align_of::<AxisStrides>(
 mod tests {
     use super::AxisStrides;
 
-    /// Along the middle axis of an array of shape [2, 5, 3], and of outputs of shape [2, 4, 3].
+    /// The segments run along the middle axis. The input has the shape `[2, 5, 3]`, and the outputs
+    /// `[2, 4, 3]`.
     #[test]
     fn lines_lie_side_by_side() {
         let axis = AxisStrides { outer_stride: 15, inner_stride: 1, inner_size: 3, reserved: 0 };

@@ -1,28 +1,31 @@
-//! Calls in which not every key may be selected: the eligible keys are collected first, another call selects
-//! from the collected keys, and a last kernel writes the items.
+//! Parameters for calls in which only some keys are *eligible* for selection.
+//!
+//! Unless the selection kernel handles eligibility itself, such a call takes three steps. One kernel
+//! *collects* the eligible keys in the workspace, an ordinary selection runs on the collected keys, and a
+//! last kernel writes the items.
 
 use super::{AxisStrides, KernelParams, TableRows};
 use crate::key_order::Magnitude;
 
 /// Which keys of a segment may be selected.
 ///
-/// The first and the last keys of a segment may be *always selected*, whatever their value and the mask: they
-/// are written first, unless items are written by index.
+/// Keys at the beginning and at the end of a segment can be *forced*: they are always selected, regardless of
+/// their values and of the mask. Forced keys are written first, unless the output is in index order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Eligibility {
-    /// Device address of the mask: bit `i % 32` of word `i / 32` of a segment's row says whether key `i` may
-    /// be selected. 0 if all may be.
+    /// Device address of a packed bitmask, or 0 if there is no mask. Key `i` of a segment may be selected if
+    /// bit `i % 32` of word `i / 32` is set in the segment's row of the mask.
     pub mask: u64,
-    /// Its rows. A segment whose row is negative has no mask.
+    /// The rows of the mask. A segment whose row index is negative is not masked.
     pub rows: TableRows,
-    /// Words of a row. Keys beyond them may not be selected.
+    /// Number of 32-bit words in a row of the mask. Keys past the end of the row may not be selected.
     pub words_per_row: u32,
-    /// The number of keys at the front of a segment that are always selected.
+    /// Number of forced keys at the beginning of each segment.
     pub forced_first: u32,
-    /// The same at its end.
+    /// Number of forced keys at the end of each segment.
     pub forced_last: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 
@@ -37,53 +40,55 @@ impl Eligibility {
         reserved: 0,
     };
 
-    /// How many keys at the front and at the end of a segment of `len` keys are always selected. Together at
-    /// most `len`.
+    /// Returns the numbers of forced keys at the beginning and at the end of a segment of `len` keys. Their
+    /// sum is at most `len`.
     #[must_use]
     #[inline(always)]
     pub const fn forced_counts(self, len: u32) -> (u32, u32) {
         let first = if self.forced_first < len { self.forced_first } else { len };
-        let left = len - first;
-        (first, if self.forced_last < left { self.forced_last } else { left })
+        let remaining = len - first;
+        (first, if self.forced_last < remaining { self.forced_last } else { remaining })
     }
 
-    /// The bits of the mask's word `word`, as `bits` has them, that stand for keys from `first` on and below
-    /// `end`.
+    /// Returns `bits`, which is word `word_index` of a mask row, with the bits of all keys outside
+    /// `first..end` cleared.
     #[must_use]
     #[inline(always)]
-    pub const fn clip_mask_word(bits: u32, word: u32, first: u32, end: u32) -> u32 {
-        let start = word << 5;
-        let (before, through) = (first.saturating_sub(start), end.saturating_sub(start));
-        let from_first = if before < 32 { u32::MAX << before } else { 0 };
-        let below_end = if through < 32 { (1 << through) - 1 } else { u32::MAX };
+    pub const fn clip_mask_word(bits: u32, word_index: u32, first: u32, end: u32) -> u32 {
+        let word_start = word_index << 5;
+        let (first_bit, end_bit) = (first.saturating_sub(word_start), end.saturating_sub(word_start));
+        let from_first = if first_bit < 32 { u32::MAX << first_bit } else { 0 };
+        let below_end = if end_bit < 32 { (1 << end_bit) - 1 } else { u32::MAX };
         bits & from_first & below_end
     }
 }
 
-/// Where the eligible keys of all segments are collected. 40 bytes.
+/// The buffers in which the eligible keys of all segments are collected.
 ///
-/// Keys are [rewritten](super::KeyRewrite) if the call asks for it, and stay in the order of their indices.
+/// The keys stay in index order, and are [rewritten](super::KeyRewrite) if the call requires it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CollectedKeys {
-    /// Device address of the keys.
+    /// Device address of the collected keys.
     pub keys: u64,
-    /// Device address of their indices, a `u32` beside each key; 0 if each key lies at its index.
+    /// Device address of the original index of each collected key, as a `u32`. It is 0 if each key's position
+    /// equals its index.
     pub indices: u64,
-    /// Device address of a `u64` for each segment, the place of its first key; behind these one for each
-    /// segment, the place behind its last. 0 if all keys are there.
+    /// Device address of two consecutive arrays with one `u64` per segment: first the offsets at which the
+    /// segments' collected keys begin, then the offsets at which they end. It is 0 if no key is dropped.
     pub spans: u64,
-    /// Device address of a `u32` for each segment: how many of the collected keys are to be selected. 0
-    /// without spans.
+    /// Device address of one `u32` per segment: the number of collected keys to select. It is 0 if `spans` is
+    /// 0.
     pub ks: u64,
-    /// Keys from the first place of a segment to that of the next. 0 if each segment begins at the place
-    /// where it does in the key buffer, which is for segments that lie one behind the other. If their
-    /// offsets are wrong and they overlap, they overwrite each other's keys.
+    /// Distance between the collected keys of consecutive segments, in keys.
+    ///
+    /// If it is 0, each segment begins at the same offset as in the key buffer, which suits consecutive
+    /// segments. If invalid offsets make such segments overlap, they overwrite each other's collected keys.
     pub pitch: u64,
 }
 
 impl CollectedKeys {
-    /// Nothing is collected: the other call has selected from the keys themselves.
+    /// No keys are collected, because the selection reads the original keys.
     pub const NONE: Self = Self { keys: 0, indices: 0, spans: 0, ks: 0, pitch: 0 };
 }
 
@@ -91,57 +96,61 @@ impl CollectedKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CollectParams {
-    /// The call.
+    /// The whole call.
     pub call: KernelParams,
-    /// How its segments lie, if along an axis.
+    /// The strides of the segments, if they run along an axis.
     pub axis: AxisStrides,
-    /// Where they go.
+    /// The buffers that receive the eligible keys.
     pub destination: CollectedKeys,
-    /// What becomes of each key before it is rewritten.
+    /// Converts each key to its absolute value before it is rewritten, unless this is [`Magnitude::NONE`].
     pub magnitude: Magnitude,
-    /// Device address of a `u32` for each block: the number of eligible keys in its part of the segment. 0
-    /// if each block counts the keys before its part itself.
+    /// Device address of one `u32` per block: the number of eligible keys in the block's part of the segment.
+    /// If the address is 0, each block counts the eligible keys before its part by itself.
     pub counts: u64,
-    /// Blocks for each segment, at least 1. Each takes a part of the segment.
+    /// Number of blocks per segment; at least 1. Each block handles a contiguous part of the segment.
     pub blocks_per_segment: u32,
-    /// 1 if the launch only writes the counts, else 0.
+    /// 1 if this launch only writes [`counts`](Self::counts), otherwise 0.
     pub is_count_only: u32,
 }
 
-/// Parameters of the kernel `write_items`, which writes the items that another call has selected.
+/// Parameters of the kernel `write_items`, which writes the output rows for items that an earlier launch has
+/// selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WriteItemsParams {
-    /// The call.
+    /// The whole call.
     pub call: KernelParams,
-    /// How its segments lie, if along an axis.
+    /// The strides of the segments, if they run along an axis.
     pub axis: AxisStrides,
-    /// Where they were collected.
+    /// The collected keys from which the items were selected.
     pub collected: CollectedKeys,
-    /// Device address of the selected items' places among the collected keys of their segment, a `u32` each.
+    /// Device address of one row of `u32` per segment. A row holds the positions of the selected items among
+    /// the segment's collected keys.
     pub selected: u64,
-    /// Items from a segment's row there to the next.
+    /// Distance between consecutive rows of [`selected`](Self::selected), in elements.
     pub selected_pitch: u64,
-    /// The threads that share a segment: two to this power.
+    /// Log2 of the number of threads per segment.
     pub threads_log2: u32,
-    /// Neighbouring threads take so many neighbouring segments: two to this power. Along an axis the items
-    /// of these lie side by side.
+    /// Log2 of the number of consecutive segments that are interleaved across consecutive threads. For
+    /// segments along an axis, this makes adjacent threads write adjacent elements of the output.
     pub interleaved_segments_log2: u32,
-    /// What becomes of each key before it is sorted.
+    /// With [`sorts_in_block`](Self::sorts_in_block), converts each key to its absolute value before it is
+    /// sorted, unless this is [`Magnitude::NONE`].
     pub magnitude: Magnitude,
-    /// 1 if no launch has selected, and each block sorts its segments itself. A segment then has at most two
-    /// keys for each of its threads, and those side by side are all of a block.
+    /// 1 if no selection has run, so that each block sorts its segments itself; otherwise 0. A segment then
+    /// has at most two keys per thread, and one set of interleaved segments takes up exactly one block.
     pub sorts_in_block: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 
 impl WriteItemsParams {
-    /// Threads of a block.
+    /// Threads per block.
     pub const THREADS: u32 = 256;
-    /// The places for keys in a block that [`sorts_in_block`](Self::sorts_in_block).
+    /// Number of keys that a block can sort when [`sorts_in_block`](Self::sorts_in_block) is set.
     pub const SORT_SLOTS: u32 = 2 * Self::THREADS;
-    /// Its dynamic shared memory: a `u64` for each place, and behind these a `u16` for each.
+    /// Dynamic shared memory of a block that sorts, in bytes: one `u64` per slot, followed by one `u16` per
+    /// slot.
     pub const SORT_SHARED_BYTES: u32 = 10 * Self::SORT_SLOTS;
 }
 

@@ -1,4 +1,4 @@
-//! All that the host can compute for the fast path of the serving kernel.
+//! The values that the host precomputes for the fast path of the serving kernel.
 
 use super::{
     Flags, IndexMap, KernelParams, RowAssignment, ScalarArray, ScalarForm, ServingPlan, StartMode, ValueKind,
@@ -6,217 +6,240 @@ use super::{
 use crate::key_order::KeyType;
 use crate::sanitize;
 
-/// Rows of adjacent floats at any alignment, with one `k` and without a mask. Their items come in any order,
-/// ascending, or sorted by key. The indices may get an offset or pass a page table. Indices and all numbers
-/// in device memory have 32 or 64 bits.
+/// Parameters of the serving kernel's fast path.
 ///
-/// It repeats some of the call's parameters, so that the paths read two or three lines of the constant cache
-/// instead of eight. The first 112 bytes, which fill two, are all that a [direct](FastPathFlags::DIRECT) launch
-/// needs for a short row.
+/// The fast path supports rows of contiguous floats with any alignment, one `k` for all rows, and no mask.
+/// The output may be unsorted, in index order, or sorted by key. Indices may get an offset, or be translated
+/// by a page table. The output indices and all integer arrays in device memory must have 32 or 64 bits.
+///
+/// Some fields duplicate [`KernelParams`], so that the fast path reads two or three lines of the constant
+/// cache instead of eight. The order of the fields matters: the first 112 bytes take two lines, and are all
+/// that a short row needs with [direct addressing](FastPathFlags::DIRECT_ADDRESSING).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct FastPathParams {
-    /// The items of a row. 0 if the call has no such rows; only [`FastPathFlags::ASSIGNED`] counts then.
+    /// Number of items per output row. It is 0 if the launch skips the fast path, and then only
+    /// [`FastPathFlags::ASSIGNED_BY_LENGTH`] is meaningful.
     pub k: u32,
-    /// The most keys of a row.
+    /// Upper bound on the number of keys in a row.
     pub max_len: u32,
-    /// Device address of the lengths; 0 if all rows are full.
+    /// Device address of the lengths; 0 if every row has `max_len` keys.
     pub lengths: u64,
-    /// The yes-or-no part.
+    /// The boolean properties of the call.
     pub flags: FastPathFlags,
-    /// The keys of a row that are loaded together with its length: the bound, or none.
+    /// Number of keys that are loaded before the row's length is known: either `max_len` or 0.
     pub early_load_len: u32,
-    /// As in [`KernelParams`].
+    /// Number of consecutive rows that share one length. See [`KernelParams::next_n`].
     pub next_n: u32,
-    /// 2^31 / `next_n`, rounded up. A division would delay the load of the length.
+    /// 2^31 / `next_n`, rounded up. The kernel multiplies by it, because a division would delay the load of
+    /// the row's length.
     pub next_n_reciprocal: u32,
     /// Device address of the keys.
     pub keys: u64,
-    /// Keys from a row to the next.
+    /// Distance between consecutive rows of keys, in elements.
     pub pitch: u64,
-    /// Device address of the page table. Without one a row counts as one page, whose entry is its offset:
-    /// this is then the address of the offsets, or 0 if the host knows them.
+    /// Device address of the page table.
+    ///
+    /// Without a page table, each row is treated as a single page whose entry is the row's index offset. This
+    /// field is then the address of the offsets, or 0 if the offset is an immediate.
     pub table: u64,
-    /// Device address of the indices, or 0.
+    /// Device address of the output indices, or 0 if they are not written.
     pub indices_out: u64,
-    /// Items from a row to the next.
+    /// Distance between consecutive rows of each output, in elements.
     pub out_pitch: u64,
-    /// Device address of the raw indices, which have the same pitch, or 0.
+    /// Device address of the output for untranslated indices, or 0 if they are not written.
     pub raw_indices_out: u64,
-    /// Likewise of the selected keys.
+    /// Device address of the output keys, or 0 if they are not written.
     pub keys_out: u64,
-    /// Words of the table from a row to the next.
+    /// Distance between consecutive rows of [`table`](Self::table), in 32-bit words.
     pub table_pitch: u32,
-    /// A page has two to this power of keys.
+    /// Log2 of the number of keys per page; 31 without a page table.
     pub page_shift: u32,
-    /// The lower half of the offset that the host knows.
+    /// The low 32 bits of the index offset, if that offset is an immediate.
     pub offset_lo: u32,
-    /// A row of fewer items is filled, or their number is written.
+    /// A row with fewer items than this needs a final step, which pads the row and writes its item count. It
+    /// is `u32::MAX` if the call outputs item counts, because every row then needs that step.
     pub fill_or_count_below: u32,
-    /// Where the list begins in shared memory.
+    /// Offset of the list of selected items in shared memory, in bytes.
     pub list_offset: u32,
-    /// Where the slots begin.
+    /// Offset of the [slots](ServingPlan::slot_capacity) in shared memory, in bytes.
     pub slots_offset: u32,
-    /// Device address of the starts, or 0.
+    /// Device address of the *starts*, which give the offset of each segment within its row; 0 if there are
+    /// none.
     pub starts: u64,
-    /// The keys of the buffer. A row with a start may reach beyond them.
+    /// Number of keys in the key buffer. The kernel needs it because a start can move a row past the buffer's
+    /// end.
     pub keys_len: u64,
-    /// The sign bit if the starts have one.
+    /// `1 << 31` if the starts are signed, otherwise 0.
     pub start_sign_mask: u32,
-    /// For the rows that the registers do not hold.
+    /// The settings for rows that do not fit in registers.
     pub long_rows: LongRowParams,
-    /// Device address of the page table's row map, or 0.
+    /// Device address of the *row map*, which gives the page table row of each segment; 0 if there is none.
     pub row_map: u64,
-    /// The sign bit if its numbers have one.
+    /// `1 << 31` if the elements of the row map are signed, otherwise 0.
     pub row_map_sign_mask: u32,
-    /// The last row of the table.
+    /// Index of the last row of the page table.
     pub last_table_row: u32,
-    /// The upper half of the offset that the host knows.
+    /// The high 32 bits of the index offset, if that offset is an immediate.
     pub offset_hi: u32,
-    /// The sign bit if the entries of the table have one.
+    /// `1 << 31` if the entries of [`table`](Self::table) are signed, otherwise 0.
     pub entry_sign_mask: u32,
 }
 
-/// What the fast path for long rows needs of the [`ServingPlan`].
+/// The values from the [`ServingPlan`] that the fast path needs for rows which do not fit in registers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct LongRowParams {
-    /// The warps that stream. Without any the rows are left to the general path.
+    /// Number of warps that stream keys. If it is 0, long rows are left to the general path.
     pub streaming_warps: u32,
-    /// The candidates that a block has room for while it streams. The rings lie behind them.
+    /// Maximum number of candidates that a block can store while it streams. The warps' ring buffers follow
+    /// the candidates in shared memory.
     pub candidate_capacity: u32,
-    /// The step of the sample of a row that one block streams.
+    /// A row that a single block streams is sampled at one in this many keys.
     pub sample_step: u32,
-    /// That of a row that several do.
+    /// A row that several blocks stream is sampled at one in this many keys.
     pub multi_block_sample_step: u32,
-    /// A block with up to so many keys orders its items by a bitmap, which takes the place of its rings.
+    /// A block with up to this many keys uses a bitmap to put its items in index order. The bitmap overlays
+    /// the ring buffers.
     pub bitmap_capacity: u32,
 }
 
 impl LongRowParams {
-    /// The most keys of a bitmap: 32 warps add up 128 words each.
+    /// Maximum number of keys in a bitmap. Its prefix sums are computed by 32 warps, which take 128 words
+    /// each.
     pub const MAX_BITMAP_KEYS: u32 = 32 * 128 * 32;
 
-    /// So many warps of a block read adjacent turns of a split row. The entries of their pages then share a
-    /// line of the cache, which the last block would otherwise load for each item.
+    /// Number of warps of a block that read adjacent chunks of a split row. The page table entries for those
+    /// chunks then share a cache line. Otherwise the row's last block would load a separate line for each
+    /// item.
     pub const WARPS_PER_TEAM: u32 = 4;
 
     fn from_plan(plan: &ServingPlan) -> Self {
         let candidate_capacity = plan.candidate_capacity();
-        let in_no_team = if plan.assignment == RowAssignment::Divided {
+        let leftover_warps = if plan.assignment == RowAssignment::Divided {
             plan.streaming_warps % Self::WARPS_PER_TEAM
         } else {
             0
         };
-        // Each word of the bitmap gets a sum, which takes the place of half a candidate.
-        let words =
+        // The bitmap must fit in the rings. Each of its words also needs a 4-byte prefix sum, and a
+        // candidate's slot holds two of those.
+        let bitmap_words =
             (plan.streaming_warps * ServingPlan::RING_BYTES / 4).min(2 * candidate_capacity) / 128 * 128;
         Self {
-            streaming_warps: plan.streaming_warps - in_no_team,
+            streaming_warps: plan.streaming_warps - leftover_warps,
             candidate_capacity,
             sample_step: plan.sample.step,
             multi_block_sample_step: plan.multi_block_sample.step,
-            bitmap_capacity: (32 * words).min(Self::MAX_BITMAP_KEYS),
+            bitmap_capacity: (32 * bitmap_words).min(Self::MAX_BITMAP_KEYS),
         }
     }
 }
 
 bitflags::bitflags! {
-    /// What a call with [`FastPathParams`] has.
+    /// The boolean properties of a call on the serving kernel's fast path.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[repr(transparent)]
     pub struct FastPathFlags: u32 {
-        /// Its keys are `f16`.
+        /// The keys are `f16`.
         const F16_KEYS = 1 << 0;
-        /// It selects the smallest.
+        /// The smallest keys are selected.
         const SMALLEST = 1 << 1;
-        /// As in [`Flags`].
+        /// Ties go to the larger index. It is the same bit as in [`Flags`], because the kernel reinterprets
+        /// these flags as `Flags` to read it.
         const PREFER_LARGER_INDEX = Flags::PREFER_LARGER_INDEX.bits();
-        /// It has a page table.
+        /// The indices are translated by a page table.
         const PAGE_TABLE = 1 << 3;
-        /// It writes anything else than indices of 32 bits.
+        /// The outputs are anything other than exactly one array of 32-bit indices.
         const EXTRA_OUTPUTS = 1 << 4;
-        /// Its rows have starts.
+        /// The rows have [starts](FastPathParams::starts()) in device memory.
         const STARTS = 1 << 5;
-        /// Their lengths are [ends](Flags::ENDS).
+        /// The lengths are end positions. See [`Flags::LENGTHS_ARE_ENDS`].
         const LENGTHS_ARE_ENDS = 1 << 6;
-        /// Its page table has a row map.
+        /// The page table has a row map.
         const ROW_MAP = 1 << 7;
-        /// The keys that a block holds may lie in more pages than it has threads.
+        /// The pages are so small that the keys in a block's registers may span more pages than the block has
+        /// threads.
         const SMALL_PAGES = 1 << 8;
-        /// The rows of a block depend on the lengths: its [`RowAssignment`] is not `ByBlockIndex`.
+        /// The rows that a block handles depend on their lengths: the [`RowAssignment`] is not
+        /// `ByBlockIndex`.
         const ASSIGNED_BY_LENGTH = 1 << 9;
-        /// It has neither that, nor starts, nor a row map: where a row lies follows from the block's number. If it is
-        /// [unaligned](Self::UNALIGNED), it has no [`table`](FastPathParams::table) either.
+        /// The address of a row follows from the block index alone: `ASSIGNED_BY_LENGTH`, `STARTS` and
+        /// `ROW_MAP` are all clear. If [`UNALIGNED`](Self::UNALIGNED) is set,
+        /// [`table`](FastPathParams::table) is also 0.
         const DIRECT_ADDRESSING = 1 << 10;
-        /// It writes indices of 32 bits.
+        /// The output indices have 32 bits.
         const NARROW_INDICES = 1 << 11;
-        /// It writes indices of 64 bits.
+        /// The output indices have 64 bits.
         const WIDE_INDICES = 1 << 12;
-        /// Its indices get an offset or pass a page table.
+        /// The indices get an offset, or are translated by a page table.
         const MAPS_INDICES = 1 << 13;
-        /// It has lengths of 32 bits in device memory.
+        /// The lengths are 32-bit integers in device memory.
         const NARROW_LENGTHS = 1 << 14;
-        /// It has lengths of 64 bits.
+        /// The lengths are 64-bit integers in device memory.
         const WIDE_LENGTHS = 1 << 15;
-        /// Its starts have 64 bits.
+        /// The starts have 64 bits.
         const WIDE_STARTS = 1 << 16;
-        /// Its row map has.
+        /// The elements of the row map have 64 bits.
         const WIDE_ROW_MAP = 1 << 17;
-        /// Its offsets, or the entries of its page table, have.
+        /// The entries of the page table, or the index offsets, have 64 bits.
         const WIDE_ENTRIES = 1 << 18;
-        /// A row may begin within a vector of 16 bytes, or the call has [`CUT_VECTORS`](Self::CUT_VECTORS).
+        /// A row may start at an address that is not a multiple of 16 bytes, or
+        /// [`PARTIAL_VECTORS`](Self::PARTIAL_VECTORS) is set.
         const UNALIGNED = 1 << 19;
-        /// The first or the last vector of a row may leave the buffer, so their keys are loaded one by one.
+        /// The first or last 16-byte vector of a row may extend outside the key buffer, so the keys of those
+        /// vectors are loaded one by one.
         const PARTIAL_VECTORS = 1 << 20;
-        /// It selects the largest, and −∞ is absent.
+        /// The largest keys are selected, and keys equal to −∞ are never selected.
         const SKIPS_NEG_INFINITY = 1 << 21;
-        /// Its items are sorted by key.
+        /// The output is sorted by key.
         const SORTED = 1 << 22;
-        /// It writes keys.
+        /// The selected keys are written.
         const WRITE_KEYS = 1 << 23;
-        /// It writes raw indices.
+        /// The untranslated indices are written.
         const WRITE_RAW_INDICES = 1 << 24;
-        /// Its lengths have a sign. This is the place of that bit.
+        /// The lengths are signed. This flag is bit 31, so that it can be used directly as their sign mask.
         const SIGNED_LENGTHS = 1 << 31;
     }
 }
 
 impl FastPathParams {
-    /// The keys that a thread holds.
+    /// Number of keys of a short row that each thread holds in registers.
     pub const KEYS_PER_THREAD: u32 = 16;
-    /// The buckets of the histogram of these.
+    /// Number of histogram buckets for a short row.
     pub const BUCKETS: u32 = 1024;
-    /// The most keys of the splitter. To rank more would take longer than another pass.
+    /// Maximum number of keys in the splitter (the bucket that contains the k-th key) that are ranked
+    /// directly. Ranking more keys would take longer than another pass.
     pub const MAX_RANKED_KEYS: u32 = 256;
 
-    /// Those of a call. It checks nothing: a plan starts on the general path unless the host has found that
-    /// the call [has such rows](crate::plan::Problem::supports_fast_path).
+    /// Returns the fast path's parameters for `call`.
+    ///
+    /// This function does not validate the call. The planner chooses [`StartMode::GeneralPath`] unless the
+    /// host has found that [the fast path supports the call](crate::plan::Problem::supports_fast_path).
     #[must_use]
     pub fn new(call: &KernelParams, plan: &ServingPlan) -> Self {
-        let mut has = FastPathFlags::empty();
-        has.set(FastPathFlags::ASSIGNED_BY_LENGTH, plan.assignment != RowAssignment::ByBlockIndex);
+        let mut flags = FastPathFlags::empty();
+        flags.set(FastPathFlags::ASSIGNED_BY_LENGTH, plan.assignment != RowAssignment::ByBlockIndex);
         if plan.start_mode == StartMode::GeneralPath {
-            return Self { flags: has, ..Self::default() };
+            return Self { flags, ..Self::default() };
         }
         let arrays @ FastPathArrays { lengths, starts, row_map, entries } = FastPathArrays::from_call(call);
         let k = sanitize::output_row_len(call, call.k.immediate);
         let options = &call.options;
         let IndexMap { offset, pages } = options.index_map;
         let page_shift = pages.page_size.trailing_zeros().min(31);
-        has |= key_flags(call) | output_flags(call) | arrays.flags();
-        // Behind a head, a block's keys begin within a page.
-        let least_page_shift = Self::KEYS_PER_THREAD.ilog2() + u32::from(may_start_unaligned(call));
-        has.set(FastPathFlags::SMALL_PAGES, page_shift < least_page_shift);
+        flags |= key_flags(call) | output_flags(call) | arrays.flags();
+        // In an unaligned row, a block's keys may start in the middle of a page, and so span one page more.
+        let min_page_shift = Self::KEYS_PER_THREAD.ilog2() + u32::from(may_start_unaligned(call));
+        flags.set(FastPathFlags::SMALL_PAGES, page_shift < min_page_shift);
 
-        let is_direct = !has
+        let is_direct = !flags
             .intersects(FastPathFlags::ASSIGNED_BY_LENGTH | FastPathFlags::STARTS | FastPathFlags::ROW_MAP)
-            && (entries.address == 0 || !has.contains(FastPathFlags::UNALIGNED));
-        has.set(FastPathFlags::DIRECT_ADDRESSING, is_direct && k > 0);
+            && (entries.address == 0 || !flags.contains(FastPathFlags::UNALIGNED));
+        flags.set(FastPathFlags::DIRECT_ADDRESSING, is_direct && k > 0);
 
-        let filled = if call.flags.contains(Flags::FILL) { options.fill_len.max(k.into()) } else { 0 };
+        let fill_len = if call.flags.contains(Flags::FILL) { options.fill_len.max(k.into()) } else { 0 };
         let max_len = call.size.max as u32;
-        let entries_of_row = match pages.page_size {
+        let entries_per_row = match pages.page_size {
             0 => (offset.form == ScalarForm::DeferredSequence).into(),
             _ => pages.rows.pitch as u32,
         };
@@ -224,7 +247,7 @@ impl FastPathParams {
             k,
             max_len,
             lengths: lengths.address,
-            flags: has,
+            flags,
             early_load_len: if plan.start_mode == StartMode::LoadEarly && is_direct { max_len } else { 0 },
             next_n: call.next_n,
             next_n_reciprocal: (1u32 << 31).div_ceil(call.next_n.max(1)),
@@ -235,11 +258,11 @@ impl FastPathParams {
             out_pitch: call.output_pitch,
             raw_indices_out: options.raw_indices,
             keys_out: call.keys_out,
-            table_pitch: entries_of_row << entries.word_shift,
+            table_pitch: entries_per_row << entries.word_shift,
             page_shift,
             offset_lo: entries.immediate as u32,
             fill_or_count_below: if options.item_counts == 0 {
-                filled.min(u32::MAX.into()) as u32
+                fill_len.min(u32::MAX.into()) as u32
             } else {
                 u32::MAX
             },
@@ -257,17 +280,19 @@ impl FastPathParams {
         }
     }
 
-    /// The same rows, which have no starts. The compiler then knows that.
+    /// Returns a copy with all fields for starts cleared. A kernel calls this when it knows that there are no
+    /// starts, so that the compiler can remove the code for them.
     #[must_use]
     #[inline(always)]
     pub fn without_starts(self) -> Self {
-        let has = self
+        let flags = self
             .flags
             .difference(FastPathFlags::STARTS | FastPathFlags::WIDE_STARTS | FastPathFlags::LENGTHS_ARE_ENDS);
-        Self { flags: has, starts: 0, start_sign_mask: 0, ..self }
+        Self { flags, starts: 0, start_sign_mask: 0, ..self }
     }
 
-    /// The lengths, or the ends.
+    /// Returns the lengths of the rows, which are end positions if [`FastPathFlags::LENGTHS_ARE_ENDS`] is
+    /// set.
     #[must_use]
     #[inline(always)]
     pub const fn lengths(&self) -> ScalarArray {
@@ -281,7 +306,7 @@ impl FastPathParams {
         }
     }
 
-    /// The starts.
+    /// Returns the starts, which give the offset of each segment within its row.
     #[must_use]
     #[inline(always)]
     pub const fn starts(&self) -> ScalarArray {
@@ -289,7 +314,7 @@ impl FastPathParams {
         ScalarArray { address: self.starts, immediate: 0, word_shift, sign_mask: self.start_sign_mask }
     }
 
-    /// The row map of the page table.
+    /// Returns the row map, which gives the page table row of each segment.
     #[must_use]
     #[inline(always)]
     pub const fn row_map(&self) -> ScalarArray {
@@ -297,7 +322,8 @@ impl FastPathParams {
         ScalarArray { address: self.row_map, immediate: 0, word_shift, sign_mask: self.row_map_sign_mask }
     }
 
-    /// The entries of the [`table`](Self::table).
+    /// Returns the entries of the [`table`](Self::table): page numbers, or index offsets if there is no page
+    /// table.
     #[must_use]
     #[inline(always)]
     pub const fn table_entries(&self) -> ScalarArray {
@@ -306,27 +332,29 @@ impl FastPathParams {
         ScalarArray { address: self.table, immediate, word_shift, sign_mask: self.entry_sign_mask }
     }
 
+    /// Returns the [`ScalarArray::word_shift`] of an array that has 64-bit elements if `wide_flag` is set.
     #[inline(always)]
-    const fn word_shift(&self, wide: FastPathFlags) -> u32 {
-        self.flags.contains(wide) as u32
+    const fn word_shift(&self, wide_flag: FastPathFlags) -> u32 {
+        self.flags.contains(wide_flag) as u32
     }
 
-    /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
+    /// Returns the index of the length that applies to `row`, and the number of keys by which the row is
+    /// shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
-    pub const fn length_index_and_deficit(&self, number: u32) -> (u32, u32) {
-        let shared = (((number << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
-        (shared, (shared + 1) * self.next_n - 1 - number)
+    pub const fn length_index_and_deficit(&self, row: u32) -> (u32, u32) {
+        let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
+        (length_index, (length_index + 1) * self.next_n - 1 - row)
     }
 }
 
-/// The numbers of a call that may lie in device memory.
+/// The integer arguments of a call that may be stored in device memory.
 #[derive(Clone, Copy)]
 struct FastPathArrays {
     lengths: ScalarArray,
     starts: ScalarArray,
     row_map: ScalarArray,
-    /// Those of the page table, or else the offsets.
+    /// The entries of the page table, or the index offsets if there is no page table.
     entries: ScalarArray,
 }
 
@@ -344,61 +372,62 @@ impl FastPathArrays {
         }
     }
 
+    /// Returns the flags that say which arrays are present, and which types they have.
     fn flags(self) -> FastPathFlags {
         let Self { lengths, starts, row_map, entries } = self;
-        let mut has = FastPathFlags::empty();
-        has.set(FastPathFlags::NARROW_LENGTHS, lengths.address != 0 && !lengths.is_wide());
-        has.set(FastPathFlags::WIDE_LENGTHS, lengths.is_wide());
-        has.set(FastPathFlags::SIGNED_LENGTHS, lengths.sign_mask != 0);
-        has.set(FastPathFlags::STARTS, starts.address != 0);
-        has.set(FastPathFlags::WIDE_STARTS, starts.is_wide());
-        has.set(FastPathFlags::ROW_MAP, row_map.address != 0);
-        has.set(FastPathFlags::WIDE_ROW_MAP, row_map.is_wide());
-        has.set(FastPathFlags::WIDE_ENTRIES, entries.is_wide());
-        has
+        let mut flags = FastPathFlags::empty();
+        flags.set(FastPathFlags::NARROW_LENGTHS, lengths.address != 0 && !lengths.is_wide());
+        flags.set(FastPathFlags::WIDE_LENGTHS, lengths.is_wide());
+        flags.set(FastPathFlags::SIGNED_LENGTHS, lengths.sign_mask != 0);
+        flags.set(FastPathFlags::STARTS, starts.address != 0);
+        flags.set(FastPathFlags::WIDE_STARTS, starts.is_wide());
+        flags.set(FastPathFlags::ROW_MAP, row_map.address != 0);
+        flags.set(FastPathFlags::WIDE_ROW_MAP, row_map.is_wide());
+        flags.set(FastPathFlags::WIDE_ENTRIES, entries.is_wide());
+        flags
     }
 }
 
-/// Where the keys lie, and how they compare.
+/// Returns the flags that describe the layout of the keys and their order.
 fn key_flags(call: &KernelParams) -> FastPathFlags {
-    let mut has = FastPathFlags::empty();
-    has.set(FastPathFlags::F16_KEYS, call.key_type == KeyType::F16);
-    has.set(FastPathFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
-    has.set(FastPathFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
-    has.set(FastPathFlags::SKIPS_NEG_INFINITY, call.options.rewrite.skipped_key != 0);
-    has.set(FastPathFlags::LENGTHS_ARE_ENDS, call.flags.contains(Flags::LENGTHS_ARE_ENDS));
-    has.set(FastPathFlags::PARTIAL_VECTORS, may_have_partial_vectors(call));
-    has.set(FastPathFlags::UNALIGNED, may_start_unaligned(call) || may_have_partial_vectors(call));
-    has
+    let mut flags = FastPathFlags::empty();
+    flags.set(FastPathFlags::F16_KEYS, call.key_type == KeyType::F16);
+    flags.set(FastPathFlags::SMALLEST, !call.flags.contains(Flags::LARGEST));
+    flags.set(FastPathFlags::PREFER_LARGER_INDEX, call.flags.contains(Flags::PREFER_LARGER_INDEX));
+    flags.set(FastPathFlags::SKIPS_NEG_INFINITY, call.options.rewrite.skipped_key != 0);
+    flags.set(FastPathFlags::LENGTHS_ARE_ENDS, call.flags.contains(Flags::LENGTHS_ARE_ENDS));
+    flags.set(FastPathFlags::PARTIAL_VECTORS, may_have_partial_vectors(call));
+    flags.set(FastPathFlags::UNALIGNED, may_start_unaligned(call) || may_have_partial_vectors(call));
+    flags
 }
 
-/// What is written, and in which order.
+/// Returns the flags that describe which outputs are written, and in which order.
 fn output_flags(call: &KernelParams) -> FastPathFlags {
     let options = &call.options;
-    let mut has = FastPathFlags::empty();
-    has.set(
+    let mut flags = FastPathFlags::empty();
+    flags.set(
         FastPathFlags::NARROW_INDICES,
         matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32),
     );
-    has.set(FastPathFlags::WIDE_INDICES, call.value_kind == ValueKind::IndexI64);
-    has.set(FastPathFlags::MAPS_INDICES, !options.index_map.is_identity());
-    has.set(FastPathFlags::PAGE_TABLE, options.index_map.pages.page_size != 0);
-    has.set(FastPathFlags::WRITE_KEYS, call.flags.contains(Flags::WRITE_KEYS));
-    has.set(FastPathFlags::WRITE_RAW_INDICES, options.raw_indices != 0);
-    let others = FastPathFlags::WRITE_KEYS | FastPathFlags::WRITE_RAW_INDICES;
-    has.set(
+    flags.set(FastPathFlags::WIDE_INDICES, call.value_kind == ValueKind::IndexI64);
+    flags.set(FastPathFlags::MAPS_INDICES, !options.index_map.is_identity());
+    flags.set(FastPathFlags::PAGE_TABLE, options.index_map.pages.page_size != 0);
+    flags.set(FastPathFlags::WRITE_KEYS, call.flags.contains(Flags::WRITE_KEYS));
+    flags.set(FastPathFlags::WRITE_RAW_INDICES, options.raw_indices != 0);
+    let extra_outputs = FastPathFlags::WRITE_KEYS | FastPathFlags::WRITE_RAW_INDICES;
+    flags.set(
         FastPathFlags::EXTRA_OUTPUTS,
-        has.intersects(others) || !has.contains(FastPathFlags::NARROW_INDICES),
+        flags.intersects(extra_outputs) || !flags.contains(FastPathFlags::NARROW_INDICES),
     );
-    has.set(FastPathFlags::SORTED, call.flags.contains(Flags::SORTED));
-    has
+    flags.set(FastPathFlags::SORTED, call.flags.contains(Flags::SORTED));
+    flags
 }
 
 fn has_starts(call: &KernelParams) -> bool {
     call.offsets.form != ScalarForm::Immediate
 }
 
-/// The element behind the last row, if that is full and has no start.
+/// Returns the offset just past the last row, in keys, assuming that it has the maximum length and no start.
 fn end_of_last_row(call: &KernelParams) -> u64 {
     let last_row = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
     last_row.saturating_add(call.size.max as u64)
@@ -408,14 +437,15 @@ fn keys_per_vector(call: &KernelParams) -> u64 {
     16 / u64::from(call.key_type.width().bytes())
 }
 
-/// Whether a row may begin within a vector.
+/// Returns whether a row may start at an address that is not a multiple of 16 bytes.
 fn may_start_unaligned(call: &KernelParams) -> bool {
-    let is_pitch_whole = call.num_segments <= 1 || call.segment_stride.is_multiple_of(keys_per_vector(call));
-    has_starts(call) || !is_pitch_whole || !call.keys_in.is_multiple_of(16)
+    let is_pitch_aligned =
+        call.num_segments <= 1 || call.segment_stride.is_multiple_of(keys_per_vector(call));
+    has_starts(call) || !is_pitch_aligned || !call.keys_in.is_multiple_of(16)
 }
 
-/// Whether a row may have a key in a vector that lies only partly within the buffer.
+/// Returns whether a row may have a key in a 16-byte vector that is only partly inside the key buffer.
 fn may_have_partial_vectors(call: &KernelParams) -> bool {
-    let reached = if has_starts(call) { call.keys_len } else { end_of_last_row(call) };
-    !call.keys_in.is_multiple_of(16) || reached > call.keys_len - call.keys_len % keys_per_vector(call)
+    let max_end = if has_starts(call) { call.keys_len } else { end_of_last_row(call) };
+    !call.keys_in.is_multiple_of(16) || max_end > call.keys_len - call.keys_len % keys_per_vector(call)
 }

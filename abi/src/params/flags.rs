@@ -1,48 +1,55 @@
+//! The bit flags in [`KernelParams`](super::KernelParams).
+
 use bitflags::bitflags;
 
 use crate::key_order::Direction;
 use crate::requirement::{Contract, TieBreak};
 
 bitflags! {
-    /// The yes-or-no part of a request, as a kernel receives it.
+    /// The boolean settings of a call.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     #[repr(transparent)]
     pub struct Flags: u32 {
-        /// The largest keys are selected; without it, the smallest.
+        /// Selects the largest keys. Without this flag, the smallest keys are selected.
         const LARGEST = 1 << 0;
-        /// The set must be reproducible: ties are resolved by index.
+        /// The set of selected items must be reproducible, so ties are broken by index.
         const DETERMINISTIC = 1 << 1;
-        /// Ties go to the larger index; without it, to the smaller. Only together with `DETERMINISTIC`.
+        /// Ties go to the larger index instead of the smaller one. Only set together with `DETERMINISTIC`.
         const PREFER_LARGER_INDEX = 1 << 2;
         /// The output is written in key order, best first.
         const SORTED = 1 << 3;
-        /// Equal keys are written by ascending index. Only together with `SORTED`.
+        /// Equal keys are written in ascending index order. Only set together with `SORTED`.
         const STABLE = 1 << 4;
-        /// Keys are written. Without it `keys_out` is not used.
+        /// The selected keys are written. Without this flag, `keys_out` is unused.
         const WRITE_KEYS = 1 << 5;
-        /// An output row is filled from the number of selected items up to k with the fill key, value or
-        /// index.
+        /// If a segment yields fewer than `k` items, its output row is padded to `k` with the fill key and
+        /// the fill value or index.
         const FILL = 1 << 6;
-        /// The host knows every size and k and has checked them: the segments are strided rows that lie
-        /// within the key buffer, all of the immediate size, and the immediate k is at most the output pitch.
-        /// Nothing is left to [sanitize](crate::sanitize).
+        /// The host knows and has checked the size and `k`, so the kernel has nothing to
+        /// [sanitise](crate::sanitize). The segments are strided rows within the key buffer, the size and `k`
+        /// are immediates, and `k` is at most the output pitch.
         const HOST_CHECKED = 1 << 7;
-        /// The same but for the sizes, a sequence of 32-bit integers: a row of the greatest size lies within the key buffer.
+        /// Like `HOST_CHECKED`, except that the sizes are an array of 32-bit integers in device memory. The
+        /// host has checked that every row would be within the key buffer even if it had the maximum size.
         const PADDED_ROWS = 1 << 8;
-        /// Items are written by ascending index. Not together with `SORTED`; of the plain selecting kernels only the network heeds it.
+        /// The items are written in ascending index order. Never set together with `SORTED`. The network
+        /// kernel is the only [plain](super) kernel that supports this flag.
         const BY_INDEX = 1 << 9;
-        /// The selecting kernel serves the [options](super::Options).
+        /// The selection kernel applies the [options](super::Options) itself.
         const FUSED_OPTIONS = 1 << 10;
-        /// The sizes of strided rows count from the front of the row, not from its start. Plain selecting kernels ignore it.
+        /// The size of a strided segment is its end position: it is measured from the beginning of the row,
+        /// not from the segment's start offset. [Plain](super) kernels ignore this flag.
         const LENGTHS_ARE_ENDS = 1 << 11;
-        /// Keys compare by their [magnitudes](crate::key_order::Magnitude). Only the network, the grid and
-        /// the serving kernel are told so, the last by its [`WordKeyOrder`](super::WordKeyOrder).
+        /// Keys are compared by their [absolute values](crate::key_order::Magnitude). The only selection
+        /// kernels that support this flag are the network, grid and serving kernels. For the serving kernel,
+        /// the host encodes it in the [`WordKeyOrder`](super::WordKeyOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }
 
 impl Flags {
-    /// The flags of a contract and a direction; those on the output are left clear.
+    /// Returns the flags that follow from a contract and a direction. All other flags, such as `WRITE_KEYS`
+    /// and `FILL`, are clear.
     #[must_use]
     pub const fn from_contract(contract: Contract, direction: Direction) -> Self {
         let mut flags = Self::empty();
@@ -67,7 +74,7 @@ impl Flags {
         flags
     }
 
-    /// The direction that [`LARGEST`](Self::LARGEST) stands for.
+    /// Returns the direction that the [`LARGEST`](Self::LARGEST) flag encodes.
     #[must_use]
     pub const fn direction(self) -> Direction {
         if self.contains(Self::LARGEST) { Direction::Largest } else { Direction::Smallest }

@@ -1,123 +1,131 @@
+//! Parameters of the kernels that prepare a merge of several top-k results.
+
 use super::{Eligibility, ScalarSource, ScalarType};
 
-/// Parameters of the kernel `join_lists`, which copies the items that several lists have for a query into one
-/// row.
+/// Parameters of the kernel `join_lists`, which concatenates a query's items from several lists into one row.
 ///
-/// A *team* of threads copies a *span* of a query's places. If a query has several spans, a second launch
-/// closes the gaps that empty places have left between them.
+/// The input *slots* of a query are its prior items, followed by its entries in each list. A slot may be
+/// empty, and empty slots are dropped. The slots are divided into *spans*, and each span is copied by one
+/// *team* of threads. If a query has several spans, a second launch closes the gaps that empty slots have
+/// left between the spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinParams {
-    /// Device address of the keys that come before all lists: `prior_len` for each query.
+    /// Device address of the keys of the prior items, which precede all lists. Each query has `prior_len` of
+    /// them.
     pub prior_keys: u64,
-    /// Device address of their ids, as many `i64`.
+    /// Device address of the ids of the prior items: one `i64` per key.
     pub prior_ids: u64,
-    /// Device address of the lists' keys, of shape [`list_count`, `queries`, `length`].
+    /// Device address of the lists' keys, with the shape `[list_count, queries, list_len]`.
     pub keys: u64,
-    /// Device address of their ids, as many of `id_type`.
+    /// Device address of the lists' ids: one integer of type `id_type` per key.
     pub ids: u64,
-    /// The id of an empty place in these lists.
+    /// The id that marks an empty slot in the lists.
     pub empty_id: i64,
-    /// Device address of `table_len` `i64` for each query, in which the lists' ids are looked up; 0 if they
-    /// are not.
+    /// Device address of a lookup table that translates the lists' ids, or 0 if there is none. The table has
+    /// one row of `i64` per query.
     pub table: u64,
-    /// See `table`.
+    /// Number of entries in a row of the lookup table. An id outside this range counts as an empty slot.
     pub table_len: u64,
-    /// Elements from those of a query to the next one's.
+    /// Distance between consecutive rows of the lookup table, in elements.
     pub table_pitch: u64,
-    /// Without a table: what is added to the ids of each part.
+    /// The offset that is added to the ids of each list. It is used only if there is no lookup table.
     pub offsets: ScalarSource,
-    /// Device address of the rows' keys: `prior_len` + `list_count` × `length` for each query, which is at most 2^31 −
-    /// 1.
+    /// Device address of the output keys. Each query has a row of `prior_len + list_count * list_len` keys,
+    /// which is at most 2^31 − 1.
     pub row_keys: u64,
-    /// Device address of their ids, as many `i64`.
+    /// Device address of the output ids: one `i64` per output key.
     pub row_ids: u64,
-    /// Device address of the number of items in each row, a `u32`.
+    /// Device address of one `u32` per query, which receives the number of items in the query's row.
     pub row_lengths: u64,
-    /// Device address of the number of items in each span, a `u32`. Unused if a query has one span.
+    /// Device address of one `u32` per span, in which the first launch leaves the span's number of items. It
+    /// is unused if each query has a single span.
     pub span_lengths: u64,
-    /// How the places are divided among threads.
+    /// How the slots are divided among the threads.
     pub teams: JoinTeams,
-    /// See `prior_keys`.
+    /// Number of prior items per query.
     pub prior_len: u32,
-    /// See `keys`.
+    /// Number of lists.
     pub list_count: u32,
-    /// See `keys`.
+    /// Number of queries.
     pub queries: u32,
-    /// See `keys`.
+    /// Number of slots that each list has for a query.
     pub list_len: u32,
-    /// See `ids`.
+    /// The integer type of the lists' ids.
     pub id_type: ScalarType,
-    /// 1 in the second launch, else 0.
+    /// 1 in the second launch, which closes the gaps between spans; 0 in the first.
     pub closes_gaps: u8,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: [u8; 6],
 }
 
 impl JoinParams {
-    /// The id of an empty place, in results and among the held ids.
+    /// The id that marks an empty slot in the results and among the prior items.
     pub const NO_ID: i64 = -1;
-    /// Threads of a block.
+    /// Threads per block.
     pub const THREADS: u32 = 256;
-    /// Its dynamic shared memory: a `u32` of each warp.
+    /// Dynamic shared memory per block, in bytes: one `u32` per warp.
     pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
 }
 
-/// How `join_lists` divides the places of each query among threads.
+/// How `join_lists` divides the input slots of each query into spans, and how many threads copy a span. See
+/// [`JoinParams`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinTeams {
-    /// The threads of a team: two to this power. They are a whole block if a query has several spans.
+    /// Log2 of the number of threads per team. If a query has several spans, a team is a whole block.
     pub threads_log2: u32,
-    /// The spans of a query, at least 1.
+    /// Number of spans per query; at least 1.
     pub spans: u32,
-    /// The places of a span. The last one may have fewer.
+    /// Number of slots per span. The last span of a query may be shorter.
     pub slots_per_span: u32,
-    /// The places that a thread takes at a time: 1 or
+    /// Number of slots that a thread loads per iteration: 1 or
     /// [`MAX_SLOTS_PER_THREAD`](Self::MAX_SLOTS_PER_THREAD).
     pub slots_per_thread: u32,
 }
 
 impl JoinTeams {
-    /// The loads of so many places are in flight together.
+    /// Maximum number of slots whose loads a thread has in flight at once.
     pub const MAX_SLOTS_PER_THREAD: u32 = 4;
-    /// The places that a block takes at a time.
+    /// Number of slots in a *tile*, which is what a block copies per iteration.
     const TILE_SLOTS: u32 = Self::MAX_SLOTS_PER_THREAD * JoinParams::THREADS;
-    /// A block takes about as long for a further tile as a second launch does.
+    /// A query with up to this many tiles is not divided into spans, because copying one more tile takes
+    /// about as long as a second launch.
     const MAX_SINGLE_SPAN_TILES: u32 = 2;
-    /// The blocks that the kernel's registers allow a multiprocessor.
+    /// Maximum number of resident blocks per SM, as limited by the kernel's registers.
     const MAX_BLOCKS_PER_SM: u32 = 3;
 
-    /// Those for `queries` queries of so many `places`: as many spans as the device runs at once.
+    /// Chooses the teams for `queries` queries with `slots` slots each. Long queries are divided into as many
+    /// spans as the GPU can run concurrently.
     #[must_use]
-    pub fn new(queries: u32, places: u32, multiprocessors: u32) -> Self {
-        let at_once = Self::MAX_BLOCKS_PER_SM * multiprocessors;
-        // A thread for each place is done soonest, as long as all threads run at once.
-        let thin = Self::with_single_span(places, 1);
-        if places <= JoinParams::THREADS && thin.blocks(queries) <= at_once {
-            return thin;
+    pub fn new(queries: u32, slots: u32, sm_count: u32) -> Self {
+        let resident_blocks = Self::MAX_BLOCKS_PER_SM * sm_count;
+        // One thread per slot has the lowest latency, as long as all threads are resident at once.
+        let thread_per_slot = Self::with_single_span(slots, 1);
+        if slots <= JoinParams::THREADS && thread_per_slot.blocks(queries) <= resident_blocks {
+            return thread_per_slot;
         }
-        let whole = Self::with_single_span(places, Self::MAX_SLOTS_PER_THREAD);
-        let (tiles, most_spans) = (places.div_ceil(Self::TILE_SLOTS), at_once / queries.max(1));
-        if tiles <= Self::MAX_SINGLE_SPAN_TILES || most_spans <= 1 {
-            return whole;
+        let single_span = Self::with_single_span(slots, Self::MAX_SLOTS_PER_THREAD);
+        let (tiles, max_spans) = (slots.div_ceil(Self::TILE_SLOTS), resident_blocks / queries.max(1));
+        if tiles <= Self::MAX_SINGLE_SPAN_TILES || max_spans <= 1 {
+            return single_span;
         }
-        let slots_per_span = tiles.div_ceil(most_spans) * Self::TILE_SLOTS;
-        Self { spans: places.div_ceil(slots_per_span), slots_per_span, ..whole }
+        let slots_per_span = tiles.div_ceil(max_spans) * Self::TILE_SLOTS;
+        Self { spans: slots.div_ceil(slots_per_span), slots_per_span, ..single_span }
     }
 
-    /// A team for each query.
-    fn with_single_span(places: u32, slots_per_thread: u32) -> Self {
-        let threads = places.div_ceil(slots_per_thread).clamp(1, JoinParams::THREADS);
+    /// Returns the layout in which one team copies all slots of a query.
+    fn with_single_span(slots: u32, slots_per_thread: u32) -> Self {
+        let threads = slots.div_ceil(slots_per_thread).clamp(1, JoinParams::THREADS);
         Self {
             threads_log2: threads.next_power_of_two().ilog2(),
             spans: 1,
-            slots_per_span: places,
+            slots_per_span: slots,
             slots_per_thread,
         }
     }
 
-    /// The blocks of a launch for so many `queries`.
+    /// Returns the number of blocks to launch for `queries` queries.
     #[must_use]
     pub const fn blocks(self, queries: u32) -> u32 {
         let threads = (queries as u64 * self.spans as u64) << self.threads_log2;
@@ -125,26 +133,26 @@ impl JoinTeams {
     }
 }
 
-/// Parameters of the kernel that makes the mask of a chunk with ids, so that no empty place is selected from
-/// it.
+/// Parameters of the kernel that builds a bitmask from the ids of a chunk of keys. The mask excludes the keys
+/// whose id is [`JoinParams::NO_ID`], so that no empty slot is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct IdMaskParams {
-    /// Device address of the ids: `length` `i64` for each row.
+    /// Device address of the ids: `length` `i64` values per row.
     pub ids: u64,
-    /// Elements from those of a row to the next one's.
+    /// Distance between consecutive rows of ids, in elements.
     pub id_pitch: u64,
-    /// The mask that the chunk has already.
+    /// The chunk's existing mask, if any. The new mask also excludes every key that this mask excludes.
     pub input_mask: Eligibility,
-    /// Device address of the new mask: `length` / 32 words for each row, rounded up.
+    /// Device address of the new mask, which has `length.div_ceil(32)` 32-bit words per row.
     pub mask_out: u64,
-    /// The number of rows.
+    /// Number of rows.
     pub rows: u32,
-    /// The keys of one.
+    /// Number of keys per row.
     pub length: u32,
-    /// The threads that share a row: two to this power.
+    /// Log2 of the number of threads per row.
     pub threads_log2: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 

@@ -1,31 +1,34 @@
+//! Parameters of the kernels that report the k-th key of each segment.
+
 use super::{AxisStrides, CollectedKeys, KernelParams};
 
-/// Parameters of the kernels `find_kth` and `count_kth`, which write the k-th key of each segment and the
-/// numbers of better and of equal keys.
+/// Parameters of two kernels that run after a selection. `find_kth` writes the k-th key of each segment, and
+/// `count_kth` then counts the keys that are better than it and the keys that tie with it.
 ///
-/// Keys that are selected whatever their value do not count.
+/// Both kernels ignore [forced keys](super::Eligibility).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct KthParams {
-    /// The call.
+    /// The whole call.
     pub call: KernelParams,
-    /// How its segments lie, if along an axis.
+    /// The strides of the segments, if they run along an axis.
     pub axis: AxisStrides,
-    /// Where they were collected.
+    /// The collected keys from which the items were selected.
     pub collected: CollectedKeys,
-    /// Device address of the selected items' places among the collected keys of their segment, a `u32` each,
-    /// in any order.
+    /// Device address of one row of `u32` per segment. A row holds the positions of the selected items among
+    /// the segment's collected keys, in any order.
     pub selected: u64,
-    /// Items from a segment's row there to the next.
+    /// Distance between consecutive rows of [`selected`](Self::selected), in elements.
     pub selected_pitch: u64,
-    /// Device address of a `u64` for each segment, where the first kernel leaves the ordered key of the k-th
-    /// for the second.
+    /// Device address of one `u64` per segment, in which `find_kth` passes the k-th key to `count_kth`, as an
+    /// ordered key.
     pub kth_ordered_keys: u64,
-    /// Device address of a `u32` for each block of a first launch of `find_kth`, where it leaves the place
-    /// of its worst item. A second launch finds the k-th among these. 0 in the last launch.
+    /// Device address of one `u32` per block, if `find_kth` runs in two launches. Each block of the first
+    /// launch stores the position of its worst item there, and the second launch finds the k-th key among
+    /// those items. It is 0 in the last launch.
     pub block_worst_slots: u64,
-    /// Blocks of `count_kth` for each segment, at least 1.
+    /// Number of `count_kth` blocks per segment; at least 1.
     pub count_blocks_per_segment: u32,
-    /// Blocks of `find_kth` for each segment, at least 1; in the last launch 1.
+    /// Number of `find_kth` blocks per segment; at least 1, and exactly 1 in the last launch.
     pub find_blocks_per_segment: u32,
 }

@@ -1,38 +1,43 @@
-/// What a selecting kernel is told about its launch. Each family reads its own fields.
+//! The launch settings that the planner passes to a kernel.
+
+/// The planner's settings for one launch of a selection or sort kernel. Each kernel family reads only the
+/// fields that apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct LaunchParams {
     /// Device address of the kernel's part of the workspace, aligned to 16 bytes.
     pub workspace: u64,
-    /// Groups of blocks: one for each segment.
+    /// Number of groups of blocks. Each segment has one group.
     pub groups: u32,
-    /// Blocks that are launched for a group, at least 1. Fewer may run at the same time and take part.
+    /// Number of blocks that are launched per group; at least 1. Fewer blocks take part if they are not all
+    /// resident at the same time.
     pub members: u32,
-    /// Candidates that the list of a block has room for.
+    /// Maximum number of candidates in a block's list.
     pub candidate_capacity: u32,
-    /// Selected items of a segment that a block has room for, to sort them or to write them from a list; 0
-    /// if it does neither.
+    /// Maximum number of selected items that a block can hold in shared memory, to sort them or to write them
+    /// from a list; 0 if it does neither.
     pub list_capacity: u32,
-    /// Threads of a block, for the sorting kernels, which are compiled for any number.
+    /// Threads per block, for the sort kernels whose block size is not fixed at compile time.
     pub threads: u32,
-    /// Bytes of shared memory with which a block selects, a multiple of 16. Behind them lie the
-    /// [lists](crate::policy::ClusterLists) of a cluster.
+    /// Bytes of shared memory that a block uses for selection; a multiple of 16. The cluster's
+    /// [candidate lists](crate::policy::ClusterLists) start at this offset.
     pub selection_smem_bytes: u32,
-    /// Bytes of shared memory of a warp that has a segment to itself, a multiple of 16.
+    /// For the warp kernels: bytes of shared memory per warp, a multiple of 16.
     pub smem_bytes_per_warp: u32,
-    /// The grid kernel: 1 if it partitions each segment at once, and 0 if it tries a filter first. Either
-    /// serves every call, since a partition also follows a filter that has failed.
+    /// For the grid kernel: 1 to partition each segment straight away, or 0 to try a filter first. Both
+    /// settings are correct for every call, because a filter that fails falls back to the partition.
     pub always_partitions: u32,
-    /// Cluster radix: the chunks that the shared memory of a block [holds](crate::layout).
+    /// For cluster radix: the number of chunks that [fit](crate::layout) in a block's shared memory.
     pub stages: u32,
-    /// Cluster radix: one block takes segments of up to this many keys, if they fit it.
+    /// For cluster radix: a single block handles segments of up to this many keys, if they fit in its shared
+    /// memory.
     pub single_block_max_seg_size: u32,
-    /// Cluster radix: chunks that a block must own to take part, at least 1.
+    /// For cluster radix: the number of chunks that a block must own to take part; at least 1.
     pub min_chunks_per_block: u32,
 }
 
 impl LaunchParams {
-    /// Nothing is decided.
+    /// The settings before a launch has been planned.
     pub const NONE: Self = Self {
         workspace: 0,
         groups: 0,

@@ -1,26 +1,28 @@
+//! Translation of the selected indices by an offset and a page table.
+
 use super::{KernelParams, ScalarForm, ScalarSource, ScalarType, TableRows};
 
-/// A page table: where each page of a segment lies.
+/// A page table, which translates the index of a key in its segment to a position in paged storage.
 ///
-/// The table has a row of entries for each segment. Key `i` of a segment is key `i % page_size` of page `i /
-/// page_size`, and page `p` holds the keys from `row[p] * page_size` on.
+/// Each segment uses one row of the table. Index `i` is translated to
+/// `row[i / page_size] * page_size + i % page_size`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PageTable {
-    /// Device address of the entries, aligned to them.
+    /// Device address of the entries, aligned to their type.
     pub address: u64,
-    /// Its rows, whose pitch is at least 1. A negative row counts as 0.
+    /// The rows of the table. Their pitch is at least 1, and a negative row index is clamped to 0.
     pub rows: TableRows,
-    /// Keys of a page; 0 if there is no table.
+    /// Number of keys per page; 0 if there is no table.
     pub page_size: u32,
     /// Type of the entries.
     pub entry_type: ScalarType,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: [u8; 3],
 }
 
 impl PageTable {
-    /// No table: indices stay as they are.
+    /// The absence of a page table, which leaves indices unchanged.
     pub const NONE: Self = Self {
         address: 0,
         rows: TableRows::SHARED,
@@ -29,49 +31,49 @@ impl PageTable {
         reserved: [0; 3],
     };
 
-    /// The page of the key with index `index`, in a row of `pages` entries, and its place in the page. No
-    /// entry outside the row is named.
+    /// Returns the page that contains `index`, and the offset within that page. The page is clamped to a
+    /// table row of `pages` entries.
     #[must_use]
     #[inline(always)]
     pub fn page_and_offset(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
         let (index, size) = (index.max(0) as u64, u64::from(page_size.max(1)));
-        // A division of 64 bits costs a GPU about a hundred instructions.
+        // Shift if possible, because a 64-bit division takes about a hundred instructions on a GPU.
         let page = if size.is_power_of_two() { index >> size.trailing_zeros() } else { index / size };
         (page.min(pages.saturating_sub(1)), (index - page * size) as u32)
     }
 
-    /// Where the key with index `index` lies, if `entry` gives the entries of its segment's row.
+    /// Translates `index` through a table row of `pages` entries. `load_entry` returns the entry for a page.
     ///
-    /// An index below 0 counts as 0, and one beyond the last page as a key of that page: no entry outside the
-    /// row is read. The result wraps around where 64 bits do not hold it.
+    /// No entry outside the row is read: a negative index is treated as 0, and an index past the last page
+    /// uses the entry of the last page. The result wraps around if it overflows 64 bits.
     #[must_use]
     #[inline(always)]
-    pub fn translate(pages: u64, page_size: u32, index: i64, entry: impl FnOnce(u64) -> i64) -> i64 {
-        let (page, within) = Self::page_and_offset(pages, page_size, index);
-        entry(page).wrapping_mul(page_size.max(1).into()).wrapping_add(within.into())
+    pub fn translate(pages: u64, page_size: u32, index: i64, load_entry: impl FnOnce(u64) -> i64) -> i64 {
+        let (page, offset) = Self::page_and_offset(pages, page_size, index);
+        load_entry(page).wrapping_mul(page_size.max(1).into()).wrapping_add(offset.into())
     }
 }
 
-/// What an index becomes before it is written.
+/// The translation that is applied to a selected index before it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct IndexMap {
-    /// What is added to the indices of each segment, without bounds.
+    /// The offset that is added to the indices of each segment. It is not clamped.
     pub offset: ScalarSource,
-    /// The page table that translates the sums.
+    /// The page table, which is applied after the offset.
     pub pages: PageTable,
 }
 
 impl IndexMap {
-    /// Indices stay as they are.
+    /// The map that leaves indices unchanged.
     pub const NONE: Self = Self { offset: ScalarSource::immediate(0), pages: PageTable::NONE };
 
-    /// Whether indices stay as they are.
+    /// Returns whether this map leaves indices unchanged.
     #[must_use]
     #[inline(always)]
     pub const fn is_identity(&self) -> bool {
-        let adds = !matches!(self.offset.form, ScalarForm::Immediate) || self.offset.immediate != 0;
-        !adds && self.pages.page_size == 0
+        let has_offset = !matches!(self.offset.form, ScalarForm::Immediate) || self.offset.immediate != 0;
+        !has_offset && self.pages.page_size == 0
     }
 }
 
@@ -81,9 +83,9 @@ impl IndexMap {
 pub struct MapIndicesParams {
     /// The call, whose output holds indices.
     pub call: KernelParams,
-    /// The threads that share a segment: two to this power.
+    /// Log2 of the number of threads per segment.
     pub threads_log2: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 

@@ -1,25 +1,32 @@
-//! The kernel parameter block: one call, as a kernel receives it.
+//! The parameter blocks that the host passes to the kernels.
 //!
-//! Most kernels take one [`KernelParams`] by value, alone or as the first field of a larger block such as
-//! [`SortParams`]. It holds no array that a kernel indexes at run time, since such an array is copied to
-//! local memory. Device addresses are plain integers, since neither side may dereference the other's
-//! pointers.
+//! Most kernels take one [`KernelParams`] by value, either alone or inside a larger struct such as
+//! [`SortParams`]. It contains no array that a kernel indexes at run time, because the compiler would copy
+//! such an array to local memory. Device addresses are plain integers, because neither the host nor the
+//! device may dereference the other's pointers.
 //!
-//! # Where a key lies
+//! A *plain* kernel is a selection kernel that is compiled without support for [`Options`].
 //!
-//! With `stride = key_element_stride`, key `i` of segment `s` is element
+//! # Where a key is stored
+//!
+//! With `stride = key_element_stride`, key `i` of segment `s` is this element of the key buffer:
 //!
 //! ```text
 //! s * segment_stride + (offsets[s] + i) * stride    SegmentForm::Strided
 //! (offsets[s] + i) * stride                         SegmentForm::Offsets, SegmentForm::Windows
 //! ```
 //!
-//! of the key buffer, and a payload lies at the same element of the value buffer. A batch of fixed-length
-//! rows is `Strided` with an immediate size, a padded batch is `Strided` with a sequence of sizes, a ragged
-//! batch is `Offsets`, segments by begin and end are `Windows`.
+//! The key's payload is the element with the same index in the value buffer.
 //!
-//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. [`AxisStrides`] describes
-//! segments along an axis.
+//! | batch | form |
+//! | --- | --- |
+//! | rows of a fixed length | `Strided`, with an immediate size |
+//! | padded rows | `Strided`, with an array of sizes |
+//! | ragged rows | `Offsets` |
+//! | segments given by their begin and end | `Windows` |
+//!
+//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. Segments that run
+//! along an axis of a multi-dimensional array are described by [`AxisStrides`] instead.
 
 mod axis;
 mod eligible;
@@ -81,17 +88,17 @@ use crate::requirement::Contract;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum SegmentForm {
-    /// Rows at a fixed stride; each holds as many keys as [`KernelParams::size`] says.
+    /// The segments are rows at a fixed stride. [`KernelParams::size`] gives the number of keys in each row.
     Strided = 0,
-    /// Rows one after another; segment `s` holds keys `offsets[s]` to `offsets[s + 1]`, cut to the upper
-    /// bound of [`KernelParams::size`].
+    /// The segments are consecutive: segment `s` has the keys `offsets[s]..offsets[s + 1]`. Its length is
+    /// clamped to the upper bound of [`KernelParams::size`].
     Offsets = 1,
-    /// Segment `s` holds keys `offsets[s]` to `size[s]`, cut to the upper bound of [`KernelParams::size`].
-    /// Segments may overlap, leave gaps and come in any order.
+    /// Segment `s` has the keys `offsets[s]..size[s]`. Its length is clamped to the upper bound of
+    /// [`KernelParams::size`]. Segments may overlap, leave gaps and come in any order.
     Windows = 2,
 }
 
-/// One call, as a kernel receives it.
+/// The description of one top-k call that a kernel receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct KernelParams {
@@ -102,73 +109,77 @@ pub struct KernelParams {
     pub values_in: u64,
     /// Device address of the selected keys, aligned to the key width; 0 without [`Flags::WRITE_KEYS`].
     pub keys_out: u64,
-    /// Device address of the selected keys' payloads, of any alignment, or indices, aligned to their type; 0
-    /// for [`ValueKind::None`].
+    /// Device address of the output for payloads or indices; 0 for [`ValueKind::None`]. Payloads may have any
+    /// alignment, and indices are aligned to their type.
     pub values_out: u64,
 
-    /// Distance between the output rows of two segments, in elements of each output: at least the most items
-    /// that a row can get. Nothing is written beyond it.
+    /// Distance between consecutive output rows, in elements. It is at least the maximum number of items in a
+    /// row, and no row is written past this length.
     pub output_pitch: u64,
-    /// Elements of the key buffer that may be read; where payloads are read, at most the length of their
-    /// buffer too.
+    /// Number of elements of the key buffer that may be read. If the call has payloads, their buffer has at
+    /// least as many elements.
     pub keys_len: u64,
-    /// Distance between the first keys of two segments, in elements of the key buffer; used for
-    /// [`SegmentForm::Strided`] only.
+    /// Distance between consecutive rows of the key buffer, in elements. Only [`SegmentForm::Strided`] uses
+    /// it.
     pub segment_stride: u64,
-    /// Distance between two keys of a segment, in elements of the key buffer: at least 1. Bulk copies need
-    /// exactly 1.
+    /// Distance between consecutive keys of a segment, in elements; at least 1. Bulk copies require exactly
+    /// 1.
     pub key_element_stride: u64,
 
-    /// Bits of the key that fills the rest of a row, in the low bits; with [`Flags::FILL`].
+    /// The key that pads an output row if [`Flags::FILL`] is set, stored in the low bits.
     pub fill_key: u64,
-    /// Bytes 0 to 7, little-endian, of the payload that fills the rest of a row; with [`Flags::FILL`].
+    /// Bytes 0 to 7 (little-endian) of the payload that pads an output row if [`Flags::FILL`] is set.
     pub fill_value_lo: u64,
-    /// Bytes 8 to 15, little-endian, of that payload.
+    /// Bytes 8 to 15 (little-endian) of the payload that pads an output row if [`Flags::FILL`] is set.
     pub fill_value_hi: u64,
-    /// The index that fills the rest of a row, cut to the index type; with [`Flags::FILL`].
+    /// The index that pads an output row if [`Flags::FILL`] is set. It is truncated to the index type.
     pub fill_index: i64,
 
-    /// The order-preserving map of the key type, or of its magnitudes, in the low bits.
+    /// The masks that map a key, or its magnitude, to an unsigned integer of the same order. They are stored
+    /// in the low bits.
     pub key_masks: KeyMasks<u64>,
-    /// What is added after that map and the direction, modulo the width of a key: it moves the NaNs of one
-    /// sign to the other end.
+    /// An offset that moves the NaNs of one sign to the opposite end of the order. It is added to a key after
+    /// [`key_masks`](Self::key_masks) and the direction have been applied, and wraps around at the key width.
     pub key_shift: u64,
 
-    /// Number of keys per segment. For [`SegmentForm::Offsets`] only its bound is used. For
-    /// [`SegmentForm::Windows`] a sequence of the segments' ends, in keys; its bound is still that of
-    /// the number of keys.
+    /// Number of keys in each segment. [`SegmentForm::Offsets`] uses only the upper bound. For
+    /// [`SegmentForm::Windows`], the values are the ends of the segments, in keys, but the upper bound still
+    /// applies to a segment's length.
     pub size: ScalarSource,
     /// Number of items to select per segment.
     pub k: ScalarSource,
-    /// Offsets, in keys: for [`SegmentForm::Offsets`] a non-decreasing sequence of `num_segments + 1`
-    /// elements, for [`SegmentForm::Windows`] the begins of the segments; for [`SegmentForm::Strided`]
-    /// where each starts in its row, or an immediate 0.
+    /// Where the segments begin, in keys:
+    ///
+    /// * [`SegmentForm::Strided`]: the start of each segment within its row, or an immediate 0.
+    /// * [`SegmentForm::Offsets`]: a non-decreasing array of `num_segments + 1` offsets.
+    /// * [`SegmentForm::Windows`]: the begin of each segment.
     pub offsets: ScalarSource,
 
-    /// Number of segments: at most 2^31 − 1 over the cluster width.
+    /// Number of segments: at most 2^31 − 1 divided by the cluster width.
     pub num_segments: u32,
-    /// The yes-or-no part of the request.
+    /// The boolean settings of the call.
     pub flags: Flags,
     /// Width of one payload in bytes, 1 to 16; 0 unless [`value_kind`](Self::value_kind) is `Payload`.
     pub payload_bytes: u8,
-    /// What is written beside each key.
+    /// Whether a payload, an index or nothing is written for each selected key.
     pub value_kind: ValueKind,
-    /// How segments are laid out.
+    /// How the segments are laid out in the key buffer.
     pub segment_form: SegmentForm,
     /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordKeyOrder`].
     pub key_type: KeyType,
-    /// So many adjacent strided rows share an element of the sizes: it is the last one's, and each has a key
-    /// more than the one before. At least 1. Plain selecting kernels ignore it.
+    /// Number of consecutive strided rows that share one element of [`size`](Self::size); at least 1. The
+    /// element is the length of the last of these rows, and each row is one key longer than the previous one.
+    /// Plain kernels ignore this field.
     pub next_n: u32,
-    /// What the planner has decided.
+    /// The planner's settings for this launch.
     pub launch: LaunchParams,
-    /// What the call asks beyond plain selection.
+    /// The features that the call uses in addition to plain selection.
     pub options: Options,
 }
 
 impl KernelParams {
-    /// A call over no segments: everything unset but what follows from the arguments. Start from it and fill
-    /// in the rest.
+    /// Returns the parameters of a call without segments. Only the fields that follow from the arguments are
+    /// set, and the caller fills in the others.
     #[must_use]
     pub const fn empty(key_type: KeyType, direction: Direction, contract: Contract) -> Self {
         Self {
@@ -201,21 +212,24 @@ impl KernelParams {
         }
     }
 
-    /// Sets where NaNs stand, and which key is absent: 0 if none is.
-    pub const fn set_order(&mut self, nans: NanOrder, skipped: u64) {
+    /// Sets the order of NaNs, and the bits of the key that is never selected. A `skipped_key` of 0 skips no
+    /// key.
+    pub const fn set_order(&mut self, nans: NanOrder, skipped_key: u64) {
         let (key_type, direction) = (self.key_type, self.flags.direction());
         self.key_shift = Ranking::of(key_type, direction, nans).shift;
-        self.options.rewrite = KeyRewrite::new(key_type, direction, self.key_shift, skipped);
+        self.options.rewrite = KeyRewrite::new(key_type, direction, self.key_shift, skipped_key);
     }
 
-    /// Lets keys compare by their magnitudes.
+    /// Makes the call compare keys by their absolute values.
     pub const fn set_by_magnitude(&mut self) {
         self.flags = self.flags.union(Flags::BY_MAGNITUDE);
         self.key_masks = self.key_type.of_magnitudes().masks();
     }
 
-    /// These parameters for a kernel that serves the options itself. If it rewrites the keys, it selects the
-    /// least of unsigned integers.
+    /// Returns the parameters for a selection kernel that applies the options itself.
+    ///
+    /// If the call has a [`KeyRewrite`], the rewritten keys already encode the key type, the direction and
+    /// the order of NaNs. The kernel is then told to select the smallest unsigned integers.
     #[must_use]
     pub const fn with_options(mut self) -> Self {
         self.flags = self.flags.union(Flags::FUSED_OPTIONS);
@@ -227,6 +241,7 @@ impl KernelParams {
     }
 }
 
-// Host and device are compiled apart, for targets that lay out `repr(C)` structures of integers alike.
+// Host and device code are compiled separately, but both targets use the same layout for a `repr(C)` struct
+// of integers.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
 const_assert_eq!(size_of::<KernelParams>(), 616);

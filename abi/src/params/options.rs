@@ -1,35 +1,40 @@
-//! What a call asks beyond plain selection.
+//! The features that a call can use in addition to plain selection.
 
 use super::{Eligibility, IndexMap, ScalarSource};
 use crate::key_order::{Direction, KeyMasks, KeyType};
 
-/// The options of a call. Plain selecting kernels do not read them.
+/// The options of a call. [Plain](super) kernels do not read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Options {
     /// Which keys may be selected.
     pub eligibility: Eligibility,
-    /// How they compare.
+    /// How the keys are transformed before they are compared, if the call skips a key.
     pub rewrite: KeyRewrite,
-    /// What becomes of the indices.
+    /// How the selected indices are translated before they are written.
     pub index_map: IndexMap,
-    /// Device address of the indices before that, laid out as the others; 0 if they are not asked for, here
-    /// and below.
+    /// Device address of the output for untranslated indices, or 0. It has the same layout as the output for
+    /// translated indices.
     pub raw_indices: u64,
-    /// Device address of a `u32` for each segment: the number of its items.
+    /// Device address of one `u32` per segment that receives the number of selected items, or 0.
     pub item_counts: u64,
-    /// Device address of the k-th key of each segment: the worst of those that were selected by their value.
+    /// Device address of one key per segment that receives the k-th key, or 0. The k-th key is the worst
+    /// selected key, not counting [forced keys](Eligibility).
     pub kth_keys: u64,
-    /// Device address of a `u32` for each segment: the number of keys that are better than the k-th.
+    /// Device address of one `u32` per segment that receives the number of keys better than the k-th key, or
+    /// 0.
     pub better_counts: u64,
-    /// Likewise of the keys that tie with the k-th, which is one of them. No selecting kernel writes these.
+    /// Device address of one `u32` per segment that receives the number of keys equal to the k-th key, or 0.
+    /// The count includes the k-th key itself. It is always written by a separate kernel, after the
+    /// selection.
     pub tie_counts: u64,
-    /// Rows are filled up to this many items, if that is more than their k.
+    /// With [`Flags::FILL`](super::Flags::FILL), an output row is padded to this length or to its `k`,
+    /// whichever is greater.
     pub fill_len: u64,
 }
 
 impl Options {
-    /// None.
+    /// The options of a call that uses none.
     pub const NONE: Self = Self {
         eligibility: Eligibility::ALL,
         rewrite: KeyRewrite::NONE,
@@ -43,80 +48,94 @@ impl Options {
     };
 }
 
-/// The rows of a mask or of a page table, and which of them each segment has.
+/// The rows of a mask or of a page table, and the mapping from segments to those rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TableRows {
-    /// The row of each segment. If it is an immediate, segment `s` has row `s`.
+    /// The row that each segment uses. If this is an immediate, segment `s` uses row `s`.
     pub row_map: ScalarSource,
-    /// Elements from a row to the next.
+    /// Distance between consecutive rows, in elements.
     pub pitch: u64,
-    /// The number of rows. A greater row counts as the last.
+    /// Number of rows. A row index past the end is clamped to the last row.
     pub count: u64,
 }
 
 impl TableRows {
-    /// One row for all segments.
+    /// A single row that all segments share.
     pub const SHARED: Self = Self { row_map: ScalarSource::immediate(0), pitch: 0, count: 1 };
 }
 
-/// For calls that skip a key: a map from floats to unsigned integers of their width, of which the least is
-/// the best. It moves NaNs to where the call wants them. Since the two zeros share a value, the greatest is
-/// left over for keys that are absent.
+/// Maps floats to unsigned integers of the same width, for calls that must never select one particular key.
+///
+/// The best key maps to the smallest integer, and NaNs are ordered as the call requests. −0.0 and +0.0 map to
+/// the same integer, which frees the largest integer for the skipped key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct KeyRewrite {
-    /// The order-preserving map of the key type, and the mask of the direction.
+    /// The masks that map a key to an unsigned integer of the same order.
     masks: KeyMasks<u64>,
+    /// All ones if the largest keys are selected, otherwise 0. It is XORed with the mapped key.
     direction_mask: u64,
-    /// What is added then, modulo the width; it is 0 if NaNs stay where they are.
+    /// The offset that is added after both masks, with wraparound at the key width; 0 if no NaNs have to
+    /// move.
     nan_shift: u64,
-    /// The lower of the two zeros after that.
+    /// The smaller of the two values that −0.0 and +0.0 have after the shift. All larger values are
+    /// decremented, which merges the two zeros.
     lower_zero: u64,
-    /// The bits of the key that is absent, −∞; 0 if none is.
+    /// The bits of the key that is never selected, which is −∞; 0 if no key is skipped.
     pub skipped_key: u64,
 }
 
 impl KeyRewrite {
-    /// Keys stay as they are.
+    /// The rewrite of a call that skips no key, and so leaves its keys unchanged.
     pub const NONE: Self =
         Self { masks: KeyType::U64.masks(), direction_mask: 0, nan_shift: 0, lower_zero: 0, skipped_key: 0 };
 
-    /// The map of a call with this [`key_shift`](super::KernelParams::key_shift).
+    /// Returns the rewrite for a call whose [`key_shift`](super::KernelParams::key_shift) is `nan_shift`.
     #[must_use]
-    pub(super) const fn new(key_type: KeyType, direction: Direction, shift: u64, skipped: u64) -> Self {
+    pub(super) const fn new(
+        key_type: KeyType,
+        direction: Direction,
+        nan_shift: u64,
+        skipped_key: u64,
+    ) -> Self {
         let ones = key_type.width().mask();
         Self {
             masks: key_type.masks(),
             direction_mask: direction.mask(),
-            nan_shift: shift,
-            lower_zero: (ones / 2).wrapping_add(shift) & ones,
-            skipped_key: skipped,
+            nan_shift,
+            lower_zero: (ones / 2).wrapping_add(nan_shift) & ones,
+            skipped_key,
         }
     }
 
-    /// Whether keys stay as they are.
+    /// Returns whether the keys are used unchanged, in which case [`apply`](Self::apply) is not needed.
     #[must_use]
     #[inline(always)]
     pub const fn is_identity(&self) -> bool {
         self.skipped_key == 0
     }
 
-    /// The integer of a float.
+    /// Maps the bits of a float to its unsigned integer.
     #[must_use]
     #[inline(always)]
     pub fn apply<K: crate::key_order::KeyBits>(&self, key: K) -> K {
-        // In words of the key's own size: with longer ones a kernel spills the keys that it holds.
+        // Keys of up to 32 bits use 32-bit arithmetic. With 64-bit words, a kernel would spill the keys that
+        // it holds in registers.
         macro_rules! apply_in_word {
             ($word:ty) => {{
-                let cut = |value: u64| K::from_u64(value).to_u64() as $word;
-                let (bits, ones) = (cut(key.to_u64()), cut(u64::MAX));
+                let truncate = |value: u64| K::from_u64(value).to_u64() as $word;
+                let (bits, ones) = (truncate(key.to_u64()), truncate(u64::MAX));
                 let sign = (bits >> (K::WIDTH.bits() - 1)).wrapping_neg();
-                let flipped =
-                    bits ^ (sign & cut(self.masks.m1) | cut(self.masks.m2)) ^ cut(self.direction_mask);
-                let moved = flipped.wrapping_add(cut(self.nan_shift)) & ones;
-                let absent = if bits == cut(self.skipped_key) { ones } else { 0 };
-                K::from_u64((moved.wrapping_sub((moved > cut(self.lower_zero)).into()) | absent) as u64)
+                let flipped = bits
+                    ^ (sign & truncate(self.masks.m1) | truncate(self.masks.m2))
+                    ^ truncate(self.direction_mask);
+                let shifted = flipped.wrapping_add(truncate(self.nan_shift)) & ones;
+                let skipped_mask = if bits == truncate(self.skipped_key) { ones } else { 0 };
+                K::from_u64(
+                    (shifted.wrapping_sub((shifted > truncate(self.lower_zero)).into()) | skipped_mask)
+                        as u64,
+                )
             }};
         }
         if K::WIDTH.bits() <= 32 { apply_in_word!(u32) } else { apply_in_word!(u64) }

@@ -1,26 +1,29 @@
+//! Parameters of the kernel that packs booleans into a bitmask.
+
 use super::AxisStrides;
 
-/// Parameters of the kernel `pack_mask`, which makes the words of a mask from rows of booleans.
+/// Parameters of the kernel `pack_mask`, which converts rows of booleans to rows of a packed bitmask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PackMaskParams {
-    /// Device address of the booleans, of any alignment. Each is a byte, and true unless it is 0.
+    /// Device address of the booleans, with any alignment. Each boolean is a byte, and is true unless it is
+    /// 0.
     pub booleans: u64,
-    /// The bytes there that may be read. All rows lie within them.
+    /// Number of bytes that may be read from [`booleans`](Self::booleans). All rows are within this range.
     pub readable_bytes: u64,
-    /// Where each row begins.
+    /// The strides that locate the first boolean of each row.
     pub axis: AxisStrides,
-    /// Bytes from a boolean of a row to the next.
+    /// Distance between consecutive booleans of a row, in bytes.
     pub stride: u64,
-    /// The number of rows, at least 1.
+    /// Number of rows; at least 1.
     pub rows: u64,
-    /// The booleans of each, at least 1.
+    /// Number of booleans per row; at least 1.
     pub length: u64,
-    /// Device address of the words: `length` / 32 for each row, rounded up.
+    /// Device address of the packed bitmask, which has `length.div_ceil(32)` 32-bit words per row.
     pub mask_out: u64,
 }
 
 impl PackMaskParams {
-    /// Threads of a block. Each writes a word.
+    /// Threads per block. Each thread writes one word of the mask.
     pub const THREADS: u32 = 256;
 }

@@ -1,8 +1,8 @@
-//! What the prefill kernel is told.
+//! Parameters of the prefill kernel.
 //!
-//! A short row takes so few instructions that it shows if each warp finds out anew which types and forms the
-//! call's numbers have. So the kernel takes lengths and starts only with 32 or 64 bits, and the
-//! host recognises the usual maps of indices.
+//! A short row takes so few instructions that decoding the types and forms of the per-row arguments in every
+//! warp would add noticeable time. The kernel therefore accepts only 32-bit and 64-bit lengths and starts,
+//! and the host recognises the common index maps in advance.
 
 use super::{Flags, KernelParams, Options, ScalarArray, ScalarForm, ScalarSource, WordKeyOrder};
 use crate::key_order::KeyType;
@@ -13,33 +13,39 @@ use crate::sanitize;
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct PrefillParams {
-    /// Where the rows lie.
+    /// The lengths and starts of the rows, and `k`.
     pub rows: PrefillRowParams,
-    /// What becomes of their indices.
+    /// How the selected indices are translated before they are written.
     pub map: PrefillIndexMap,
-    /// The shared memory of a block.
+    /// The layout of a block's shared memory.
     pub memory: PrefillMemory,
-    /// The order of the keys.
+    /// The mapping from keys to ordered keys.
     pub order: WordKeyOrder,
-    /// −1 if the largest keys are selected, and otherwise 1. Of the products with it the least is the best.
+    /// −1 if the call selects the largest keys, otherwise 1. Multiplying by it makes the best key the
+    /// smallest.
     pub sign: f32,
-    /// The least magnitude of the keys that models use as masks or as forced choices.
+    /// Keys of at least this magnitude are assumed to be a model's way to mask or to force a position. They
+    /// are ignored when the range of the histogram is estimated.
     pub huge_magnitude: f32,
-    /// The items up to which an output row is filled; 0 without a fill.
+    /// The length to which output rows are padded; 0 if they are not padded.
     pub fill_len: u64,
-    /// The call. Its keys are adjacent floats, all of which may be selected.
+    /// The whole call. Its keys are contiguous floats, and all of them are eligible for selection.
     pub call: KernelParams,
 }
 
 impl PrefillParams {
-    /// Those of a call. Unless the kernel `has_options`, other launches serve them. The planner offers
-    /// the kernel only to calls that [have its rows](crate::plan::Problem::supports_prefill).
+    /// Returns the parameters for `call`. If `has_options` is false, the kernel ignores the call's options,
+    /// and other launches apply them.
+    ///
+    /// The planner chooses this kernel only for [calls that it
+    /// supports](crate::plan::Problem::supports_prefill).
     #[must_use]
     pub fn new(mut call: KernelParams, memory: PrefillMemory, has_options: bool) -> Self {
         if !has_options {
             call.options = Options::NONE;
         }
-        // Whatever the lengths on the device say, a row fits the shared memory.
+        // The kernel clamps lengths to this bound, so a row fits in shared memory whatever is in device
+        // memory.
         call.size.max = call.size.max.min(memory.max_len.into());
         let rows = PrefillRowParams::from_call(&call);
         Self {
@@ -48,7 +54,8 @@ impl PrefillParams {
             memory,
             order: WordKeyOrder::from_call(&call),
             sign: if call.flags.contains(Flags::LARGEST) { -1.0 } else { 1.0 },
-            // The greatest `f16`, or 1e9 even as a `bf16`.
+            // 65,504 is the largest `f16`. The threshold for other types includes 1e9, even after rounding to
+            // `bf16`.
             huge_magnitude: if call.key_type == KeyType::F16 { 65_504.0 } else { 9e8 },
             fill_len: if call.flags.contains(Flags::FILL) {
                 call.options.fill_len.max(rows.k.into())
@@ -60,19 +67,21 @@ impl PrefillParams {
     }
 }
 
-/// Strided rows with one `k`, whose lengths and starts have 32 or 64 bits.
+/// The rows of a prefill call. They are strided and share one `k`, and their lengths and starts are 32-bit or
+/// 64-bit integers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillRowParams {
-    /// The lengths, or the [ends](Flags::ENDS).
+    /// The length of each row, or its end position if [`Flags::LENGTHS_ARE_ENDS`] is set.
     pub lengths: ScalarArray,
-    /// The starts.
+    /// The offset of each segment's first key within its row.
     pub starts: ScalarArray,
-    /// The items of an output row.
+    /// Number of items in an output row.
     pub k: u32,
-    /// 2^31 / `next_n`, rounded up. A division would delay the load of the length.
+    /// 2^31 / `next_n`, rounded up. The kernel multiplies by it, because a division would delay the load of
+    /// the row's length.
     pub next_n_reciprocal: u32,
-    /// Not 0 if the lengths or the starts have 64 bits.
+    /// Nonzero if the lengths or the starts have 64 bits.
     pub has_wide_scalars: u64,
 }
 
@@ -89,52 +98,53 @@ impl PrefillRowParams {
         }
     }
 
-    /// Which of the lengths row `number` has, and by how many keys it is shorter than that.
+    /// Returns the index of the length that applies to `row`, and the number of keys by which the row is
+    /// shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
-    pub const fn length_index_and_deficit(&self, number: u32, next_n: u32) -> (u32, u32) {
-        let shared = (((number << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
-        (shared, (shared + 1) * next_n - 1 - number)
+    pub const fn length_index_and_deficit(&self, row: u32, next_n: u32) -> (u32, u32) {
+        let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
+        (length_index, (length_index + 1) * next_n - 1 - row)
     }
 }
 
-/// Which map from indices to outputs a call has.
+/// The kind of [`IndexMap`](super::IndexMap) that a prefill call has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum IndexMapForm {
-    /// Indices get an offset, which may be 0.
+    /// An offset, which may be 0, is added to the indices. There is no page table.
     Offset = 0,
-    /// Indices pass a page table whose rows are as long as the segments.
+    /// The indices are translated by a page table whose rows cover the longest segment. There is no offset.
     PageTable = 1,
-    /// Any other.
+    /// Any other index map. The kernel reads it from the call's options.
     General = 2,
 }
 
-/// What the two simple forms of a map need. Their numbers have 32 or 64 bits.
+/// The arrays that the prefill kernel needs for [`IndexMapForm::Offset`] and [`IndexMapForm::PageTable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillIndexMap {
-    /// The offsets, or the row map of the page table.
+    /// One value per row: the offset to add, or the row of the page table to use.
     pub row_values: ScalarArray,
     /// The entries of the page table.
     pub entries: ScalarArray,
-    /// The form.
+    /// The kind of index map, which determines the fields that are used.
     pub form: IndexMapForm,
-    /// (2^32 − 1) / the size of a page, rounded down.
+    /// (2^32 − 1) / `page_size`, rounded down.
     pub page_size_reciprocal: u32,
 }
 
 impl PrefillIndexMap {
     fn from_call(call: &KernelParams) -> Self {
         let (offset, pages) = (&call.options.index_map.offset, &call.options.index_map.pages);
-        let none = ScalarArray::default();
-        let any =
-            Self { row_values: none, entries: none, form: IndexMapForm::General, page_size_reciprocal: 0 };
+        let empty = ScalarArray::default();
+        let general =
+            Self { row_values: empty, entries: empty, form: IndexMapForm::General, page_size_reciprocal: 0 };
         if pages.page_size == 0 {
-            return per_row_array(offset).map_or(any, |row_values| Self {
+            return per_row_array(offset).map_or(general, |row_values| Self {
                 row_values,
                 form: IndexMapForm::Offset,
-                ..any
+                ..general
             });
         }
         let is_simple = (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
@@ -151,17 +161,18 @@ impl PrefillIndexMap {
                     page_size_reciprocal: u32::MAX / pages.page_size,
                 }
             }
-            _ => any,
+            _ => general,
         }
     }
 }
 
-/// None unless the host knows the number, or each row has its own, of 32 or 64 bits.
-fn per_row_array(numbers: &ScalarSource) -> Option<ScalarArray> {
-    let is_taken = match numbers.form {
+/// Converts `source` if it is an immediate, or an array with one 32-bit or 64-bit value per row. Otherwise
+/// returns `None`.
+fn per_row_array(source: &ScalarSource) -> Option<ScalarArray> {
+    let is_supported = match source.form {
         ScalarForm::Immediate => true,
-        ScalarForm::DeferredSequence => ScalarArray::supports(numbers.element_type),
+        ScalarForm::DeferredSequence => ScalarArray::supports(source.element_type),
         ScalarForm::Deferred => false,
     };
-    is_taken.then(|| ScalarArray::from_source(numbers))
+    is_supported.then(|| ScalarArray::from_source(source))
 }

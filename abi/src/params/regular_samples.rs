@@ -1,57 +1,62 @@
+//! Parameters for a top-k across several GPUs, and the sampling scheme that limits how many items each GPU
+//! must send.
+
 use super::KernelParams;
 
-/// Regular samples of sorted lists: every [`step`](Self::step)-th item of each. They tell which items can be
-/// among the k best of all lists.
+/// A sampling scheme for sorted lists that takes every [`step`](Self::step)-th item of each list. The samples
+/// show which items can be among the k best of all lists.
 ///
-/// If [`samples_for_k`](Self::samples_for_k) samples are as good as one of them or better, then so are `samples_for_k × step` ≥ k
-/// items. What comes behind that sample in the order of all items is not among the k best. So a list with `n`
-/// of the `samples_for_k` best samples has at most `(n + 1) × step − 1` of the k best, its first ones.
+/// Each sample stands for the `step` items that end with it. The best [`samples_for_k`](Self::samples_for_k)
+/// samples therefore stand for at least k items, and no item that is worse than all of these samples is among
+/// the k best. So if a list has `n` of these samples, only its first `(n + 1) × step − 1` items can be among
+/// the k best.
 ///
-/// Sorting by regular samples (Shi and Schaeffer, 1992) bounds its parts in the same way.
+/// Parallel sorting by regular sampling (Shi and Schaeffer, 1992) bounds the size of its partitions in the
+/// same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct RegularSamples {
-    /// The number of lists.
+    /// Number of lists.
     pub lists: u32,
-    /// Items from a sample to the next, at least 1.
+    /// Distance between consecutive samples, in items; at least 1.
     pub step: u32,
-    /// The samples of a list of k items: no list has more.
+    /// Number of samples in a full list of k items.
     pub max_per_list: u32,
-    /// The number of best samples that stand for k items.
+    /// Number of samples that together stand for at least k items.
     pub samples_for_k: u32,
 }
 
 impl RegularSamples {
-    /// The samples of a list of k items, or up to twice as many. More would take longer to search, fewer
-    /// would let more items through.
+    /// The target number of samples in a list of k items. Rounding can make the actual number up to twice as
+    /// large. More samples would take longer to search, and fewer would leave more candidates.
     const TARGET_PER_LIST: u32 = 32;
 
-    /// The samples of `lists` lists of up to `k` items, of which the `k` best are wanted; both are at least
-    /// 1.
+    /// Returns the scheme for finding the `k` best items of `lists` lists, each of which has up to `k` items.
+    /// Both arguments must be at least 1.
     #[must_use]
     pub const fn new(lists: u32, k: u32) -> Self {
         let step = if k < Self::TARGET_PER_LIST { 1 } else { k / Self::TARGET_PER_LIST };
         Self { lists, step, max_per_list: k / step, samples_for_k: k.div_ceil(step) }
     }
 
-    /// The samples of a list of `items` items.
+    /// Returns the number of samples in a list of `items` items.
     #[must_use]
     #[inline(always)]
     pub const fn count_in_list(self, items: u32) -> u32 {
-        // A kernel has no path for a division by zero.
+        // `step` is never 0, but the check keeps a panic path out of the kernel.
         items / if self.step == 0 { 1 } else { self.step }
     }
 
-    /// How many items of a list can be among the k best: the list has `items` items, and `best` of its
-    /// samples are among the best.
+    /// Returns how many of a list's `items` items can be among the k best, given that the list has
+    /// `best_samples` of the [`samples_for_k`](Self::samples_for_k) best samples.
     #[must_use]
     #[inline(always)]
-    pub const fn candidates_in_list(self, items: u32, best: u32) -> u32 {
-        let max = (best + 1).saturating_mul(self.step) - 1;
+    pub const fn candidates_in_list(self, items: u32, best_samples: u32) -> u32 {
+        let max = (best_samples + 1).saturating_mul(self.step) - 1;
         if items < max { items } else { max }
     }
 
-    /// No more items than this are candidates, whatever the keys.
+    /// Returns an upper bound on the total number of candidates in all lists, for any keys.
     #[must_use]
     #[inline(always)]
     pub const fn max_candidates(self) -> u64 {
@@ -59,32 +64,34 @@ impl RegularSamples {
     }
 }
 
-/// Parameters of the kernels `place_candidates`, which copy items of this rank's sorted lists to where the
-/// ranks add up theirs.
+/// Parameters of the kernel `place_candidates`, in a top-k across several GPUs (*ranks*). The kernel copies
+/// the candidates from this rank's sorted lists into the buffer that the ranks then all-reduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ShardCandidateParams {
-    /// A call whose segments are the lists. Its outputs have a row for each segment, in which the items of
-    /// all ranks find room.
+    /// A call whose segments are this rank's lists. Each segment has an output row with space for the
+    /// candidates of all ranks.
     pub call: KernelParams,
-    /// The samples of all ranks' lists.
+    /// How the lists of all ranks were sampled.
     pub samples: RegularSamples,
-    /// Device address of their keys: for each segment [`RegularSamples::max_per_list`] keys of each rank. If it is
-    /// 0, all items of the lists are copied to the start of their row, and the rest is not used.
+    /// Device address of the sampled keys. Each segment has [`RegularSamples::max_per_list`] keys from each
+    /// rank.
+    ///
+    /// If the address is 0, the kernel copies each whole list to the start of its output row, and ignores
+    /// `samples`, `list_lengths`, `candidate_counts` and `rank`.
     pub sample_keys: u64,
-    /// Device address of the number of items in each rank's lists, a `u32` each.
+    /// Device address of one `u32` per rank: the number of items in that rank's lists.
     pub list_lengths: u64,
-    /// Device address of the number of all ranks' candidates for each segment, a `u32` each, which the
-    /// kernel writes.
+    /// Device address of one `u32` per segment, which receives the total number of candidates of all ranks.
     pub candidate_counts: u64,
-    /// Which of the ranks this is.
+    /// The index of this rank.
     pub rank: u32,
-    /// Blocks for each segment, at least 1.
+    /// Number of blocks per segment; at least 1.
     pub blocks_per_segment: u32,
 }
 
 impl ShardCandidateParams {
-    /// Dynamic shared memory of a block, in bytes: a word, and two for each of 8 warps.
+    /// Dynamic shared memory per block, in bytes: one word, plus two words for each of the 8 warps.
     pub const SHARED_BYTES: u32 = 4 * (1 + 2 * 8);
 }
 

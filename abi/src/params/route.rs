@@ -1,29 +1,32 @@
+//! Parameters of the mixture-of-experts router, and the arithmetic that its CPU and GPU versions share.
+
 use super::ScalarSource;
 use crate::logits::{EXPONENTIAL_TAIL_LOGIT, is_above_neg_infinity};
 
-/// How the experts of a mixture lie in groups, and how many of them serve a token. 16 bytes.
+/// The numbers of experts and of expert groups, and how many of each are selected for a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct RouterShape {
-    /// All experts, 1 to [`MAX_EXPERTS`](Self::MAX_EXPERTS).
+    /// Total number of experts: 1 to [`MAX_EXPERTS`](Self::MAX_EXPERTS).
     pub experts: u32,
-    /// Their groups, 1 to [`MAX_GROUPS`](Self::MAX_GROUPS), which divide the experts evenly.
+    /// Number of expert groups: 1 to [`MAX_GROUPS`](Self::MAX_GROUPS). It must divide `experts`.
     pub groups: u32,
-    /// Groups that serve a token, 1 to `groups`.
+    /// Number of groups that are selected for each token: 1 to `groups`.
     pub selected_groups: u32,
-    /// Experts that serve a token, at most [`MAX_K`](Self::MAX_K) and the experts of `selected_groups` groups.
+    /// Number of experts that are selected for each token. It is at most [`MAX_K`](Self::MAX_K), and at most
+    /// the number of experts in the selected groups.
     pub k: u32,
 }
 
 impl RouterShape {
-    /// The most experts: a warp holds their scores in registers.
+    /// Maximum number of experts. One warp must be able to hold all their scores in registers.
     pub const MAX_EXPERTS: u32 = 1024;
-    /// The most groups: one for each lane of a warp.
+    /// Maximum number of groups: one per lane of a warp.
     pub const MAX_GROUPS: u32 = 32;
-    /// The most experts of a token, likewise.
+    /// Maximum number of selected experts per token: one per lane of a warp.
     pub const MAX_K: u32 = 32;
 
-    /// The experts of a group.
+    /// Returns the number of experts per group, which is at least 1.
     #[must_use]
     #[inline(always)]
     pub const fn group_size(self) -> u32 {
@@ -32,7 +35,8 @@ impl RouterShape {
         if size == 0 { 1 } else { size }
     }
 
-    /// The same router, with one group if all serve a token.
+    /// Returns an equivalent shape. If all groups are selected, grouping has no effect, so the result has a
+    /// single group.
     #[must_use]
     pub const fn simplified(self) -> Self {
         if self.selected_groups == self.groups {
@@ -42,95 +46,98 @@ impl RouterShape {
         }
     }
 
-    /// The sum of two scores, by which experts and groups are selected: −∞ if it is not a number.
+    /// Adds two of the values by which experts and groups are selected. Returns −∞ if the sum is NaN.
     #[must_use]
     #[inline(always)]
-    #[allow(clippy::disallowed_methods, reason = "a NaN is to be lost")]
-    pub const fn add_scores(one: f32, other: f32) -> f32 {
-        (one + other).max(f32::NEG_INFINITY)
+    #[allow(clippy::disallowed_methods, reason = "`max` is meant to replace a NaN by −∞")]
+    pub const fn add_scores(a: f32, b: f32) -> f32 {
+        (a + b).max(f32::NEG_INFINITY)
     }
 }
 
-/// How the numbers that a router gets become scores.
+/// How the router's inputs are converted to scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Scoring {
-    /// They are the scores.
+    /// The inputs already are the scores.
     Precomputed,
-    /// By a softmax over all experts.
+    /// The scores are the softmax of the logits of all experts.
     Softmax,
-    /// By a sigmoid.
+    /// Each score is the sigmoid of its logit.
     Sigmoid,
-    /// By the root of a softplus.
+    /// Each score is the square root of the softplus of its logit.
     SqrtSoftplus,
 }
 
-/// How the scores of the selected experts become weights.
+/// How the scores of the selected experts are converted to weights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Scaling {
-    /// They are the weights.
+    /// The weights equal the scores.
     None,
-    /// They are multiplied by [`RouterConfig::scale`].
+    /// The scores are multiplied by [`RouterConfig::scale`].
     Multiply,
-    /// They are scaled so that this is their sum.
+    /// The scores are normalised so that they add up to [`RouterConfig::scale`].
     Normalize,
 }
 
-/// How a router computes scores and weights. 8 bytes.
+/// How a router computes its scores and weights.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouterConfig {
-    /// See [`Scaling`].
+    /// The factor for [`Scaling::Multiply`], or the sum of the weights for [`Scaling::Normalize`].
     pub scale: f32,
-    /// How weights are made.
+    /// How scores are converted to weights.
     pub scaling: Scaling,
-    /// How scores are made.
+    /// How inputs are converted to scores.
     pub scoring: Scoring,
-    /// Whether the score of a group is that of its best expert, and not the sum of two.
+    /// Whether a group's score is the score of its best expert, instead of the sum of its two best scores.
     pub scores_groups_by_max: bool,
     /// Whether experts are selected by their logits, and only the selected ones get scores.
     pub selects_by_logits: bool,
 }
 
 impl RouterConfig {
-    /// A little more than the largest [lifted](Self::shifted_logit) score, e^([`EXPONENTIAL_TAIL_LOGIT`] / 2).
+    /// A threshold slightly above the largest score that a [shifted logit](Self::shifted_logit) can have,
+    /// which is e^([`EXPONENTIAL_TAIL_LOGIT`] / 2).
     pub const TINY_SCORE: f32 = 5e-5;
 
-    /// Whether the logits of a sigmoid or a softplus, whose largest is `best`, all lie in the [tail](EXPONENTIAL_TAIL_LOGIT),
-    /// and so can be [lifted](Self::shifted_logit).
+    /// Returns whether the logits of a sigmoid or a softplus can be [shifted](Self::shifted_logit). That
+    /// requires the largest logit to be finite and below [`EXPONENTIAL_TAIL_LOGIT`], where both functions
+    /// equal e^logit.
     #[must_use]
     #[inline(always)]
-    pub const fn can_shift_logits(best: f32) -> bool {
-        best < EXPONENTIAL_TAIL_LOGIT && is_above_neg_infinity(best)
+    pub const fn can_shift_logits(max_logit: f32) -> bool {
+        max_logit < EXPONENTIAL_TAIL_LOGIT && is_above_neg_infinity(max_logit)
     }
 
-    /// One of such logits, with the best moved to where the tail begins. All scores grow by one factor, out
-    /// of the reach of underflow.
+    /// Returns `logit`, shifted by the amount that moves `max_logit` up to [`EXPONENTIAL_TAIL_LOGIT`]. This
+    /// multiplies all scores by the same factor, which keeps them from underflowing.
     ///
-    /// That changes neither a selection without a bias, nor weights that are scaled to a sum.
+    /// A common factor changes neither a selection without a bias, nor normalised weights.
     #[must_use]
     #[inline(always)]
-    pub const fn shifted_logit(logit: f32, best: f32) -> f32 {
-        logit - best + EXPONENTIAL_TAIL_LOGIT
+    pub const fn shifted_logit(logit: f32, max_logit: f32) -> f32 {
+        logit - max_logit + EXPONENTIAL_TAIL_LOGIT
     }
 
-    /// Whether selected scores that are all below [`TINY_SCORE`](Self::TINY_SCORE) are made again from their logits:
-    /// they may have been lifted, or have underflowed.
+    /// Returns whether the selected scores are recomputed from their logits if all of them are below
+    /// [`TINY_SCORE`](Self::TINY_SCORE). Such scores may come from shifted logits, or may have underflowed.
     ///
-    /// If a logit of +∞ `takes_all` of a softmax, the zeros of the others are exact.
+    /// `has_infinite_logit` says whether the token has a logit of +∞. The other scores of a softmax are then
+    /// exactly zero, and need not be recomputed.
     #[must_use]
     #[inline(always)]
-    pub const fn recomputes_tiny_scores(self, takes_all: bool) -> bool {
+    pub const fn recomputes_tiny_scores(self, has_infinite_logit: bool) -> bool {
         match self.scoring {
             Scoring::Precomputed => false,
-            Scoring::Softmax => matches!(self.scaling, Scaling::Normalize) && !takes_all,
+            Scoring::Softmax => matches!(self.scaling, Scaling::Normalize) && !has_infinite_logit,
             Scoring::Sigmoid | Scoring::SqrtSoftplus => true,
         }
     }
 
-    /// The weight for one of the selected scores, whose sum is `sum`. No factor scales a sum of 0 to another,
-    /// so the score then stays.
+    /// Returns the weight of a selected expert, given its `score` and the `sum` of all selected scores. A sum
+    /// of 0 cannot be normalised, so [`Scaling::Normalize`] then returns the score unchanged.
     #[must_use]
     #[inline(always)]
     pub const fn weight(self, score: f32, sum: f32) -> f32 {
@@ -142,54 +149,55 @@ impl RouterConfig {
     }
 }
 
-/// Parameters of the router's kernels. 136 bytes, aligned to 8.
+/// Parameters of the router's kernels.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct RouteParams {
     /// Device address of the scores or logits, one for each expert of each token.
     pub scores: u64,
-    /// Device address of what is added to the scores for the selection, an `f32` for each expert; 0 for
-    /// nothing.
+    /// Device address of the bias, or 0 if there is none. The bias is one `f32` per expert, and is added to
+    /// the scores only for the selection.
     pub bias: u64,
-    /// Device address of the numbers of the selected experts, `k` `u32` for each token.
+    /// Device address of the output for the indices of the selected experts: `k` `u32` values per token.
     pub experts_out: u64,
-    /// Device address of their weights, as many `f32`.
+    /// Device address of the output for the weights of the selected experts: `k` `f32` values per token.
     pub weights_out: u64,
-    /// Groups and experts.
+    /// The numbers of experts and groups.
     pub shape: RouterShape,
-    /// Scores and weights.
+    /// How scores and weights are computed.
     pub rule: RouterConfig,
-    /// The tokens from this one on are padding.
+    /// Number of real tokens. All tokens from this index on are padding.
     pub unpadded_tokens: ScalarSource,
-    /// Device address of a byte for each token, which is not 0 if it is padding, too; 0 without such flags.
+    /// Device address of one byte per token, or 0. A nonzero byte marks its token as padding, in addition to
+    /// the tokens that [`unpadded_tokens`](Self::unpadded_tokens) excludes.
     pub padding_flags: u64,
-    /// Elements from a token's experts, and weights, to the next one's.
+    /// Distance between the rows of consecutive tokens in both outputs, in elements.
     pub output_pitch: u64,
-    /// The number of tokens.
+    /// Number of tokens, including padding.
     pub tokens: u32,
-    /// The [experts of a group](RouterShape::group_size).
+    /// Number of experts per group, precomputed by [`RouterShape::group_size`].
     pub group_size: u32,
-    /// The lanes that hold a group are 2 to this power.
+    /// Log2 of the number of lanes that hold the experts of one group.
     pub lanes_per_group_log2: u32,
-    /// The bytes of a score or logit.
+    /// Size of an input score or logit, in bytes.
     pub score_bytes: u32,
-    /// Whether those of 16 bits are `bf16` and not `f16`, 0 or 1.
+    /// For 16-bit inputs: 1 if they are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
-    /// Whether each group's scores and biases are aligned to four of them, 0 or 1.
+    /// 1 if the scores and the biases of every group are aligned to four elements, otherwise 0.
     pub is_aligned: u32,
 }
 
 impl RouteParams {
-    /// The expert of a token that is padding: the bits of −1.
+    /// The expert index that is written for a padding token. It is −1 when read as an `i32`.
     pub const NO_EXPERT: u32 = u32::MAX;
-    /// Threads of a block that has a warp for each token.
+    /// Threads per block, in the kernels that give each token one warp.
     pub const THREADS: u32 = 128;
 
-    /// Dynamic shared memory of a warp whose lanes hold `items` experts each, in bytes: two words for each of
-    /// these, 32 candidates with their number, and their order.
+    /// Returns the bytes of dynamic shared memory that a warp needs. The warp stores a key and a score for
+    /// each expert, 32 candidates, the order of those candidates, and their count.
     #[must_use]
-    pub const fn warp_bytes(items: u32) -> u32 {
-        32 * (8 * items + 8 + 4) + 16
+    pub const fn warp_bytes(experts_per_lane: u32) -> u32 {
+        32 * (8 * experts_per_lane + 8 + 4) + 16
     }
 }
 

@@ -1,6 +1,8 @@
+//! Integer arguments, such as sizes and `k`, that are either known on the host or stored in device memory.
+
 use core::fmt;
 
-/// The integer types in which sizes, offsets and k may lie in device memory.
+/// The integer types that sizes, offsets and `k` may have in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScalarType {
@@ -27,27 +29,27 @@ impl ScalarType {
     pub const ALL: [Self; 8] =
         [Self::U8, Self::I8, Self::U16, Self::I16, Self::U32, Self::I32, Self::U64, Self::I64];
 
-    /// Size of one element, in bytes: 1, 2, 4 or 8. Also its alignment.
+    /// Returns the size of one element in bytes, which is also its alignment: 1, 2, 4 or 8.
     #[must_use]
     pub const fn bytes(self) -> u32 {
         1 << (self as u32 >> 1)
     }
 
-    /// Whether the topmost bit is a sign.
+    /// Returns whether the type is signed.
     #[must_use]
     pub const fn is_signed(self) -> bool {
         self as u8 & 1 == 1
     }
 
-    /// The largest value.
+    /// Returns the largest value of the type.
     #[must_use]
     pub const fn max(self) -> u64 {
         let bits = 8 * self.bytes() - self.is_signed() as u32;
         u64::MAX >> (64 - bits)
     }
 
-    /// The value of an element whose bits are the low [`bytes`](Self::bytes) of `bits`; what lies above is
-    /// ignored. A `u64` above `i64::MAX` saturates: nothing that is measured here is as large.
+    /// Decodes an element from the low [`bytes`](Self::bytes) bytes of `bits`, and ignores the higher bytes.
+    /// A `u64` above `i64::MAX` saturates, which is harmless because no valid size or offset is that large.
     #[must_use]
     pub const fn value_from_bits(self, bits: u64) -> i64 {
         match self {
@@ -84,19 +86,19 @@ impl fmt::Display for ScalarType {
     }
 }
 
-/// Where a number per segment comes from.
+/// Where a [`ScalarSource`] gets the value for a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScalarForm {
-    /// [`immediate`](ScalarSource::immediate), for every segment.
+    /// Every segment uses [`immediate`](ScalarSource::immediate).
     Immediate = 0,
-    /// Element 0 of the buffer, for every segment.
+    /// Every segment uses element 0 of a buffer in device memory.
     Deferred = 1,
-    /// Element `s` of the buffer, for segment `s`.
+    /// Segment `s` uses element `s` of a buffer in device memory.
     DeferredSequence = 2,
 }
 
-/// A number per segment: a segment size or k, or a buffer of segment offsets. 40 bytes.
+/// The source of an integer that each segment needs, such as its size, its offset or its `k`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct ScalarSource {
@@ -104,22 +106,24 @@ pub struct ScalarSource {
     pub address: u64,
     /// Length of the buffer, in elements; 0 for an immediate.
     pub len: u64,
-    /// The value of an immediate, unclamped; otherwise unused.
+    /// The value of an immediate, which has not been clamped to `max`. The other forms ignore it.
     pub immediate: i64,
-    /// The declared upper bound, inclusive, 0 to 2^31 − 1.
+    /// The upper bound that the caller has declared for the values. It is inclusive, and between 0 and
+    /// 2^31 − 1.
     pub max: i64,
-    /// Type of the buffer's elements; otherwise unused.
+    /// Type of the buffer's elements; unused for an immediate.
     pub element_type: ScalarType,
     /// Where the value comes from.
     pub form: ScalarForm,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved_16: u16,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved_32: u32,
 }
 
 impl ScalarSource {
-    /// A value that the host knows; its bound is the value itself.
+    /// Returns a source whose value is known on the host. Its upper bound is the value itself, or 0 if the
+    /// value is negative.
     #[must_use]
     pub const fn immediate(value: i64) -> Self {
         Self {
@@ -134,7 +138,7 @@ impl ScalarSource {
         }
     }
 
-    /// One value for every segment, at `address`.
+    /// Returns a source in which all segments share the one value at the device address `address`.
     #[must_use]
     pub const fn deferred(address: u64, element_type: ScalarType, max: i64) -> Self {
         Self {
@@ -149,7 +153,8 @@ impl ScalarSource {
         }
     }
 
-    /// One value per segment, in a buffer of `len` elements at `address`.
+    /// Returns a source with one value per segment, in a buffer of `len` elements at the device address
+    /// `address`.
     #[must_use]
     pub const fn deferred_sequence(address: u64, len: u64, element_type: ScalarType, max: i64) -> Self {
         Self {
@@ -164,9 +169,10 @@ impl ScalarSource {
         }
     }
 
-    /// The device address to read for segment `segment`, or `None` where nothing is to be read: the value is
-    /// an immediate, or the element lies outside the buffer (and then counts as 0, see
-    /// [`fallback_value`](Self::fallback_value)).
+    /// Returns the device address of the value for `segment`.
+    ///
+    /// Returns `None` if the value is an immediate, or if the element would be outside the buffer. The
+    /// segment then uses [`fallback_value`](Self::fallback_value).
     #[must_use]
     pub const fn address_of(&self, segment: u64) -> Option<u64> {
         let element = match self.form {
@@ -181,7 +187,8 @@ impl ScalarSource {
         }
     }
 
-    /// The value where [`address_of`](Self::address_of) gives no address: the immediate, else 0.
+    /// Returns the value to use when [`address_of`](Self::address_of) returns `None`: the immediate if there
+    /// is one, otherwise 0.
     #[must_use]
     pub const fn fallback_value(&self) -> i64 {
         match self.form {

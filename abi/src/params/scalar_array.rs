@@ -1,50 +1,52 @@
-//! The lengths, starts, row maps and page tables that the fast path and the prefill kernel take.
+//! Arrays of 32-bit or 64-bit integers. The serving kernel's fast path and the prefill kernel receive their
+//! lengths, starts, row maps and page tables in this form.
 
 use super::{ScalarForm, ScalarSource, ScalarType};
 
-/// An array of numbers of 32 or 64 bits, or one number that the host knows in place of them all.
+/// An array of 32-bit or 64-bit integers in device memory, or one immediate value that stands for every
+/// element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct ScalarArray {
-    /// Their device address; 0 if the host knows the number.
+    /// Device address of the array; 0 if the value is an immediate.
     pub address: u64,
-    /// The number that the host knows; 0 if there is an array.
+    /// The immediate value; 0 if there is an array.
     pub immediate: u64,
-    /// A number in the array has two to this power of words: 0 or 1.
+    /// Log2 of the number of 32-bit words per element: 0 or 1.
     pub word_shift: u32,
-    /// The highest bit of a word if the numbers in the array have a sign.
+    /// `1 << 31` if the elements are signed, otherwise 0.
     pub sign_mask: u32,
 }
 
 impl ScalarArray {
-    /// Whether an array may have numbers of this type.
+    /// Returns whether a `ScalarArray` can have elements of this type.
     #[must_use]
-    pub const fn supports(scalar: ScalarType) -> bool {
-        scalar.bytes() >= 4
+    pub const fn supports(element_type: ScalarType) -> bool {
+        element_type.bytes() >= 4
     }
 
-    /// Numbers that the host knows, or of a type that it [takes](Self::supports).
-    pub(super) fn from_source(numbers: &ScalarSource) -> Self {
-        match numbers.form {
-            ScalarForm::Immediate => Self { immediate: numbers.immediate as u64, ..Self::default() },
+    /// Converts `source`, which must be an immediate or have a [supported](Self::supports) element type.
+    pub(super) fn from_source(source: &ScalarSource) -> Self {
+        match source.form {
+            ScalarForm::Immediate => Self { immediate: source.immediate as u64, ..Self::default() },
             ScalarForm::Deferred | ScalarForm::DeferredSequence => {
-                Self::from_address(numbers.address, numbers.element_type)
+                Self::from_address(source.address, source.element_type)
             }
         }
     }
 
-    /// An array of a type that it [takes](Self::supports).
-    pub(super) fn from_address(address: u64, scalar: ScalarType) -> Self {
-        debug_assert!(Self::supports(scalar));
+    /// Describes the array at `address`, which must have a [supported](Self::supports) element type.
+    pub(super) fn from_address(address: u64, element_type: ScalarType) -> Self {
+        debug_assert!(Self::supports(element_type));
         Self {
             address,
             immediate: 0,
-            word_shift: scalar.bytes() / 8,
-            sign_mask: u32::from(scalar.is_signed()) << 31,
+            word_shift: element_type.bytes() / 8,
+            sign_mask: u32::from(element_type.is_signed()) << 31,
         }
     }
 
-    /// Whether the numbers in the array have 64 bits.
+    /// Returns whether the elements of the array have 64 bits.
     #[must_use]
     #[inline(always)]
     pub const fn is_wide(&self) -> bool {

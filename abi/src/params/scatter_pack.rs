@@ -1,90 +1,94 @@
-//! The kernels that take selected items from rows in the workspace to other places.
+//! Parameters of the kernels that copy selected items from the workspace to sparse rows or to packed rows.
 
 use super::{KernelParams, ScalarSource};
 
-/// Parameters of the kernel that writes sparse rows: a first launch clears them, and a second puts each item
-/// back where it was.
+/// Parameters of the kernel that writes sparse rows. A first launch clears the rows, and a second launch
+/// writes each selected key at its original index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ScatterParams {
-    /// Device address of the items' keys; 0 if each is written as 1.
+    /// Device address of the selected keys. If it is 0, the integer 1 is written instead of each key.
     pub keys: u64,
-    /// Device address of their indices, a `u32` each; 0 in the launch that clears.
+    /// Device address of the selected indices, as `u32`. It is 0 in the launch that clears the rows.
     pub indices: u64,
     /// Device address of the sparse rows.
     pub out: u64,
-    /// Elements from one of them to the next.
+    /// Distance between consecutive sparse rows, in elements.
     pub out_pitch: u64,
-    /// The items of a row, once it is cut to `pitch`.
+    /// Number of selected items in each row. The kernel clamps it to `pitch`.
     pub k: ScalarSource,
-    /// Items from a row to the next: at most `length`.
+    /// Distance between consecutive rows of `keys` and of `indices`, in elements; at most `length`.
     pub pitch: u32,
-    /// The number of rows.
+    /// Number of rows.
     pub rows: u32,
-    /// The elements of one.
+    /// Number of elements in a sparse row.
     pub length: u32,
-    /// The threads that share a row: two to this power.
+    /// Log2 of the number of threads per row.
     pub threads_log2: u32,
 }
 
-/// Parameters of the kernels that pack the items of ragged segments, a *class* of lengths at a time. One
-/// lists the segments of the class, an ordinary call selects from those, and the other writes the items.
+/// Parameters of the kernels that write the selected items of ragged segments as packed rows, without
+/// padding.
+///
+/// The segments are processed in *classes* of similar length. For each class, one kernel writes a list with
+/// one *slot* per segment, an ordinary call selects from the listed segments, and another kernel writes the
+/// items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PackParams {
     /// The whole call.
     pub call: KernelParams,
-    /// Device address of the packed rows' offsets: a `u64` for each segment, and one more.
+    /// Device address of the output for the offsets of the packed rows: `num_segments + 1` `u64` values.
     pub offsets_out: u64,
-    /// The items that the outputs have room for. Rows are cut where they end.
+    /// Number of items that the outputs can hold. Rows that would extend past this capacity are truncated.
     pub capacity: u64,
-    /// Device address of a `u64` for each slot of the list: where its segment begins. An unused slot has 0
-    /// here and in the next two.
+    /// Device address of one `u64` per slot: the offset at which the slot's segment begins in the key buffer.
+    /// An unused slot has 0 in `begins`, `ends` and `ks`.
     pub begins: u64,
-    /// Likewise, where it ends.
+    /// Device address of one `u64` per slot: the offset at which the slot's segment ends in the key buffer.
     pub ends: u64,
-    /// Device address of a `u32` for each slot: the number of its items.
+    /// Device address of one `u32` per slot: the number of items to select from the slot's segment.
     pub ks: u64,
-    /// Likewise, the number of its segment.
+    /// Device address of one `u32` per slot: the index of the slot's segment in the whole call.
     pub segment_indices: u64,
-    /// Device address of an `i64` for each slot: the row that its segment has in the mask of the call. 0
-    /// without a mask.
+    /// Device address of one `i64` per slot: the row of the call's mask that the slot's segment uses. It is 0
+    /// if the call has no mask.
     pub mask_rows: u64,
-    /// Device address of the selected indices, a `u32` each.
+    /// Device address of the selected indices: one row of `u32` per slot.
     pub selected: u64,
-    /// Items from a slot's row there to the next.
+    /// Distance between consecutive rows of [`selected`](Self::selected), in elements.
     pub pitch: u32,
-    /// The number of slots.
+    /// Number of slots in the list.
     pub slots: u32,
-    /// The least and the greatest length of the class.
+    /// The minimum and maximum length of the segments in this class, both inclusive.
     pub length_range: [u32; 2],
-    /// The threads that write a row: two to this power.
+    /// Log2 of the number of threads that write one row.
     pub threads_log2: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 
 impl PackParams {
-    /// Threads of the one block that lists.
+    /// Number of threads in the single block that writes the list.
     pub const THREADS: u32 = 1024;
-    /// Its dynamic shared memory: two `u32` of each warp.
+    /// Dynamic shared memory of the block that writes the list, in bytes: two `u32` values per warp.
     pub const SHARED_BYTES: u32 = 8 * (Self::THREADS / 32);
 }
 
-/// Parameters of the kernel that counts the items of ragged segments under a mask. The offsets of packed rows
-/// need them before any is selected.
+/// Parameters of the kernel that counts how many items each ragged segment will yield under a mask. The
+/// offsets of the packed rows depend on these counts, and are needed before the selection runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CountItemsParams {
     /// The whole call.
     pub call: KernelParams,
-    /// Device address of a `u32` for each segment: the number of its items.
+    /// Device address of one `u32` per segment, which receives the segment's number of items.
     pub counts: u64,
 }
 
 impl CountItemsParams {
-    /// Threads of a block, which serves a segment.
+    /// Threads per block. Each block handles one segment.
     pub const THREADS: u32 = 256;
-    /// Its dynamic shared memory: a `u32` of each warp.
+    /// Dynamic shared memory per block, in bytes: one `u32` per warp.
     pub const SHARED_BYTES: u32 = 4 * (Self::THREADS / 32);
 }

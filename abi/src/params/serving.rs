@@ -1,4 +1,12 @@
-//! What the serving kernel is told.
+//! Parameters of the serving kernel.
+//!
+//! A block either keeps all of its keys on chip, where they are *resident*, or *streams* them and keeps only
+//! the candidates that pass a bound. A streaming warp reads one *chunk* at a time into its *ring*, a double
+//! buffer in shared memory.
+//!
+//! In a [divided](RowAssignment::Divided) launch, a long row may be *split* into *parts*, one per block. The
+//! blocks write their candidates to the row's *slab*, a region of the workspace, and the block that finishes
+//! last selects from the slab.
 
 use super::{FastPathParams, Flags, KernelParams, Options, WordKeyOrder};
 use crate::policy::ServingMemory;
@@ -7,33 +15,35 @@ use crate::policy::ServingMemory;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingParams {
-    /// What its fast path is told.
+    /// Precomputed values for the fast path.
     pub fast_path: FastPathParams,
-    /// The call.
+    /// The whole call.
     pub call: KernelParams,
-    /// The order of its keys.
+    /// The mapping from keys to ordered keys.
     pub order: WordKeyOrder,
-    /// What the planner has decided.
+    /// The planner's settings for this launch.
     pub plan: ServingPlan,
-    /// Where the blocks of split rows meet.
+    /// The device memory for split rows, which only a divided launch uses.
     pub exchange: SplitRowExchange,
 }
 
-/// The device memory through which the blocks of a split row hand over their candidates.
+/// The device memory through which the blocks of a split row pass their candidates to the row's last block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SplitRowExchange {
-    /// The address of the [counters](ServingPlan::counter_bytes). They are zero, or as a divided launch has
-    /// left them.
+    /// Device address of the [counters](ServingPlan::counter_bytes). They must be zero, or unchanged since
+    /// the previous divided launch.
     pub counters: u64,
-    /// The slabs whose counters a later launch may use without a fill.
+    /// Number of slabs whose counters this launch clears for the next launch, which then needs no memset. It
+    /// is 0 if the counters are not reused.
     pub persistent_slabs: u64,
-    /// The address of the slabs, a multiple of 16.
+    /// Device address of the slabs, aligned to 16 bytes.
     pub slabs: u64,
 }
 
 impl ServingParams {
-    /// Those of a call. Unless the kernel `has_options`, other launches serve them.
+    /// Returns the parameters for `call`. If `has_options` is false, the kernel ignores the call's options
+    /// and [`Flags::BY_INDEX`], and other launches apply them.
     #[must_use]
     pub fn new(
         mut call: KernelParams,
@@ -54,82 +64,89 @@ impl ServingParams {
     }
 }
 
-/// Which rows a block or a cluster selects from.
+/// How the rows of a call are assigned to blocks or clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum RowAssignment {
-    /// The row of its own number.
+    /// Block or cluster `i` handles row `i`.
     ByBlockIndex = 0,
-    /// Those of a block's adjacent rows that are long enough.
+    /// Each block inspects a range of consecutive rows, and handles those that have at least
+    /// [`min_len`](ServingPlan::min_len) keys.
     ByLength = 1,
-    /// The blocks divide all rows that are long enough among them, and split the longest.
+    /// The blocks share out all rows that have at least [`min_len`](ServingPlan::min_len) keys. The longest
+    /// rows are split among several blocks.
     Divided = 2,
 }
 
-/// How a launch begins.
+/// Which path the serving kernel tries first, and when it starts to load keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum StartMode {
-    /// On the general path.
+    /// The kernel skips the fast path.
     GeneralPath = 0,
-    /// On the fast path if the call has [`FastPathParams`]. It loads a row's length, and then its keys.
+    /// The kernel tries the fast path. It loads a row's keys after the row's length has arrived.
     LoadAfterLength = 1,
-    /// The same, but it loads both at once.
+    /// The kernel tries the fast path. It loads a row's keys together with the length, without waiting for
+    /// it.
     LoadEarly = 2,
 }
 
-/// What the planner has decided for a launch of the serving kernel.
+/// The planner's settings for a launch of the serving kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingPlan {
-    /// Which rows it serves.
+    /// How rows are assigned to blocks.
     pub assignment: RowAssignment,
-    /// Its first steps.
+    /// Which path is tried first.
     pub start_mode: StartMode,
-    /// The adjacent rows that a block looks at, or in a divided launch each thread.
+    /// Number of consecutive rows whose lengths are inspected by each block under
+    /// [`RowAssignment::ByLength`], or by each thread under [`RowAssignment::Divided`].
     pub rows_per_scan: u32,
-    /// Shorter rows are left to another launch, if rows are assigned by length.
+    /// Rows with fewer keys than this are left to another launch. [`RowAssignment::ByBlockIndex`] ignores it.
     pub min_len: u32,
-    /// A row of up to this many keys gets one block.
+    /// A row of up to this many keys is handled by a single block.
     pub max_single_block_len: u32,
-    /// A block holds up to this many adjacent keys, and streams more.
+    /// Maximum number of contiguous keys that a block keeps in shared memory. A block with more keys streams
+    /// them.
     pub max_resident_keys: u32,
-    /// The slots of eight bytes, a multiple of 4. The general path has their keys in the first half of that
-    /// memory and their preferences in the second; held keys take both. The fast path for long rows has a
-    /// key and its index in each.
+    /// Number of 8-byte slots in a block's shared memory; a multiple of 4.
+    ///
+    /// The general path stores the candidates' keys in the first half of this memory, and their tie-break
+    /// preferences in the second half. Resident keys use both halves. The fast path for long rows stores a
+    /// key and its index in each slot.
     pub slot_capacity: u32,
-    /// The warps that stream. The ring of each takes [`RING_BYTES`](Self::RING_BYTES) of the slots: on the
-    /// general path a turn from the end of each half, and on the fast path both turns behind the
-    /// candidates.
+    /// Number of warps that stream keys. Each warp's ring takes [`RING_BYTES`](Self::RING_BYTES) of the
+    /// slots' memory. The general path puts one buffer of the ring at the end of each half of that memory,
+    /// and the fast path puts both buffers after the candidates.
     pub streaming_warps: u32,
-    /// The candidates of a split row that its last block takes into its slots: at most the capacity. Its
-    /// slab of the workspace has room for so many.
+    /// Maximum number of candidates that the last block of a split row loads into its slots; at most
+    /// [`slot_capacity`](Self::slot_capacity). It is also the base capacity of the row's slab.
     pub slab_capacity: u32,
-    /// The slab has room for so many more for each block of the row: at least `k`.
+    /// Number of additional slab entries for each block of a split row; at least `k`.
     pub slab_capacity_per_part: u32,
-    /// The buckets of the histogram: a power of two from 1,024 to 4,096.
+    /// Number of histogram buckets: a power of two from 1,024 to 4,096.
     pub buckets: u32,
-    /// For a row that one block streams.
+    /// The key sample for a row that a single block streams.
     pub sample: KeySamplePlan,
-    /// For one that several do.
+    /// The key sample for a row that several blocks stream.
     pub multi_block_sample: KeySamplePlan,
-    /// The shared memory of a block.
+    /// The layout of a block's shared memory.
     pub memory: ServingMemory,
 }
 
-/// How a streamed row is sampled.
+/// How the keys of a streamed row are sampled to estimate a bound on the k-th key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct KeySamplePlan {
-    /// One of so many keys is taken.
+    /// The sample takes one in every `step` keys.
     pub step: u32,
-    /// The rank of the sampled key that bounds the `k` best.
+    /// The rank, within the sample, of the key that is used as the bound.
     pub rank: u32,
 }
 
 impl KeySamplePlan {
-    /// By how many sampled keys the bound may lie behind that of `rank`. With less, some row of most batches
-    /// takes a second pass to find it.
+    /// Returns how many ranks past `rank` the search for the bound may stop. With less slack, most batches
+    /// would have a row that needs a second pass to find its bound.
     #[must_use]
     #[inline(always)]
     pub const fn rank_slack(rank: u32) -> u32 {
@@ -138,28 +155,30 @@ impl KeySamplePlan {
 }
 
 impl ServingPlan {
-    /// The longest row of a warp.
+    /// Maximum length of the rows that a separate launch of the warp kernel can take over from the serving
+    /// kernel.
     pub const MAX_WARP_ROW_LEN: u32 = 1024;
-    /// What a warp reads at a time.
+    /// Size of a chunk, which is what a streaming warp reads per iteration.
     pub const BYTES_PER_CHUNK: u32 = 2048;
-    /// The shared memory of a warp that streams: two turns.
+    /// Size of a streaming warp's ring in shared memory, which buffers two chunks.
     pub const RING_BYTES: u32 = 2 * Self::BYTES_PER_CHUNK;
-    /// The most blocks of a divided launch.
+    /// Maximum number of blocks in a divided launch.
     pub const MAX_DIVIDED_BLOCKS: u32 = 1024;
-    /// The most blocks of a split row.
+    /// Maximum number of blocks that share a split row.
     pub const MAX_PARTS_PER_ROW: u32 = 255;
-    /// The fewest keys for each of their threads.
+    /// A row is split only so far that its blocks have at least this many keys per thread.
     pub const MIN_KEYS_PER_THREAD: u32 = 8;
 
-    /// The bytes of the counters of so many slabs: 16 in which the blocks take their tickets, and two tallies
-    /// for each slab.
+    /// Returns the size of the counters for `slabs` slabs. The first 16 bytes hold the counter from which the
+    /// blocks take their tickets. Each slab then has two 8-byte sets of counters, which launches use
+    /// alternately.
     #[must_use]
     #[inline(always)]
     pub const fn counter_bytes(slabs: u64) -> u64 {
         16 + 16 * slabs
     }
 
-    /// The candidates that a block has room for while it streams.
+    /// Returns the number of slots that remain for candidates while the rings are in use.
     #[must_use]
     #[inline(always)]
     pub const fn candidate_capacity(&self) -> u32 {

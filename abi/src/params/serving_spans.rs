@@ -1,16 +1,18 @@
-//! The regions of the serving kernel's shared memory whose place or length depends on the call. The kernel
-//! makes its regions of these, and the test `map_of_plans` checks that those in use together lie apart.
+//! The regions of the serving kernel's shared memory whose offset or length depends on the call.
+//!
+//! The kernel creates its regions from these spans. Some spans overlap on purpose, and the test
+//! `map_of_plans` checks that spans which are in use at the same time do not.
 
 use super::{FastPathParams, ServingPlan};
 use crate::policy::ServingMemory;
 use core::marker::PhantomData;
 
-/// Adjacent elements of shared memory.
+/// A range of consecutive elements of type `T` in shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct SmemSpan<T> {
-    /// The byte at which they begin.
+    /// Offset of the first element, in bytes.
     pub offset: u32,
-    /// Their number.
+    /// Number of elements.
     pub len: u32,
     element_type: PhantomData<T>,
 }
@@ -23,14 +25,16 @@ impl<T> SmemSpan<T> {
 }
 
 impl SmemSpan<u64> {
-    /// The list of a call that sorts on the fast path: first the splitter's items, and then the better ones.
+    /// Returns the span of the list that the fast path sorts. The list holds the items of the splitter (the
+    /// bucket that contains the k-th key), followed by the better items.
     #[must_use]
     #[inline(always)]
-    pub const fn for_sort_list(rows: &FastPathParams) -> Self {
-        Self::new(rows.list_offset, rows.k + ServingMemory::MAX_EXTRA_SORTED_ITEMS)
+    pub const fn for_sort_list(params: &FastPathParams) -> Self {
+        Self::new(params.list_offset, params.k + ServingMemory::MAX_EXTRA_SORTED_ITEMS)
     }
 
-    /// The extents of so many `rows` that a block looks at before its first job.
+    /// Returns the span in which a block stores the starts and lengths of `rows` rows, while it works out
+    /// which rows are assigned to it.
     #[must_use]
     #[inline(always)]
     pub const fn for_row_extents(plan: &ServingPlan, rows: u32) -> Self {
@@ -38,84 +42,89 @@ impl SmemSpan<u64> {
     }
 }
 
-/// Those of the fast path for short rows.
+/// The call-dependent regions of the fast path for short rows.
 #[derive(Clone, Copy, Debug)]
 pub struct ShortRowSpans {
-    /// The list of a call that does not sort.
+    /// The indices of the selected items, if the output is not sorted by key.
     pub list: SmemSpan<u32>,
-    /// That of one that does.
+    /// The items to sort, if the output is sorted by key.
     pub sort_list: SmemSpan<u64>,
-    /// An entry of the page table for each thread.
+    /// One page table entry per thread.
     pub page_entries: SmemSpan<u32>,
 }
 
 impl ShortRowSpans {
-    /// Those of a block with so many `threads`.
+    /// Returns the spans for a block of `threads` threads.
     #[must_use]
     #[inline(always)]
-    pub const fn new(rows: &FastPathParams, threads: u32) -> Self {
+    pub const fn new(params: &FastPathParams, threads: u32) -> Self {
         Self {
-            list: SmemSpan::new(rows.list_offset, rows.k),
-            sort_list: SmemSpan::for_sort_list(rows),
-            page_entries: SmemSpan::new(rows.slots_offset, threads),
+            list: SmemSpan::new(params.list_offset, params.k),
+            sort_list: SmemSpan::for_sort_list(params),
+            page_entries: SmemSpan::new(params.slots_offset, threads),
         }
     }
 }
 
-/// Those of the fast path for long rows.
+/// The call-dependent regions of the fast path for long rows.
 #[derive(Clone, Copy, Debug)]
 pub struct LongRowSpans {
-    /// The list of a call that does not sort.
+    /// The indices of the selected items, if the output is not sorted by key.
     pub list: SmemSpan<u32>,
-    /// That of one that does.
+    /// The items to sort, if the output is sorted by key.
     pub sort_list: SmemSpan<u64>,
-    /// All slots. Beside the rings or the bitmap, candidates keep to their [room](super::LongRows::candidate_capacity).
+    /// All slots. While the rings or the bitmap are in use, only the first
+    /// [`candidate_capacity`](super::LongRowParams::candidate_capacity) slots may hold candidates.
     pub candidates: SmemSpan<u64>,
-    /// The rings of the warps that stream.
+    /// The rings (double buffers) of the streaming warps.
     pub rings: SmemSpan<u32>,
-    /// A bit for each key of the block.
+    /// One bit per key of the block, which is used to write the items in index order. It overlays the rings.
     pub bitmap: SmemSpan<u32>,
-    /// A sum for each of its words.
+    /// One prefix sum per word of the bitmap. It overlays the candidates.
     pub word_prefix_sums: SmemSpan<u32>,
-    /// Where the items are put in order without a bitmap.
+    /// Scratch memory for sorting the items by index if the bitmap cannot be used. It overlays all slots.
     pub sort_scratch: SmemSpan<u32>,
 }
 
 impl LongRowSpans {
-    /// Those of a call.
+    /// Returns the spans for a launch with these parameters.
     #[must_use]
     #[inline(always)]
-    pub const fn new(rows: &FastPathParams, plan: &ServingPlan) -> Self {
-        let behind_room = rows.slots_offset + 8 * rows.long_rows.candidate_capacity;
+    pub const fn new(params: &FastPathParams, plan: &ServingPlan) -> Self {
+        let candidates_end = params.slots_offset + 8 * params.long_rows.candidate_capacity;
         Self {
-            candidates: SmemSpan::new(rows.slots_offset, plan.slot_capacity),
-            rings: SmemSpan::new(behind_room, rows.long_rows.streaming_warps * (ServingPlan::RING_BYTES / 4)),
-            bitmap: SmemSpan::new(behind_room, rows.long_rows.bitmap_capacity / 32),
-            word_prefix_sums: SmemSpan::new(rows.slots_offset, rows.long_rows.bitmap_capacity / 32),
-            sort_scratch: SmemSpan::new(rows.slots_offset, (plan.memory.bytes - rows.slots_offset) / 4),
-            list: SmemSpan::new(rows.list_offset, rows.k),
-            sort_list: SmemSpan::for_sort_list(rows),
+            candidates: SmemSpan::new(params.slots_offset, plan.slot_capacity),
+            rings: SmemSpan::new(
+                candidates_end,
+                params.long_rows.streaming_warps * (ServingPlan::RING_BYTES / 4),
+            ),
+            bitmap: SmemSpan::new(candidates_end, params.long_rows.bitmap_capacity / 32),
+            word_prefix_sums: SmemSpan::new(params.slots_offset, params.long_rows.bitmap_capacity / 32),
+            sort_scratch: SmemSpan::new(params.slots_offset, (plan.memory.bytes - params.slots_offset) / 4),
+            list: SmemSpan::new(params.list_offset, params.k),
+            sort_list: SmemSpan::for_sort_list(params),
         }
     }
 }
 
-/// Those of the general path.
+/// The call-dependent regions of the general path.
 #[derive(Clone, Copy, Debug)]
 pub struct GeneralPathSpans {
-    /// The counts of the keys.
+    /// One count per bucket.
     pub histogram: SmemSpan<u32>,
-    /// The selected items.
+    /// The list of selected items.
     pub list: SmemSpan<u32>,
-    /// Both halves of the slots.
+    /// Both halves of the [slots](ServingPlan::slot_capacity), as 32-bit words.
     pub slots: SmemSpan<u32>,
-    /// Where the listed items are put in order.
+    /// Scratch memory for sorting the listed items. It overlays the slots.
     pub sort_scratch: SmemSpan<u32>,
-    /// The best items so far of a split row in trouble.
+    /// The best items found so far during recovery, which is the exact selection that a split row falls back
+    /// to. It overlays the slots.
     pub recovery_items: SmemSpan<u64>,
 }
 
 impl GeneralPathSpans {
-    /// Those of a call.
+    /// Returns the spans for a launch with this plan.
     #[must_use]
     #[inline(always)]
     pub const fn new(plan: &ServingPlan) -> Self {

@@ -1,42 +1,46 @@
+//! Parameters of the kernels that sort the selected items in a separate launch.
+
 use super::{Flags, KernelParams, ValueKind};
 use crate::policy::SortWorkspace;
 
-/// A sorted call as the order kernel receives it: the call itself, and where the cluster kernel has left the
-/// items' indices.
+/// Parameters of a sort kernel that runs after a selection kernel. The selection kernel leaves the indices of
+/// the selected items in the workspace, and the sort kernel writes the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SortParams {
-    /// The call. The order kernel writes its output rows, with what fills them up. Its
-    /// [`launch`](KernelParams::launch) describes that of the order kernel.
+    /// The whole call. The sort kernel writes its output rows, including their padding. The
+    /// [`launch`](KernelParams::launch) field describes the launch of the sort kernel.
     pub call: KernelParams,
     /// Device address of the workspace, aligned to [`SortWorkspace::ALIGN`].
     pub workspace: u64,
-    /// [`SortWorkspace::row_bytes`].
+    /// Distance between consecutive rows of the workspace, in bytes.
     pub row_bytes: u64,
-    /// [`SortWorkspace::items`].
+    /// Maximum number of items in a row of the workspace.
     pub row_capacity: u32,
-    /// Zero.
+    /// Padding; always 0.
     pub reserved: u32,
 }
 
 impl SortParams {
-    /// The second launch of `call`, whose workspace lies at the device address `address`.
+    /// Returns the parameters that sort the items of `call`, whose workspace is at the device address
+    /// `address`.
     #[must_use]
     pub const fn new(call: KernelParams, workspace: SortWorkspace, address: u64) -> Self {
         let SortWorkspace { row_capacity, row_bytes } = workspace;
         Self { call, workspace: address, row_bytes, row_capacity, reserved: 0 }
     }
 
-    /// The first launch: the same items, in any order, their indices alone, into the rows of the workspace.
+    /// Returns the parameters of the selection launch that precedes the sort. That launch selects the same
+    /// items, but writes only their indices, unsorted, to the rows of the workspace.
     #[must_use]
     pub const fn selection_params(&self) -> KernelParams {
-        let output = Flags::WRITE_KEYS.union(Flags::FILL).union(Flags::SORTED).union(Flags::STABLE);
+        let output_flags = Flags::WRITE_KEYS.union(Flags::FILL).union(Flags::SORTED).union(Flags::STABLE);
         KernelParams {
             values_in: 0,
             keys_out: 0,
             values_out: self.workspace,
             output_pitch: self.row_bytes / 4,
-            flags: self.call.flags.difference(output),
+            flags: self.call.flags.difference(output_flags),
             payload_bytes: 0,
             value_kind: ValueKind::IndexU32,
             ..self.call
@@ -44,14 +48,13 @@ impl SortParams {
     }
 }
 
-/// A sorted call as the kernel receives it that sorts the selected items of a segment by a group of blocks.
+/// Parameters of the grid sample sort, in which a group of blocks sorts the selected items of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct GridSortParams {
-    /// The call, and where the selecting kernel has left the items' indices.
+    /// The call, and the workspace in which the selection kernel has left the items' indices.
     pub sort: SortParams,
-    /// Device address of the exchange of each group, one after the other: that part of a
-    /// [workspace](crate::policy::GridWorkspace). Zero when the kernel starts. A group of one block has
-    /// none.
+    /// Device address of the [exchange regions](crate::policy::GridWorkspace) of all groups, which are stored
+    /// consecutively. They must be zero when the kernel starts. Groups of a single block need no such region.
     pub exchange: u64,
 }

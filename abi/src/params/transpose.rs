@@ -1,25 +1,28 @@
+//! Parameters of the kernel that transposes columns into rows.
+
 use super::AxisStrides;
 use crate::key_order::Magnitude;
 use crate::policy::TransposeTile;
 
-/// Parameters of the kernel `transpose`, which copies segments that lie side by side to rows.
+/// Parameters of the kernel `transpose`, which copies interleaved segments, such as the columns of a matrix,
+/// to contiguous rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TransposeParams {
     /// Device address of the keys.
     pub keys: u64,
-    /// Elements from a key of a segment to the next.
+    /// Distance between consecutive keys of a segment, in elements.
     pub key_stride: u64,
-    /// Where each segment begins.
+    /// The strides that locate the first key of each segment.
     pub axis: AxisStrides,
-    /// What becomes of each key.
+    /// Converts each key to its absolute value as it is copied, unless this is [`Magnitude::NONE`].
     pub magnitude: Magnitude,
-    /// Device address of the rows, which lie one behind the other.
+    /// Device address of the output rows, which are stored consecutively without padding.
     pub rows_out: u64,
-    /// The number of segments.
+    /// Number of segments.
     pub segments: u32,
-    /// The keys of each, at least 1.
+    /// Number of keys per segment; at least 1.
     pub length: u32,
-    /// What a block copies.
+    /// The shape of the tile that each block copies.
     pub tile: TransposeTile,
 }

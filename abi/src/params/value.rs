@@ -1,10 +1,12 @@
-/// What is written beside a selected key.
+//! The kinds of value that a kernel can output together with a key.
+
+/// The value that is written for each selected key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ValueKind {
-    /// Nothing.
+    /// No value is written.
     None = 0,
-    /// The element of the value array at the position of the key.
+    /// The element of the value buffer that has the same position as the key.
     Payload = 1,
     /// The index of the key in its segment, as `u32`.
     IndexU32 = 2,

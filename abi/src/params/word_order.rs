@@ -1,86 +1,96 @@
-//! The order of keys in the serving kernel.
+//! The mapping from keys to ordered keys in the serving and prefill kernels.
 
 use super::{Flags, KernelParams};
 use crate::key_order::{Direction, KeyKind, KeyType, Magnitude, Ranking};
 
-/// The order of keys of 16 or 32 bits that lie in the highest bits of a word, with the direction and the
-/// place of NaNs. The best key is the least.
+/// Maps a 16-bit or 32-bit key to an *ordered key*: a `u32` that is smaller for a better key. The mapping
+/// includes the direction and the order of NaNs.
+///
+/// Keys must be left-aligned, so a 16-bit key is passed in the high half of a `u32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WordKeyOrder {
-    /// The bits that are flipped in a negative key: a float's magnitude, or those that make it positive.
+    /// The bits that are flipped in a negative key. When keys are compared by value, these are all bits of a
+    /// float except its sign, and no bits of an integer. When they are compared by magnitude, they are the
+    /// bits that make the key positive.
     flip_mask: u32,
-    /// 1 or −1, for the direction.
+    /// −1 if the largest keys are selected, otherwise 1.
     direction_factor: u32,
-    /// Minus `factor` where the flip is to be a negation. Otherwise 0.
+    /// `-direction_factor` if the flip must act as a two's complement negation, otherwise 0.
     negation_carry: u32,
     /// The ordered key of zero.
     pub ordered_zero: u32,
-    /// Added to an ordered key, it makes the worst infinity and all that is worse wrap around.
+    /// Adding this to an ordered key makes the worst infinity, and any worse key, wrap around to a small
+    /// value. A maximum over the biased keys then ignores those keys. It is 1 for integers.
     pub infinity_wrap_bias: u32,
-    /// How many ordered keys make the eight highest powers of two of a float's magnitude; all for an
-    /// integer.
+    /// The width, in ordered keys, of eight consecutive powers of two of a float; `u32::MAX` for integers. A
+    /// histogram uses it to resolve only the eight largest powers of two in its range.
     pub top_octaves_span: u32,
-    /// The bits of the key that is absent, −∞; 0 if none is.
+    /// The bits of the key that is never selected, which is −∞; 0 if no key is skipped.
     pub skipped_key: u32,
-    /// Not 0 if the best keys are no interval of bit patterns: the NaNs of one sign have moved to the other
-    /// end, or magnitudes count.
-    shift: u32,
-    /// Not 0 if keys are ordered as `f32` are, the largest first, with all NaNs before the numbers.
+    /// Nonzero if the keys that pass a bound need not form one interval of bit patterns. That is the case if
+    /// the NaNs of one sign are moved to the other end of the order, or if magnitudes are compared.
+    is_discontinuous: u32,
+    /// Nonzero if the keys can be compared as `f32`, the largest keys are selected, and all NaNs are better
+    /// than any number.
     are_nans_first: u32,
 }
 
 impl WordKeyOrder {
-    /// That of a call.
+    /// Returns the order that `call` selects by.
     #[must_use]
     pub fn from_call(call: &KernelParams) -> Self {
-        let unused = 32u32.saturating_sub(call.key_type.width().bits());
+        let unused_bits = 32u32.saturating_sub(call.key_type.width().bits());
         if !call.flags.contains(Flags::BY_MAGNITUDE) {
-            return Self::by_value(call, call.key_type, unused);
+            return Self::by_value(call, call.key_type, unused_bits);
         }
         let (Magnitude { flipped, carry }, order) =
-            (Magnitude::of(call.key_type), Self::by_value(call, call.key_type.of_magnitudes(), unused));
-        // The unused bits of an integer are flipped too, so that the carry passes them.
-        let flip_mask = if carry == 0 { (flipped as u32) << unused } else { u32::MAX };
+            (Magnitude::of(call.key_type), Self::by_value(call, call.key_type.of_magnitudes(), unused_bits));
+        // For an integer, the unused low bits are flipped too, so that the carry propagates through them.
+        let flip_mask = if carry == 0 { (flipped as u32) << unused_bits } else { u32::MAX };
         Self {
             flip_mask,
             negation_carry: order.direction_factor.wrapping_neg() * carry as u32,
-            shift: 1,
+            is_discontinuous: 1,
             are_nans_first: 0,
             ..order
         }
     }
 
-    fn by_value(call: &KernelParams, key_type: KeyType, unused: u32) -> Self {
+    /// Returns the order that compares keys of `key_type` by value. `unused_bits` is 32 minus the key width.
+    fn by_value(call: &KernelParams, key_type: KeyType, unused_bits: u32) -> Self {
         let is_largest = call.flags.direction() == Direction::Largest;
         let (is_float, direction_factor) =
             (key_type.kind() == KeyKind::Float, if is_largest { u32::MAX } else { 1 });
         let middle = if key_type.kind() == KeyKind::Unsigned { 0 } else { 1u32 << 31 };
         let zero = Ranking { key_type, direction: call.flags.direction(), shift: call.key_shift }.zero();
-        let ordered_zero = (zero as u32) << unused;
-        let power_of_two = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused;
-        let worst = ordered_zero.wrapping_add(middle.wrapping_sub(power_of_two));
+        let ordered_zero = (zero as u32) << unused_bits;
+        let keys_per_octave = (key_type.nans_of_a_sign() as u32).wrapping_add(1) << unused_bits;
+        let worst_infinity = ordered_zero.wrapping_add(middle.wrapping_sub(keys_per_octave));
         let order = Self {
             flip_mask: if is_float { u32::MAX >> 1 } else { 0 },
             direction_factor,
             negation_carry: if is_float { direction_factor.wrapping_neg() } else { 0 },
             ordered_zero,
-            infinity_wrap_bias: if is_float { worst.wrapping_neg() } else { 1 },
-            top_octaves_span: if is_float { power_of_two.saturating_mul(8) - 1 } else { u32::MAX },
-            skipped_key: (call.options.rewrite.skipped_key as u32) << unused,
-            shift: call.key_shift as u32,
+            infinity_wrap_bias: if is_float { worst_infinity.wrapping_neg() } else { 1 },
+            top_octaves_span: if is_float { keys_per_octave.saturating_mul(8) - 1 } else { u32::MAX },
+            skipped_key: (call.options.rewrite.skipped_key as u32) << unused_bits,
+            is_discontinuous: call.key_shift as u32,
             are_nans_first: 0,
         };
-        let is_first = |nan: u32| order.ordered_key(nan) < order.ordered_key(f32::INFINITY.to_bits());
+        let is_before_infinity =
+            |nan: u32| order.ordered_key(nan) < order.ordered_key(f32::INFINITY.to_bits());
         let are_nans_first = matches!(key_type, KeyType::F32 | KeyType::BF16)
             && is_largest
-            && is_first(0x7fc0_0000)
-            && is_first(0xffc0_0000);
+            && is_before_infinity(0x7fc0_0000)
+            && is_before_infinity(0xffc0_0000);
         Self { are_nans_first: are_nans_first.into(), ..order }
     }
 
-    /// The ordered key. Both zeros of a float have the same. Two of its four instructions are
-    /// multiplications, which leave the integer unit free.
+    /// Returns the ordered key of a left-aligned key. −0.0 and +0.0 have the same ordered key.
+    ///
+    /// This takes four instructions. Two of them are multiplications on purpose, because those leave the
+    /// integer ALU free for other work.
     #[must_use]
     #[inline(always)]
     pub const fn ordered_key(&self, key: u32) -> u32 {
@@ -91,55 +101,66 @@ impl WordKeyOrder {
             .wrapping_add(sign.wrapping_mul(self.negation_carry).wrapping_add(self.ordered_zero))
     }
 
-    /// A test for the keys up to the ordered key `greatest`: `key × [0] + [1]` is at most `[2]`, whatever its
-    /// `unused` bits are. None if there is no such key, if they are no interval, or if an absent key
-    /// would pass.
+    /// Returns a cheap test for whether a key's ordered key is at most `max_ordered`, as `[factor, addend,
+    /// limit]`.
+    ///
+    /// A key passes if `key * factor + addend <= limit`, in wrapping unsigned arithmetic. The bits in
+    /// `unused_mask`, which are those below a 16-bit key, may have any value.
+    ///
+    /// Returns `None` if no key would pass, if the passing keys need not form an interval of bit patterns, or
+    /// if the skipped key would pass.
     #[must_use]
     #[inline(always)]
-    pub fn affine_bound_test(&self, greatest: u32, unused: u32) -> Option<[u32; 3]> {
-        // The bits of the better half of the floats, from zero on, are followed by those of the worse half.
-        let (better, distance) =
-            (!self.direction_factor & 1 << 31, (greatest & !unused).abs_diff(self.ordered_zero));
-        let is_before_all = self.flip_mask != 0 && greatest < self.ordered_zero && distance > self.flip_mask;
-        let distance = distance.min(self.flip_mask & !unused);
-        let (first, span) = if greatest < self.ordered_zero {
-            (better.wrapping_add(distance), self.flip_mask - distance)
+    pub fn affine_bound_test(&self, max_ordered: u32, unused_mask: u32) -> Option<[u32; 3]> {
+        // With wraparound, the bit patterns start with the floats of the better sign, from zero outwards. The
+        // floats of the worse sign follow, also from zero outwards.
+        let (better_sign_bit, distance) =
+            (!self.direction_factor & 1 << 31, (max_ordered & !unused_mask).abs_diff(self.ordered_zero));
+        let passes_no_key =
+            self.flip_mask != 0 && max_ordered < self.ordered_zero && distance > self.flip_mask;
+        let distance = distance.min(self.flip_mask & !unused_mask);
+        let (first, span) = if max_ordered < self.ordered_zero {
+            (better_sign_bit.wrapping_add(distance), self.flip_mask - distance)
         } else {
-            (better, distance.wrapping_add(1 << 31))
+            (better_sign_bit, distance.wrapping_add(1 << 31))
         };
-        let of_integers = [
+        let integer_test = [
             self.direction_factor,
-            self.ordered_zero | self.direction_factor >> 1 & unused,
-            greatest | unused,
+            self.ordered_zero | self.direction_factor >> 1 & unused_mask,
+            max_ordered | unused_mask,
         ];
-        let is_simple = self.shift == 0 && self.drops_absent_keys(greatest);
-        (is_simple && !is_before_all).then_some(if self.flip_mask == 0 {
-            of_integers
+        let is_simple = self.is_discontinuous == 0 && self.rejects_skipped_key(max_ordered);
+        (is_simple && !passes_no_key).then_some(if self.flip_mask == 0 {
+            integer_test
         } else {
-            [1, first.wrapping_neg(), span | unused]
+            [1, first.wrapping_neg(), span | unused_mask]
         })
     }
 
-    /// A test for the same keys in the order that Python has: they are those that, as an `f32`, are not less
-    /// than this one. Their unused bits must be zero. None in any other order, if not all NaNs are to
-    /// pass, or if an absent key would pass.
+    /// Returns an `f32` threshold for the keys whose ordered key is at most `max_ordered`. A key passes if it
+    /// is not less than the threshold, so every NaN passes. The bits below a 16-bit key must be zero.
+    ///
+    /// This test works only for the largest `f32` or `bf16` keys with all NaNs first, which is the default
+    /// order in Python. Returns `None` for any other order, if the bound excludes some NaNs, or if the
+    /// skipped key would pass.
     #[must_use]
     #[inline(always)]
-    pub fn float_bound_test(&self, greatest: u32) -> Option<f32> {
+    pub fn float_bound_test(&self, max_ordered: u32) -> Option<f32> {
         let infinity = f32::INFINITY.to_bits();
-        let distance = greatest.abs_diff(self.ordered_zero);
-        let is_among_nans = greatest < self.ordered_zero && distance > infinity;
-        let bits = if greatest <= self.ordered_zero { distance } else { distance.min(infinity) | 1 << 31 };
-        (self.are_nans_first != 0 && !is_among_nans && self.drops_absent_keys(greatest))
+        let distance = max_ordered.abs_diff(self.ordered_zero);
+        let is_among_nans = max_ordered < self.ordered_zero && distance > infinity;
+        let bits = if max_ordered <= self.ordered_zero { distance } else { distance.min(infinity) | 1 << 31 };
+        (self.are_nans_first != 0 && !is_among_nans && self.rejects_skipped_key(max_ordered))
             .then_some(f32::from_bits(bits))
     }
 
+    /// Returns whether the skipped key, if there is one, fails the bound `max_ordered`.
     #[inline(always)]
-    fn drops_absent_keys(&self, greatest: u32) -> bool {
-        self.skipped_key == 0 || self.ordered_key(self.skipped_key) > greatest
+    fn rejects_skipped_key(&self, max_ordered: u32) -> bool {
+        self.skipped_key == 0 || self.ordered_key(self.skipped_key) > max_ordered
     }
 
-    /// Whether the key is absent.
+    /// Returns whether `key` is the [skipped key](Self::skipped_key), which is never selected.
     #[must_use]
     #[inline(always)]
     pub const fn is_skipped(&self, key: u32) -> bool {

@@ -1,44 +1,50 @@
+//! Decides how the cluster radix kernel bounds the k-th key before its first radix pass.
+//!
+//! The keys are divided into small *groups*, and the best key of each group is its *delegate*. The k-th best
+//! delegate is a valid bound on the k-th key.
+
 use super::{ClusterPartition, SegmentSplit};
 use crate::key_order::KeyWidth;
 
-/// With fewer delegates per selected item than this, they bound the k-th key badly.
+/// With fewer delegates per selected item than this, the bound would be too loose to be useful.
 const MIN_DELEGATES_PER_ITEM: u32 = 4;
 
-/// Keys of a group, whose best key is its delegate: those that a thread of the cluster backend holds at a
-/// time, which is two vectors of 16 bytes, or one vector of keys below 32 bits.
+/// Returns the number of keys in the group from which one delegate is taken. A group consists of the keys
+/// that a thread holds at one time: two 16-byte vectors, or one vector if the keys are narrower than 32 bits.
 #[must_use]
 pub const fn keys_per_delegate(width: KeyWidth) -> u32 {
     let vectors = if width.bytes() < 4 { 1 } else { 2 };
     vectors * 16 / width.bytes()
 }
 
-/// What bounds the k-th key before the passes.
+/// The delegates from which the k-th key is bounded before the radix passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum BoundSource {
-    /// Nothing: there are too few groups.
+    /// No bound is computed, because there are too few delegates.
     None,
-    /// The delegates of all groups.
+    /// The bound comes from the delegates of all keys.
     AllDelegates,
-    /// The delegates of the groups in shared memory, since there are enough of them; the others are read
-    /// once.
+    /// The bound comes only from the delegates of the keys that stay in shared memory. The other keys then
+    /// need to be read only once.
     ResidentDelegates,
 }
 
-/// The groups of a segment, and how many candidates its blocks can buffer. The same in every block of a
-/// cluster, and on the host.
+/// The number of key groups (and so of delegates) in a segment, and the cluster's capacity for candidates.
+/// The host and all blocks of a cluster compute the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DelegateGroups {
-    /// Groups of all keys, rounded down.
+    /// Number of groups in all chunks of the segment, rounded down.
     pub total_groups: u32,
-    /// Groups of the keys that stay in shared memory, rounded down; `all` if every key does.
+    /// Number of groups that stay in shared memory, rounded down. It equals `total_groups` if all keys stay
+    /// there.
     pub resident_groups: u32,
-    /// Candidates that the buffers of all blocks hold.
+    /// Total number of candidates that the buffers of all working blocks can hold.
     pub candidate_capacity: u32,
 }
 
 impl DelegateGroups {
-    /// The groups of a segment of keys of one width, on blocks with `stages` stages and buffers of
-    /// `list_capacity` candidates.
+    /// Counts the groups of a segment, for blocks that each hold `stages` chunks in shared memory and can
+    /// buffer `list_capacity` candidates.
     #[must_use]
     pub const fn new(
         split: &SegmentSplit,
@@ -53,28 +59,31 @@ impl DelegateGroups {
         let resident_groups = if partition.max_rank_chunks() <= stages {
             total_groups
         } else {
-            // No block has fewer chunks than stages, since none has fewer than the others by more than one.
-            // The last chunk may be short, so it does not count.
+            // The blocks' chunk counts differ by at most one, so every block fills all of its stages. One
+            // chunk is left out, because the last chunk may be short.
             ranks.saturating_mul(stages).saturating_sub(1).saturating_mul(split.chunk_keys) >> shift
         };
         Self { total_groups, resident_groups, candidate_capacity: ranks.saturating_mul(list_capacity) }
     }
 
-    /// Whether the candidate buffers hold the `k` best keys, with some room for others within the bound.
+    /// Returns whether the candidate buffers can hold the `k` best keys, with a third of their capacity to
+    /// spare for other keys that pass the bound.
     #[must_use]
     pub const fn can_buffer(self, k: u32) -> bool {
         3 * k as u64 <= 2 * self.candidate_capacity as u64
     }
 
-    /// What bounds the `k`-th key well.
+    /// Returns which delegates, if any, give a useful bound on the `k`-th key.
     #[must_use]
     pub const fn bound_source(self, k: u32) -> BoundSource {
         if self.total_groups / MIN_DELEGATES_PER_ITEM < k {
             BoundSource::None
         } else if self.resident_groups < self.total_groups
             && self.resident_groups / MIN_DELEGATES_PER_ITEM >= k
-            // If keys are spread evenly, about k * all / in_stages keys reach the sample's k-th key. They may fill three tenths of the
-            // buffers. The rest is for the other keys in the bucket of the k-th, which is a quarter of an octave of floating-point keys.
+            // If the best keys are spread evenly, about `k * total_groups / resident_groups` keys are as good
+            // as the k-th resident delegate. They may fill three tenths of the buffers. The rest is reserved
+            // for the other keys in that delegate's bucket, which spans a quarter of a power of two for
+            // floating-point keys.
             && 10 * k as u64 * self.total_groups as u64 <= 3 * self.candidate_capacity as u64 * self.resident_groups as u64
         {
             BoundSource::ResidentDelegates
@@ -83,11 +92,12 @@ impl DelegateGroups {
         }
     }
 
-    /// How many of `count` keys or delegates are in shared memory if they are spread evenly, rounded down.
+    /// Returns how many of `count` evenly spread keys or delegates are expected to be in shared memory,
+    /// rounded down.
     #[must_use]
     pub const fn resident_portion(self, count: u32) -> u32 {
         match count.saturating_mul(self.resident_groups).checked_div(self.total_groups) {
-            Some(share) => share,
+            Some(portion) => portion,
             None => 0,
         }
     }
@@ -103,7 +113,7 @@ mod tests {
     #[test]
     fn groups_are_counted() {
         assert_eq!(KeyWidth::ALL.map(keys_per_delegate), [16, 8, 8, 4]);
-        // 25 chunks of 4,096 keys, the last of them short, on two blocks.
+        // Two blocks share 25 chunks of 4,096 keys. The last chunk is short.
         let geometry = TileGeometry::of(&ClusterPolicy::DEFAULT, KeyWidth::W32, 0);
         let split = SegmentSplit::without_edges(&geometry, 100_000);
         let partition = ClusterPartition::new(&split, 2, 1, ScanOrder::Ascending);
@@ -130,7 +140,7 @@ mod tests {
             [1, 250, 251].map(|k| all.bound_source(k)),
             [BoundSource::AllDelegates, BoundSource::AllDelegates, BoundSource::None]
         );
-        // Ten keys for each that is sampled.
+        // One in ten groups is in shared memory.
         let part = DelegateGroups { total_groups: 1000, resident_groups: 100, candidate_capacity: 400 };
         assert_eq!(
             [1, 12, 13, 250, 251].map(|k| part.bound_source(k)),
@@ -160,7 +170,7 @@ mod tests {
             [buffers(300, 200), buffers(300, 201), buffers(0, 0), buffers(0, 1)],
             [true, false, true, false]
         );
-        // Beyond 32 bits.
+        // The products in `can_buffer` exceed 32 bits here.
         assert_eq!([buffers(u32::MAX, 2_863_311_530), buffers(u32::MAX, 2_863_311_531)], [true, false]);
     }
 }

@@ -1,24 +1,28 @@
+//! Assigns the chunks of a segment to the blocks of a cluster, and chooses the leader.
+
 use super::SegmentSplit;
 use crate::arith;
 use crate::layout::TileGeometry;
 use crate::requirement::{Contract, TieBreak};
 
-/// The order in which ranks take part in scans over the cluster: the order of their items in the output.
+/// The order of the blocks in a prefix sum over the cluster, which is also the order of their items in the
+/// output.
 ///
-/// The last rank in scan order leads. Its histogram is merged with everyone else's, so it cannot recover its
-/// own counts from it; as the last one it receives the sum over all others and subtracts.
+/// The last block in this order is the leader. The leader's histogram is merged with those of all other
+/// blocks, so it loses its own counts. As the last block it receives the sum over all other blocks, and
+/// recovers its counts by subtraction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScanOrder {
-    /// By ascending rank, hence by ascending key index. The last working rank leads.
+    /// In ascending order of rank, and so of key index. The last working block is the leader.
     Ascending = 0,
-    /// By descending rank, hence by descending key index. Rank 0 leads.
+    /// In descending order of rank, and so of key index. Block 0 is the leader.
     Descending = 1,
 }
 
 impl ScanOrder {
-    /// Ascending if ties go to the smaller index. Otherwise descending, so that the leader is rank 0 whatever
-    /// the effective width.
+    /// Returns `Ascending` if ties go to the smaller index. Otherwise returns `Descending`, in which the
+    /// leader is block 0 for any effective width.
     #[must_use]
     pub const fn from_contract(contract: Contract) -> Self {
         match contract.effective_tie_break() {
@@ -27,7 +31,7 @@ impl ScanOrder {
         }
     }
 
-    /// The leader among `effective_width` working ranks: never an idle one.
+    /// Returns the rank of the leader, which is always one of the `effective_width` working blocks.
     #[must_use]
     pub const fn leader(self, effective_width: u32) -> u32 {
         match self {
@@ -36,7 +40,7 @@ impl ScanOrder {
         }
     }
 
-    /// The working ranks after `rank` in scan order, as a half-open range of ranks.
+    /// Returns the working blocks that follow block `rank` in this order, as a half-open range of ranks.
     #[must_use]
     pub const fn successors(self, rank: u32, effective_width: u32) -> (u32, u32) {
         match self {
@@ -46,38 +50,42 @@ impl ScanOrder {
     }
 }
 
-/// Number of ranks that work on a segment of `chunks` chunks: as many as the cluster has and get at least
-/// `min_chunks_per_block` chunks each. At least one, as rank 0 takes a segment without chunks.
+/// Returns the number of blocks that work on a segment of `chunks` chunks.
+///
+/// This is the largest number, up to `cluster_width`, that gives each block at least `min_chunks_per_block`
+/// chunks. It is at least 1, because block 0 also handles a segment without chunks.
 #[must_use]
 pub const fn effective_width(chunks: u32, cluster_width: u32, min_chunks_per_block: u32) -> u32 {
-    let joining = if min_chunks_per_block <= 1 {
+    let useful_blocks = if min_chunks_per_block <= 1 {
         chunks
     } else {
         arith::div_floor(chunks as u64, min_chunks_per_block as u64) as u32
     };
-    let bounded = if joining < cluster_width { joining } else { cluster_width };
-    if bounded == 0 { 1 } else { bounded }
+    let width = if useful_blocks < cluster_width { useful_blocks } else { cluster_width };
+    if width == 0 { 1 } else { width }
 }
 
-/// The most chunks that any rank owns of any segment of at most `chunks` chunks.
+/// Returns the maximum number of chunks that one block can own, over all segments of up to `chunks` chunks.
 ///
-/// If a block needs several chunks to join, a rank may own more of a shorter segment than of a longer one:
-/// with `min_chunks_per_block = 2`, one rank owns all of three chunks, but two ranks share four.
+/// The longest segment does not always give the maximum. With `min_chunks_per_block = 2`, one block owns all
+/// chunks of a three-chunk segment, but two blocks share a four-chunk segment.
 #[must_use]
 pub const fn max_chunks_per_rank(chunks: u32, cluster_width: u32, min_chunks_per_block: u32) -> u32 {
     let chunks = chunks as u64;
     let min_chunks = arith::max(min_chunks_per_block as u64, 1);
-    // The longest segment that one rank takes alone, if the cluster has a second one.
-    let alone = if cluster_width <= 1 { chunks } else { arith::min(chunks, 2 * min_chunks - 1) };
+    // The number of chunks in the longest segment that a single block handles alone.
+    let single_block_chunks =
+        if cluster_width <= 1 { chunks } else { arith::min(chunks, 2 * min_chunks - 1) };
     let width = effective_width(chunks as u32, cluster_width, min_chunks_per_block) as u64;
-    arith::max(alone, arith::div_ceil(chunks, width)) as u32
+    arith::max(single_block_chunks, arith::div_ceil(chunks, width)) as u32
 }
 
-/// Whether a segment of `len` keys takes the path of a single block, without cluster barriers: it is at most
-/// `single_block_max_seg_size` keys long and resident in `stages` stages wherever it starts.
+/// Returns whether a single block handles a segment of `len` keys, without cluster barriers. The segment must
+/// have at most `single_block_max_seg_size` keys, and must fit in `stages` stages of shared memory for any
+/// start address.
 ///
-/// The actual start does not count, so that the host, which knows the largest length only, and every rank,
-/// which sees one segment, decide alike.
+/// The actual start address is ignored on purpose. The host knows only the maximum length, and must reach the
+/// same decision as the blocks.
 #[must_use]
 pub const fn fits_single_block(
     geometry: &TileGeometry,
@@ -88,40 +96,42 @@ pub const fn fits_single_block(
     len <= single_block_max_seg_size && geometry.worst_case_chunks(len as u64) <= stages as u64
 }
 
-/// What one rank owns of a segment.
+/// The part of a segment that one block owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RankChunks {
-    /// First chunk.
+    /// Index of the block's first chunk.
     pub first_chunk: u32,
-    /// Number of chunks.
+    /// Number of chunks that the block owns.
     pub chunks: u32,
-    /// Whether the head edge is this rank's, which may hold no key.
+    /// Whether the block owns the keys before the first chunk, of which there may be none.
     pub owns_head: bool,
-    /// Whether the tail edge is this rank's, which may hold no key.
+    /// Whether the block owns the keys after the last chunk, of which there may be none.
     pub owns_tail: bool,
 }
 
 impl RankChunks {
-    /// What an idle rank owns.
+    /// The empty part that an idle block owns.
     pub const IDLE: Self = Self { first_chunk: 0, chunks: 0, owns_head: false, owns_tail: false };
 }
 
-/// The chunks of a segment, divided among the ranks of a cluster.
+/// The assignment of a segment's chunks to the blocks of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterPartition {
-    /// Chunks of the segment.
+    /// Number of chunks in the segment.
     pub chunks: u32,
-    /// Ranks that work: 1 to the cluster width. Ranks from this one on are idle.
+    /// Number of blocks that work on the segment: 1 to the cluster width. Blocks with this rank or a higher
+    /// one are idle.
     pub effective_width: u32,
-    /// The order of scans over the cluster.
+    /// The order of the blocks in prefix sums over the cluster.
     pub order: ScanOrder,
-    // The chunks of every rank, and how many ranks take one more. Divided once, not per rank.
+    // The quotient and remainder of `chunks / effective_width`, stored so that the division happens only
+    // once.
     base_chunks: u32,
     ranks_with_extra_chunk: u32,
 }
 
 impl ClusterPartition {
-    /// Divides the chunks of a segment.
+    /// Assigns the chunks of `split` to a cluster of `cluster_width` blocks.
     #[must_use]
     pub const fn new(
         split: &SegmentSplit,
@@ -132,45 +142,45 @@ impl ClusterPartition {
         let chunks = split.chunks;
         let effective_width = effective_width(chunks, cluster_width, min_chunks_per_block);
         let base_chunks = match chunks.checked_div(effective_width) {
-            Some(share) => share,
+            Some(quotient) => quotient,
             None => 0,
         };
         let ranks_with_extra_chunk = chunks.wrapping_sub(base_chunks.wrapping_mul(effective_width));
         Self { chunks, effective_width, order, base_chunks, ranks_with_extra_chunk }
     }
 
-    /// The most chunks that a rank owns.
+    /// Returns the largest number of chunks that any block owns.
     #[must_use]
     pub const fn max_rank_chunks(&self) -> u32 {
-        // At most the number of chunks.
+        // The sum cannot overflow, because it is at most `chunks`.
         self.base_chunks.wrapping_add((self.ranks_with_extra_chunk > 0) as u32)
     }
 
-    /// Whether `rank` owns nothing.
+    /// Returns whether block `rank` has no work.
     #[must_use]
     pub const fn is_idle(&self, rank: u32) -> bool {
         rank >= self.effective_width
     }
 
-    /// The leader: a rank that works.
+    /// Returns the rank of the leader, which is never idle.
     #[must_use]
     pub const fn leader(&self) -> u32 {
         self.order.leader(self.effective_width)
     }
 
-    /// What `rank` owns: a contiguous run of chunks. The first ranks take one chunk more where the chunks do
-    /// not divide evenly.
+    /// Returns the contiguous run of chunks that block `rank` owns. If the chunks do not divide evenly, the
+    /// first blocks get one extra chunk each.
     #[must_use]
     pub const fn chunks_of(&self, rank: u32) -> RankChunks {
         if self.is_idle(rank) {
             return RankChunks::IDLE;
         }
-        let has_larger = rank < self.ranks_with_extra_chunk;
-        let larger_before = if has_larger { rank } else { self.ranks_with_extra_chunk };
+        let has_extra_chunk = rank < self.ranks_with_extra_chunk;
+        let extra_chunks_before = if has_extra_chunk { rank } else { self.ranks_with_extra_chunk };
         RankChunks {
-            // At most `chunks`, since `rank` is below the effective width.
-            first_chunk: rank.wrapping_mul(self.base_chunks).wrapping_add(larger_before),
-            chunks: self.base_chunks.wrapping_add(has_larger as u32),
+            // This cannot overflow: it is at most `chunks`, because `rank` is less than the effective width.
+            first_chunk: rank.wrapping_mul(self.base_chunks).wrapping_add(extra_chunks_before),
+            chunks: self.base_chunks.wrapping_add(has_extra_chunk as u32),
             owns_head: rank == 0,
             owns_tail: rank.wrapping_add(1) == self.effective_width,
         }

@@ -1,4 +1,4 @@
-//! Which thread block of a cluster works on which keys of a segment.
+//! Divides the keys of a segment among the blocks of a cluster, for the cluster radix kernel.
 //!
 //! ```text
 //!      | head | chunk 0 | chunk 1 | … | chunk c−1 | tail |
@@ -6,15 +6,17 @@
 //!      start  aligned                             aligned
 //! ```
 //!
-//! A bulk copy needs aligned chunks, so the keys before the first aligned address and after the last one are
-//! *edges*, each shorter than a line, kept apart from the chunks ([`SegmentSplit`]). A segment that holds no
-//! whole line has no chunk at all.
+//! Bulk copies need chunks that start and end at a multiple of the load alignment. The memory between two
+//! consecutive multiples is called a *line*. The keys before the first line boundary form the *head*, and the
+//! keys after the last one form the *tail*. These two *edges* are each shorter than a line, and are handled
+//! separately from the chunks ([`SegmentSplit`]). A segment that contains no whole line has no chunks.
 //!
-//! Chunks go to the ranks of the cluster in contiguous runs by ascending index, as evenly as possible; the
-//! head goes to the first rank that works and the tail to the last ([`ClusterPartition`]). Ranks beyond the
-//! *effective width* are idle.
+//! Each block, identified by its *rank* in the cluster, gets a contiguous run of chunks. The runs are in
+//! index order and as equal as possible ([`ClusterPartition`]). The number of blocks that work on the segment
+//! is the *effective width*, and any further blocks are idle. The first working block also takes the head,
+//! and the last one takes the tail.
 //!
-//! Host and device evaluate the same functions, so both agree on every one of these decisions.
+//! The host and the device call the same functions, so they agree on all of these decisions.
 
 mod bound;
 mod cluster;

@@ -1,7 +1,9 @@
+//! Splits a segment into a head, aligned chunks and a tail.
+
 use crate::arith;
 use crate::layout::TileGeometry;
 
-/// Consecutive keys of a segment.
+/// A range of consecutive keys in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeyRange {
     /// Index of the first key in the segment.
@@ -11,55 +13,59 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// No keys.
+    /// The range without keys.
     pub const EMPTY: Self = Self { first: 0, len: 0 };
 
-    /// Index after the last key.
+    /// Returns the index just past the last key.
     #[must_use]
     pub const fn end(self) -> u32 {
         self.first.wrapping_add(self.len)
     }
 }
 
-/// A segment cut into head edge, chunks and tail edge. Lengths are in keys and add up to the segment.
+/// The division of a segment into an unaligned head, aligned chunks and an unaligned tail. The three key
+/// counts add up to the length of the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SegmentSplit {
-    /// Keys before the first chunk; all keys where there is no line boundary in the segment.
+    /// Number of keys before the first chunk. If the segment contains no aligned address, all keys are in the
+    /// head.
     pub head_keys: u32,
-    /// Keys in chunks.
+    /// Total number of keys in the chunks.
     pub bulk_keys: u32,
-    /// Keys after the last chunk.
+    /// Number of keys after the last chunk.
     pub tail_keys: u32,
-    /// Number of chunks: 0 where the segment holds no whole line.
+    /// Number of chunks; 0 if the segment does not span two aligned addresses.
     pub chunks: u32,
-    /// Keys of every chunk but the last, which may be shorter.
+    /// Number of keys per chunk. The last chunk may be shorter.
     pub chunk_keys: u32,
 }
 
 impl SegmentSplit {
-    /// The split for bulk copies. `start` is the address of the first key, or any number congruent to it
-    /// modulo the load alignment, and a multiple of the key size; `len` is at most 2^31 − 1.
+    /// Splits a segment of `len` keys so that its chunks are aligned for bulk copies.
+    ///
+    /// `start` is the address of the first key, or any number that is congruent to it modulo the load
+    /// alignment. It must be a multiple of the key size, and `len` must be at most 2^31 − 1.
     #[must_use]
     pub const fn aligned(geometry: &TileGeometry, start: u64, len: u32) -> Self {
         let align = geometry.load_align_bytes;
-        // All divisors are powers of two known when a kernel is compiled.
-        let past_line = start.wrapping_sub(arith::round_down(start, align));
-        let to_line = if past_line == 0 { 0 } else { align.saturating_sub(past_line) };
-        let head_keys = arith::min(arith::div_ceil(to_line, geometry.key_bytes), len as u64) as u32;
-        let rest = len.saturating_sub(head_keys) as u64;
-        let bulk_bytes = arith::round_down(rest.saturating_mul(geometry.key_bytes), align);
+        // The divisions are cheap in a kernel, because all divisors are compile-time powers of two.
+        let misalignment = start.wrapping_sub(arith::round_down(start, align));
+        let head_bytes = if misalignment == 0 { 0 } else { align.saturating_sub(misalignment) };
+        let head_keys = arith::min(arith::div_ceil(head_bytes, geometry.key_bytes), len as u64) as u32;
+        let keys_after_head = len.saturating_sub(head_keys) as u64;
+        let bulk_bytes = arith::round_down(keys_after_head.saturating_mul(geometry.key_bytes), align);
         let bulk_keys = arith::div_floor(bulk_bytes, geometry.key_bytes) as u32;
         Self {
             head_keys,
             bulk_keys,
-            tail_keys: (rest as u32).saturating_sub(bulk_keys),
+            tail_keys: (keys_after_head as u32).saturating_sub(bulk_keys),
             chunks: arith::div_ceil(bulk_bytes, geometry.chunk_bytes) as u32,
             chunk_keys: geometry.chunk_keys() as u32,
         }
     }
 
-    /// The split for plain loads, key by key: no edges, whatever the alignment. For keys that are not
-    /// adjacent.
+    /// Splits a segment of `len` keys into chunks without a head or a tail. This is for keys that are not
+    /// contiguous, which are loaded one by one and so need no alignment.
     #[must_use]
     pub const fn without_edges(geometry: &TileGeometry, len: u32) -> Self {
         let chunk_keys = geometry.chunk_keys();
@@ -72,28 +78,29 @@ impl SegmentSplit {
         }
     }
 
-    /// The keys of the head edge.
+    /// Returns the keys before the first chunk.
     #[must_use]
     pub const fn head(&self) -> KeyRange {
         KeyRange { first: 0, len: self.head_keys }
     }
 
-    /// The keys of chunk `chunk`; none beyond the last chunk.
+    /// Returns the keys of chunk number `chunk`. The range is empty if there is no such chunk.
     #[must_use]
     pub const fn chunk(&self, chunk: u32) -> KeyRange {
-        let before = chunk as u64 * self.chunk_keys as u64;
-        let left = (self.bulk_keys as u64).saturating_sub(before);
-        if left == 0 {
+        let keys_before = chunk as u64 * self.chunk_keys as u64;
+        let remaining = (self.bulk_keys as u64).saturating_sub(keys_before);
+        if remaining == 0 {
             return KeyRange::EMPTY;
         }
-        // `before` is below `bulk_keys` here, hence both sums are within the segment.
+        // Here `keys_before` is less than `bulk_keys`, so the range is within the segment and nothing
+        // overflows.
         KeyRange {
-            first: self.head_keys.wrapping_add(before as u32),
-            len: arith::min(left, self.chunk_keys as u64) as u32,
+            first: self.head_keys.wrapping_add(keys_before as u32),
+            len: arith::min(remaining, self.chunk_keys as u64) as u32,
         }
     }
 
-    /// The keys of the tail edge.
+    /// Returns the keys after the last chunk.
     #[must_use]
     pub const fn tail(&self) -> KeyRange {
         KeyRange { first: self.head_keys.wrapping_add(self.bulk_keys), len: self.tail_keys }

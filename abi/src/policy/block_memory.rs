@@ -1,55 +1,64 @@
-//! Shared memory of the baseline's workers: what the host must ask for, and where the kernels find it.
+//! The shared memory layouts of the warp and block kernels. The host uses them to size a launch, and the
+//! kernels use them to locate their regions.
+//!
+//! Both kernels *stage* their candidates: each thread first copies its keys that pass the bound to a staging
+//! area in shared memory, from which they are added to the list of candidates.
 
 use super::SelectMemory;
 use crate::arith;
 use crate::key_order::KeyWidth;
 
-/// Lanes of a warp.
+/// Number of lanes in a warp.
 const LANES: u32 = 32;
 
-/// Bytes of a register word that holds a key of this width: keys of up to four bytes take four.
+/// Returns the size in bytes of the register word that holds a key of this width: 8 for 64-bit keys,
+/// otherwise 4.
 #[must_use]
 pub const fn word_bytes(width: KeyWidth) -> u32 {
     arith::max(width.bytes() as u64, 4) as u32
 }
 
-/// Shared memory of one warp that has a segment to itself: the keys within the bound, called candidates, or,
-/// if those are too many, the selected items in the same place. Offsets and sizes in bytes.
+/// The byte offsets of the shared memory regions of a warp that selects from one segment. The warp stores its
+/// candidates there, or the selected items if there are too many candidates.
 ///
-/// A candidate takes eight bytes: an ordered key of four bytes above its index, or one of eight, whose 16-bit
-/// index then lies apart. So do selected items that are to be sorted; otherwise these are a list of 32-bit
+/// A candidate takes 8 bytes. A 4-byte ordered key is packed into the high half, with its index in the low
+/// half. An 8-byte ordered key takes all 8 bytes, and its 16-bit index is stored in a separate array.
+/// Selected items have the same format if they will be sorted. Otherwise they are stored as a list of 32-bit
 /// indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WarpMemory {
-    /// Where the lanes copy their keys within the bound before they add them to the candidates, and where
-    /// the selected items are stored instead; a multiple of 16. The number of candidates lies in front.
+    /// Offset of the staging area, to which the lanes copy their keys that pass the bound; a multiple of 16.
+    /// The selected items reuse this area. The number of candidates is stored before it, at offset 0.
     pub staging: u32,
-    /// Where the candidates' indices start, if words take eight bytes.
+    /// Offset of the candidates' indices, which is used only for 8-byte ordered keys.
     pub indices: u32,
-    /// Where the candidates start; a multiple of 16.
+    /// Offset of the candidates; a multiple of 16.
     pub candidates: u32,
-    /// Where the indices of selected items that are to be sorted start, if ordered keys take eight bytes.
+    /// Offset of the indices of the selected items while they are sorted, which is used only for 8-byte
+    /// ordered keys.
     pub sorted_indices: u32,
-    /// All of it for selected items that are to be sorted.
+    /// Total size in bytes that is needed to sort the selected items.
     sorted_bytes: u32,
-    /// The most candidates beyond [`MAX_SMALL_K`](Self::MAX_SMALL_K).
+    /// The candidate capacity for a `k` above [`MAX_SMALL_K`](Self::MAX_SMALL_K).
     max_candidates: u32,
 }
 
 impl WarpMemory {
-    /// Warps of a block.
+    /// Number of warps per block. Each warp has its own segment.
     pub const WARPS_PER_BLOCK: u32 = 4;
-    /// The largest k for which there is room for [`SMALL_K_CANDIDATES`](Self::SMALL_K_CANDIDATES) candidates only. With less memory more
-    /// warps share a multiprocessor.
+    /// The largest `k` that uses the smaller capacity, [`SMALL_K_CANDIDATES`](Self::SMALL_K_CANDIDATES). With
+    /// less memory per warp, more warps fit on an SM.
     pub const MAX_SMALL_K: u32 = 64;
-    /// The most candidates up to that k, a multiple of a warp. If there are more, the selected items are
-    /// stored instead.
+    /// The candidate capacity for `k` up to [`MAX_SMALL_K`](Self::MAX_SMALL_K); a multiple of the warp size.
+    /// A warp with more candidates selects from all of its keys instead.
     pub const SMALL_K_CANDIDATES: u32 = 3 * LANES;
-    /// The most candidates beyond that k, a multiple of a warp. If a warp has up to 256 keys, it is faster to
-    /// select from all of them.
+    /// The candidate capacity for `k` above [`MAX_SMALL_K`](Self::MAX_SMALL_K); a multiple of the warp size.
+    /// It applies only to warps that hold more keys than this, because smaller tiles are faster to select
+    /// from directly.
     pub const LARGE_K_CANDIDATES: u32 = 8 * LANES;
 
-    /// The memory of a warp whose lanes hold `keys_per_lane` keys in words of `word_bytes`, 4 or 8.
+    /// Returns the layout for a warp whose lanes each hold `keys_per_lane` keys, in words of `word_bytes`
+    /// bytes (4 or 8).
     #[must_use]
     pub const fn new(word_bytes: u32, keys_per_lane: u32) -> Self {
         let keys = keys_per_lane * LANES;
@@ -64,7 +73,7 @@ impl WarpMemory {
         Self { staging, indices, candidates, sorted_indices, sorted_bytes, max_candidates }
     }
 
-    /// The most candidates for a `k`.
+    /// Returns the maximum number of candidates that the warp stores when it selects `k` items.
     #[must_use]
     #[inline(always)]
     pub const fn candidate_capacity(self, k: u32) -> u32 {
@@ -75,86 +84,99 @@ impl WarpMemory {
         }
     }
 
-    /// Where it lists the indices of its items if the call has options: behind all else.
+    /// Returns the offset of the list of selected indices that a call with options needs. The list follows
+    /// all other regions.
     #[must_use]
     pub const fn list_offset(self) -> u32 {
         self.bytes(u32::MAX, true)
     }
 
-    /// Its size for up to `k` selected items, to be `sorted` or not; a multiple of 16.
+    /// Returns the total size in bytes for up to `k` selected items; a multiple of 16.
     #[must_use]
     pub const fn bytes(self, k: u32, sorted: bool) -> u32 {
-        let selecting = self.candidates + 8 * self.candidate_capacity(k);
-        let bytes = if sorted && self.sorted_bytes > selecting { self.sorted_bytes } else { selecting };
+        let selection_bytes = self.candidates + 8 * self.candidate_capacity(k);
+        let bytes =
+            if sorted && self.sorted_bytes > selection_bytes { self.sorted_bytes } else { selection_bytes };
         bytes.next_multiple_of(16)
     }
 }
 
-/// Shared memory of a block that has a segment to itself: the segment's description, scratch for scans, the
-/// least and the greatest key of each warp, the histogram, and the 16-bit indices of the selected items.
-/// Offsets in bytes.
+/// The byte offsets of the shared memory regions of a block that selects from one segment.
 ///
-/// If the output is sorted and there is room, the selected items and the list of the [sort](SelectMemory)
-/// follow. An item takes eight bytes: a word of four bytes above its index, or a word of eight.
+/// The regions are, in order: the description of the segment, scratch memory for scans, the minimum and
+/// maximum key of each warp, the histogram, and the 16-bit indices of the selected items.
+///
+/// For sorted output, the selected items and the list of the [sorting pass](SelectMemory) follow, if they
+/// fit. Each of these items takes 8 bytes, which hold either a 4-byte ordered key with its index, or an
+/// 8-byte ordered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockMemory {
-    /// Where the scratch starts: behind eight words of eight bytes.
+    /// Offset of the scratch memory. It follows the 64 bytes that describe the segment.
     pub scratch: u32,
-    /// Where the least and the greatest key of each warp start.
+    /// Offset of the minimum and maximum key of each warp.
     pub warp_min_max: u32,
-    /// Where the histogram starts.
+    /// Offset of the histogram.
     pub histogram: u32,
-    /// Where the indices of the selected items start. Before these are known, the threads copy their keys
-    /// within a bound to this place. A multiple of 16.
+    /// Offset of the indices of the selected items; a multiple of 16. Until the items are known, this region
+    /// is the staging area, to which the threads copy their keys that pass the bound.
     pub selected_indices: u32,
-    /// Keys that each thread can copy there.
+    /// Maximum number of keys that each thread can copy to the staging area; 0 if the block does not stage
+    /// keys.
     pub staged_keys_per_thread: u32,
-    /// Bytes of the copies.
+    /// Size of the staging area in bytes.
     staged_bytes: u32,
     threads: u32,
     word_bytes: u32,
 }
 
 impl BlockMemory {
-    /// Buckets of the histogram, a power of two.
+    /// Number of histogram buckets: a power of two.
     pub const BUCKETS: u32 = 1024;
 
-    /// The most bytes of the copies, or as many more as [`MIN_STAGED_KEYS_PER_THREAD`](Self::MIN_STAGED_KEYS_PER_THREAD) need. With 164 KiB of
-    /// shared memory per multiprocessor as many blocks fit as registers allow; with 100 KiB, four.
+    /// Maximum size of the staging area, unless
+    /// [`MIN_STAGED_KEYS_PER_THREAD`](Self::MIN_STAGED_KEYS_PER_THREAD) requires more. With this size, an SM
+    /// with 164 KiB of shared memory holds as many blocks as its registers allow, and an SM with 100 KiB
+    /// holds four.
     const MAX_STAGED_BYTES: u32 = 16 * 1024;
 
-    /// The fewest rows that are worth it.
+    /// Minimum staging capacity per thread for which staging is worthwhile.
     const MIN_STAGED_KEYS_PER_THREAD: u32 = 8;
 
-    /// The memory of a block of `threads` threads, a multiple of 32, that hold up to `keys_per_thread` keys
-    /// each in words of `word_bytes`, 4 or 8.
+    /// Returns the layout for a block of `threads` threads, which must be a multiple of 32. Each thread holds
+    /// up to `keys_per_thread` keys, in words of `word_bytes` bytes (4 or 8).
     #[must_use]
     pub const fn new(word_bytes: u32, threads: u32, keys_per_thread: u32) -> Self {
-        let fit = Self::MAX_STAGED_BYTES / (threads * word_bytes);
-        let rows = if fit >= Self::MIN_STAGED_KEYS_PER_THREAD || fit >= keys_per_thread {
-            fit
-        } else if threads <= 512 {
-            Self::MIN_STAGED_KEYS_PER_THREAD
-        } else {
-            // These would take too much memory.
-            0
-        };
-        Self::with_staged_keys(word_bytes, threads, keys_per_thread, rows)
+        let keys_that_fit = Self::MAX_STAGED_BYTES / (threads * word_bytes);
+        let max_staged_keys =
+            if keys_that_fit >= Self::MIN_STAGED_KEYS_PER_THREAD || keys_that_fit >= keys_per_thread {
+                keys_that_fit
+            } else if threads <= 512 {
+                Self::MIN_STAGED_KEYS_PER_THREAD
+            } else {
+                // Even the minimum would take too much memory, so the block does not stage keys.
+                0
+            };
+        Self::with_staged_keys(word_bytes, threads, keys_per_thread, max_staged_keys)
     }
 
-    /// [`new`](Self::new) a block that has the memory of a multiprocessor to itself: there is room for copies
-    /// of all keys.
+    /// Like [`new`](Self::new), but for a block that has an SM's shared memory to itself. Its staging area
+    /// can hold all keys.
     #[must_use]
     pub const fn for_whole_sm(word_bytes: u32, threads: u32, keys_per_thread: u32) -> Self {
         Self::with_staged_keys(word_bytes, threads, keys_per_thread, keys_per_thread)
     }
 
-    const fn with_staged_keys(word_bytes: u32, threads: u32, keys_per_thread: u32, rows: u32) -> Self {
+    const fn with_staged_keys(
+        word_bytes: u32,
+        threads: u32,
+        keys_per_thread: u32,
+        max_staged_keys: u32,
+    ) -> Self {
         let warps = threads / LANES;
         let scratch = 64;
         let warp_min_max = (scratch + Self::scratch_words(threads) * 4).next_multiple_of(16);
         let histogram = (warp_min_max + 2 * warps * word_bytes).next_multiple_of(16);
-        let staged_keys_per_thread = arith::min(rows as u64, keys_per_thread as u64) as u32;
+        let staged_keys_per_thread = arith::min(max_staged_keys as u64, keys_per_thread as u64) as u32;
         let staged_bytes = staged_keys_per_thread * threads * word_bytes;
         let selected_indices = histogram + Self::BUCKETS * 4;
         Self {
@@ -169,39 +191,43 @@ impl BlockMemory {
         }
     }
 
-    /// The most delegates within the bound for which the threads copy their keys within it: there are some
-    /// more of these than delegates, and threads do not have the same number of them.
+    /// Returns the maximum number of delegates that may pass the bound if the keys are to be staged. The
+    /// limit is well below the staging capacity, because more keys than delegates pass, and they are spread
+    /// unevenly over the threads.
     #[must_use]
     pub const fn max_delegates_for_staging(self) -> u32 {
         self.staged_keys_per_thread * self.threads / 5
     }
 
-    /// Where the number of candidates lies, the keys within a bound. They lie in place of the histogram.
+    /// Returns the offset of the `u32` that counts the candidates. The candidates themselves overlay the
+    /// histogram.
     #[must_use]
     pub const fn candidate_count_offset(self) -> u32 {
         self.scratch + (Self::scratch_words(self.threads) - 1) * 4
     }
 
-    /// Words of scratch: a sum for each warp, a bucket found, and the number of candidates.
+    /// Returns the number of 32-bit words of scratch memory: one sum per warp, three words for the result of
+    /// a bucket search, and the number of candidates.
     #[must_use]
     pub const fn scratch_words(threads: u32) -> u32 {
         threads / LANES + 4
     }
 
-    /// Its size if up to `selected` items, at most 65,535, are selected and not sorted.
+    /// Returns the total size in bytes for unsorted output of up to `selected` items, which must be at most
+    /// 65,535.
     #[must_use]
     pub const fn bytes(self, selected: u32) -> u32 {
         self.selected_indices + arith::max(2 * selected as u64, self.staged_bytes as u64) as u32
     }
 
-    /// Bytes of the list of a pass that selects and sorts `listed` items.
+    /// Returns the size in bytes of the list for a pass that selects and sorts `selected` items.
     #[must_use]
-    pub const fn list_bytes(self, listed: u32) -> u32 {
-        SelectMemory::list_bytes(self.word_bytes, 2, listed)
+    pub const fn list_bytes(self, selected: u32) -> u32 {
+        SelectMemory::list_bytes(self.word_bytes, 2, selected)
     }
 
-    /// The memory of such a pass over the candidates. These lie in place of the first histogram, so the pass
-    /// takes the place of the copies.
+    /// Returns the layout of the pass that selects from the candidates and sorts the result. The candidates
+    /// overlay the block's histogram, so this pass puts its own histogram and its list in the staging area.
     #[must_use]
     pub const fn candidate_pass_memory(self) -> SelectMemory {
         SelectMemory {
@@ -211,7 +237,8 @@ impl BlockMemory {
         }
     }
 
-    /// The memory of such a pass over `selected` items, which it only sorts. Its list lies behind them.
+    /// Returns the layout of the pass that sorts `selected` items which are already selected. Its list
+    /// follows those items.
     #[must_use]
     pub const fn sort_pass_memory(self, selected: u32) -> SelectMemory {
         SelectMemory {
@@ -221,10 +248,11 @@ impl BlockMemory {
         }
     }
 
-    /// The most shared memory that a block takes to sort: what every supported GPU gives with an opt-in.
+    /// Maximum shared memory that a block uses for sorted output. Every supported GPU provides this much with
+    /// an opt-in.
     pub const MAX_SORT_BYTES: u32 = 96 << 10;
 
-    /// The most selected items whose ordered keys have room beside them in
+    /// Returns the maximum number of items that can be sorted together with their ordered keys within
     /// [`MAX_SORT_BYTES`](Self::MAX_SORT_BYTES).
     #[must_use]
     pub const fn sorted_capacity(self) -> u32 {
@@ -232,24 +260,28 @@ impl BlockMemory {
             / self.bytes_per_sorted_item()
     }
 
-    /// Bytes that a sorted item takes: an index, and an ordered key in each of two buffers, the second with
-    /// an index where the key does not share a word with it.
+    /// Returns the bytes needed per sorted item: a 16-bit index, and 8 bytes in each of two buffers. An
+    /// 8-byte ordered key leaves no space for its index, so the second buffer then needs another 16-bit
+    /// index.
     const fn bytes_per_sorted_item(self) -> u32 {
         if self.word_bytes == 4 { 2 + 8 + 8 } else { 2 + 8 + 8 + 2 }
     }
 
-    /// Where the items to be sorted start, behind the indices of `selected` items; a multiple of 16.
+    /// Returns the offset of the items to be sorted, which follow the indices of `selected` items; a multiple
+    /// of 16.
     #[must_use]
     pub const fn sort_items_offset(self, selected: u32) -> u32 {
         (self.selected_indices + 2 * selected).next_multiple_of(16)
     }
 
-    /// Its size if up to `selected` items, at most 65,535, are selected and sorted.
+    /// Returns the total size in bytes for sorted output of up to `selected` items, which must be at most
+    /// 65,535.
     #[must_use]
     pub const fn sorted_bytes(self, selected: u32) -> u32 {
-        // Segments may differ in how many items they give.
-        let with_keys = arith::min(selected as u64, self.sorted_capacity() as u64) as u32;
-        let sorted = self.sort_pass_memory(with_keys).list + self.list_bytes(with_keys);
+        // Even if `selected` exceeds the capacity, some segments may yield few enough items to be sorted with
+        // their keys.
+        let items_with_keys = arith::min(selected as u64, self.sorted_capacity() as u64) as u32;
+        let sorted = self.sort_pass_memory(items_with_keys).list + self.list_bytes(items_with_keys);
         arith::max(sorted as u64, self.bytes(selected) as u64) as u32
     }
 }
@@ -259,8 +291,8 @@ mod tests {
     use super::*;
     use crate::arch::PORTABLE_SMEM_BYTES;
 
-    /// Kernels and host take them from here, but a byte more in a block may be a block less on a
-    /// multiprocessor.
+    /// The kernels and the host would both adapt to a changed layout. The sizes are pinned anyway, because
+    /// one more byte per block can mean one block fewer per SM.
     #[test]
     fn layouts_are_as_small_as_they_were() {
         assert_eq!(KeyWidth::ALL.map(word_bytes), [4, 4, 4, 8]);
@@ -373,8 +405,8 @@ mod tests {
                     );
                     assert!(block.sorted_bytes(16_384) >= block.sorted_bytes(k));
                 }
-                // A whole tile of selected items needs no opt-in beyond the portable 48 KiB, unless it is
-                // sorted.
+                // For unsorted output, even a whole tile of selected items fits in the 48 KiB that need no
+                // opt-in.
                 assert!(block.bytes(16_384) <= PORTABLE_SMEM_BYTES);
                 assert!(block.sorted_bytes(16_384) >= block.bytes(16_384));
                 assert!(block.sorted_bytes(16_384) <= BlockMemory::MAX_SORT_BYTES);

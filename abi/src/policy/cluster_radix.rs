@@ -1,3 +1,5 @@
+//! The policy of the cluster backend, and its validation.
+
 use core::fmt;
 
 use super::BucketSortPolicy;
@@ -6,59 +8,62 @@ use super::tunables::{CHUNK_BYTES, RADIX_BLOCKS_PER_SM, RADIX_THREADS};
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::{MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH, PORTABLE_SMEM_BYTES};
 
-/// The widest radix digit: 4,096 buckets of four bytes are a third of the portable shared memory.
+/// Maximum width of a radix digit. Its 4,096 buckets of 4 bytes take a third of the portable shared memory.
 const MAX_BITS_PER_PASS: u32 = 12;
 
-/// The most bytes that one barrier phase of a bulk copy may expect: 2^20 − 1.
+/// Maximum number of bytes that one phase of an `mbarrier` can expect from bulk copies.
 const MAX_EXPECTED_BYTES: u32 = (1 << 20) - 1;
 
 /// The per-block parameters of the cluster backend.
 ///
-/// The first group is compiled into a kernel; the second is read when a launch is planned, so that it can be
-/// changed without another kernel.
+/// The fields up to [`min_blocks_per_sm`](Self::min_blocks_per_sm) are compiled into the kernels. The
+/// remaining fields are read when a launch is planned, so they can change without recompiling a kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterPolicy {
     /// Threads per block: a multiple of 32, up to 1,024.
     pub threads_per_block: u32,
-    /// Pairs of barriers that bulk copies complete on, and the most stages of a launch that streams: 1 to
-    /// 32.
+    /// Number of barrier pairs that track bulk copies, which is also the maximum number of stages in a launch
+    /// that streams: 1 to 32.
     pub pipeline_stages: u32,
-    /// Bytes of one chunk, which is one stage of shared memory and one bulk copy: a multiple of
-    /// [`load_align_bytes`](Self::load_align_bytes), below 2^20.
+    /// Size of a chunk in bytes: a multiple of [`load_align_bytes`](Self::load_align_bytes), below 2^20. One
+    /// bulk copy loads a chunk into one *stage* of shared memory.
     pub chunk_bytes: u32,
-    /// Alignment of every chunk in global and in shared memory, in bytes: a power of two from 16 (what a
-    /// bulk copy needs) to 1,024.
+    /// Alignment of every chunk in global and in shared memory, in bytes: a power of two from 16 to 1,024.
+    /// Bulk copies require at least 16.
     pub load_align_bytes: u32,
     /// Radix digit width in bits: 1 to 12.
     pub bits_per_pass: u32,
-    /// Candidates that a block's buffer holds once the k-th key is bounded: 1 to 16,384.
+    /// Maximum number of candidates that a block can buffer once it has a bound on the k-th key: 1 to 16,384.
     pub list_capacity: u32,
-    /// Blocks that must fit one multiprocessor at once, as a register budget: 1 to 32, and at most 2,048
-    /// threads in all.
+    /// Number of blocks that must fit on an SM at once, which limits the registers per thread: 1 to 32.
+    /// Together these blocks may have at most 2,048 threads.
     pub min_blocks_per_sm: u32,
 
-    /// How width and shared memory of a launch are chosen.
+    /// How the cluster width and the shared memory size of a launch are chosen.
     pub sizing: ClusterSizing,
-    /// Whether chunks without room in shared memory are streamed.
+    /// Whether chunks that do not fit in shared memory are streamed through it.
     pub streaming: Streaming,
-    /// Segments up to this many keys take the single-block path where they fit it: up to 2^31 − 1.
+    /// A single block handles segments of up to this many keys, if they fit in its shared memory. At most
+    /// 2^31 − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest k for which the blocks of a cluster may read all keys once, holding or filtering them: up
-    /// to 4,096, or 0 for never. With 0 those of the grid backend always take a sample.
+    /// The largest `k` for which a cluster may use a kernel that reads the keys only once, instead of making
+    /// radix passes. At most 4,096; 0 disables those kernels.
     pub read_once_max_k: u32,
-    /// Chunks that a block must own to join the effective cluster: at least 1, which drops blocks without
-    /// any.
+    /// Minimum number of chunks that a block must own to work on a segment. It is at least 1, so blocks
+    /// without a chunk are always idle.
     pub min_chunks_per_block: u32,
-    /// Cap on the cluster width: 1 to 16, or none, which means 8. [`ClusterSizing::Portable`] leaves no choice of width, so
-    /// with it a cap below 8 is a fault.
+    /// Upper limit on the cluster width: 1 to 16. `None` means 8. [`ClusterSizing::Portable`] always uses 8
+    /// blocks, so a lower limit is an error with that sizing.
     pub max_cluster_width: Option<u32>,
-    /// Cap on the chunk stages of one block: at least 1, or none. It leaves shared memory to a concurrent
-    /// kernel.
+    /// Upper limit on the number of chunks in a block's shared memory: at least 1, or `None` for no limit. A
+    /// limit leaves shared memory free for a concurrent kernel.
     pub max_resident_chunks: Option<u32>,
-    /// For measurements of what the planner would not choose: the only width that its search tries. Clusters
-    /// then filter the keys if they can, and otherwise stage them in as much shared memory as the caps
-    /// allow. If the caps or the device do not allow this width, no launch is found. Portable launches
-    /// and those of single blocks for short segments are not searched for.
+    /// Restricts the planner's search to one cluster width, so that benchmarks can time launches that the
+    /// planner would not choose.
+    ///
+    /// A cluster then filters the keys if it can, and otherwise loads them into as much shared memory as the
+    /// limits allow. If the limits or the device rule out this width, the search finds no launch. Portable
+    /// launches and single-block launches for short segments involve no search, and so are not affected.
     pub forced_width: Option<u32>,
 }
 
@@ -82,8 +87,9 @@ impl ClusterPolicy {
         forced_width: None,
     };
 
-    /// The widest cluster of the kernels that read all keys once, for `k` selected items; `None` if the
-    /// policy leaves them to other kernels. Whether a device runs wider ones, only its driver knows.
+    /// Returns the maximum cluster width for the kernels that read the keys only once, or `None` if this
+    /// policy rules out those kernels for `k` items. The result never exceeds the portable width, because
+    /// only the driver knows whether a device can run wider clusters.
     #[must_use]
     pub fn read_once_width(&self, k: u64) -> Option<u32> {
         let has_chunk_caps = self.max_resident_chunks.is_some()
@@ -94,19 +100,19 @@ impl ClusterPolicy {
             .then(|| MAX_PORTABLE_CLUSTER_WIDTH.min(self.max_cluster_width.unwrap_or(u32::MAX)))
     }
 
-    /// Whether [`forced_width`](Self::forced_width) allows clusters of `width` blocks.
+    /// Returns whether [`forced_width`](Self::forced_width) allows clusters of `width` blocks.
     #[must_use]
     pub fn tries_width(&self, width: u32) -> bool {
         self.forced_width.is_none_or(|forced| forced == width)
     }
 
-    /// How the leader of a cluster sorts: four items a thread.
+    /// Returns the configuration of the bucket sort with which a cluster's leader sorts the selected items.
     #[must_use]
     pub const fn order(&self) -> BucketSortPolicy {
         BucketSortPolicy { threads: self.threads_per_block, items_per_thread: 4 }
     }
 
-    /// Whether [`validate`](Self::validate) finds no fault.
+    /// Returns whether [`validate`](Self::validate) succeeds.
     #[must_use]
     pub const fn is_valid(self) -> bool {
         self.validate().is_ok()
@@ -116,7 +122,7 @@ impl ClusterPolicy {
     ///
     /// # Errors
     ///
-    /// The first fault, in the order of the fields.
+    /// Returns an error for the first invalid field that it finds.
     pub const fn validate(self) -> Result<(), PolicyError> {
         if self.threads_per_block == 0 || self.threads_per_block > 1024 || self.threads_per_block & 31 != 0 {
             return Err(PolicyError::ThreadsPerBlock(self.threads_per_block));
@@ -124,7 +130,7 @@ impl ClusterPolicy {
         if !in_range(self.pipeline_stages, 1, 32) {
             return Err(PolicyError::PipelineStages(self.pipeline_stages));
         }
-        // The alignment first: the chunk is measured in it.
+        // The alignment is checked first, because the check of the chunk size depends on it.
         if !self.load_align_bytes.is_power_of_two() || !in_range(self.load_align_bytes, 16, 1024) {
             return Err(PolicyError::LoadAlignBytes(self.load_align_bytes));
         }
@@ -290,7 +296,7 @@ pub enum Streaming {
     Never,
 }
 
-/// What a launch of the cluster backend chooses.
+/// The cluster width and the shared memory size of a launch on the cluster backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterShape {
     /// Thread blocks per cluster.
@@ -300,8 +306,9 @@ pub struct ClusterShape {
 }
 
 impl ClusterShape {
-    /// What every GPU with clusters launches without an opt-in or a query: 8 blocks of 48 KiB. Also what a
-    /// launch from device code, or from a context that may not query, would use.
+    /// 8 blocks with 48 KiB each, which every GPU with clusters can launch without an opt-in or an occupancy
+    /// query. It therefore also suits launches from device code, and from contexts that may not query the
+    /// driver.
     pub const PORTABLE: Self =
         Self { cluster_width: MAX_PORTABLE_CLUSTER_WIDTH, dynamic_smem_bytes: PORTABLE_SMEM_BYTES };
 }

@@ -1,43 +1,44 @@
-//! The kernel that collects the keys which may be selected.
+//! The block sizes and shared memory layouts of the kernels that collect the eligible keys, and of the
+//! kernels that find the k-th key.
 
-/// Shared memory of a block of the collecting kernel; offsets in bytes.
+/// The byte offsets of the shared memory regions of the kernel `collect`, which compacts the eligible keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CollectMemory {
-    /// Where the places start that the first keys of the mask's words go to.
+    /// Offset of an array with one `u32` per mask word: the output position of the word's first eligible key.
     pub output_offsets: u32,
-    /// Where the sums of the warps start.
+    /// Offset of the scratch memory for prefix sums: one `u32` per warp.
     pub warp_sums: u32,
-    /// All of it.
+    /// Total size in bytes.
     pub bytes: u32,
 }
 
 impl CollectMemory {
-    /// Threads of a block of the kernels that collect keys, and of those that find the k-th, for segments of
-    /// up to `longest` keys: a warp for short ones.
+    /// Returns the threads per block for segments of up to `max_len` keys. Short segments get a single warp.
+    /// The kernels that find the k-th key use the same block size.
     #[must_use]
-    pub const fn block_threads(longest: u64) -> u32 {
-        if longest <= Self::keys_per_tile(32) as u64 { 32 } else { 256 }
+    pub const fn block_threads(max_len: u64) -> u32 {
+        if max_len <= Self::keys_per_tile(32) as u64 { 32 } else { 256 }
     }
 
-    /// Where the words of the mask start, one for each thread.
+    /// Offset of the current tile's mask words, one per thread.
     pub const MASK_WORDS_OFFSET: u32 = 0;
 
-    /// The memory of a block of `threads` threads.
+    /// Returns the layout for a block of `threads` threads.
     #[must_use]
     pub const fn new(threads: u32) -> Self {
         let (output_offsets, warp_sums) = (4 * threads, 8 * threads);
         Self { output_offsets, warp_sums, bytes: warp_sums + 4 * threads.div_ceil(32) }
     }
 
-    /// Shared memory of a block of `threads` threads that finds the k-th key or counts the others, in bytes:
-    /// two ordered keys of up to 8 bytes and two numbers for each warp.
+    /// Returns the bytes of shared memory that a block of `threads` threads needs in the kernels `find_kth`
+    /// and `count_kth`. Each warp stores two ordered keys of up to 8 bytes, and two `u32` values.
     #[must_use]
     pub const fn kth_shared_bytes(threads: u32) -> u32 {
         24 * threads.div_ceil(32)
     }
 
-    /// Keys that a block of `threads` threads collects at a time: those of one word of the mask for each
-    /// thread.
+    /// Returns the number of keys that a block of `threads` threads processes per iteration. Each thread
+    /// takes one mask word, which covers 32 keys.
     #[must_use]
     pub const fn keys_per_tile(threads: u32) -> u32 {
         32 * threads

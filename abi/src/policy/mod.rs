@@ -1,8 +1,8 @@
-//! What is tunable: thread-block shapes, chunk sizes and thresholds, as plain data.
+//! The kernels' tuning constants and memory layouts: block sizes, chunk sizes, thresholds and offsets.
 //!
-//! A policy holds what a kernel is compiled with and what a launch may choose within; the cluster width and
-//! the amount of shared memory are chosen per launch. Which kernel serves a call is up to the
-//! [planner](crate::plan).
+//! A *policy* holds the values that a kernel is compiled with, and the limits within which a launch is
+//! configured. The [planner](crate::plan) chooses the kernel for each call, along with the cluster width and
+//! the amount of shared memory.
 
 mod block_memory;
 mod cluster_radix;

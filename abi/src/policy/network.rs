@@ -1,39 +1,43 @@
-/// The numbers of the kernel that sorts short rows whole, by a network.
+//! The constants and the shared memory layout of the sorting network kernel.
+
+/// The constants of the kernel that fully sorts short rows with a sorting network.
 ///
-/// A warp holds a *tile* of [`SLOTS_PER_WARP`](Self::SLOTS_PER_WARP) keys. Each row takes a power of two of these slots, so a
-/// tile has 2 to 512 rows.
+/// Each warp holds a *tile* of [`SLOTS_PER_WARP`](Self::SLOTS_PER_WARP) slots, with one key per slot. A row
+/// takes a power-of-two number of slots, so a tile holds between 2 and 512 rows.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkPolicy;
 
 impl NetworkPolicy {
-    /// The longest row.
+    /// Maximum number of keys in a row.
     pub const MAX_LEN: u32 = 256;
-    /// The slots of a lane.
+    /// Number of keys that each lane holds in registers.
     pub const SLOTS_PER_LANE: u32 = 16;
-    /// The slots of a warp.
+    /// Number of slots in a warp's tile.
     pub const SLOTS_PER_WARP: u32 = 32 * Self::SLOTS_PER_LANE;
-    /// The warps of a block.
+    /// Number of warps per block. Each warp sorts a tile of its own.
     pub const WARPS_PER_BLOCK: u32 = 4;
 
-    /// The words of a tile in shared memory, with their [padding](Self::word_of_slot).
+    /// Number of 32-bit words that a tile takes in shared memory, including [padding](Self::word_of_slot).
     pub const TILE_WORDS: u32 = Self::word_of_slot(Self::SLOTS_PER_WARP);
 
-    /// The word in shared memory that holds a slot. Four words of padding follow every 32 slots, so the lanes
-    /// meet in no bank, whether they take turns at the slots or each takes 16 adjacent ones.
+    /// Returns the index of the shared memory word that holds `slot`.
+    ///
+    /// Four words of padding follow every 32 slots. This avoids bank conflicts, both when consecutive lanes
+    /// access consecutive slots and when each lane accesses 16 consecutive slots.
     #[must_use]
     #[inline(always)]
     pub const fn word_of_slot(slot: u32) -> u32 {
         slot + slot / 32 * 4
     }
 
-    /// The shared memory of a warp: the words of its tile, and then its keys.
+    /// Returns the bytes of shared memory that a warp needs: the words of its tile, followed by its keys.
     #[must_use]
     #[inline(always)]
     pub const fn warp_bytes(key_bytes: u32) -> u32 {
         4 * Self::TILE_WORDS + key_bytes * Self::SLOTS_PER_WARP
     }
 
-    /// The logarithm of the slots that a row of `len` keys takes.
+    /// Returns log2 of the number of slots that a row of `len` keys takes.
     #[must_use]
     #[inline(always)]
     pub const fn row_slots_log2(len: u32) -> u32 {

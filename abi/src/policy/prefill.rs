@@ -1,60 +1,65 @@
-//! The shared memory of a block of the prefill kernel.
+//! The shared memory layout of the prefill kernel.
+//!
+//! A key's *code* is the index of its histogram bucket, and the *splitter* is the bucket that contains the
+//! k-th key.
 
-/// Where its regions start, in bytes. Those of a fixed size come first, and no two overlap.
+/// The byte offsets of the regions in the shared memory of a prefill block. The regions of a fixed size come
+/// first, and no two regions overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillMemory {
-    /// A byte for each key: its code.
+    /// Offset of the codes: one byte per key, which holds the index of the key's bucket.
     pub codes: u32,
-    /// A bit for each key: whether it is selected.
+    /// Offset of the bitmap: one bit per key, which is set if the key is selected.
     pub bitmap: u32,
-    /// The indices of the selected keys, of 16 bits.
+    /// Offset of the list of selected indices, which have 16 bits each.
     pub list: u32,
-    /// All of it.
+    /// Total size in bytes.
     pub bytes: u32,
-    /// The most keys of a row.
+    /// Maximum number of keys in a row that this layout can hold.
     pub max_len: u32,
 }
 
 impl PrefillMemory {
-    /// The longest row whose indices fit the list.
+    /// Maximum row length. The indices of a longer row would not fit in the list's 16 bits.
     pub const MAX_LEN: u32 = 1 << 16;
-    /// The buckets of the histogram. A code is the number of one.
+    /// Number of histogram buckets, such that a bucket index fits in one byte.
     pub const BUCKETS: u32 = 256;
-    /// The keys that share a word of the bitmap.
+    /// Number of keys that share one word of the bitmap.
     pub const KEYS_PER_CHUNK: u32 = 32;
-    /// The keys that are sampled of a crowded splitter, at most.
+    /// Maximum number of keys that are sampled from a splitter which has too many keys to rank.
     pub const MAX_SAMPLED_KEYS: u32 = 32;
-    /// The items that are compared at once. The last of them may be padding.
+    /// Number of items that the ranking compares per step. The last step may include padding.
     pub const ITEMS_PER_COMPARE_STEP: u32 = 4;
 
-    /// The histogram.
+    /// Offset of the histogram, which has one `u32` per bucket.
     pub const HISTOGRAM_OFFSET: u32 = 0;
-    /// A word that counts the splitter's keys while they are collected or sampled.
+    /// Offset of the `u32` that counts the splitter's keys while they are collected or sampled.
     pub const COLLECTED_COUNT_OFFSET: u32 = Self::HISTOGRAM_OFFSET + 4 * Self::BUCKETS;
-    /// A word that counts the threads which have seen a NaN.
+    /// Offset of the `u32` that counts the threads which have seen a NaN.
     pub const NAN_COUNT_OFFSET: u32 = Self::COLLECTED_COUNT_OFFSET + 4;
-    /// The two numbers that give a key its code in the first pass.
+    /// Offset of the two `f32` coefficients that map a key to its code in the first pass.
     pub const FLOAT_CODE_OFFSET: u32 = Self::NAN_COUNT_OFFSET + 4;
-    /// A word for each of up to eight warps, for prefix sums.
+    /// Offset of the scratch memory for prefix sums: one `u32` for each of up to eight warps.
     pub const WARP_SUMS_OFFSET: u32 = Self::FLOAT_CODE_OFFSET + 8;
-    /// The ordered keys that are sampled of a crowded splitter.
+    /// Offset of the ordered keys that are sampled from a splitter which has too many keys to rank.
     pub const SAMPLE_OFFSET: u32 = Self::WARP_SUMS_OFFSET + 32;
-    /// The items of a splitter that is ranked, of 64 bits.
+    /// Offset of the splitter's items while they are ranked. Each item has 64 bits.
     pub const RANKED_ITEMS_OFFSET: u32 = Self::SAMPLE_OFFSET + 4 * Self::MAX_SAMPLED_KEYS;
 
-    /// The most keys of a splitter that so many threads rank. Ranking takes quadratic time, and beyond this
-    /// longer than another pass over the rows that such blocks get.
+    /// Returns the maximum number of splitter keys that a block of `threads` threads ranks. Ranking takes
+    /// quadratic time. Above this limit, another pass is faster for the row lengths that blocks of this size
+    /// are given.
     #[must_use]
     #[inline(always)]
     pub const fn max_ranked_keys(threads: u32) -> u32 {
         if threads < 256 { 64 + threads } else { 256 }
     }
 
-    /// For rows of up to `longest` keys, of which up to `items` are selected.
+    /// Returns the layout for rows of up to `max_len` keys, from which up to `items` items are selected.
     #[must_use]
     pub const fn new(threads: u32, max_len: u32, items: u32) -> Self {
-        // A row may begin with the last key of a vector of eight.
+        // Chunks are aligned to vectors of up to eight keys, so up to seven unused positions precede a row.
         let chunks = (max_len + 7).div_ceil(Self::KEYS_PER_CHUNK);
         let codes =
             Self::RANKED_ITEMS_OFFSET + 8 * (Self::max_ranked_keys(threads) + Self::ITEMS_PER_COMPARE_STEP);

@@ -1,31 +1,33 @@
-//! The router's kernel for few tokens.
+//! The constants of the router kernel for small batches, which gives each token a whole block.
 
 use crate::params::RouterShape;
 
-/// A block that routes one token: a thread for each expert, and a warp for each group if there are several.
+/// The constants of the kernel in which one block routes one token. Each expert has a thread. If there are
+/// several expert groups, each group has a warp.
 #[derive(Clone, Copy, Debug)]
 pub struct RouterBlockPolicy;
 
 impl RouterBlockPolicy {
-    /// The most warps. Each adds a list that every listed expert is compared with.
+    /// Maximum number of warps per block. Each warp lists its best experts, and every listed expert is
+    /// compared with the lists of all warps.
     pub const MAX_WARPS: u32 = 16;
-    /// The most experts of a token: so many of each warp are listed.
+    /// Maximum number of selected experts per token, which is also the length of each warp's list.
     pub const MAX_K: u32 = 8;
-    /// The most threads.
+    /// Maximum number of threads per block.
     pub const MAX_THREADS: u32 = 32 * Self::MAX_WARPS;
-    /// Its dynamic shared memory: two words for each thread and each warp, three for each listed expert, and
-    /// two for each selected one.
+    /// Dynamic shared memory per block, in bytes: two words per thread, two per warp, three per listed
+    /// expert, and two per selected expert.
     pub const SHARED_BYTES: u32 =
         8 * Self::MAX_THREADS + (8 + 12 * Self::MAX_K) * Self::MAX_WARPS + 8 * Self::MAX_K;
 
-    /// The warps for a router that it [takes](Self::supports).
+    /// Returns the number of warps per block for a [supported](Self::supports) shape.
     #[must_use]
     #[inline(always)]
     pub const fn warps(shape: RouterShape) -> u32 {
         if shape.groups == 1 { shape.experts.div_ceil(32) } else { shape.groups }
     }
 
-    /// Whether it takes a router.
+    /// Returns whether this kernel supports a router of the given shape.
     #[must_use]
     pub const fn supports(shape: RouterShape) -> bool {
         (shape.groups == 1 || shape.group_size() <= 32)

@@ -1,26 +1,27 @@
-//! Shared memory of the stage that selects and sorts in one histogram pass.
+//! The shared memory layout of the stage that selects and sorts in one histogram pass.
 
-/// Where a block has the parts of that memory; offsets in bytes.
+/// The byte offsets of the shared memory regions with which a block selects and sorts in one histogram pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SelectMemory {
-    /// Where the scratch of scans and reductions starts.
+    /// Offset of the scratch memory for scans and reductions.
     pub scratch: u32,
-    /// Where the histogram starts; a multiple of 16.
+    /// Offset of the histogram; a multiple of 16.
     pub histogram: u32,
-    /// Where the list of the selected items starts; a multiple of 8.
+    /// Offset of the list of selected items; a multiple of 8.
     pub list: u32,
 }
 
 impl SelectMemory {
-    /// The most candidates of one bucket that are ranked by counting. The list has room for so many more than
-    /// are selected.
+    /// Maximum number of candidates in one bucket that are ranked by comparing them with each other. The list
+    /// has space for this many items in addition to the selected ones.
     pub const MAX_RANKED_CANDIDATES: u32 = 128;
 
-    /// Bytes of a list of `listed` items. An ordered key of four bytes shares eight with its index; one of
-    /// eight has `index_bytes` more.
+    /// Returns the size in bytes of a list for `selected` selected items, whose ordered keys have
+    /// `word_bytes` bytes. A 4-byte key is packed with its index into 8 bytes. An 8-byte key needs
+    /// `index_bytes` more for its index.
     #[must_use]
     #[inline(always)]
-    pub const fn list_bytes(word_bytes: u32, index_bytes: u32, listed: u32) -> u32 {
-        (listed + Self::MAX_RANKED_CANDIDATES) * if word_bytes > 4 { 8 + index_bytes } else { 8 }
+    pub const fn list_bytes(word_bytes: u32, index_bytes: u32, selected: u32) -> u32 {
+        (selected + Self::MAX_RANKED_CANDIDATES) * if word_bytes > 4 { 8 + index_bytes } else { 8 }
     }
 }

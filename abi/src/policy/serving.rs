@@ -1,86 +1,92 @@
-//! The shared memory of a block of the serving kernel.
+//! The shared memory layout of the serving kernel.
 
 use super::{BucketSortLayout, BucketSortPolicy};
 
-/// Where its parts start, in bytes. The kernel lays out what lies before the [histogram](Self::HISTOGRAM_OFFSET).
+/// The byte offsets of the regions in the shared memory of a serving block. The kernel itself lays out the
+/// fixed-size regions before the [histogram](Self::HISTOGRAM_OFFSET).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingMemory {
-    /// The selected items.
+    /// Offset of the list of selected items.
     pub list: u32,
-    /// The keys, and later the memory in which the items are put in order.
+    /// Offset of the [slots](crate::params::ServingPlan::slot_capacity), which hold the keys or the
+    /// candidates. Their memory is later reused to sort the items.
     pub slots: u32,
-    /// All of it.
+    /// Total size in bytes.
     pub bytes: u32,
 }
 
-/// How a block of so many threads puts its items in order.
+/// How a serving block orders its output, which determines the memory that it needs. The `u32` in a variant
+/// is the number of threads per block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingOutputOrder {
-    /// It does not.
+    /// The items are written in any order.
     Unsorted,
-    /// It sorts them by key, on the general path.
+    /// The items are sorted by key, and the launch uses only the general path.
     Sorted(u32),
-    /// It sorts them on the fast path, too. Its list then has the key of each item beside its index, and
-    /// [more items](ServingMemory::MAX_EXTRA_SORTED_ITEMS).
+    /// The items are sorted by key, and the launch also uses the fast path. The list then stores each item's
+    /// key as well as its index, and has space for [extra items](ServingMemory::MAX_EXTRA_SORTED_ITEMS).
     SortedWithKeys(u32),
-    /// It is of the ascending form.
+    /// The items are written in index order, by the ascending form of the kernel.
     Ascending(u32),
 }
 
 impl ServingMemory {
-    /// The slots begin at a multiple of so many bytes, and so do the rings in them: `cp.async` is fastest
-    /// then.
+    /// Alignment of the slots, and of the ring buffers within them, in bytes. `cp.async` is fastest with this
+    /// alignment.
     pub const SLOTS_ALIGN: u32 = 128;
-    /// The most blocks of a cluster.
+    /// Maximum number of blocks in a cluster.
     pub const MAX_MEMBERS: u32 = 16;
-    /// The most rows that are assigned to a block by their length.
+    /// Maximum number of rows that one block can be assigned when rows are assigned by length.
     pub const MAX_ROWS: u32 = 256;
-    /// The buckets that one coarse count of the general path adds up.
+    /// Number of buckets that are summed into one bucket of the general path's coarse histogram.
     pub const FINE_BUCKETS_PER_COARSE: u32 = 128;
-    /// The most slots that a block which holds its keys needs beyond its share of them.
+    /// Maximum number of 4-byte words of padding that a block needs, in addition to one word per key, when it
+    /// keeps all its keys in shared memory.
     pub const PADDING_SLOTS: u32 = 24;
-    /// The most items that the fast path sorts besides those that it selects: the splitter's others.
+    /// Maximum number of items that the fast path sorts in addition to the selected ones. The extra items are
+    /// the unselected keys of the splitter (the bucket that contains the k-th key).
     pub const MAX_EXTRA_SORTED_ITEMS: u32 = Self::max_ranked_keys(1024);
-    /// Where the buckets start. The regions of a fixed size lie before them.
+    /// Offset of the histogram, in bytes. The regions of a fixed size come before it.
     pub const HISTOGRAM_OFFSET: u32 = 7184;
 
-    /// The most items of a splitter that a block of `threads` threads ranks. More take longer than another
-    /// pass.
+    /// Returns the maximum number of keys in the splitter (the bucket that contains the k-th key) that a
+    /// block of `threads` threads ranks. Ranking more keys would take longer than another pass.
     #[must_use]
     pub const fn max_ranked_keys(threads: u32) -> u32 {
         if threads < 1024 { 128 } else { 256 }
     }
 
-    /// The buckets of indices in a block of the ascending form.
+    /// Returns the number of buckets with which a block of `threads` threads sorts its items by index.
     #[must_use]
     pub const fn ascending_buckets(threads: u32) -> u32 {
         4 * threads
     }
 
-    /// The bytes in which such a block orders so many `items`: a count for each warp and for each bucket, and
-    /// two words for each item.
+    /// Returns the bytes that a block of `threads` threads needs to sort `items` items by index: one count
+    /// per warp, one count per bucket, and two words per item.
     #[must_use]
     pub const fn ascending_bytes(threads: u32, items: u32) -> u32 {
         4 * (32 + Self::ascending_buckets(threads) + 2 * items.next_multiple_of(4))
     }
 
-    /// The memory for so many `buckets`, selected `items` and kept keys.
+    /// Returns the layout for a histogram of `buckets` buckets, up to `items` selected items, and
+    /// `slot_capacity` 8-byte slots.
     #[must_use]
-    pub fn new(buckets: u32, items: u32, capacity: u32, order: ServingOutputOrder) -> Self {
+    pub fn new(buckets: u32, items: u32, slot_capacity: u32, order: ServingOutputOrder) -> Self {
         let list = Self::HISTOGRAM_OFFSET + 4 * buckets;
         let (items, item_bytes) = match order {
             ServingOutputOrder::SortedWithKeys(_) => (items + Self::MAX_EXTRA_SORTED_ITEMS, 8),
             _ => (items, 4),
         };
         let slots = (list + item_bytes * items).next_multiple_of(Self::SLOTS_ALIGN);
-        let ordering = match order {
+        let sort_bytes = match order {
             ServingOutputOrder::Unsorted => 0,
             ServingOutputOrder::Sorted(threads) | ServingOutputOrder::SortedWithKeys(threads) => {
                 BucketSortLayout::new(BucketSortPolicy { threads, items_per_thread: 4 }, 4, items).bytes
             }
             ServingOutputOrder::Ascending(threads) => Self::ascending_bytes(threads, items),
         };
-        Self { list, slots, bytes: slots + ordering.max(8 * capacity) }
+        Self { list, slots, bytes: slots + sort_bytes.max(8 * slot_capacity) }
     }
 }

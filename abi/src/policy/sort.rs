@@ -1,15 +1,16 @@
-//! Sorted output of the cluster and the grid backend: which kernel sorts the items, and in which memory.
+//! Sorted output on the cluster and grid backends: which kernel sorts the items, and the layouts of the
+//! memory that it uses.
 
 use crate::arith;
 use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 
-/// The selecting kernel itself sorts up to as many items of a segment, without a workspace; the order kernel
-/// sorts more. In the portable launch of the cluster backend, which has no shared memory left for it, the
-/// threshold is 1.
+/// Maximum number of items per segment that the selection kernel sorts itself, without a workspace. A
+/// separate sort kernel handles more items. A [portable](ClusterSizing::Portable) launch has no shared memory
+/// to spare for sorting, so its limit is 1.
 pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 
-// These kernels are launched for any number of items up to that. The planner takes the others only for as
-// many as their blocks sort.
+// The cluster radix and grid kernels must be able to sort any number of items up to the limit. The planner
+// chooses the other kernels only for as many items as their blocks can sort.
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
     assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
@@ -18,16 +19,17 @@ const _: () = {
 /// Which kernel sorts the selected items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SortedBy {
-    /// None: the output is unsorted, or a row has at most one item.
+    /// No kernel sorts, because the output is unsorted or a row has at most one item.
     NotSorted,
-    /// The cluster or grid kernel that selects them, before it writes them.
+    /// The cluster or grid kernel that selects the items also sorts them.
     SelectionKernel,
-    /// A second kernel. The selecting kernel leaves the items' indices in a workspace.
+    /// A second kernel sorts the items. The selection kernel leaves their indices in the workspace.
     SortKernel,
 }
 
 impl SortedBy {
-    /// The answer for rows of up to `items` items, the smaller of the largest k and the longest segment.
+    /// Returns which kernel sorts rows of up to `items` items. `items` is the smaller of the largest `k` and
+    /// the length of the longest segment.
     #[must_use]
     pub const fn for_items(sorted: bool, items: u64, sizing: ClusterSizing) -> Self {
         if !sorted || items <= 1 {
@@ -40,117 +42,122 @@ impl SortedBy {
     }
 }
 
-/// How a block sorts items in shared memory.
+/// The configuration of the bucket sort, with which one block sorts a segment's items in shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BucketSortPolicy {
-    /// Threads of a block, one block a segment: a power of two, 32 to 1,024.
+    /// Threads per block: a power of two from 32 to 1,024.
     pub threads: u32,
-    /// Items of a thread that are sorted in shared memory: a power of two.
+    /// Maximum number of items per thread: a power of two.
     pub items_per_thread: u32,
 }
 
 impl BucketSortPolicy {
-    /// The policy of the kernels.
+    /// The configuration for the largest possible block.
     pub const DEFAULT: Self = Self { threads: 1024, items_per_thread: 4 };
 
-    /// The items that a block sorts in shared memory.
+    /// Returns the maximum number of items that a block can sort in shared memory.
     #[must_use]
     pub const fn capacity(self) -> u32 {
         self.threads * self.items_per_thread
     }
 
-    /// Buckets that `count` items, up to the capacity, are spread over: a power of two.
+    /// Returns the number of buckets for sorting `count` items. It is the smallest power of two that gives at
+    /// least two buckets per item, but no more than the [capacity](Self::capacity).
     #[must_use]
     #[inline(always)]
     pub const fn buckets(self, count: u32) -> u32 {
-        let twice = if count <= self.capacity() / 2 { (2 * count).next_power_of_two() } else { u32::MAX };
-        if twice < self.capacity() { twice } else { self.capacity() }
+        let two_per_item =
+            if count <= self.capacity() / 2 { (2 * count).next_power_of_two() } else { u32::MAX };
+        if two_per_item < self.capacity() { two_per_item } else { self.capacity() }
     }
 }
 
-/// Shared memory of a block that sorts items; offsets in bytes.
+/// The byte offsets of the shared memory regions of the bucket sort.
 ///
-/// At the front lies what scans and reductions need; behind it where buckets start and the items: eight bytes
-/// each, an ordered key of four bytes above its index or an ordered key of eight, whose index of 32 bits then
-/// lies apart.
+/// The scratch memory for scans and reductions comes first, followed by the bucket starts and the items. An
+/// item takes 8 bytes. A 4-byte ordered key is packed into the high half, with its index in the low half. An
+/// 8-byte ordered key takes the whole item, and its 32-bit index is stored in a separate array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BucketSortLayout {
-    /// Where the sums of the warps start.
+    /// Offset of the scratch memory for prefix sums: one `u32` per warp.
     pub scratch: u32,
-    /// Where the starts of the buckets lie.
+    /// Offset of the array that holds the start of each bucket.
     pub bucket_starts: u32,
-    /// Where the items start; a multiple of 16.
+    /// Offset of the items; a multiple of 16.
     pub items: u32,
-    /// Where the items' indices start, if ordered keys take eight bytes.
+    /// Offset of the items' indices, which is used only for 8-byte ordered keys.
     pub indices: u32,
-    /// All of it.
+    /// Total size in bytes.
     pub bytes: u32,
 }
 
 impl BucketSortLayout {
-    /// Where the least and the greatest ordered key of each warp start.
+    /// Offset of the minimum and maximum ordered key of each warp.
     pub const WARP_MIN_MAX_OFFSET: u32 = 0;
 
-    /// The memory for segments that give up to `count` items, whose ordered keys take `word_bytes`, 4 or 8.
-    /// More items never take less.
+    /// Returns the layout for up to `count` items, whose ordered keys have `word_bytes` bytes (4 or 8). The
+    /// size never decreases as `count` grows.
     #[must_use]
     #[inline(always)]
     pub const fn new(policy: BucketSortPolicy, word_bytes: u32, count: u32) -> Self {
         let warps = policy.threads / 32;
         let capacity = policy.capacity();
-        let in_shared = if count < capacity { count } else { capacity };
+        let item_capacity = if count < capacity { count } else { capacity };
         let scratch = 2 * warps * word_bytes;
-        // With a spare word, as in the kernels that were timed.
+        // One spare word keeps the layout identical to that of the kernels that were timed.
         let bucket_starts = (scratch + 4 * warps + 4).next_multiple_of(16);
-        let items = (bucket_starts + 4 * (policy.buckets(in_shared) + 1)).next_multiple_of(16);
-        let indices = items + 8 * in_shared;
-        let bytes = indices + if word_bytes > 4 { 4 * in_shared } else { 0 };
+        let items = (bucket_starts + 4 * (policy.buckets(item_capacity) + 1)).next_multiple_of(16);
+        let indices = items + 8 * item_capacity;
+        let bytes = indices + if word_bytes > 4 { 4 * item_capacity } else { 0 };
         Self { scratch, bucket_starts, items, indices, bytes }
     }
 }
 
-/// The workspace of a sorted call on the cluster backend: a row of device memory for each segment, whatever
-/// its length.
+/// The workspace of a call whose items are sorted by a separate kernel. Each segment has one row of the same
+/// size, regardless of its length.
 ///
-/// The front of a row receives the indices of the segment's items, four bytes each. Where they are more than
-/// shared memory holds, a row has two halves between which records move: eight bytes for an
-/// ordered key and an index, and four more where the ordered key alone takes eight.
+/// The selection kernel writes the indices of the segment's items to the start of the row, as `u32`. If the
+/// items may not fit in shared memory, the row is a double buffer, and the sort moves records between its two
+/// halves. A record is an ordered key with its index, and takes 8 bytes, or 12 bytes for an 8-byte ordered
+/// key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SortWorkspace {
-    /// Items that a row has room for: the smaller of the largest k and the longest segment, at most 2^31 −
-    /// 1.
+    /// Maximum number of items in a row: the smaller of the largest `k` and the length of the longest
+    /// segment. It is at most 2^31 − 1.
     pub row_capacity: u32,
-    /// Distance between two rows, in bytes: a multiple of 4, and of 16 where there are halves.
+    /// Distance between consecutive rows, in bytes. It is a multiple of 4, and of 16 if the rows are double
+    /// buffers.
     pub row_bytes: u64,
 }
 
 impl SortWorkspace {
-    /// What the address of a workspace must be a multiple of.
+    /// Required alignment of the workspace's address, in bytes.
     pub const ALIGN: u64 = 16;
 
-    /// The workspace whose rows hold only the indices of up to `items` items.
+    /// Returns a workspace whose rows hold only the indices of up to `row_capacity` items.
     #[must_use]
     pub const fn for_indices(row_capacity: u32) -> Self {
         Self { row_capacity, row_bytes: 4 * row_capacity as u64 }
     }
 
-    /// The workspace whose rows have two halves for up to `items` items, whose ordered keys take
-    /// `word_bytes`, 4 or 8.
+    /// Returns a workspace whose rows have two halves, each for the records of up to `items` items. The
+    /// ordered keys have `word_bytes` bytes (4 or 8).
     #[must_use]
     pub const fn double_buffered(word_bytes: u32, items: u64) -> Self {
         let row_capacity = arith::min(items, crate::MAX_SEGMENT_SIZE) as u32;
         Self { row_capacity, row_bytes: 2 * Self::half_bytes(word_bytes, row_capacity) }
     }
 
-    /// The half of a row with two.
+    /// Returns the size in bytes of one half of a double-buffered row for `items` items; a multiple of 16.
     #[must_use]
     #[inline(always)]
     pub const fn half_bytes(word_bytes: u32, items: u32) -> u64 {
-        let record = if word_bytes > 4 { 12 } else { 8 };
-        (record * items as u64 + 15) & !15
+        let record_bytes = if word_bytes > 4 { 12 } else { 8 };
+        (record_bytes * items as u64 + 15) & !15
     }
 
-    /// Bytes of the workspace of `segments` segments; saturates where they exceed 64 bits.
+    /// Returns the size in bytes of the workspace for `segments` segments. The result saturates at
+    /// `u64::MAX`.
     #[must_use]
     pub const fn bytes(self, segments: u64) -> u64 {
         segments.saturating_mul(self.row_bytes)
@@ -195,7 +202,8 @@ mod tests {
         }
     }
 
-    /// Scratch, counters, items, indices and all of it, in bytes.
+    /// The expected values are the offsets of the scratch memory, the bucket starts, the items and the
+    /// indices, followed by the total size.
     #[test]
     fn layouts_are_as_small_as_they_were() {
         for (policy, word, count, expected) in [
@@ -237,7 +245,7 @@ mod tests {
                 }
             }
         }
-        // The least that any supported GPU gives a block.
+        // 99 KiB is the smallest limit on a block's shared memory among the supported GPUs.
         assert!(BucketSortLayout::new(BucketSortPolicy::DEFAULT, 8, u32::MAX).bytes <= 99 << 10);
     }
 

@@ -1,69 +1,75 @@
-//! Shared memory of the kernels that sort many items.
+//! The shared memory layouts of the interpolation sort and of the grid sample sort.
 
 use super::{GridMemory, GridPolicy};
 
-/// Shared memory of a block's interpolation sort; offsets in bytes.
+/// The byte offsets of the shared memory regions of a block's interpolation sort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct InterpolationSortLayout {
-    /// The most items that it sorts.
+    /// Maximum number of items that the block can sort.
     pub capacity: u32,
-    /// Where the least and the greatest key of each warp start.
+    /// Offset of the minimum and maximum key of each warp.
     pub warp_min_max: u32,
-    /// Where the sums of the warps start.
+    /// Offset of the scratch memory for prefix sums: one `u32` per warp.
     pub warp_sums: u32,
-    /// Where the number of listed items lies.
+    /// Offset of the `u32` that holds the number of items in the list.
     pub list_count: u32,
-    /// Where the coarse histogram starts.
+    /// Offset of the coarse histogram.
     pub coarse_histogram: u32,
-    /// Where the fine histogram starts. Behind it lies a spare bucket for each lane.
+    /// Offset of the fine histogram, which is followed by one spare bucket per lane.
     pub fine_histogram: u32,
-    /// Where the fine buckets of the listed items start, two bytes each.
+    /// Offset of the array that holds the fine bucket of each listed item, as a `u16`.
     pub item_buckets: u32,
-    /// Where the list starts: an ordered key of four bytes above its index, or an ordered key of eight.
+    /// Offset of the list of 8-byte items. An item is either a 4-byte ordered key in the high half with its
+    /// index in the low half, or an 8-byte ordered key.
     pub list: u32,
-    /// Where the indices start, if ordered keys take eight bytes.
+    /// Offset of the items' indices, which is used only for 8-byte ordered keys.
     pub indices: u32,
-    /// Where it ends; a multiple of 16.
+    /// Offset just past the last region; a multiple of 16.
     pub end: u32,
 }
 
 impl InterpolationSortLayout {
-    /// The most threads of a block.
+    /// Maximum number of threads per block.
     pub const MAX_THREADS: u32 = 1024;
-    /// Coarse buckets for each thread that holds items.
+    /// Number of coarse buckets for each thread that holds items.
     pub const COARSE_BUCKETS_PER_THREAD: u32 = 4;
     /// The mean number of items in a fine bucket.
     pub const ITEMS_PER_BUCKET: u32 = 2;
-    /// The items that are compared at a time. The list has room for so many more than the capacity.
+    /// Number of items that the ranking compares per step. The list is padded by this many items.
     pub const ITEMS_PER_COMPARE_STEP: u32 = 4;
 
-    /// The items that a thread of the kernel `sort_grid_*_small` holds. A thread works on its items in turn, so a
-    /// block with a small share is done sooner if all of its threads hold a few.
+    /// Number of items per thread in the kernels `sort_grid_*_small`. A thread processes its items one after
+    /// another, so a block with few items finishes sooner if they are spread over all of its threads.
     pub const SMALL_KERNEL_ITEMS_PER_THREAD: u32 = 4;
 
-    /// The items that a thread holds in registers, if ordered keys take `word_bytes`, 4 or 8.
+    /// Returns the number of items that a thread holds in registers, for ordered keys of `word_bytes` bytes
+    /// (4 or 8).
     #[must_use]
     #[inline(always)]
     pub const fn items_per_thread(word_bytes: u32) -> u32 {
         64 / word_bytes
     }
 
-    /// The least capacity for `items` items: what whole warps hold.
+    /// Returns the smallest valid capacity for `items` items. A capacity is a multiple of what one warp
+    /// holds.
     #[must_use]
     pub const fn capacity_for(word_bytes: u32, items: u32) -> u32 {
         items.next_multiple_of(32 * Self::items_per_thread(word_bytes))
     }
 
-    /// The greatest capacity whose memory, from byte `start` on, ends within `bytes`. It may be 0.
+    /// Returns the largest capacity whose layout starts at offset `start` and ends within the first `bytes`
+    /// bytes of shared memory. The result may be 0.
     #[must_use]
     pub const fn max_capacity(word_bytes: u32, start: u32, bytes: u32) -> u32 {
-        let of_warp = Self::capacity_for(word_bytes, 1);
-        let empty = Self::new(word_bytes, start, 0).end;
-        let warps = bytes.saturating_sub(empty) / (Self::new(word_bytes, start, of_warp).end - empty);
-        of_warp * if warps < Self::MAX_THREADS / 32 { warps } else { Self::MAX_THREADS / 32 }
+        let items_per_warp = Self::capacity_for(word_bytes, 1);
+        let empty_end = Self::new(word_bytes, start, 0).end;
+        let warps =
+            bytes.saturating_sub(empty_end) / (Self::new(word_bytes, start, items_per_warp).end - empty_end);
+        items_per_warp * if warps < Self::MAX_THREADS / 32 { warps } else { Self::MAX_THREADS / 32 }
     }
 
-    /// The memory from byte `start` on, a multiple of 16, with a [capacity](Self::capacity_for).
+    /// Returns the layout that starts at offset `start`, which must be a multiple of 16. `capacity` must be
+    /// [valid](Self::capacity_for).
     #[must_use]
     #[inline(always)]
     pub const fn new(word_bytes: u32, start: u32, capacity: u32) -> Self {
@@ -92,24 +98,25 @@ impl InterpolationSortLayout {
     }
 }
 
-/// Shared memory of a block of a group that distributes the selected items of a segment; offsets in bytes.
-/// Its [`InterpolationSortLayout`] follows.
+/// The byte offsets of the shared memory regions with which a block of the grid sample sort distributes items
+/// into buckets. The block's [`InterpolationSortLayout`] follows these regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridSortLayout {
-    /// What the group needs.
+    /// The regions that the block needs to cooperate with the other blocks of its group.
     pub group: GridMemory,
-    /// Where the next free place of each bucket lies.
+    /// Offset of the array that holds the next free slot of each bucket.
     pub bucket_cursors: u32,
-    /// Where the splitters start, as the list of a sort holds items.
+    /// Offset of the splitters, which are the items that separate the buckets. They have the format of
+    /// [`InterpolationSortLayout::list`].
     pub splitters: u32,
-    /// Where their indices start, if ordered keys take eight bytes.
+    /// Offset of the splitters' indices, which is used only for 8-byte ordered keys.
     pub splitter_indices: u32,
-    /// Where the memory of the sort starts; a multiple of 16.
+    /// Offset of the interpolation sort's memory; a multiple of 16.
     pub sort_offset: u32,
 }
 
 impl GridSortLayout {
-    /// The memory for ordered keys of `word_bytes`, 4 or 8.
+    /// Returns the layout for ordered keys of `word_bytes` bytes (4 or 8).
     #[must_use]
     #[inline(always)]
     pub const fn new(policy: GridPolicy, word_bytes: u32) -> Self {
@@ -126,8 +133,8 @@ impl GridSortLayout {
 mod tests {
     use super::*;
 
-    /// An H200 sorts a whole tile, and a GPU with 99 KiB at least 4,096 items, beyond which a workspace has
-    /// always had halves.
+    /// On an H200, a single block can sort as many items as its registers hold. With 99 KiB it must still
+    /// sort at least 4,096 items, so that only larger sorts need a double-buffered workspace.
     #[test]
     fn the_greatest_capacity_fits() {
         for (word, bytes, alone, in_group) in [

@@ -1,64 +1,67 @@
-//! The kernel that copies segments which lie side by side to rows.
+//! The tile shape of the kernel that transposes interleaved segments, such as columns, into contiguous rows.
 
 use super::word_bytes;
 use crate::key_order::KeyWidth;
 
-/// What a block of that kernel copies: [`height`](Self::height) keys of each of [`width`](Self::width)
-/// neighbouring segments.
+/// The tile that one block of the transpose kernel copies: [`height`](Self::height) keys from each of
+/// [`width`](Self::width) adjacent segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TransposeTile {
-    /// The binary logarithm of the width, which divides the threads.
+    /// Log2 of the number of segments in the tile. That number divides [`THREADS`](Self::THREADS).
     pub width_log2: u32,
-    /// The keys of each segment.
+    /// Number of keys that the tile takes from each segment.
     pub height: u32,
-    /// 2^31 / the height, rounded up.
+    /// 2^31 / `height`, rounded up, so that the kernel can multiply instead of dividing.
     pub height_reciprocal: u32,
-    /// Words of shared memory from a segment to the next. A key has a word.
+    /// Distance between consecutive segments in shared memory, in words. Each key takes one word.
     pub pitch: u32,
 }
 
 impl TransposeTile {
-    /// The threads of a block.
+    /// Threads per block.
     pub const THREADS: u32 = 256;
-    /// The most keys of a thread. Their loads are all in flight together.
+    /// Maximum number of keys that a thread copies. All of their loads are in flight at once.
     pub const MAX_KEYS_PER_THREAD: u32 = 16;
     const MAX_KEYS: u32 = Self::THREADS * Self::MAX_KEYS_PER_THREAD;
-    /// The side of a square tile. So many keys of any width are whole sectors of 32 bytes.
+    /// The side of a square tile. For every key width, this many keys fill a whole number of 32-byte sectors.
     const SQUARE_SIDE: u32 = Self::MAX_KEYS.isqrt();
 
-    /// The tile for segments of `length` keys, at least 1, of which `inner` lie side by side.
+    /// Chooses the tile for segments of `length` keys, where `inner_size` segments are interleaved in memory.
+    /// `length` must be at least 1.
     #[must_use]
-    pub fn new(length: u32, inner: u32) -> Self {
-        // Short segments are taken whole, so that a tile's rows are one run. Few segments get a tall tile.
-        let tallest = Self::MAX_KEYS / inner.min(Self::SQUARE_SIDE).next_power_of_two();
-        let height = if length <= 2 * Self::SQUARE_SIDE { length } else { length.min(tallest) };
+    pub fn new(length: u32, inner_size: u32) -> Self {
+        // A tile takes short segments whole, so that its output is one contiguous range. If only a few
+        // segments are interleaved, the tile is tall and narrow.
+        let max_height = Self::MAX_KEYS / inner_size.min(Self::SQUARE_SIDE).next_power_of_two();
+        let height = if length <= 2 * Self::SQUARE_SIDE { length } else { length.min(max_height) };
         let width_log2 = (Self::MAX_KEYS / height).min(Self::THREADS).ilog2();
-        // The segments and keys that a warp has loaded then go to 32 different banks.
+        // With this pitch, the 32 keys that a warp has loaded are stored to 32 different banks.
         let pitch =
             if width_log2 >= 5 { height | 1 } else { height.next_multiple_of(32) + (32 >> width_log2) };
         Self { width_log2, height, height_reciprocal: (1u32 << 31).div_ceil(height), pitch }
     }
 
-    /// Its segments.
+    /// Returns the number of segments in the tile.
     #[must_use]
     #[inline(always)]
     pub const fn width(self) -> u32 {
         1u32.wrapping_shl(self.width_log2)
     }
 
-    /// The segment and the key that have this place, if the tile's segments lie one behind the other.
+    /// Converts a position in the tile, counted segment by segment, to the index of the segment and the index
+    /// of the key within it.
     #[must_use]
     #[inline(always)]
-    pub const fn segment_and_key(self, place: u32) -> (u32, u32) {
-        let segment = (((place << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
-        (segment, place - segment * self.height)
+    pub const fn segment_and_key(self, position: u32) -> (u32, u32) {
+        let segment = (((position << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
+        (segment, position - segment * self.height)
     }
 
-    /// The dynamic shared memory of a block.
+    /// Returns the dynamic shared memory per block, in bytes.
     #[must_use]
-    pub const fn shared_bytes(self, keys: KeyWidth) -> u32 {
-        self.width() * self.pitch * word_bytes(keys)
+    pub const fn shared_bytes(self, key_width: KeyWidth) -> u32 {
+        self.width() * self.pitch * word_bytes(key_width)
     }
 }
 
@@ -74,7 +77,7 @@ mod tests {
             let tile = TransposeTile::new(length, inner);
             let (width, height) = (tile.width(), tile.height);
             assert!(width <= 256 && width * height <= 4096 && height <= length.min(tile.pitch), "{tile:?}");
-            // Every GPU gives a block so much.
+            // Every GPU provides 48 KiB per block without an opt-in.
             assert!(tile.shared_bytes(KeyWidth::W64) <= 48 << 10, "{tile:?}");
             for place in [0, height - 1, height, width * height - 1, 4095] {
                 assert_eq!(tile.segment_and_key(place), (place / height, place % height), "{tile:?}");

@@ -1,19 +1,20 @@
-//! The numbers that the table of kernels and the policies share.
+//! The constants that both the device crate's table of kernels and the policies use.
 //!
-//! A number of blocks says how many fit a multiprocessor at once, which limits the registers of a thread.
+//! A `…_BLOCKS_PER_SM` constant is a launch bound: that many blocks must fit on an SM at once, which limits
+//! the number of registers per thread.
 
-/// Threads of a block of `sampled_cluster`: a power of two, up to 1,024.
+/// Threads per block of the kernel `sampled_cluster`: a power of two, up to 1,024.
 pub const SAMPLED_CLUSTER_THREADS: u32 = 512;
-/// Its blocks.
+/// Number of `sampled_cluster` blocks that must fit on an SM at once.
 pub const SAMPLED_CLUSTER_BLOCKS_PER_SM: u32 = 2;
 
-/// Threads of a block of `sampled_cooperative` and of `sort_grid`: 512 or 1,024. Each block has a
-/// multiprocessor to itself.
+/// Threads per block of the grid kernels, `sampled_cooperative` and `sort_grid`: 512 or 1,024. Each block has
+/// an SM to itself.
 pub const GRID_THREADS: u32 = 1024;
 
-/// Threads of a block of the kernels of cluster radix: 512 or 1,024.
+/// Threads per block of the cluster radix kernels: 512 or 1,024.
 pub const RADIX_THREADS: u32 = 512;
-/// Their blocks.
+/// Number of cluster radix blocks that must fit on an SM at once.
 pub const RADIX_BLOCKS_PER_SM: u32 = 2;
-/// Bytes of a chunk: a multiple of 128.
+/// Size of the chunks in which cluster radix loads a segment, in bytes; a multiple of 128.
 pub const CHUNK_BYTES: u32 = 16_384;

@@ -1,36 +1,38 @@
-//! The shared memory in which the blocks of a cluster bring their candidates together.
+//! The layout of the shared memory in which a cluster's leader receives the candidates of all blocks.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::policy::SampledClusterPolicy;
 
-/// Shared memory of a block; offsets in bytes. The first block has the candidates of all blocks, a *row* for
-/// each.
+/// The byte offsets of the candidate lists in shared memory. The leader, which is the cluster's first block,
+/// has one *row* of candidates for each block of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterLists {
-    /// Where the headers of the rows start; a multiple of 16.
+    /// Offset of the rows' headers; a multiple of 16.
     pub headers: u32,
-    /// Where the candidates start; a multiple of 16.
+    /// Offset of the candidates; a multiple of 16.
     pub candidates: u32,
-    /// Where their indices start, if ordered keys take eight bytes.
+    /// Offset of the candidates' indices, which is used only for 8-byte ordered keys.
     pub indices: u32,
-    /// All of it.
+    /// Total size of a block's shared memory, in bytes.
     pub bytes: u32,
 }
 
 impl ClusterLists {
-    /// Words of eight bytes in the header of a row.
+    /// Number of 8-byte words in the header of a row.
     pub const HEADER_WORDS: u32 = 2;
 
-    /// `rows` rows of `row_len` candidates, up to `selected` of which are selected.
+    /// Returns the layout for `rows` rows of `row_len` candidates. The lists follow the memory that a block
+    /// needs to select up to `selected` items.
     #[must_use]
     #[inline(always)]
-    pub const fn for_policy(filter: SampledClusterPolicy, rows: u32, row_len: u32, selected: u32) -> Self {
-        let SampledClusterPolicy { threads, word_bytes } = filter;
+    pub const fn for_policy(policy: SampledClusterPolicy, rows: u32, row_len: u32, selected: u32) -> Self {
+        let SampledClusterPolicy { threads, word_bytes } = policy;
         let selection = SampledClusterPolicy::selection_memory(threads, word_bytes, selected);
         Self::at_offset(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
     }
 
-    /// `rows` rows of `row_len` candidates from byte `headers` on, a multiple of 16.
+    /// Returns the layout for `rows` rows of `row_len` candidates, starting at the byte offset `headers`,
+    /// which must be a multiple of 16.
     #[inline(always)]
     pub const fn at_offset(headers: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
         let candidates = headers + 8 * Self::HEADER_WORDS * MAX_CLUSTER_WIDTH;

@@ -1,105 +1,119 @@
-//! `sampled_cooperative`: its memory in a block and between blocks, and the rank of the sampled key that
-//! bounds the k-th.
+//! The policy of the grid kernel, `sampled_cooperative`: the layouts of its shared memory and its workspace,
+//! and the statistics of the bound that it estimates from a sample of the keys.
 
 use crate::arith;
 use crate::policy::tunables::GRID_THREADS;
 use crate::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
-/// What the grid kernels are compiled with.
+/// The values that the grid kernels are compiled with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridPolicy {
-    /// Threads of a block: a power of two, 32 to 1,024.
+    /// Threads per block: a power of two from 32 to 1,024.
     pub threads: u32,
-    /// Buckets of a histogram: a power of two, a multiple of the threads or fewer.
+    /// Number of histogram buckets: a power of two, which may be smaller than the number of threads.
     pub buckets: u32,
 }
 
 impl GridPolicy {
-    /// As many threads as a block may have.
+    /// The policy of the compiled grid kernels, which use the largest possible block size.
     pub const DEFAULT: Self = Self { threads: GRID_THREADS, buckets: 2048 };
 
-    /// The most selected items that a block lists in shared memory before it writes them.
+    /// Maximum number of selected items that a block lists in shared memory before it writes them.
     pub const MAX_LIST_ITEMS: u32 = 4096;
 
-    /// The most neighbouring keys in the sample of a block.
+    /// Maximum length of a run of adjacent keys in a block's sample.
     pub const MAX_SAMPLE_RUN: u32 = 32;
 
-    /// The vectors of 16 bytes that each thread samples, of keys of `key_bytes`: four, or as many as hold 16
-    /// keys.
+    /// Returns the number of 16-byte vectors that each thread samples, for keys of `key_bytes` bytes. It is
+    /// the number that holds 16 keys, but at most four.
     #[must_use]
     pub const fn sample_vectors_per_thread(key_bytes: u32) -> u32 {
         if key_bytes < 4 { key_bytes } else { 4 }
     }
 
-    /// Room for the candidates that a block's sample leaves of `len` keys of `key_bytes`, if the `k` best are
-    /// wanted. It is too little for about one in a million segments whose keys are in random order. It is
-    /// at least 4,096, as a margin for other orders.
+    /// Returns the capacity needed for the candidates that pass a block's sampled bound, when the `k` best of
+    /// `len` keys of `key_bytes` bytes are selected.
+    ///
+    /// For keys in random order, the candidates exceed this capacity in about one in a million segments. The
+    /// capacity is at least 4,096, as a margin for other orders.
     #[must_use]
     pub const fn candidate_capacity(self, key_bytes: u32, k: u32, len: u32) -> u32 {
         const MIN_CAPACITY: u32 = 4096;
         if len <= MIN_CAPACITY {
             return MIN_CAPACITY;
         }
-        let most = self.threads * Self::sample_vectors_per_thread(key_bytes) * (16 / key_bytes);
-        // The sample is a power of two of whole vectors. Of a short segment that is at least a quarter of the
-        // keys.
-        let sampled = if len / 2 >= most { most } else { len.next_power_of_two() / 4 };
-        let kept = max_keys_within_rank(sample_rank(k, len, sampled), len, sampled);
-        arith::max(arith::min(kept, len as u64), MIN_CAPACITY as u64) as u32
+        let max_sampled = self.threads * Self::sample_vectors_per_thread(key_bytes) * (16 / key_bytes);
+        // The sample is a power-of-two number of whole vectors. For a short segment, it has at least a
+        // quarter of the keys.
+        let sampled = if len / 2 >= max_sampled { max_sampled } else { len.next_power_of_two() / 4 };
+        let max_candidates = max_keys_within_rank(sample_rank(k, len, sampled), len, sampled);
+        arith::max(arith::min(max_candidates, len as u64), MIN_CAPACITY as u64) as u32
     }
 
-    /// The least number of blocks that sample a segment together. Fewer gain less by a tighter bound than
-    /// they lose by a barrier.
+    /// Minimum number of blocks that take one larger sample together. With fewer blocks, the tighter bound
+    /// would save less time than the extra barrier costs.
     pub const MIN_BLOCKS_FOR_GROUP_SAMPLE: u32 = 32;
 
-    /// How a block sorts the selected items.
+    /// Returns the configuration of the bucket sort with which a block sorts the selected items.
     #[must_use]
     pub const fn sort_policy(self) -> BucketSortPolicy {
         BucketSortPolicy { threads: self.threads, items_per_thread: 4 }
     }
 }
 
-/// Shared memory of a block of the grid kernel; offsets in bytes.
+/// The byte offsets of the shared memory regions of a block of the grid kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridMemory {
-    /// Where the scratch of scans and reductions starts; a multiple of 16.
+    /// Offset of the scratch memory for scans and reductions; a multiple of 16.
     pub scratch: u32,
-    /// Where the histogram starts.
+    /// Offset of the histogram.
     pub histogram: u32,
-    /// Where the candidate buffer starts; a multiple of 16.
+    /// Offset of the candidate buffer; a multiple of 16.
     pub candidates: u32,
-    /// Where the candidates' indices start, if ordered keys take eight bytes.
+    /// Offset of the candidates' indices, which is used only for 8-byte ordered keys.
     pub indices: u32,
-    /// Where the list of the selected items starts, or the memory that sorts them; a multiple of 16.
+    /// Offset of the region that holds either the list of selected items or the memory for sorting them; a
+    /// multiple of 16.
     pub list_or_sort: u32,
-    /// All of it.
+    /// Total size in bytes.
     pub bytes: u32,
 }
 
 impl GridMemory {
-    /// Words through which the threads of the block share results, at the front.
+    /// Number of 32-bit words at the start of shared memory through which a thread broadcasts results to its
+    /// block.
     pub const BROADCAST_WORDS: u32 = 4;
 
-    /// The memory of a block that buffers up to `candidates` candidates, whose ordered keys take
-    /// `word_bytes`, 4 or 8, and lists or sorts up to `listed` of them.
+    /// Returns the layout for a block that buffers up to `candidate_capacity` candidates, and lists or sorts
+    /// up to `list_capacity` selected items. The ordered keys have `word_bytes` bytes (4 or 8).
     #[must_use]
     #[inline(always)]
-    pub const fn new(policy: GridPolicy, word_bytes: u32, candidates: u32, listed: u32) -> Self {
+    pub const fn new(
+        policy: GridPolicy,
+        word_bytes: u32,
+        candidate_capacity: u32,
+        list_capacity: u32,
+    ) -> Self {
         let warps = policy.threads / 32;
         let scratch = 4 * Self::BROADCAST_WORDS;
-        // The extremes of each warp, or its sum and three words more.
+        // The scratch memory holds either the minimum and maximum of each warp, or one sum per warp plus
+        // three words.
         let histogram = (scratch + 2 * warps * word_bytes + 16).next_multiple_of(16);
-        let first = (histogram + 4 * policy.buckets).next_multiple_of(16);
-        let indices = first + 8 * candidates;
-        let end = indices + if word_bytes > 4 { 4 * candidates } else { 0 };
+        let candidates = (histogram + 4 * policy.buckets).next_multiple_of(16);
+        let indices = candidates + 8 * candidate_capacity;
+        let end = indices + if word_bytes > 4 { 4 * candidate_capacity } else { 0 };
         let list_or_sort = end.next_multiple_of(16);
-        let sort = BucketSortLayout::new(policy.sort_policy(), word_bytes, listed).bytes;
-        let list = SelectMemory::list_bytes(word_bytes, 4, listed);
-        let bytes = if listed > 0 { list_or_sort + if sort > list { sort } else { list } } else { end };
-        Self { scratch, histogram, candidates: first, indices, list_or_sort, bytes }
+        let sort_bytes = BucketSortLayout::new(policy.sort_policy(), word_bytes, list_capacity).bytes;
+        let list_bytes = SelectMemory::list_bytes(word_bytes, 4, list_capacity);
+        let bytes = if list_capacity > 0 {
+            list_or_sort + if sort_bytes > list_bytes { sort_bytes } else { list_bytes }
+        } else {
+            end
+        };
+        Self { scratch, histogram, candidates, indices, list_or_sort, bytes }
     }
 
-    /// The parts with which the block selects from its candidates.
+    /// Returns the regions that the block uses to select from its candidates in one pass.
     #[must_use]
     #[inline(always)]
     pub const fn select_memory(&self) -> SelectMemory {
@@ -107,44 +121,49 @@ impl GridMemory {
     }
 }
 
-/// The workspace of a call on the grid backend, through which the blocks of a segment exchange results. Each
-/// group of blocks has a part of its own; a group that is a single block needs none.
+/// The layout of the workspace through which the blocks of a group exchange results on the grid backend. A
+/// group of a single block needs no workspace.
 ///
-/// The front, [`exchange_bytes`](Self::exchange_bytes) for each group, must be zero when the kernel starts.
-/// It holds the word of the roll call, a counter of arrivals and three areas that barriers take in turn, each with a few numbers and a
-/// histogram. Behind it each group has two buffers for candidates, which barriers take in turn.
+/// The workspace starts with one *exchange region* per group, which must be zero when the kernel starts. An
+/// exchange region holds the roll call's word, the barrier's arrival counter, and three *areas*, each with a
+/// few counters and a histogram. The group moves on to the next area at every barrier.
+///
+/// After the exchange regions, each group has two candidate buffers, and switches between them at every
+/// barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridWorkspace {
-    /// Bytes of the front for each group.
+    /// Size of one group's exchange region, in bytes.
     pub exchange_bytes: u64,
-    /// Bytes of the buffers for each group.
+    /// Combined size of one group's two candidate buffers, in bytes.
     pub buffer_bytes: u64,
-    /// The number of groups.
+    /// Number of groups.
     pub groups: u32,
 }
 
 impl GridWorkspace {
-    /// Words of an area in front of its histogram, and words in front of the first area: a line each.
+    /// Number of 32-bit words, equal to one cache line, that are reserved for counters. An exchange region
+    /// starts with this many words, and so does each of its areas.
     pub const COUNTER_WORDS: u32 = 32;
-    /// The areas.
+    /// Number of areas in an exchange region. While the blocks add to one area and read the previous one, the
+    /// third can be cleared.
     pub const AREA_COUNT: u32 = 3;
 
-    /// Words of an area.
+    /// Returns the size of one area of an exchange region, in 32-bit words.
     #[must_use]
     #[inline(always)]
     pub const fn area_words(buckets: u32) -> u32 {
         Self::COUNTER_WORDS + buckets
     }
 
-    /// Words of the front for a group.
+    /// Returns the size of one group's exchange region, in 32-bit words.
     #[must_use]
     #[inline(always)]
     pub const fn exchange_words(buckets: u32) -> u32 {
         Self::COUNTER_WORDS + Self::AREA_COUNT * Self::area_words(buckets)
     }
 
-    /// The workspace for `groups` groups of `members` blocks each, whose candidates take `word_bytes` and
-    /// four bytes each.
+    /// Returns the layout for `groups` groups of `members` blocks each. Each buffer holds `candidates`
+    /// candidates, which consist of an ordered key of `word_bytes` bytes and a 4-byte index.
     #[must_use]
     pub const fn new(
         policy: GridPolicy,
@@ -163,43 +182,47 @@ impl GridWorkspace {
         }
     }
 
-    /// Bytes that must be zero when the kernel starts, from the front on.
+    /// Returns the number of bytes at the start of the workspace that must be zero when the kernel starts.
     #[must_use]
     pub const fn zeroed_bytes(self) -> u64 {
         self.exchange_bytes * self.groups as u64
     }
 
-    /// All bytes.
+    /// Returns the total size in bytes.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         (self.exchange_bytes + self.buffer_bytes) * self.groups as u64
     }
 }
 
-/// The rank of the key in a sample of `sampled` of `len` keys that bounds the `k`-th of all. Fewer than `k`
-/// items are within the bound in about one of a million segments whose keys are in random order.
+/// Returns the rank of the sampled key to use as a bound on the `k`-th key, when `sampled` out of `len` keys
+/// are sampled. For keys in random order, fewer than `k` keys pass this bound in about one in a million
+/// segments.
 ///
-/// The sample has `e = k · sampled / len` of the `k` best, give or take √e; the rank is `e + 5 · √e + 5`
-/// (Floyd and Rivest, "Expected time bounds for selection", 1975).
+/// The sample is expected to contain `e = k · sampled / len` of the `k` best keys, with a standard deviation
+/// of about √e. The rank is `e + 5 · √e + 5` (Floyd and Rivest, "Expected time bounds for selection", 1975).
 #[must_use]
 #[inline(always)]
 pub const fn sample_rank(k: u32, len: u32, sampled: u32) -> u32 {
-    // Every thread works this out, so it takes few instructions: no division of integers, and no exact root.
+    // Every thread computes this, so it avoids integer division and an exact square root.
     let expected = k as f32 * sampled as f32 / len as f32;
     (expected + 5.0 * approx_sqrt(expected) + 5.0) as u32
 }
 
-/// An upper bound on the number of keys that are at least as good as the key of rank `rank` in a sample of
-/// `sampled` of `len` keys. It is exceeded in about one in a million segments whose keys are in random order.
+/// Returns an upper bound on the number of keys that are at least as good as the sampled key of rank `rank`,
+/// when `sampled` out of `len` keys are sampled. For keys in random order, it is exceeded in about one in a
+/// million segments.
 const fn max_keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
-    // If keys are sorted or equal, all pass up to the next run of sampled keys.
-    let (random, run) = (5.0 * approx_sqrt(rank as f32) + 8.0, GridPolicy::MAX_SAMPLE_RUN as f32);
-    // The search for the rank may stop at a quarter more.
-    let kept = 1.25 * rank as f32 + if random > run { random } else { run };
-    (kept * (len as f32 / sampled as f32)) as u64
+    // If the keys are sorted or equal, all keys up to the next run of sampled keys pass the bound.
+    let (random_margin, run_margin) =
+        (5.0 * approx_sqrt(rank as f32) + 8.0, GridPolicy::MAX_SAMPLE_RUN as f32);
+    // The search for the sampled key may stop at a rank that is up to a quarter larger.
+    let max_rank = 1.25 * rank as f32 + if random_margin > run_margin { random_margin } else { run_margin };
+    (max_rank * (len as f32 / sampled as f32)) as u64
 }
 
-/// The square root of `value`, or up to 6.1 % more, from halving the exponent.
+/// Approximates the square root of `value` by halving its exponent. The result is up to 6.1 % too large, and
+/// never too small.
 #[inline(always)]
 const fn approx_sqrt(value: f32) -> f32 {
     f32::from_bits((value.to_bits() >> 1) + 0x1fc0_0000)
@@ -218,7 +241,8 @@ mod tests {
         }
     }
 
-    /// Values worked out by hand: of 16 keys expected 41, of 4 19, of one 11, of a quarter 7.75.
+    /// The ranks were worked out by hand. If the sample is expected to contain 16, 4, 1 or 0.25 of the best
+    /// keys, the rank is 41, 19, 11 or 7.75.
     #[test]
     fn ranks_of_the_sample() {
         for (k, len, sampled, rank) in [
@@ -229,12 +253,12 @@ mod tests {
         ] {
             assert_eq!(sample_rank(k, len, sampled), rank, "{k} of {len}");
         }
-        // At least what is expected, whatever that is.
+        // Even for the largest inputs, the rank exceeds the expected number of best keys in the sample.
         assert!(sample_rank(i32::MAX as u32, i32::MAX as u32, 1 << 16) > 1 << 16);
     }
 
-    /// Rank 100, or 125 where the search stops: 125 + 50 + 8 parts of 32 keys each, and up to 6.1 % more of
-    /// the 50.
+    /// The search for rank 100 may stop at rank 125, and the margin adds 50 + 8 ranks. Each rank stands for
+    /// 32 keys. The approximate square root can make the 50 up to 6.1 % larger.
     #[test]
     fn a_rank_leaves_its_part_of_the_keys() {
         let kept = max_keys_within_rank(100, 1 << 17, 1 << 12);
@@ -242,7 +266,8 @@ mod tests {
         assert_eq!(max_keys_within_rank(0, 100, 100), 32);
     }
 
-    /// Kernels and host take them from here, but a byte more in a block is a candidate less.
+    /// The kernels and the host would both adapt to a changed layout. The sizes are pinned anyway, because
+    /// any extra memory reduces the capacity for candidates.
     #[test]
     fn layouts_are_as_small_as_they_were() {
         let policy = GridPolicy::DEFAULT;

@@ -1,4 +1,5 @@
-//! The memory of the kernels in which each block finds candidates, and one selects from all.
+//! The policies and memory layouts of the gather kernels, in which every block finds candidates and a leader
+//! selects from all of them.
 
 mod cluster_lists;
 mod grid;

@@ -1,53 +1,55 @@
-//! `sampled_cluster`, which reads the keys once, and keeps those within a bound from a sample.
+//! The policy of the kernel `sampled_cluster`. It estimates a bound from a sample of the keys, then reads all
+//! keys once and keeps those that pass the bound.
 
 use crate::key_order::KeyWidth;
 use crate::policy::tunables::SAMPLED_CLUSTER_THREADS;
 use crate::policy::{GridMemory, GridPolicy, word_bytes};
 
-/// What the kernel is compiled with for a key width.
+/// The values that the kernel `sampled_cluster` is compiled with for one key width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SampledClusterPolicy {
-    /// Threads of a block: a power of two, 32 to 1,024.
+    /// Threads per block: a power of two from 32 to 1,024.
     pub threads: u32,
-    /// Bytes of an ordered key: 4 or 8.
+    /// Size of an ordered key in bytes: 4 or 8.
     pub word_bytes: u32,
 }
 
 impl SampledClusterPolicy {
-    /// Threads of a block.
+    /// Threads per block, which is the same for all key widths.
     pub const THREADS: u32 = SAMPLED_CLUSTER_THREADS;
 
-    /// Buckets of the histograms with which a block samples and selects.
+    /// Number of buckets in the histograms that a block uses to find its bound and to select.
     pub const BUCKETS: u32 = 2048;
 
-    /// The most items of a segment that a block sorts.
+    /// Maximum number of items per segment that a block can sort.
     pub const MAX_SORTED_ITEMS: u32 = Self::SAMPLE_POLICY.sort_policy().capacity();
 
-    /// The policy of a block's sample.
+    /// A block samples and sorts like a block of the grid kernel with this policy.
     const SAMPLE_POLICY: GridPolicy = GridPolicy { threads: Self::THREADS, buckets: Self::BUCKETS };
 
-    /// That of the kernel for keys of this width.
+    /// Returns the policy of the kernel for keys of the given width.
     #[must_use]
     pub const fn for_key_width(width: KeyWidth) -> Self {
         Self { threads: Self::THREADS, word_bytes: word_bytes(width) }
     }
 
-    /// The shared memory with which a block of `threads` threads selects up to `selected` items from the
-    /// candidates of all, at its front.
+    /// Returns the layout of the memory with which a block of `threads` threads selects up to `selected`
+    /// items from the candidates of all blocks. This memory is at the start of shared memory.
     #[must_use]
     #[inline(always)]
     pub const fn selection_memory(threads: u32, word_bytes: u32, selected: u32) -> GridMemory {
         GridMemory::new(GridPolicy { threads, buckets: Self::BUCKETS }, word_bytes, 0, selected)
     }
 
-    /// Room for the candidates of each of `blocks` blocks, for the `k` best of `len` keys of `width`: as many
-    /// as the sample leaves, except in about one of a million segments.
+    /// Returns the candidate capacity that each of `blocks` blocks needs to select the `k` best of `len`
+    /// keys. For keys in random order, the candidates exceed this capacity in about one in a million
+    /// segments.
     #[must_use]
     pub const fn candidates_per_block(width: KeyWidth, k: u32, len: u32, blocks: u32) -> u32 {
-        let per_vector = 16 / width.bytes();
-        let all = Self::SAMPLE_POLICY.candidate_capacity(width.bytes(), k, len);
-        // Blocks take turns, each with the vectors of a warp.
-        all.div_ceil(blocks) + all.div_ceil(blocks) / 8 + 2 * 32 * per_vector
+        let keys_per_vector = 16 / width.bytes();
+        let total = Self::SAMPLE_POLICY.candidate_capacity(width.bytes(), k, len);
+        // The blocks read interleaved runs of one vector per lane, so their portions are only roughly equal.
+        total.div_ceil(blocks) + total.div_ceil(blocks) / 8 + 2 * 32 * keys_per_vector
     }
 }
 
@@ -55,8 +57,9 @@ impl SampledClusterPolicy {
 mod tests {
     use super::*;
 
-    /// A sample of 8,192 of 131,072 keys has 128 of the 2,048 best, and its key of rank 193 bounds them; of
-    /// 2^20 it has 8 of 1,024.
+    /// A sample of 8,192 out of 131,072 keys is expected to contain 128 of the 2,048 best keys, and its key
+    /// of rank 193 is the bound. A sample of the same size out of 2^20 keys is expected to contain 8 of the
+    /// 1,024 best keys.
     #[test]
     fn rows_hold_what_the_sample_leaves() {
         let all = |k, len| SampledClusterPolicy::candidates_per_block(KeyWidth::W32, k, len, 1);
