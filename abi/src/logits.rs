@@ -1,9 +1,10 @@
 //! Arithmetic on logits that gives the same bits on every engine.
 //!
-//! The `exp` of a CPU's library and that of a GPU round differently. These functions only add, multiply and
-//! divide, which IEEE 754 pins.
+//! The `exp` functions of CPU and GPU libraries round differently. The functions here use only addition,
+//! multiplication and division, whose results IEEE 754 defines exactly.
 
-/// A logit of `bytes` bytes, given as its bits: an `f32`, an `f16` or a `bf16`.
+/// Converts the bits of a logit to `f32`. The logit is an `f32` if `bytes` is 4, and otherwise a `bf16` or an
+/// `f16`, depending on `is_bf16`.
 #[must_use]
 #[inline(always)]
 pub const fn logit_from_bits(bits: u32, bytes: u32, is_bf16: bool) -> f32 {
@@ -13,51 +14,52 @@ pub const fn logit_from_bits(bits: u32, bytes: u32, is_bf16: bool) -> f32 {
     if is_bf16 {
         return f32::from_bits(bits << 16);
     }
-    let moved = (bits & 0x8000) << 16 | (bits & 0x7fff) << 13;
+    let shifted = (bits & 0x8000) << 16 | (bits & 0x7fff) << 13;
     if bits & 0x7c00 == 0x7c00 {
-        f32::from_bits(moved | 0x7f80_0000)
+        f32::from_bits(shifted | 0x7f80_0000)
     } else {
-        // The biases of the exponents differ by 112. A product also normalises subnormal numbers.
-        f32::from_bits(moved) * f32::from_bits((127 + 112) << 23)
+        // The exponent biases of `f16` and `f32` differ by 112. Multiplying by 2^112 corrects the exponent,
+        // and also normalises subnormal numbers.
+        f32::from_bits(shifted) * f32::from_bits((127 + 112) << 23)
     }
 }
 
-/// Whether a logit stands for a probability above 0: it is neither −∞ nor a NaN.
+/// Returns whether a logit is neither −∞ nor NaN, and so represents a probability above 0.
 #[must_use]
 #[inline(always)]
 pub const fn is_above_neg_infinity(logit: f32) -> bool {
     logit > f32::NEG_INFINITY
 }
 
-/// An integer that falls as `number`, which is no NaN, rises. Both zeros have the same, and no number has
-/// `u32::MAX`.
+/// Maps a float to an integer key that decreases as the float increases. `value` must not be NaN. Both zeros
+/// map to the same key, and no value maps to `u32::MAX`.
 #[must_use]
 #[inline(always)]
-pub const fn to_descending_key(number: f32) -> u32 {
-    let bits = number.to_bits();
+pub const fn to_descending_key(value: f32) -> u32 {
+    let bits = value.to_bits();
     !(bits as i32).unsigned_abs() & (bits | i32::MAX as u32)
 }
 
-/// The number of which that is [`descending`]; of the zeros the positive one.
+/// Inverts [`to_descending_key`]. The key that both zeros share maps to +0.
 #[must_use]
 #[inline(always)]
-pub const fn from_descending_key(descending: u32) -> f32 {
-    let signed = i32::MAX.wrapping_sub(descending as i32);
+pub const fn from_descending_key(key: u32) -> f32 {
+    let signed = i32::MAX.wrapping_sub(key as i32);
     f32::from_bits(signed.unsigned_abs() | (signed & i32::MIN) as u32)
 }
 
-/// Below this logit a sigmoid and a softplus are e^logit, as far as an `f32` can tell.
+/// Below this logit, both the sigmoid and the softplus equal e^logit to the precision of an `f32`.
 pub const EXPONENTIAL_TAIL_LOGIT: f32 = -20.0;
 
-/// e^`x` for `x` ≤ 0. It is 0 for a NaN, and from −87 down: subnormal numbers are slow on some CPUs, and no
-/// draw could tell them from 0.
+/// Returns e^`x` for `x` ≤ 0. The result is 0 if `x` is NaN or at most −87, because subnormal numbers are
+/// slow on some CPUs, and sampling cannot distinguish them from 0.
 #[must_use]
 #[inline(always)]
 pub const fn exp(x: f32) -> f32 {
     scaled_exp_neg(-x, 0, 87.0)
 }
 
-/// e^−`x` for `x` ≥ 0, subnormal where it has to be. It is 0 for a NaN.
+/// Returns e^−`x` for `x` ≥ 0, or 0 if `x` is NaN. Unlike [`exp`], it can return subnormal numbers.
 #[inline(always)]
 const fn exp_neg(x: f32) -> f32 {
     exp_neg_times_2_pow_64(x) * (1.0 / TWO_POW_64)
@@ -65,99 +67,105 @@ const fn exp_neg(x: f32) -> f32 {
 
 const TWO_POW_64: f32 = (1u128 << 64) as f32;
 
-/// ln 2 in two parts. The first has so few bits that its multiples are exact.
+/// ln 2 as the sum of two floats. The first has so few significant bits that its product with an exponent is
+/// exact.
 const LN_2_PARTS: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
 
-/// [`exp_neg`] × [`TWO_POW_64`], which is never subnormal.
+/// Returns [`exp_neg`] × 2^64, which is never subnormal.
 #[inline(always)]
 const fn exp_neg_times_2_pow_64(x: f32) -> f32 {
     scaled_exp_neg(x, 64, 104.0)
 }
 
-/// e^−`x` × 2^`doublings`, which is a normal number for `x` from 0 to `end`; else 0.
+/// Returns e^−`x` × 2^`scale_log2` for 0 ≤ `x` < `limit`, and 0 if `x` is larger or NaN. `limit` must be
+/// small enough for the result to be a normal number.
 #[inline(always)]
-const fn scaled_exp_neg(x: f32, doublings: u32, end: f32) -> f32 {
-    // A sum with it has no bits for a fraction, and the integer, with the doublings, in its low bits.
-    let rounds = ((3 << 22) + doublings) as f32;
-    let rounded = rounds - x * core::f32::consts::LOG2_E;
-    let twos = rounded - rounds;
-    let r = twos * -LN_2_PARTS.0 - x - twos * LN_2_PARTS.1;
-    // Taylor's series, for |r| ≤ ln 2 / 2.
+const fn scaled_exp_neg(x: f32, scale_log2: u32, limit: f32) -> f32 {
+    // Adding this bias rounds to an integer, and leaves that integer plus `scale_log2` in the low bits.
+    let rounding_bias = ((3 << 22) + scale_log2) as f32;
+    let rounded = rounding_bias - x * core::f32::consts::LOG2_E;
+    let exponent = rounded - rounding_bias;
+    let r = exponent * -LN_2_PARTS.0 - x - exponent * LN_2_PARTS.1;
+    // The Taylor series of e^r, for |r| ≤ ln 2 / 2.
     let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
     let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
-    // Without a branch a thread works on several logits at once.
-    let power = series.to_bits().wrapping_add(rounded.to_bits() << 23);
-    f32::from_bits(if x < end { power } else { 0 })
+    // There is no early return, because code without branches lets a thread overlap the work on several
+    // logits.
+    let result_bits = series.to_bits().wrapping_add(rounded.to_bits() << 23);
+    f32::from_bits(if x < limit { result_bits } else { 0 })
 }
 
-/// The term of `logit` in a softmax whose largest logit is `best`: from 0 to 1. Logits of +∞ share all
-/// probability.
+/// Returns e^(`logit` − `best`), the unnormalised term of a softmax whose largest logit is `best`. The result
+/// is between 0 and 1. If some logits are +∞, they share all of the probability.
 #[must_use]
 #[inline(always)]
 pub const fn softmax_term(logit: f32, best: f32) -> f32 {
     if logit == f32::INFINITY { 1.0 } else { exp_neg(best - logit) }
 }
 
-/// 1 / (1 + e^−`logit`), and 0 for a NaN.
+/// Returns 1 / (1 + e^−`logit`), or 0 if `logit` is NaN.
 #[must_use]
 #[inline(always)]
 pub const fn sigmoid(logit: f32) -> f32 {
-    let small = exp_neg_times_2_pow_64(logit.abs());
-    (if logit >= 0.0 { TWO_POW_64 } else { small }) / (TWO_POW_64 + small)
+    let scaled_exp = exp_neg_times_2_pow_64(logit.abs());
+    (if logit >= 0.0 { TWO_POW_64 } else { scaled_exp }) / (TWO_POW_64 + scaled_exp)
 }
 
-/// ln(1 + `x`) for `x` from 0 to 1, by the series of 2 artanh(`x` / (2 + `x`)).
+/// Returns ln(1 + `x`) for `x` between 0 and 1, using the series of 2 artanh(`x` / (2 + `x`)).
 #[inline(always)]
 const fn ln_1p_series(x: f32) -> f32 {
-    let twice = x / (1.0 + 0.5 * x);
-    let s = 0.25 * twice * twice;
+    let twice_ratio = x / (1.0 + 0.5 * x);
+    let s = 0.25 * twice_ratio * twice_ratio;
     let tail = 1.0 / 7.0 + s * (1.0 / 9.0 + s * (1.0 / 11.0 + s * (1.0 / 13.0)));
-    twice + twice * s * (1.0 / 3.0 + s * (1.0 / 5.0 + s * tail))
+    twice_ratio + twice_ratio * s * (1.0 / 3.0 + s * (1.0 / 5.0 + s * tail))
 }
 
-/// ln `x` for a finite `x` ≥ 1.
+/// Returns ln `x` for a finite `x` ≥ 1.
 #[must_use]
 #[inline(always)]
 pub const fn ln(x: f32) -> f32 {
-    let (twos, fraction) = exponent_and_fraction(x);
-    twos * core::f32::consts::LN_2 + ln_1p_series(fraction)
+    let (exponent, fraction) = exponent_and_fraction(x);
+    exponent * core::f32::consts::LN_2 + ln_1p_series(fraction)
 }
 
-/// [`ln`] as the sum of two floats, which is within 2e-7 however large it is.
+/// Returns [`ln`] as the sum of two floats. The absolute error is at most 2e-7, however large the result is.
 #[must_use]
 #[inline(always)]
 pub const fn ln_as_two_floats(x: f32) -> [f32; 2] {
-    let (twos, fraction) = exponent_and_fraction(x);
-    [twos * LN_2_PARTS.0, twos * LN_2_PARTS.1 + ln_1p_series(fraction)]
+    let (exponent, fraction) = exponent_and_fraction(x);
+    [exponent * LN_2_PARTS.0, exponent * LN_2_PARTS.1 + ln_1p_series(fraction)]
 }
 
-/// ln(1 + `x`) for a finite `x` ≥ 0.
+/// Returns ln(1 + `x`) for a finite `x` ≥ 0.
 #[must_use]
 #[inline(always)]
 pub const fn ln_of_one_plus(x: f32) -> f32 {
-    let (twos, fraction) = exponent_and_fraction(1.0 + x);
-    twos * core::f32::consts::LN_2 + ln_1p_series(if twos == 0.0 { x } else { fraction })
+    let (exponent, fraction) = exponent_and_fraction(1.0 + x);
+    exponent * core::f32::consts::LN_2 + ln_1p_series(if exponent == 0.0 { x } else { fraction })
 }
 
-/// A normal number above 0 as 2^`twos` × (1 + `fraction`).
+/// Splits a positive normal number into `(exponent, fraction)`, such that `x` = 2^exponent × (1 + fraction).
 #[inline(always)]
 const fn exponent_and_fraction(x: f32) -> (f32, f32) {
-    let (twos, fraction) = ((x.to_bits() >> 23) as i32 - 127, x.to_bits() & 0x7f_ffff);
-    (twos as f32, f32::from_bits(1f32.to_bits() | fraction) - 1.0)
+    let (exponent, fraction) = ((x.to_bits() >> 23) as i32 - 127, x.to_bits() & 0x7f_ffff);
+    (exponent as f32, f32::from_bits(1f32.to_bits() | fraction) - 1.0)
 }
 
-/// √ln(1 + e^`logit`), and 0 for a NaN.
+/// Returns √ln(1 + e^`logit`), or 0 if `logit` is NaN.
 #[must_use]
 #[inline(always)]
 pub const fn sqrt_softplus(logit: f32) -> f32 {
-    // In the tail the root is e^(logit / 2), which an `f32` holds twice as far as the softplus.
-    let small = exp_neg(if logit < EXPONENTIAL_TAIL_LOGIT { -0.5 * logit } else { logit.abs() });
-    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p_series(small);
-    // Half the exponent, negated, gives 1 / √x to four bits. Each step of Newton's method doubles them.
-    let (half, mut inverse) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
-    inverse *= 1.5 - half * inverse * inverse;
-    inverse *= 1.5 - half * inverse * inverse;
-    let root = x * inverse;
-    let root = if x == f32::INFINITY { x } else { root + root * (0.5 - half * inverse * inverse) };
-    if logit < EXPONENTIAL_TAIL_LOGIT { small } else { root }
+    // For very negative logits the result is e^(logit / 2). It is computed directly, because it stays within
+    // the range of `f32` for logits twice as large as the softplus does.
+    let exponential = exp_neg(if logit < EXPONENTIAL_TAIL_LOGIT { -0.5 * logit } else { logit.abs() });
+    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p_series(exponential);
+    // The fast inverse square root: halving and negating the exponent gives 1 / √x to four bits, and each
+    // step of Newton's method doubles the number of correct bits.
+    let (half_x, mut inverse_root) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
+    inverse_root *= 1.5 - half_x * inverse_root * inverse_root;
+    inverse_root *= 1.5 - half_x * inverse_root * inverse_root;
+    let root = x * inverse_root;
+    let root =
+        if x == f32::INFINITY { x } else { root + root * (0.5 - half_x * inverse_root * inverse_root) };
+    if logit < EXPONENTIAL_TAIL_LOGIT { exponential } else { root }
 }

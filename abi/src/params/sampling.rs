@@ -1,22 +1,23 @@
-//! The parameters and the shared memory of the kernels that draw and filter.
+//! The parameters and the shared-memory layout of the kernels that sample tokens, filter logits and compute
+//! log-probabilities.
 
 use super::{ScalarSource, TableRows};
 use crate::arch::MAX_CLUSTER_WIDTH;
 
-/// Where a kernel finds a parameter of a row.
+/// A per-row argument such as the temperature: either one immediate value, or values in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct RowParameter {
-    /// Device address of the first row's; 0 if `immediate_bits` holds that of all rows.
+    /// Device address of the first row's value, or 0 if all rows use `immediate_bits`.
     pub address: u64,
-    /// Bytes from a row's to the next; 0 if they share one.
+    /// The distance in bytes between the values of consecutive rows, or 0 if all rows share one value.
     pub stride_bytes: u64,
-    /// The bits of a number that the host knows.
+    /// The bits of the value for all rows. Used only if `address` is 0.
     pub immediate_bits: u64,
 }
 
 impl RowParameter {
-    /// The `f32` of all rows, if the host knows it.
+    /// Returns the value as an `f32` if it is an immediate, and `None` if it is in device memory.
     #[must_use]
     #[inline(always)]
     pub const fn immediate_f32(self) -> Option<f32> {
@@ -24,219 +25,238 @@ impl RowParameter {
     }
 }
 
-/// The caller's logits, for the kernels that read whole rows.
+/// Describes the caller's logits and their mask, for the kernels that read whole rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct LogitRows {
-    /// Device address of their buffer.
+    /// Device address of the buffer of logits.
     pub address: u64,
-    /// Its elements.
+    /// The length of the buffer, in elements.
     pub buffer_len: u64,
-    /// Elements from a row to the next.
+    /// The distance between consecutive rows, in elements.
     pub pitch: u64,
-    /// Elements from a logit to the next.
+    /// The distance between consecutive logits of a row, in elements.
     pub stride: u64,
-    /// The logit with which each row begins: 0, or a number of each row in device memory.
+    /// The column at which each row starts: either 0, or a per-row value in device memory.
     pub row_starts: ScalarSource,
-    /// Device address of the mask, whose rows cover the logits; 0 without one.
+    /// Device address of the packed bitmask, or 0 if there is none. Each mask row has a bit for every logit
+    /// of a row.
     pub mask: u64,
-    /// Its rows.
+    /// The layout of the mask's rows, and which mask row each row of logits uses.
     pub mask_rows: TableRows,
-    /// The logits of a row.
+    /// The number of logits in each row.
     pub row_length: u64,
 }
 
-/// Parameters of the kernels of the family `draw`.
+/// The parameters of the kernels that sample a token from each row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SamplingParams {
-    /// Device address of the candidates' logits: `pitch` for each row, the largest first. A draw from
-    /// unsorted tokens has none.
+    /// Device address of the sorted candidates' logits: `pitch` logits per row, the largest first. The
+    /// kernels that sample from whole rows do not use it.
     pub candidate_logits: u64,
-    /// Device address of their columns, as many `i32`.
+    /// Device address of the sorted candidates' columns: `pitch` `i32` values per row.
     pub candidate_columns: u64,
-    /// Device address of the ids of all columns, an `i64` for each; 0 if they are the columns' numbers. Of
-    /// the kernels for whole rows, only those whose names end in `_ids` take them.
+    /// Device address of the token ids, one `i64` per column, or 0 if each token's id is its column. Among
+    /// the kernels for whole rows, only those whose names end in `_ids` read the ids.
     pub ids: u64,
-    /// Elements from the ids of a row to the next one's.
+    /// The distance between the ids of consecutive rows, in elements.
     pub id_pitch: u64,
-    /// Device address of the drawn tokens, an `i32` for each row.
+    /// Device address of the output for the sampled tokens: one `i32` per row.
     pub tokens: u64,
-    /// Device address of the surviving tokens, `pitch` `i32` for each row; 0 if they are not wanted.
+    /// Device address of the output for the surviving tokens: `pitch` `i32` values per row. It is 0 if the
+    /// survivors are not requested.
     pub survivors: u64,
-    /// Device address of their probabilities, as many `f32`.
+    /// Device address of the output for the survivors' probabilities: `pitch` `f32` values per row.
     pub probabilities: u64,
-    /// Device address of the drawn tokens' log-probabilities, an `f32` for each row; 0 if they are not
-    /// wanted.
+    /// Device address of the output for the sampled tokens' log-probabilities: one `f32` per row. It is 0 if
+    /// they are not requested.
     pub log_probabilities: u64,
-    /// Whole rows.
+    /// The complete, unsorted rows of logits.
     pub logit_rows: LogitRows,
-    /// The [candidates](crate::sampling::SamplingRule::candidate_columns) of a row.
+    /// Each row's [top-k](crate::sampling::SamplingRule::effective_top_k).
     pub k: ScalarSource,
-    /// A `u64`.
+    /// Each row's random seed, a `u64`.
     pub seed: RowParameter,
-    /// A `u64`.
+    /// Each row's position, such as the decoding step, as a `u64`. The seed and the position together
+    /// determine the row's random numbers.
     pub position: RowParameter,
-    /// An `f32`.
+    /// Each row's temperature, an `f32`.
     pub temperature: RowParameter,
-    /// An `f32`.
+    /// Each row's min-p, an `f32`.
     pub min_p: RowParameter,
-    /// An `f32`.
+    /// Each row's top-p, an `f32`.
     pub top_p: RowParameter,
     /// The upper bound of `k`.
     pub max_k: u32,
-    /// The distance between the rows of the candidates and of the survivors.
+    /// The distance in elements between consecutive rows of the candidates, and of the survivors.
     pub pitch: u32,
-    /// Threads of a block: a multiple of 32.
+    /// The block size of the kernel that samples from sorted candidates. It is a multiple of 32.
     pub threads: u32,
-    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
+    /// 1 if 16-bit logits are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
-    /// Whether top-p is a share of the whole vocabulary, 0 or 1. A draw from sorted candidates then has
-    /// [`MAX_THREADS`](Self::MAX_THREADS) threads.
+    /// 1 if top-p is a fraction of the whole vocabulary's weight, and otherwise 0. If it is 1, the kernel
+    /// that samples from sorted candidates must have [`MAX_THREADS`](Self::MAX_THREADS) threads per block.
     pub is_top_p_over_vocabulary: u64,
-    /// What is added to each id.
+    /// An offset that is added to each token's id.
     pub first_id: u32,
-    /// What is written in place of the log-probability.
+    /// Which logit, if any, the kernel writes to `log_probabilities` instead of a log-probability.
     pub passed_logit: PassedLogit,
 }
 
-/// What a draw writes in place of its token's log-probability, for a [log-softmax](LogSoftmaxParams) of
-/// the whole row that follows it.
+/// The logit that a sampling kernel passes to the [log-softmax kernel](LogSoftmaxParams) that follows it. The
+/// logit is stored in the row's log-probability output, which the log-softmax kernel then overwrites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum PassedLogit {
-    /// No log-softmax follows a draw.
+    /// No logit is passed. Either no log-softmax follows the sampling kernel, or the log-softmax follows a
+    /// selection instead.
     None,
-    /// The row's largest logit, which saves the log-softmax a pass.
+    /// The row's largest logit, which saves the log-softmax kernel a pass over the row.
     Best,
-    /// The drawn token's logit. It serves if a mask may have hidden the largest from the draw, or if the
-    /// token is an id, by which its logit cannot be found.
+    /// The sampled token's logit. It is passed if a mask may have hidden the largest logit from the sampling
+    /// kernel, or if the token is an id, from which the log-softmax kernel could not look up the logit.
     Sampled,
 }
 
 impl SamplingParams {
-    /// The most threads, and those of a block that reads a whole row: one for each bucket of its histograms.
+    /// The maximum block size. A block that reads a whole row has exactly this many threads, one for each
+    /// bucket of its histograms.
     pub const MAX_THREADS: u32 = 1024;
-    /// The reductions for which a kernel has scratch memory.
+    /// The number of shared-memory slots for reductions. Each reduction uses one slot as scratch space.
     pub const REDUCTION_SLOTS: u32 = 6;
-    /// That of one of them: four `u64` of each warp.
+    /// The size of one reduction slot: four `u64` values for each of 32 warps.
     pub const REDUCTION_SLOT_BYTES: u32 = 4 * 8 * 32;
-    /// That of all, at the front of the dynamic shared memory.
+    /// The total size of the reduction slots, which are at the start of dynamic shared memory.
     pub const REDUCTION_BYTES: u32 = Self::REDUCTION_SLOTS * Self::REDUCTION_SLOT_BYTES;
 }
 
-/// Parameters of the kernels that filter logits. [`CutoffSearchLayout`] has their launch.
+/// The parameters of the kernels that filter logits. [`CutoffSearchLayout`] describes how the kernel for long
+/// rows is launched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FilterParams {
-    /// The logits.
+    /// The input logits.
     pub logit_rows: LogitRows,
-    /// Device address of the filtered rows. They are the logits themselves, or share no byte with them.
+    /// Device address of the filtered rows. The output is either the input itself, or does not overlap it.
     pub out: u64,
-    /// Elements from one of them to the next.
+    /// The distance between consecutive output rows, in elements.
     pub out_pitch: u64,
-    /// The [candidates](crate::sampling::SamplingRule::candidate_columns) of a row.
+    /// Each row's [top-k](crate::sampling::SamplingRule::effective_top_k).
     pub k: ScalarSource,
-    /// Temperature, min-p and top-p.
+    /// Each row's temperature, min-p and top-p, in that order. Each is an `f32`.
     pub float_parameters: [RowParameter; 3],
     /// The upper bound of `k`.
     pub max_k: u32,
-    /// See [`FilterRule`](crate::sampling::FilterRule): 0 or 1.
+    /// 1 if top-k also keeps all tokens that tie with the k-th token, and otherwise 0.
     pub keeps_ties: u32,
-    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
+    /// 1 if 16-bit logits are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
-    /// The bits of −∞.
+    /// The bits of −∞ in the logits' type. The kernel writes them for each removed token.
     pub neg_infinity_bits: u32,
-    /// Whether top-p is a share of the whole vocabulary, 0 or 1.
+    /// 1 if top-p is a fraction of the whole vocabulary's weight, and otherwise 0.
     pub is_top_p_over_vocabulary: u64,
 }
 
-/// Parameters of the kernels that write log-probabilities behind a selection or a draw.
+/// The parameters of the kernels that compute log-probabilities after a selection or a sampling kernel.
 ///
-/// That for long rows is launched with [`SHARED_BYTES`](Self::SHARED_BYTES), and a block or a cluster of
-/// [`SamplingParams::MAX_THREADS`] for each row.
+/// The kernel for long rows is launched with one block or one cluster per row. Each block has
+/// [`SamplingParams::MAX_THREADS`] threads and [`SHARED_BYTES`](Self::SHARED_BYTES) of dynamic shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct LogSoftmaxParams {
-    /// The logits.
+    /// The input logits.
     pub logit_rows: LogitRows,
-    /// As [`SamplingParams::ids`]. They only say which places are empty.
+    /// Device address of the [token ids](SamplingParams::ids), or 0 if there are none. They are used only to
+    /// exclude the columns whose id is −1.
     pub ids: u64,
-    /// Elements from the ids of a row to the next one's.
+    /// The distance between the ids of consecutive rows, in elements.
     pub id_pitch: u64,
-    /// An `f32`.
+    /// Each row's temperature, an `f32`.
     pub temperature: RowParameter,
-    /// Device address of `k` tokens for each row. Those whose logit is impossible become −1.
+    /// Device address of the tokens that the previous kernel wrote, `k` per row. A token whose logit is −∞ or
+    /// NaN is overwritten with −1.
     pub tokens: u64,
-    /// Device address of their log-probabilities, as many `f32`.
+    /// Device address of the output for the tokens' log-probabilities: `k` `f32` values per row.
     pub log_probabilities: u64,
-    /// Device address of an `f32` for each row; 0 if the log-sum-exps are not wanted.
+    /// Device address of the output for the log-sum-exps: one `f32` per row. It is 0 if they are not
+    /// requested.
     pub log_sum_exps: u64,
-    /// The tokens of a row. It is 1 behind a draw.
+    /// The number of tokens per row. It is 1 after a sampling kernel.
     pub k: u32,
-    /// The 32-bit words of a token, 1 or 2.
+    /// The size of a token in 32-bit words: 1 or 2.
     pub words_per_token: u32,
-    /// What has been added to each token's column.
+    /// The offset that the previous kernel added to each token's column.
     pub first_id: u32,
-    /// What a draw has left in `log_probabilities`. Otherwise the tokens are sorted, the best first.
+    /// Which logit a sampling kernel has left in `log_probabilities`. If it is `None`, each row's tokens are
+    /// sorted, the best first.
     pub passed_logit: PassedLogit,
-    /// Whether logits of 16 bits are `bf16` and not `f16`, 0 or 1.
+    /// 1 if 16-bit logits are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
-    /// Zero.
+    /// Padding, always 0.
     pub reserved: u32,
 }
 
 impl LogSoftmaxParams {
-    /// The dynamic shared memory of a block: its reductions, and the exchanges within its cluster.
+    /// The dynamic shared memory of a block: the reduction slots, and the buffers through which the blocks of
+    /// a cluster exchange their results.
     pub const SHARED_BYTES: u32 = CutoffSearchLayout::HISTOGRAMS_OFFSET;
 }
 
-/// The dynamic shared memory of the kernels that search whole rows, in bytes from its front.
+/// The layout of the dynamic shared memory in the kernels that search whole rows for the top-k and top-p
+/// cutoffs. All offsets are in bytes.
 ///
-/// They are launched with [`BYTES`](Self::BYTES) of it, and a block of [`SamplingParams::MAX_THREADS`] threads for
-/// each row. Those of the modules `draw_cluster_*` may have a cluster of any width instead.
+/// These kernels are launched with [`BYTES`](Self::BYTES) of dynamic shared memory, and one block of
+/// [`SamplingParams::MAX_THREADS`] threads per row. The kernels in the modules `draw_cluster_*` may instead
+/// have a cluster of such blocks per row, of any width.
 #[derive(Clone, Copy, Debug)]
 pub struct CutoffSearchLayout;
 
 impl CutoffSearchLayout {
-    /// The most [places](crate::sampling::SamplingRule::place) that the list holds. A bucket of 150,000 normal logits has up to
-    /// half of that.
+    /// The maximum number of [sort keys](crate::sampling::SamplingRule::sort_key) in the list, into which the
+    /// search gathers one histogram bucket. With 150,000 normally distributed logits, a bucket fills at most
+    /// half of the list.
     pub const LIST_CAPACITY: u32 = 3072;
-    /// The most tokens that are compared with each other.
+    /// The maximum number of *finalists*: the last remaining tokens, which are compared with each other
+    /// directly.
     pub const MAX_FINALISTS: u32 = 32;
-    /// Twelve `u64`: a limit, and how far its search has come.
+    /// The size of the search state, which holds the current limit and the search's progress in twelve `u64`.
     pub const STATE_BYTES: u32 = 12 * 8;
-    /// Four `u64` of each block.
+    /// The size of one buffer for a reduction across a cluster: four `u64` values per block.
     pub const EXCHANGE_BYTES: u32 = 4 * 8 * MAX_CLUSTER_WIDTH;
-    /// Four words for each bucket, and for each run of 32 buckets.
+    /// The size of one histogram: four 32-bit words for each bucket, and four for the sums of each run of 32
+    /// buckets.
     pub const HISTOGRAM_BYTES: u32 = 16 * (SamplingParams::MAX_THREADS + SamplingParams::MAX_THREADS / 32);
 
-    /// For each [slot](SamplingParams::REDUCTION_SLOTS) an exchange between the blocks of a cluster.
+    /// The offset of the buffers for reductions across a cluster, one for each
+    /// [reduction slot](SamplingParams::REDUCTION_SLOTS).
     pub const EXCHANGES_OFFSET: u32 = SamplingParams::REDUCTION_BYTES;
-    /// Two histograms.
+    /// The offset of the two histograms.
     pub const HISTOGRAMS_OFFSET: u32 =
         Self::EXCHANGES_OFFSET + SamplingParams::REDUCTION_SLOTS * Self::EXCHANGE_BYTES;
-    /// The list.
+    /// The offset of the list of [`LIST_CAPACITY`](Self::LIST_CAPACITY) sort keys.
     pub const LIST_OFFSET: u32 = Self::HISTOGRAMS_OFFSET + 2 * Self::HISTOGRAM_BYTES;
-    /// Two `u64` for each finalist.
+    /// The offset of the finalists. Each has two `u64` values: its sort key and its fixed-point weight.
     pub const FINALISTS_OFFSET: u32 = Self::LIST_OFFSET + 8 * Self::LIST_CAPACITY;
-    /// The target.
+    /// The offset of the [search state](Self::STATE_BYTES).
     pub const STATE_OFFSET: u32 = Self::FINALISTS_OFFSET + 16 * Self::MAX_FINALISTS;
-    /// The units of the tokens that are left and of the vocabulary, two `u64` each.
+    /// The offset of the total weights of the survivors and of the vocabulary, two `u64` values each.
     pub const TOTALS_OFFSET: u32 = Self::STATE_OFFSET + Self::STATE_BYTES;
-    /// Temperature, least exponent, top-p and `k`, a word each.
+    /// The offset of the row's temperature, minimum exponent, top-p and `k`, one 32-bit word each.
     pub const PARAMETERS_OFFSET: u32 = Self::TOTALS_OFFSET + 4 * 8;
-    /// The four words of the key of the [race](crate::sampling::Race).
+    /// The offset of the four 32-bit words of the [race's key](crate::sampling::ExponentialRace::key).
     pub const RACE_KEY_OFFSET: u32 = Self::PARAMETERS_OFFSET + 4 * 4;
-    /// Five words of each thread: what its first pass has learnt about the race.
+    /// The offset of five 32-bit words per thread. Four describe the thread's *favourite*, its token with the
+    /// highest score upper bound. The fifth is the thread's largest logit.
     pub const FAVORITES_OFFSET: u32 = Self::RACE_KEY_OFFSET + 4 * 4;
-    /// For each block the length of its part of the list, a `u32`.
+    /// The offset of one `u32` per block of the cluster: the number of sort keys that the block has pushed to
+    /// the list.
     pub const LIST_COUNTS_OFFSET: u32 = Self::FAVORITES_OFFSET + 5 * 4 * SamplingParams::MAX_THREADS;
-    /// The number of finalists, a `u32`.
+    /// The offset of the number of finalists, a `u32`.
     pub const FINALIST_COUNT_OFFSET: u32 = Self::LIST_COUNTS_OFFSET + 4 * MAX_CLUSTER_WIDTH;
-    /// The end.
+    /// The total size of the dynamic shared memory.
     pub const BYTES: u32 = Self::FINALIST_COUNT_OFFSET + 4;
 }
 
-// No GPU from sm_80 on allows a block less.
+// Every GPU from sm_80 on allows at least 99 KiB of shared memory per block.
 const _: () = assert!(CutoffSearchLayout::BYTES <= 99 << 10);

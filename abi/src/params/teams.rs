@@ -1,46 +1,52 @@
+//! The parameters and the launch layout of the sampling kernels for short rows.
+
 use super::{FilterParams, LogSoftmaxParams, SamplingParams};
 
-/// How the kernels for short rows of logits divide their threads. A *team* holds one row in its registers. It
-/// is a warp or a part of one, whose threads are a power of two, or a whole block of several warps.
+/// How the sampling kernels for short rows divide their threads into teams.
 ///
-/// They are launched with [`blocks`](Self::blocks) of [`block_threads`](Self::block_threads), and
-/// [`SHARED_BYTES`](Self::SHARED_BYTES) of dynamic shared memory.
+/// A *team* holds one row in its registers. It is either a power-of-two number of lanes of one warp, or a
+/// whole block of several warps.
+///
+/// The kernels are launched with [`blocks`](Self::blocks) blocks of [`block_threads`](Self::block_threads)
+/// threads each, and [`SHARED_BYTES`](Self::SHARED_BYTES) of dynamic shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TeamLayout {
-    /// The rows of the call. The last block may have more teams.
+    /// The number of rows in the call. The last block may contain teams that have no row.
     pub rows: u32,
-    /// The threads of a team.
+    /// A power of two up to 32, or a multiple of 32 up to [`MAX_THREADS`](Self::MAX_THREADS).
     pub threads_per_team: u32,
-    /// Their binary logarithm, rounded up.
+    /// The base-2 logarithm of `threads_per_team`, rounded up.
     pub threads_log2: u32,
-    /// The most logits that one of them has.
+    /// The row length divided by `threads_per_team`, rounded up.
     pub items_per_thread: u32,
 }
 
 impl TeamLayout {
-    /// The most logits that a thread holds.
+    /// The maximum number of logits that a thread holds in its registers.
     pub const MAX_ITEMS_PER_THREAD: u32 = 32;
-    /// A thread works on so many logits at once, and skips the chunks that lie behind the row.
+    /// A thread processes its logits in chunks of this size, and skips the chunks past the end of the row.
     pub const ITEMS_PER_CHUNK: u32 = 4;
-    /// The most threads of a team.
+    /// The maximum number of threads in a team.
     pub const MAX_THREADS: u32 = 256;
-    /// The threads of a block that has several teams.
+    /// The block size when a team is at most one warp, so that a block holds several teams.
     const MULTI_TEAM_BLOCK_THREADS: u32 = 128;
-    /// The most logits that a team holds.
+    /// The maximum number of logits that a team can hold.
     pub const MAX_ROW_LENGTH: u32 = Self::MAX_THREADS * Self::MAX_ITEMS_PER_THREAD;
-    /// The words of a slot, in which the warps of a team exchange up to four words each.
+    /// The size, in 32-bit words, of the shared-memory slot for one reduction over a team. Each warp writes
+    /// up to four words to the slot.
     pub const REDUCTION_SLOT_WORDS: u32 = 4 * Self::MAX_THREADS / 32;
-    /// Two slots.
+    /// The dynamic shared memory of a block: two reduction slots, which are used alternately.
     pub const SHARED_BYTES: u32 = 2 * 4 * Self::REDUCTION_SLOT_WORDS;
 
-    /// The smallest teams of at least `threads` that hold rows of this length. Neither number is above its
-    /// limit.
+    /// Returns the layout with the smallest teams that have at least `min_threads` threads and can hold a row
+    /// of `length` logits. `length` must not exceed [`MAX_ROW_LENGTH`](Self::MAX_ROW_LENGTH), and
+    /// `min_threads` must not exceed [`MAX_THREADS`](Self::MAX_THREADS).
     #[must_use]
-    pub fn new(rows: u32, length: u32, threads: u32) -> Self {
-        let least = threads.max(length.div_ceil(Self::MAX_ITEMS_PER_THREAD));
+    pub fn new(rows: u32, length: u32, min_threads: u32) -> Self {
+        let needed = min_threads.max(length.div_ceil(Self::MAX_ITEMS_PER_THREAD));
         let threads_per_team =
-            if least > 32 { least.next_multiple_of(32) } else { least.next_power_of_two() };
+            if needed > 32 { needed.next_multiple_of(32) } else { needed.next_power_of_two() };
         Self {
             rows,
             threads_per_team,
@@ -49,42 +55,42 @@ impl TeamLayout {
         }
     }
 
-    /// The threads of a block. A team of several warps has its block to itself, for the sake of its barriers.
+    /// Returns the block size. A team of several warps has a block to itself, because it uses block barriers.
     #[must_use]
     #[inline(always)]
     pub const fn block_threads(self) -> u32 {
         if self.threads_per_team > 32 { self.threads_per_team } else { Self::MULTI_TEAM_BLOCK_THREADS }
     }
 
-    /// The teams of a block.
+    /// Returns the number of teams, and so of rows, that each block handles.
     #[must_use]
     #[inline(always)]
     pub const fn teams_per_block(self) -> u32 {
         if self.threads_per_team > 32 { 1 } else { Self::MULTI_TEAM_BLOCK_THREADS >> self.threads_log2 }
     }
 
-    /// The blocks of the launch.
+    /// Returns the number of blocks to launch.
     #[must_use]
     pub const fn blocks(self) -> u32 {
         self.rows.div_ceil(self.teams_per_block())
     }
 }
 
-/// Parameters of a kernel for short rows.
+/// The parameters of a sampling kernel for short rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TeamParams<P> {
-    /// Those of the kernel that does the same for long rows.
+    /// The parameters of the corresponding kernel for long rows.
     pub base: P,
-    /// The launch.
+    /// How the launch's threads are divided into teams.
     pub layout: TeamLayout,
 }
 
-/// Those of a draw.
+/// The parameters of the kernels that sample from short rows.
 pub type TeamSamplingParams = TeamParams<SamplingParams>;
 
-/// Those of a filter.
+/// The parameters of the kernels that filter short rows.
 pub type TeamFilterParams = TeamParams<FilterParams>;
 
-/// Those of a log-softmax.
+/// The parameters of the kernels that compute log-probabilities for short rows.
 pub type TeamLogSoftmaxParams = TeamParams<LogSoftmaxParams>;

@@ -1,53 +1,59 @@
-//! Whether one token survives, without a search for the place at which the filters end.
+//! Checks whether one token survives the filters, without searching for their cutoff.
 //!
-//! A draw needs only the first of the race that survives. So the race may come first, and one pass over the
-//! row then *checks* its *leader*: it adds up the tokens before the leader, and all tokens. If the leader is
-//! removed, so is every token behind it, and those before it race again.
+//! Sampling needs only the highest-scoring token that survives. An engine can therefore run the race first,
+//! and then check the *winner* with one pass over the row. The pass sums the weights of the tokens before the
+//! winner in sort order, and the weights of all tokens. If the filters remove the winner, they also remove
+//! every token after it, so the race is repeated among the tokens before it.
 //!
-//! The pass adds *rough* weights as floats. Where their errors could decide, it has no verdict, and the
-//! engine searches. So a check never changes a token.
+//! The pass adds approximate weights as floats. If their errors could affect the outcome, the check is
+//! inconclusive, and the engine searches for the exact cutoff. A check therefore never changes which token is
+//! sampled.
 
 use super::SamplingRule;
 
-/// The filters of a row, as far as a check needs them.
+/// Checks whether the winner of a [race](super::ExponentialRace) survives top-k and top-p, from approximate
+/// sums that take one pass over the row.
 #[derive(Clone, Copy, Debug)]
 pub struct SurvivalCheck {
     best_logit: f32,
-    /// The doublings of a weight that a logit of 1 makes.
+    /// log2(e) / temperature: how much log2(weight) increases when the logit increases by 1.
     log2_weight_per_logit: f32,
-    /// The total has the tokens whose logit less the best is at least this.
+    /// A token counts in the total weight if its logit minus the best logit is at least this value.
     min_logit_difference: f32,
     top_p: f32,
     k: u32,
 }
 
-/// What the pass of a check adds up.
+/// The sums that one pass over the row computes for a [`SurvivalCheck`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ApproximateSums {
-    /// The [rough weights](SurvivalCheck::approximate_weight) of all tokens that [count](SurvivalCheck::counts_in_total).
+    /// The [approximate weight](SurvivalCheck::approximate_weight) of all tokens that
+    /// [count in the total](SurvivalCheck::counts_in_total).
     pub total_weight: f32,
-    /// Those of the tokens [before the leader](SurvivalCheck::precedes_winner).
+    /// The approximate weight of all tokens [before the winner](SurvivalCheck::precedes_winner).
     pub weight_before: f32,
-    /// The number of these, if the row [has a top-k](SurvivalCheck::has_top_k).
+    /// The number of tokens before the winner. It is needed only if the row
+    /// [has a top-k](SurvivalCheck::has_top_k).
     pub tokens_before: u32,
 }
 
-/// What a check says of a leader.
+/// The result of a [`SurvivalCheck`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckOutcome {
-    /// It is drawn.
+    /// The winner passes the filters, so it is the sampled token.
     Survives,
-    /// A filter removes it.
+    /// Top-k or top-p removes the winner.
     Removed,
-    /// Only exact sums can tell.
+    /// The sums are too close to the top-p limit, so only exact sums can decide.
     Inconclusive,
 }
 
 impl SurvivalCheck {
-    /// That of a row of this `length` with `k` candidates, which is not greedy.
+    /// Creates the check for a row of `length` tokens, of which top-k keeps `k`. The rule must not be greedy.
     ///
-    /// None if top-p is a share of what top-k leaves, which only a search can find. Also None for numbers so
-    /// extreme that a step could leave the range of `f32`.
+    /// Returns `None` if top-p is a fraction of the weight that top-k keeps, because only a search can find
+    /// that weight. Also returns `None` if the rule is outside the
+    /// [fast range](SamplingRule::is_in_fast_range).
     #[must_use]
     #[inline(always)]
     pub const fn new(
@@ -74,43 +80,46 @@ impl SurvivalCheck {
         })
     }
 
-    /// Whether a leader survives with at least this `chance`, if so many of the best tokens are `racing`. It is
-    /// no lower in a later race.
+    /// Returns whether the winner of a race among the best `racing_tokens` tokens survives with a probability
+    /// of at least `chance`. If the race has to be repeated, the probability is no lower.
     #[must_use]
     #[inline(always)]
-    pub const fn has_survival_chance(self, chance: f32, racing: u32) -> bool {
-        (self.top_p >= chance) & (self.k as f32 >= chance * racing as f32)
+    pub const fn has_survival_chance(self, chance: f32, racing_tokens: u32) -> bool {
+        (self.top_p >= chance) & (self.k as f32 >= chance * racing_tokens as f32)
     }
 
-    /// Whether the verdict depends on tokens behind the leader.
+    /// Returns whether the outcome depends on the total weight, and so on the tokens after the winner.
     #[must_use]
     #[inline(always)]
     pub const fn needs_total_weight(self) -> bool {
         self.top_p < 1.0
     }
 
-    /// Whether the verdict depends on the number of tokens before the leader.
+    /// Returns whether top-k can remove a token from a row of `length` tokens. If so, the pass must count the
+    /// tokens before the winner.
     #[must_use]
     #[inline(always)]
     pub const fn has_top_k(self, length: u32) -> bool {
         self.k < length
     }
 
-    /// Whether a token counts in the total.
+    /// Returns whether a token with this logit belongs in [`ApproximateSums::total_weight`].
     #[must_use]
     #[inline(always)]
     pub const fn counts_in_total(self, logit: f32) -> bool {
         logit - self.best_logit >= self.min_logit_difference
     }
 
-    /// The [weight](SamplingRule::weight) but for a part in 2^16, if the token [counts](Self::counts_in_total) or lies
-    /// before a leader; else any bits. `multiply_add` may round once or twice.
+    /// Returns a token's [weight](SamplingRule::weight) with a relative error of at most 2^−16.
+    ///
+    /// The result is meaningless unless the token [counts in the total](Self::counts_in_total) or precedes a
+    /// winner. `multiply_add` need not be fused.
     #[must_use]
     #[inline(always)]
     pub fn approximate_weight(self, logit: f32, multiply_add: impl Fn(f32, f32, f32) -> f32) -> f32 {
-        /// A sum with it has no bits for a fraction, and the integer in its low bits.
+        /// Adding this bias rounds to an integer, and leaves that integer in the low bits.
         const ROUNDING_BIAS: f32 = (3 << 22) as f32;
-        /// The polynomial with the least relative error from 2^x, for x from −1/2 to 1/2.
+        /// The polynomial that approximates 2^x between −1/2 and 1/2 with the smallest relative error.
         const EXP2_COEFFICIENTS: [f32; 5] =
             [0.999_999_3, 0.693_121_8, 0.240_247_44, 0.055_917_867, 0.009_570_104];
         let difference = logit - self.best_logit;
@@ -125,51 +134,59 @@ impl SurvivalCheck {
         f32::from_bits(power.to_bits().wrapping_add(rounded.to_bits() << 23))
     }
 
-    /// Whether a token has an earlier [place](SamplingRule::place) than the `leader`. No NaN has.
+    /// Returns whether a token's [sort key](SamplingRule::sort_key) is smaller than `winner_key`. A token
+    /// whose logit is NaN never precedes the winner.
     #[must_use]
     #[inline(always)]
-    pub const fn precedes_winner(logit: f32, token: u32, leader: u64) -> bool {
-        let of_leader = SamplingRule::logit_from_sort_key(leader);
-        (logit > of_leader) | (logit == of_leader) & (token < leader as u32)
+    pub const fn precedes_winner(logit: f32, token: u32, winner_key: u64) -> bool {
+        let winner_logit = SamplingRule::logit_from_sort_key(winner_key);
+        (logit > winner_logit) | (logit == winner_logit) & (token < winner_key as u32)
     }
 
-    /// The same for a run of tokens that ends with the token `last`, by one comparison for each: those from this
-    /// logit on are before the leader. If the run has tokens on both sides of it, so are its ties on the first.
+    /// Returns a threshold that replaces [`precedes_winner`](Self::precedes_winner) with a single comparison,
+    /// for a run of tokens that ends at `last_token`. A token of the run precedes the winner if its logit is
+    /// at least the threshold.
+    ///
+    /// If the run has tokens on both sides of the winner, the comparison misses the ties that have a lower
+    /// index than the winner. The caller must handle those ties separately.
     #[must_use]
     #[inline(always)]
-    pub const fn min_logit_before_winner(last: u32, leader: u64) -> f32 {
-        SamplingRule::logit_from_sort_key(if last < leader as u32 {
-            leader
+    pub const fn min_logit_before_winner(last_token: u32, winner_key: u64) -> f32 {
+        SamplingRule::logit_from_sort_key(if last_token < winner_key as u32 {
+            winner_key
         } else {
-            leader.wrapping_sub(1 << 32)
+            winner_key.wrapping_sub(1 << 32)
         })
     }
 
-    /// The verdict on a leader that [may win](SamplingRule::may_win). No weight has passed more than so many
-    /// `additions` on its way into the sums, and these are at most 2^21.
+    /// Decides whether the winner survives. The winner must satisfy [`SamplingRule::may_win`]. `additions` is
+    /// the maximum number of rounded additions that any one weight has gone through, and must be at most
+    /// 2^21.
     ///
     /// # The margin
     ///
-    /// In parts of 2^24, which is one rounding, a rough weight differs from the rule's by less than 256:
+    /// The errors below are relative, in units of 2^−24, which is the error of one rounding. An approximate
+    /// weight differs from the exact [weight](SamplingRule::weight) by less than 256 units:
     ///
-    /// * Both begin with the same difference of logits. The rule rounds its exponent once, and a check three
-    ///   times. No exponent below −43 counts, so that makes 4 × 43.
-    /// * The polynomial is off by less than 64, and the rule's exponential by less than 4.
+    /// * Both start from the same difference of logits. The exact weight rounds its exponent once, and the
+    ///   approximate weight rounds it three times. No exponent below −43 counts, so this adds 4 × 43 units.
+    /// * The polynomial is off by less than 64 units, and the exact weight's `exp` by less than 4.
     ///
-    /// All weights are positive, so a sum is off by no more than they are, and by one part for each addition.
-    /// The lighter tokens and the rounding to units lose less than 2^−30 of the best token's weight, which
-    /// each sum has unless it is empty. So the ratio of two sums is off by less than 2 × (256 + `additions`),
-    /// and the [nucleus](SamplingRule::nucleus) lies 8 below top-p. The margin is twice the former.
+    /// All weights are positive, so a sum has at most the error of its terms, plus one unit per addition.
+    /// Omitting the lightest tokens and rounding to fixed point lose less than 2^−30 of the best token's
+    /// weight, which is part of every sum that is not empty. The ratio of two sums is therefore off by less
+    /// than 2 × (256 + `additions`) units. The margin is twice that, which also covers the 8 units by which
+    /// the [top-p limit](SamplingRule::top_p_limit) is below top-p.
     #[must_use]
     #[inline(always)]
     pub const fn outcome(self, sums: ApproximateSums, additions: u32) -> CheckOutcome {
-        let with_margin = 1.0 + (256 + additions) as f32 * (4.0 / (1 << 24) as f32);
+        let margin_factor = 1.0 + (256 + additions) as f32 * (4.0 / (1 << 24) as f32);
         let limit = self.top_p * sums.total_weight;
         if sums.tokens_before >= self.k {
             CheckOutcome::Removed
-        } else if !self.needs_total_weight() || sums.weight_before * with_margin <= limit {
+        } else if !self.needs_total_weight() || sums.weight_before * margin_factor <= limit {
             CheckOutcome::Survives
-        } else if sums.weight_before > limit * with_margin {
+        } else if sums.weight_before > limit * margin_factor {
             CheckOutcome::Removed
         } else {
             CheckOutcome::Inconclusive
@@ -177,16 +194,18 @@ impl SurvivalCheck {
     }
 }
 
-/// The least difference from the best logit that min-p [admits](SamplingRule::admits). It must be exact, since
-/// many tokens may have it. The product is within two steps of it.
+/// Returns the smallest value of (logit − best logit) that [passes min-p](SamplingRule::passes_min_p).
+///
+/// The result must be exact, because many tokens may have exactly this difference. It is within two ulps of
+/// `min_exponent` × `temperature`, so the function tests the floats around that product.
 #[inline(always)]
 const fn min_difference_passing_min_p(SamplingRule { temperature, min_exponent, .. }: SamplingRule) -> f32 {
-    // The numbers are negative, so fewer bits are a higher one.
-    let product = (min_exponent * temperature).to_bits();
-    let (mut refused, mut step) = (0, 0);
+    // The floats are negative, so a smaller bit pattern is a larger value.
+    let product_bits = (min_exponent * temperature).to_bits();
+    let (mut failing_count, mut step) = (0, 0);
     while step < 4 {
-        refused += (f32::from_bits(product + 2 - step) / temperature < min_exponent) as u32;
+        failing_count += (f32::from_bits(product_bits + 2 - step) / temperature < min_exponent) as u32;
         step += 1;
     }
-    f32::from_bits(product + 2 - refused)
+    f32::from_bits(product_bits + 2 - failing_count)
 }

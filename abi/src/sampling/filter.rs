@@ -1,23 +1,25 @@
-//! The filters on their own, without a draw.
+//! The rule for applying top-k, top-p and min-p to a row without sampling a token.
 
 use super::{CutoffFinder, CutoffLimit, SamplingRule, TokenSums, WideSum};
 
-/// Which tokens of a row a filter leaves: those that min-p leaves, up to a last [place](SamplingRule::place).
+/// Decides which tokens of a row survive the filters. A token survives if it passes min-p, and its
+/// [sort key](SamplingRule::sort_key) is at most the row's *cutoff*, which top-k and top-p determine.
 #[derive(Clone, Copy, Debug)]
 pub struct FilterRule {
-    /// The weights, min-p and top-p.
+    /// The row's best logit, temperature, min-p and top-p.
     pub sampling: SamplingRule,
-    /// The number of candidates.
+    /// The number of tokens that top-k keeps, not counting extra ties.
     pub k: u32,
-    /// Whether the tokens that tie with the k-th are candidates, too.
+    /// Whether top-k also keeps all tokens that tie with the k-th token.
     pub keeps_ties: bool,
 }
 
 impl FilterRule {
-    /// A place before that of every token.
+    /// A cutoff that is smaller than every token's sort key, so that no token survives.
     pub const REJECT_ALL_CUTOFF: u64 = 0;
 
-    /// That of a row whose `k` is as given.
+    /// Creates the rule for a row from the caller's `k`, which may be
+    /// [out of range](SamplingRule::effective_top_k). A greedy row keeps only its best token.
     #[must_use]
     #[inline(always)]
     pub const fn new(sampling: SamplingRule, k: i64, max_k: u32, keeps_ties: bool) -> Self {
@@ -29,7 +31,8 @@ impl FilterRule {
         }
     }
 
-    /// The last place, if it takes no search among the `length` tokens.
+    /// Returns the cutoff of a row of `length` tokens if no search is needed, because top-k and top-p keep
+    /// either no token or all tokens.
     #[must_use]
     #[inline(always)]
     pub const fn trivial_cutoff(self, length: u32) -> Option<u64> {
@@ -40,50 +43,56 @@ impl FilterRule {
         }
     }
 
-    /// The place behind all tokens that tie with the one at `place`.
+    /// Extends a cutoff to include all tokens that have the same logit as the token with this `sort_key`.
     #[must_use]
     #[inline(always)]
-    pub const fn cutoff_including_ties(place: u64) -> u64 {
-        place | u32::MAX as u64
+    pub const fn cutoff_including_ties(sort_key: u64) -> u64 {
+        sort_key | u32::MAX as u64
     }
 
-    /// The last place among tokens that are not sorted. `all` are the sums of the possible ones, or of more
-    /// than `k` of the best.
+    /// Finds the cutoff of an unsorted row, with one search by `finder` for top-k and one for top-p.
     ///
-    /// `vocabulary` and `selections` are those of [`SamplingRule::survivors`]. `count_ties_after` counts the
-    /// tokens behind a place that have its logit, and gives 0 without a place.
+    /// * `row_sums` covers all tokens above −∞, or else more than `k` of the best tokens.
+    /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
+    /// * `count_ties_after` takes a token's sort key, and counts the later tokens with the same logit. It
+    ///   must return 0 for `None`.
     #[inline(always)]
     pub fn find_cutoff(
         self,
-        (all, vocabulary): (TokenSums, Option<WideSum>),
-        mut selections: impl CutoffFinder,
-        ties_behind: impl FnOnce(Option<u64>) -> u32,
+        (row_sums, vocabulary_weight): (TokenSums, Option<WideSum>),
+        mut finder: impl CutoffFinder,
+        count_ties_after: impl FnOnce(Option<u64>) -> u32,
     ) -> u64 {
-        let (mut last, mut total, has_top_p) = (u64::MAX, all.fixed_weight, self.sampling.top_p < 1.0);
-        let found = selections
-            .find(CutoffLimit::from_token_count(self.k.saturating_sub(1)), self.k < all.token_count);
-        let ties = ties_behind(found.filter(|_| self.keeps_ties && has_top_p).map(|(kth, _)| kth));
-        if let Some((kth, before)) = found {
-            total = before.plus(WideSum::from_u64(self.fixed_weight_at(kth)).times(1 + ties));
-            last = if self.keeps_ties { Self::cutoff_including_ties(kth) } else { kth };
+        let (mut cutoff, mut kept_weight, has_top_p) =
+            (u64::MAX, row_sums.fixed_weight, self.sampling.top_p < 1.0);
+        let top_k_result = finder
+            .find(CutoffLimit::from_token_count(self.k.saturating_sub(1)), self.k < row_sums.token_count);
+        let ties = count_ties_after(
+            top_k_result.filter(|_| self.keeps_ties && has_top_p).map(|(kth_key, _)| kth_key),
+        );
+        if let Some((kth_key, weight_before)) = top_k_result {
+            kept_weight =
+                weight_before.plus(WideSum::from_u64(self.fixed_weight_at(kth_key)).times(1 + ties));
+            cutoff = if self.keeps_ties { Self::cutoff_including_ties(kth_key) } else { kth_key };
         }
-        let nucleus = self.sampling.top_p_limit(vocabulary.unwrap_or(total));
-        selections
-            .find_sort_key(CutoffLimit::from_fixed_weight(nucleus), total.exceeds(nucleus))
-            .unwrap_or(last)
+        let top_p_limit = self.sampling.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
+        finder
+            .find_sort_key(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
+            .unwrap_or(cutoff)
     }
 
-    /// The [units](SamplingRule::fixed_weight_after_min_p) of the token at `place`.
+    /// Returns the [fixed-point weight](SamplingRule::fixed_weight_after_min_p) of the token with this
+    /// `sort_key`, or 0 if min-p removes the token.
     #[must_use]
     #[inline(always)]
-    pub const fn fixed_weight_at(self, place: u64) -> u64 {
-        self.sampling.fixed_weight_after_min_p(SamplingRule::logit_from_sort_key(place))
+    pub const fn fixed_weight_at(self, sort_key: u64) -> u64 {
+        self.sampling.fixed_weight_after_min_p(SamplingRule::logit_from_sort_key(sort_key))
     }
 
-    /// Whether a token survives if the last place is `last`.
+    /// Returns whether a token survives all filters, given the row's `cutoff`.
     #[must_use]
     #[inline(always)]
-    pub const fn keeps(self, logit: f32, token: u32, last: u64) -> bool {
-        SamplingRule::is_within_cutoff(logit, token, last) & self.sampling.passes_min_p(logit)
+    pub const fn keeps(self, logit: f32, token: u32, cutoff: u64) -> bool {
+        SamplingRule::is_within_cutoff(logit, token, cutoff) & self.sampling.passes_min_p(logit)
     }
 }

@@ -6,6 +6,18 @@
 //! | which token is sampled | [`ExponentialRace`], [`ScoreBounds`] |
 //! | does a sampled token survive the filters | [`SurvivalCheck`] |
 //! | what is a token's log-probability | [`Softmax`] |
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | [weight](SamplingRule::weight) | a token's probability, relative to that of the most likely token |
+//! | [exponent](SamplingRule::exponent) | the natural logarithm of a weight |
+//! | [fixed-point weight](SamplingRule::fixed_weight) | a weight as an integer, in units of 2^−63 |
+//! | [sort key](SamplingRule::sort_key) | an integer that orders tokens by descending logit, and then by index. "Before" and "after" refer to this order |
+//! | candidates | the tokens that top-k keeps |
+//! | survivors | the tokens that all filters keep |
+//! | cutoff | the largest sort key that top-k and top-p keep |
 
 mod check;
 mod filter;

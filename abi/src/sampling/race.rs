@@ -1,75 +1,82 @@
-//! The race by which a token is drawn.
+//! Gumbel-max sampling, in the form of an exponential race between the tokens.
 //!
-//! | word | meaning |
+//! | term | meaning |
 //! | --- | --- |
-//! | variate | a token's random number, distributed exponentially |
-//! | score | its weight divided by its variate. The survivor with the highest score wins |
-//! | entry | [a number](SamplingRule::entry) that orders tokens by falling score, and then by index |
-//! | ceiling, floor | [bounds](ScoreBounds) of a score, which cost far less than the score |
-//! | bar | the highest floor of some survivors |
-//! | contender | a token whose ceiling is not below the bar. No other can win |
+//! | random variate | a token's exponentially distributed random number |
+//! | score | a token's weight divided by its random variate. The survivor with the highest score wins |
+//! | race entry | [an integer](SamplingRule::race_entry) that orders tokens by descending score, and then by index |
+//! | upper and lower bound | [bounds](ScoreBounds) on a score, which are much cheaper to compute than the score |
+//! | score threshold | the highest lower bound in some set of survivors |
+//! | contender | a token whose upper bound reaches the score threshold. Only a contender can win |
 
 use super::SamplingRule;
 use crate::logits::{is_above_neg_infinity, ln_of_one_plus};
 
-/// What the variates of a row's tokens are computed from.
+/// The source of the random numbers for Gumbel-max sampling from one row.
+///
+/// Each token gets an exponentially distributed *random variate*. The token's *score* is its weight divided
+/// by its variate, and the survivor with the highest score is sampled.
 #[derive(Clone, Copy, Debug)]
 pub struct ExponentialRace {
-    /// It follows from seed and position.
+    /// The row's hash key, which Philox derives from the seed and the position.
     pub key: [u32; 4],
-    /// The id of token 0. A variate depends on the id of its token, and not on where that lies.
+    /// The id of token 0. A token's variate depends on its id, and not on the column that stores it.
     pub first_id: u32,
 }
 
 impl ExponentialRace {
-    /// An entry behind that of every token. Its low half is the token −1.
+    /// A race entry that loses to every token's entry. Its low 32 bits are the token −1.
     pub const NO_ENTRY: u64 = u64::MAX;
-    /// The largest [`number`].
+    /// The largest result of [`uniform_bits`].
     const MAX_UNIFORM_BITS: i32 = i32::MAX;
 
-    /// That of a `row`. The row counts only if the seed `is_shared` by all rows.
+    /// Creates the race for one row. If all rows share the seed, the row index is mixed into the key, so that
+    /// each row gets its own random numbers.
     #[must_use]
     #[inline(always)]
-    pub const fn new(seed: u64, position: u64, row: u32, is_shared: bool) -> Self {
-        let counter = [position as u32, (position >> 32) as u32, if is_shared { row } else { 0 }, 0];
+    pub const fn new(seed: u64, position: u64, row: u32, is_seed_shared: bool) -> Self {
+        let counter = [position as u32, (position >> 32) as u32, if is_seed_shared { row } else { 0 }, 0];
         Self { key: philox(counter, seed), first_id: 0 }
     }
 
-    /// The id of a token.
+    /// Returns `token` offset by [`first_id`](Self::first_id).
     #[must_use]
     #[inline(always)]
     pub const fn token_id(self, token: u32) -> u32 {
         token.wrapping_add(self.first_id)
     }
 
-    /// The key that gives each token the word which this one gives its id. So a pass needs no ids.
+    /// Returns the key with `first_id` folded in: hashing a token with the result equals hashing the token's
+    /// id with [`key`](Self::key). A pass over the row then need not add `first_id` to each token.
     #[inline(always)]
     const fn key_with_id_offset(self) -> [u32; 4] {
         let [a, b, c, d] = self.key;
         [a.wrapping_add(self.first_id.wrapping_mul(d | 1)), b, c, d]
     }
 
-    /// −ln(1 − u) of a token's uniform number u. Small variates win, so u has 23 further bits there, and a
-    /// token whose probability is 2^−40 is still drawn at its rate.
+    /// Returns the token's exponentially distributed random number, −ln(1 − u) for a uniform u.
+    ///
+    /// Small variates win, so they need the most precision. A second hash therefore extends the 31 bits of u
+    /// by 23 more, and even a token with a probability of 2^−40 is sampled at the correct rate.
     #[must_use]
     #[inline(always)]
     pub const fn random_variate(self, token: u32) -> f32 {
-        let (number, [a, b, c, d]) = (uniform_bits(token, self.key_with_id_offset()), self.key);
+        let (high_bits, [a, b, c, d]) = (uniform_bits(token, self.key_with_id_offset()), self.key);
         let fraction = ((keyed_hash(self.token_id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5)
             * (1.0 / (1 << 23) as f32);
         ln_of_one_plus(
-            (number as f32 + fraction) / ((Self::MAX_UNIFORM_BITS - number) as f32 + (1.0 - fraction)),
+            (high_bits as f32 + fraction) / ((Self::MAX_UNIFORM_BITS - high_bits) as f32 + (1.0 - fraction)),
         )
     }
 
-    /// The score of a token that has this weight.
+    /// Returns the token's `weight` divided by its random variate. The highest score wins.
     #[must_use]
     #[inline(always)]
     pub const fn score(self, weight: f32, token: u32) -> f32 {
         weight / self.random_variate(token)
     }
 
-    /// The [entry](SamplingRule::entry) of a token that has this score.
+    /// Packs a score and its token into a [race entry](SamplingRule::race_entry).
     #[must_use]
     #[inline(always)]
     pub const fn pack_entry(score: f32, token: u32) -> u64 {
@@ -78,40 +85,42 @@ impl ExponentialRace {
 }
 
 impl SamplingRule {
-    /// The variates lie between 2^−55 and 39, so a token with a lower exponent loses to the best one. All
-    /// others have [units](Self::units).
+    /// A token with a lower exponent always loses to the most likely token, because every random variate is
+    /// between 2^−55 and 39. Every token that reaches this exponent has a nonzero fixed-point weight.
     pub(super) const MIN_WINNING_EXPONENT: f32 = -43.0;
 
-    /// The survivor with the least entry is drawn. The low half of an entry is its token.
+    /// Returns an integer that orders tokens by descending score, and then by index, so the survivor with the
+    /// smallest entry is sampled. The low 32 bits of the entry are the token.
     #[must_use]
     #[inline(always)]
     pub const fn race_entry(self, race: ExponentialRace, logit: f32, token: u32) -> u64 {
         ExponentialRace::pack_entry(race.score(self.weight(logit), token), token)
     }
 
-    /// Whether a token survives, and is heavy enough to win with some variate. `last` is the
-    /// [place](Self::place) of the last survivor.
+    /// Returns whether a token survives the filters and has enough weight to win with some random variate.
+    /// `cutoff` is the largest [sort key](Self::sort_key) that top-k and top-p keep.
     #[must_use]
     #[inline(always)]
-    pub const fn may_win(self, logit: f32, token: u32, last: u64) -> bool {
+    pub const fn may_win(self, logit: f32, token: u32, cutoff: u64) -> bool {
         is_above_neg_infinity(logit)
-            & Self::is_within_cutoff(logit, token, last)
+            & Self::is_within_cutoff(logit, token, cutoff)
             & (self.exponent(logit) >= self.min_winning_exponent())
     }
 
-    /// No token with a lower logit [may win](Self::may_win), and nearly all others may. It is above −∞.
+    /// Returns a lower bound, above −∞, on the logits of the tokens that [may win](Self::may_win). Nearly
+    /// every token that reaches the bound may win.
     #[must_use]
     #[inline(always)]
-    pub const fn min_winning_logit(self, last: u64) -> f32 {
-        /// Far more than the error of an exponent.
+    pub const fn min_winning_logit(self, cutoff: u64) -> f32 {
+        /// A relative margin that is much larger than the rounding error of an exponent.
         const MARGIN: f32 = 1.0 / 1024.0;
         let distance = self.min_winning_exponent() * self.temperature * (1.0 + MARGIN);
-        // Infinities of both signs give a NaN, which is lost.
-        let of_weight = max_ignoring_nan(f32::MIN, (self.best_logit + distance).next_down());
-        if last == u64::MAX {
-            of_weight
+        // The sum of +∞ and −∞ is NaN, which the maximum ignores.
+        let min_logit = max_ignoring_nan(f32::MIN, (self.best_logit + distance).next_down());
+        if cutoff == u64::MAX {
+            min_logit
         } else {
-            max_ignoring_nan(of_weight, Self::logit_from_sort_key(last))
+            max_ignoring_nan(min_logit, Self::logit_from_sort_key(cutoff))
         }
     }
 
@@ -121,31 +130,35 @@ impl SamplingRule {
     }
 }
 
-/// The larger of two numbers, or `one` if the `other` is a NaN.
+/// Returns the larger of `a` and `b`, or `a` if `b` is NaN.
 #[inline(always)]
-const fn max_ignoring_nan(one: f32, other: f32) -> f32 {
-    if other > one { other } else { one }
+const fn max_ignoring_nan(a: f32, b: f32) -> f32 {
+    if b > a { b } else { a }
 }
 
-/// Bounds of the logarithms of scores, up to a constant of the row. They take no logarithm, since the bits of
-/// a float are nearly one, and [mostly](Self::can_use_zero_origin) need not know the best logit.
+/// Computes cheap upper and lower bounds on the logarithm of a token's [score](ExponentialRace::score).
 ///
-/// They decide how long a draw takes, and not what it finds. Where a temperature of +∞ or of nearly 0 makes a
-/// NaN of the ceiling of a token that [may win](SamplingRule::may_win), all such tokens have the floor −∞.
+/// The bounds are scaled and offset by constants of the row, so they can only be compared with each other.
+/// They need no logarithm, because a float's bit pattern approximates its logarithm. They also
+/// [usually](Self::can_use_zero_origin) do not depend on the row's best logit.
+///
+/// The bounds affect only the speed of sampling, never the result. With a temperature of +∞ or of nearly 0,
+/// the upper bound of a token that [may win](SamplingRule::may_win) can be NaN. In that case every token that
+/// may win has the lower bound −∞, so none is ruled out.
 #[derive(Clone, Copy, Debug)]
 pub struct ScoreBounds {
     key: [u32; 4],
-    /// What a logit of 1 adds to a bound.
+    /// How much a bound increases when the logit increases by 1.
     logit_scale: f32,
-    /// The logit that adds nothing.
+    /// The value that is subtracted from each logit before scaling: 0, or the row's best logit.
     logit_origin: f32,
 }
 
 impl ScoreBounds {
-    /// What a doubled score adds to a bound.
+    /// How much a bound increases when the score doubles.
     const LOG2_SCALE: f32 = (1 << 15) as f32;
 
-    /// Those of a row whose temperature is above 0.
+    /// Creates the bounds for a row. The temperature must be above 0.
     #[must_use]
     #[inline(always)]
     pub const fn new(race: ExponentialRace, rule: SamplingRule) -> Self {
@@ -153,7 +166,7 @@ impl ScoreBounds {
         Self { logit_origin, ..Self::with_zero_origin(race, rule.temperature) }
     }
 
-    /// The same before the best logit is known.
+    /// Creates bounds that measure logits from zero, which is possible before the best logit is known.
     #[must_use]
     #[inline(always)]
     pub const fn with_zero_origin(race: ExponentialRace, temperature: f32) -> Self {
@@ -161,24 +174,28 @@ impl ScoreBounds {
         Self { key: race.key_with_id_offset(), logit_scale, logit_origin: 0.0 }
     }
 
-    /// Whether those [from zero](Self::with_zero_origin) are the row's. Far from zero, as in a row of padding, their
-    /// rounding errors would let most tokens contend.
+    /// Returns whether the bounds from [`with_zero_origin`](Self::with_zero_origin) are tight enough for a
+    /// row. If the best logit is far from zero, as in a row of padding, their rounding errors are so large
+    /// that they would rule out few tokens.
     #[must_use]
     #[inline(always)]
     pub const fn can_use_zero_origin(SamplingRule { best_logit, temperature, .. }: SamplingRule) -> bool {
-        /// Up to this quotient the room for these errors is less than that for those of the logarithms.
+        /// Up to this ratio of logit to temperature, the slack for rounding errors is smaller than the slack
+        /// for the approximate logarithms.
         const MAX_SCALED_LOGIT: f32 = (1 << 14) as f32;
         (best_logit.abs() <= MAX_SCALED_LOGIT * temperature) | (best_logit == f32::INFINITY)
     }
 
-    /// The same bounds, if they are from zero.
+    /// Returns these bounds if they measure logits from zero. The origin of the result is a constant, so the
+    /// compiler can drop the subtraction.
     #[must_use]
     #[inline(always)]
     pub const fn if_zero_origin(self) -> Option<Self> {
         if self.logit_origin == 0.0 { Some(Self { logit_origin: 0.0, ..self }) } else { None }
     }
 
-    /// The upper bound. It takes the uniform number u for the variate, which is never less.
+    /// Returns an upper bound on a token's score. It replaces the variate −ln(1 − u) by the uniform number u,
+    /// which is never larger.
     #[must_use]
     #[inline(always)]
     pub const fn upper_bound(self, logit: f32, token: u32) -> f32 {
@@ -186,49 +203,52 @@ impl ScoreBounds {
             - Self::approximate_log2(uniform_bits(token, self.key) as f32)
     }
 
-    /// The lower bound for a token that [may win](SamplingRule::may_win), which is no NaN. It takes u / (1 − u)
-    /// for the variate, which is never more.
+    /// Returns a lower bound, never NaN, on the score of a token that [may win](SamplingRule::may_win). It
+    /// replaces the variate −ln(1 − u) by u / (1 − u), which is never smaller.
     #[must_use]
     #[inline(always)]
     pub const fn lower_bound(self, logit: f32, token: u32) -> f32 {
-        /// The most by which a [`ScoreBounds::approximate_log2`] is too small, and room for the rounding errors of a
-        /// score.
+        /// Covers the largest underestimate by [`ScoreBounds::approximate_log2`], and the rounding errors of
+        /// the exact score.
         const SLACK: f32 = 0.0861 * ScoreBounds::LOG2_SCALE + 64.0;
-        /// Room for those of the bounds of a large logit.
+        /// Covers the rounding errors of the bounds themselves, which grow with the logit.
         const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
-        let number = uniform_bits(token, self.key);
-        let of_rest = Self::approximate_log2((ExponentialRace::MAX_UNIFORM_BITS - number) as f32)
+        let uniform = uniform_bits(token, self.key);
+        let log2_complement = Self::approximate_log2((ExponentialRace::MAX_UNIFORM_BITS - uniform) as f32)
             - Self::approximate_log2((1u32 << 31) as f32);
-        let floor = (logit - self.logit_origin) * self.logit_scale
-            - Self::approximate_log2(number as f32 + 1.0)
-            + of_rest;
-        max_ignoring_nan(f32::NEG_INFINITY, floor - SLACK - floor.abs() * RELATIVE_SLACK)
+        let bound = (logit - self.logit_origin) * self.logit_scale
+            - Self::approximate_log2(uniform as f32 + 1.0)
+            + log2_complement;
+        max_ignoring_nan(f32::NEG_INFINITY, bound - SLACK - bound.abs() * RELATIVE_SLACK)
     }
 
-    /// Whether a token with this `ceiling` contends. One with a NaN does.
+    /// Returns whether a token with this `upper_bound` can still win, given the `threshold`, which is the
+    /// lower bound of some survivor. A NaN counts as reaching the threshold.
     #[must_use]
     #[inline(always)]
-    pub const fn reaches_threshold(ceiling: f32, bar: f32) -> bool {
-        let is_below = ceiling < bar;
+    pub const fn reaches_threshold(upper_bound: f32, threshold: f32) -> bool {
+        let is_below = upper_bound < threshold;
         !is_below
     }
 
-    /// [`LOG2_SCALE`](Self::LOG2_SCALE) times the binary logarithm, or a little less, plus a constant:
-    /// the high bits of the number as the low bits of a float from 2^23 on.
+    /// Returns [`LOG2_SCALE`](Self::LOG2_SCALE) × log2(`x`) plus a constant, or slightly less. It moves the
+    /// high bits of `x` into the mantissa of the float 2^23, which avoids a conversion from an integer.
     #[inline(always)]
-    const fn approximate_log2(number: f32) -> f32 {
-        f32::from_bits(((1 << 23) as f32).to_bits() + (number.to_bits() >> 8))
+    const fn approximate_log2(x: f32) -> f32 {
+        f32::from_bits(((1 << 23) as f32).to_bits() + (x.to_bits() >> 8))
     }
 }
 
-/// The first 31 bits of a token's uniform number. Vector units convert only signed integers quickly.
+/// Returns the top 31 bits of a token's uniform random number. The result is an `i32` because SIMD units
+/// convert only signed integers to floats quickly.
 #[inline(always)]
 const fn uniform_bits(token: u32, key: [u32; 4]) -> i32 {
     (keyed_hash(token, key) >> 1) as i32
 }
 
-/// A permutation of the words that a key chooses. It is cheap, since every token takes one, and Philox has
-/// made the key. The constant factors are from Chris Wellons's Hash Function Prospector.
+/// Hashes `word` with a permutation of the 32-bit integers that depends on the key. The hash must be cheap,
+/// since every token needs one, and can be, since the key comes from Philox. The constant multipliers are
+/// from Chris Wellons's Hash Function Prospector.
 #[inline(always)]
 const fn keyed_hash(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
     let word = word.wrapping_mul(d | 1).wrapping_add(a);
@@ -240,19 +260,25 @@ const fn keyed_hash(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
 /// easy as 1, 2, 3, 2011).
 #[inline(always)]
 const fn philox(mut counter: [u32; 4], key: u64) -> [u32; 4] {
-    let (mut low, mut high, mut round) = (key as u32, (key >> 32) as u32, 0);
+    let (mut key_low, mut key_high, mut round) = (key as u32, (key >> 32) as u32, 0);
     while round < 10 {
         let [a, b, c, d] = counter;
-        let (of_a, of_c) = (a as u64 * 0xd251_1f53, c as u64 * 0xcd9e_8d57);
-        counter = [(of_c >> 32) as u32 ^ b ^ low, of_c as u32, (of_a >> 32) as u32 ^ d ^ high, of_a as u32];
-        (low, high, round) = (low.wrapping_add(0x9e37_79b9), high.wrapping_add(0xbb67_ae85), round + 1);
+        let (product_a, product_c) = (a as u64 * 0xd251_1f53, c as u64 * 0xcd9e_8d57);
+        counter = [
+            (product_c >> 32) as u32 ^ b ^ key_low,
+            product_c as u32,
+            (product_a >> 32) as u32 ^ d ^ key_high,
+            product_a as u32,
+        ];
+        (key_low, key_high, round) =
+            (key_low.wrapping_add(0x9e37_79b9), key_high.wrapping_add(0xbb67_ae85), round + 1);
     }
     counter
 }
 
 #[cfg(test)]
 mod tests {
-    /// The known answers that the authors publish with their library, Random123.
+    /// Checks the known answers that Philox's authors publish with their library, Random123.
     #[test]
     fn the_generator_is_philox() {
         assert_eq!(super::philox([0; 4], 0), [0x6627_e8d5, 0xe169_c58d, 0xbc57_ac4c, 0x9b00_dbd8]);

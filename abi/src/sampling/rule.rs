@@ -1,36 +1,39 @@
-//! The filters of a draw, and the exact sums by which they decide.
+//! The sampling filters (top-k, top-p and min-p), and the exact sums of weights that decide their cutoffs.
 
 use crate::logits::{exp, from_descending_key, is_above_neg_infinity, ln, to_descending_key};
 
-/// What decides which of a row's candidates survive, how likely each is, and which [is drawn](Self::entry).
+/// The sampling parameters of one row. They determine which tokens survive the filters, how likely each
+/// survivor is, and which survivor [is sampled](Self::race_entry).
 ///
-/// Weights are added as integers, [`units`](Self::units). So their sums do not depend on the order of the
-/// additions, and all engines have the same survivors.
+/// Weights are added as [fixed-point integers](Self::fixed_weight). Their sums therefore do not depend on the
+/// order of the additions, and all engines keep the same tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct SamplingRule {
-    /// The logit of the first candidate, which is the largest.
+    /// The largest logit of the row.
     pub best_logit: f32,
-    /// Unless it is above 0, only the first candidate survives.
+    /// The divisor of the logits. If it is not above 0, sampling is greedy: only the best token survives.
     pub temperature: f32,
-    /// The least [exponent](Self::exponent) that min-p leaves: at most 0, and −∞ without a min-p. Unlike a
-    /// rounded weight, an exponent never rises as the logit falls.
+    /// The smallest [exponent](Self::exponent) that passes min-p. It is at most 0, and −∞ if there is no
+    /// min-p. Min-p compares exponents because they are monotonic in the logit, whereas rounded weights are
+    /// not.
     pub min_exponent: f32,
-    /// The share of all weight after which no further candidate survives.
+    /// The fraction of the total weight that top-p keeps. A value of 1 or more disables top-p.
     pub top_p: f32,
 }
 
 impl SamplingRule {
-    /// The least weight that has [units](Self::units).
+    /// The smallest weight whose [fixed-point weight](Self::fixed_weight) is not 0.
     pub const MIN_NONZERO_WEIGHT: f32 = 1.0 / (1u64 << 63) as f32;
 
-    /// The softmax of logits as they are, the largest of which is `best`.
+    /// Returns the rule for a plain softmax, with a temperature of 1 and no filters.
     #[must_use]
     #[inline(always)]
     pub const fn plain_softmax(best_logit: f32) -> Self {
         Self { best_logit, temperature: 1.0, min_exponent: f32::NEG_INFINITY, top_p: 1.0 }
     }
 
-    /// That of a row whose best logit is not yet known. A min-p above 1 makes it greedy.
+    /// Creates the rule for a row whose best logit is not yet known, so the caller must set `best_logit`
+    /// later. A min-p above 1 makes the rule greedy.
     #[must_use]
     #[inline(always)]
     pub const fn new([temperature, min_p, top_p]: [f32; 3]) -> Self {
@@ -43,15 +46,16 @@ impl SamplingRule {
         }
     }
 
-    /// How many of `most` tokens top-k leaves. A `k` that is not from 1 to `most` turns it off: servers write
-    /// 0, −1 or the largest integer for that.
+    /// Returns `k` if it is between 1 and `max_k`, and otherwise `max_k`. Inference servers disable top-k by
+    /// passing 0, −1 or the largest integer.
     #[must_use]
     #[inline(always)]
-    pub const fn effective_top_k(k: i64, most: u32) -> u32 {
-        if (k as u64).wrapping_sub(1) >= most as u64 { most } else { k as u32 }
+    pub const fn effective_top_k(k: i64, max_k: u32) -> u32 {
+        if (k as u64).wrapping_sub(1) >= max_k as u64 { max_k } else { k as u32 }
     }
 
-    /// The number of candidates of a row whose `k` is as given.
+    /// Returns how many of the row's best tokens can be sampled. This is 0 if no logit is above −∞, at most 1
+    /// for a greedy row, and otherwise the [effective `k`](Self::effective_top_k).
     #[must_use]
     #[inline(always)]
     pub const fn candidate_count(self, k: i64, max_k: u32) -> u32 {
@@ -65,68 +69,71 @@ impl SamplingRule {
         }
     }
 
-    /// Whether only the first candidate survives.
+    /// Returns whether only the best token survives, because the temperature is not above 0.
     #[must_use]
     #[inline(always)]
     pub const fn is_greedy(self) -> bool {
         self.temperature <= 0.0 || self.temperature.is_nan()
     }
 
-    /// Whether its numbers are far from the ends of the range of `f32`, so that a faster way to a weight can
-    /// leave that range only where the weight is 0 or 1 either way.
+    /// Returns whether the best logit and the temperature are moderate enough for the faster ways of
+    /// computing a weight. If so, their intermediate results overflow or underflow only where the weight is 0
+    /// or 1 anyway.
     #[must_use]
     #[inline(always)]
     pub const fn is_in_fast_range(self) -> bool {
         (self.best_logit <= 1e30) & (self.temperature >= 1e-6) & (self.temperature <= 1e6)
     }
 
-    /// Whether min-p can remove a token.
+    /// Returns whether min-p is enabled.
     #[must_use]
     #[inline(always)]
     pub const fn has_min_p(self) -> bool {
         self.min_exponent > f32::NEG_INFINITY
     }
 
-    /// The logarithm of a [weight](Self::weight). Logits of +∞ share all probability.
+    /// Returns (`logit` − best logit) / temperature, the natural logarithm of the [weight](Self::weight). If
+    /// some logits are +∞, they share all of the probability.
     #[must_use]
     #[inline(always)]
     pub const fn exponent(self, logit: f32) -> f32 {
-        // Only the difference from so large a logit can overflow. Halving changes no other result.
+        // The difference can overflow only if the best logit is huge. Halving all operands prevents that, and
+        // changes no other result.
         let scale = if self.best_logit > 1e30 { 0.5 } else { 1.0 };
         let exponent = (logit * scale - self.best_logit * scale) / (self.temperature * scale);
         if logit == self.best_logit { 0.0 } else { exponent }
     }
 
-    /// The probability of a candidate, relative to that of the first.
+    /// Returns a token's probability relative to that of the best token, so a number between 0 and 1.
     #[must_use]
     #[inline(always)]
     pub const fn weight(self, logit: f32) -> f32 {
         exp(self.exponent(logit))
     }
 
-    /// Whether a candidate is possible, and min-p leaves it. All better ones then are, too.
+    /// Returns whether a logit is above −∞ and passes min-p. If it does, all larger logits do too.
     #[must_use]
     #[inline(always)]
     pub const fn passes_min_p(self, logit: f32) -> bool {
         is_above_neg_infinity(logit) & (!self.has_min_p() || self.exponent(logit) >= self.min_exponent)
     }
 
-    /// The weight of a candidate in units of 2^−63, rounded down. The longest row loses less than 2^−32 of
-    /// its probability by that.
+    /// Returns a token's weight as an integer in units of 2^−63, rounded down. Even the longest row loses
+    /// less than 2^−32 of its probability mass to this rounding.
     #[must_use]
     #[inline(always)]
     pub const fn fixed_weight(self, logit: f32) -> u64 {
         to_fixed_point(self.weight(logit))
     }
 
-    /// The units of a candidate that min-p leaves, and else 0.
+    /// Returns a token's [fixed-point weight](Self::fixed_weight), or 0 if min-p removes the token.
     #[must_use]
     #[inline(always)]
     pub const fn fixed_weight_after_min_p(self, logit: f32) -> u64 {
         to_fixed_point(self.weight_after_min_p(logit))
     }
 
-    /// The weight of a candidate that min-p leaves, and else 0.
+    /// Returns a token's [weight](Self::weight), or 0 if min-p removes the token.
     #[must_use]
     #[inline(always)]
     pub const fn weight_after_min_p(self, logit: f32) -> f32 {
@@ -134,77 +141,84 @@ impl SamplingRule {
         self.apply_min_p(exponent, exp(exponent))
     }
 
-    /// The same, given its exponent and its weight.
+    /// Returns `weight`, or 0 if min-p removes a token with this `exponent`.
     #[must_use]
     #[inline(always)]
     pub const fn apply_min_p(self, exponent: f32, weight: f32) -> f32 {
         if exponent < self.min_exponent { 0.0 } else { weight }
     }
 
-    /// The [units](Self::units) of a weight.
+    /// Converts a weight between 0 and 1 to [fixed point](Self::fixed_weight).
     #[must_use]
     #[inline(always)]
     pub const fn weight_to_fixed(weight: f32) -> u64 {
         to_fixed_point(weight)
     }
 
-    /// A number that orders tokens as candidates are ordered. Its low half is the token.
+    /// Returns an integer that orders tokens by descending logit, and then by ascending index. The best token
+    /// has the smallest sort key. The low 32 bits are the token.
     #[must_use]
     #[inline(always)]
     pub const fn sort_key(logit: f32, token: u32) -> u64 {
         (to_descending_key(logit) as u64) << 32 | token as u64
     }
 
-    /// The logit of the token at a [place](Self::place).
+    /// Extracts the logit from a [sort key](Self::sort_key).
     #[must_use]
     #[inline(always)]
-    pub const fn logit_from_sort_key(place: u64) -> f32 {
-        from_descending_key((place >> 32) as u32)
+    pub const fn logit_from_sort_key(sort_key: u64) -> f32 {
+        from_descending_key((sort_key >> 32) as u32)
     }
 
-    /// Whether a token has a [place](Self::place) up to the `last`.
+    /// Returns whether a token's [sort key](Self::sort_key) is at most `cutoff`.
     #[must_use]
     #[inline(always)]
-    pub const fn is_within_cutoff(logit: f32, token: u32, last: u64) -> bool {
-        // By halves, which vector units compare faster.
-        let (own, least) = (to_descending_key(logit), (last >> 32) as u32);
-        (own < least) | (own == least) & (token <= last as u32)
+    pub const fn is_within_cutoff(logit: f32, token: u32, cutoff: u64) -> bool {
+        // SIMD units compare the two 32-bit halves faster than the whole 64-bit key.
+        let (logit_key, cutoff_logit_key) = (to_descending_key(logit), (cutoff >> 32) as u32);
+        (logit_key < cutoff_logit_key) | (logit_key == cutoff_logit_key) & (token <= cutoff as u32)
     }
 
-    /// The [place](Self::place) at which top-k and top-p end among tokens that are not sorted, or `u64::MAX`,
-    /// and the units of the survivors. `all` are the sums of the possible tokens, or of those with
-    /// [units](Self::fixed_weight_after_min_p). If top-p is a share of the whole `vocabulary`, these are its units.
+    /// Finds the cutoff of an unsorted row, with one search by `finder` for top-k and one for top-p.
     ///
-    /// Each filter is one of the `selections`.
+    /// Returns the [sort key](Self::sort_key) of the last token that both filters keep, and the total weight
+    /// of the survivors. The sort key is `u64::MAX` if neither filter removes a token.
+    ///
+    /// * `row_sums` covers either all tokens above −∞, or all tokens whose
+    ///   [fixed-point weight](Self::fixed_weight_after_min_p) is not 0.
+    /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
     #[inline(always)]
     pub fn find_cutoff_and_weight(
         self,
-        (k, all, vocabulary): (u32, TokenSums, Option<WideSum>),
-        mut selections: impl CutoffFinder,
+        (k, row_sums, vocabulary_weight): (u32, TokenSums, Option<WideSum>),
+        mut finder: impl CutoffFinder,
     ) -> (u64, WideSum) {
-        let through = |(place, before): (u64, WideSum)| {
+        let include_cutoff_token = |(sort_key, weight_before): (u64, WideSum)| {
             (
-                place,
-                before
-                    .plus(WideSum::from_u64(self.fixed_weight_after_min_p(Self::logit_from_sort_key(place)))),
+                sort_key,
+                weight_before.plus(WideSum::from_u64(
+                    self.fixed_weight_after_min_p(Self::logit_from_sort_key(sort_key)),
+                )),
             )
         };
-        let kth = selections.find(CutoffLimit::from_token_count(k.saturating_sub(1)), k < all.token_count);
-        let (last, total) = kth.map_or((u64::MAX, all.fixed_weight), through);
-        let nucleus = self.top_p_limit(vocabulary.unwrap_or(total));
-        selections
-            .find(CutoffLimit::from_fixed_weight(nucleus), total.exceeds(nucleus))
-            .map_or((last, total), through)
+        let top_k_result =
+            finder.find(CutoffLimit::from_token_count(k.saturating_sub(1)), k < row_sums.token_count);
+        let (cutoff, kept_weight) =
+            top_k_result.map_or((u64::MAX, row_sums.fixed_weight), include_cutoff_token);
+        let top_p_limit = self.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
+        finder
+            .find(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
+            .map_or((cutoff, kept_weight), include_cutoff_token)
     }
 
-    /// If top-p is a share of `total` units, a candidate survives unless those before it exceed this. So the
-    /// first always does.
+    /// Returns the weight limit for a top-p that is a fraction of `total`. A token passes top-p unless the
+    /// weight of the tokens before it exceeds this limit, so the best token always passes.
     #[must_use]
     #[inline(always)]
     pub const fn top_p_limit(self, total: WideSum) -> WideSum {
         if self.top_p < 1.0 {
-            // Both top-p and the weights are rounded. A sum that misses it by no more than that has reached
-            // it.
+            // Both top-p and the weights are rounded. The limit is lowered by 2^−21 of itself, so that a sum
+            // which misses top-p only by these rounding errors counts as having reached it.
             let fraction = if self.top_p > 0.0 { to_fixed_point(self.top_p) << 1 } else { 0 };
             total.times_fraction(fraction - (fraction >> 21))
         } else {
@@ -212,14 +226,14 @@ impl SamplingRule {
         }
     }
 
-    /// The probability of one of the survivors, which have `total` units.
+    /// Returns the probability of a surviving token, given the `total` fixed-point weight of all survivors.
     #[must_use]
     #[inline(always)]
     pub const fn probability(self, logit: f32, total: WideSum) -> f32 {
         self.weight(logit) / total.to_weight()
     }
 
-    /// Its logarithm.
+    /// Returns the natural logarithm of a surviving token's [`probability`](Self::probability).
     #[must_use]
     #[inline(always)]
     pub const fn log_probability(self, logit: f32, total: WideSum) -> f32 {
@@ -227,66 +241,66 @@ impl SamplingRule {
     }
 }
 
-/// The exponent at which the weight reaches a `min_p` above 0 and up to 1. A logarithm gives it but for the
-/// rounding errors of both functions, and a bisection does the rest.
+/// Returns the exponent at which the weight reaches `min_p`, for 0 < `min_p` ≤ 1. The logarithm of `min_p` is
+/// only an estimate, because [`ln`] and [`exp`] both round, so a bisection refines it.
 #[inline(always)]
 const fn min_exponent_for_min_p(min_p: f32) -> f32 {
-    /// No lower exponent has a weight.
+    /// At and below this exponent, [`exp`] returns 0.
     const MIN_EXPONENT: f32 = -87.0;
-    /// They leave a fraction of the step from one weight to the next.
+    /// Enough rounds to narrow the interval to a fraction of the step between adjacent weights.
     const BISECTION_ROUNDS: u32 = 8;
     let estimate = -ln(1.0 / min_p);
     let estimate = if estimate > MIN_EXPONENT { estimate } else { MIN_EXPONENT };
     let error = (1.0 - estimate) * (2.0 * f32::EPSILON);
-    let (mut refused, mut admitted, mut round) = (estimate - error, estimate + error, 0);
-    admitted = if admitted < 0.0 { admitted } else { 0.0 };
+    let (mut failing, mut passing, mut round) = (estimate - error, estimate + error, 0);
+    passing = if passing < 0.0 { passing } else { 0.0 };
     while round < BISECTION_ROUNDS {
-        let middle = 0.5 * (refused + admitted);
-        if middle == refused || middle == admitted {
+        let middle = 0.5 * (failing + passing);
+        if middle == failing || middle == passing {
             break;
         }
-        (refused, admitted) = if exp(middle) < min_p { (middle, admitted) } else { (refused, middle) };
+        (failing, passing) = if exp(middle) < min_p { (middle, passing) } else { (failing, middle) };
         round += 1;
     }
-    admitted
+    passing
 }
 
-/// `number` × 2^63, rounded down, for a number from +0 to 1. Vector units and most GPUs are slow to convert
-/// to 64 bits.
+/// Returns `value` × 2^63, rounded down, for a `value` between +0 and 1. It shifts the mantissa instead of
+/// casting, because SIMD units and most GPUs are slow to convert floats to 64-bit integers.
 #[inline(always)]
-const fn to_fixed_point(number: f32) -> u64 {
-    let bits = number.to_bits();
+const fn to_fixed_point(value: f32) -> u64 {
+    let bits = value.to_bits();
     (((bits << 8 | 1 << 31) as u64) << 32).unbounded_shr(127u32.wrapping_sub(bits >> 23))
 }
 
-/// A sum of up to 2^31 numbers of 64 bits, as the sums of their high and of their low halves. So no addition
-/// has a carry.
+/// A sum of up to 2^31 `u64` values, stored as `[sum of the high halves, sum of the low halves]`. In this
+/// form, an addition needs no carry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WideSum(pub [u64; 2]);
 
 impl WideSum {
-    /// One number.
+    /// Creates a sum with a single term.
     #[must_use]
     #[inline(always)]
-    pub const fn from_u64(number: u64) -> Self {
-        Self([number >> 32, number as u32 as u64])
+    pub const fn from_u64(value: u64) -> Self {
+        Self([value >> 32, value as u32 as u64])
     }
 
-    /// The sum of both.
+    /// Adds two sums.
     #[must_use]
     #[inline(always)]
     pub const fn plus(self, other: Self) -> Self {
         Self([self.0[0].wrapping_add(other.0[0]), self.0[1].wrapping_add(other.0[1])])
     }
 
-    /// That of [one number](Self::from_u64), `count` times.
+    /// Multiplies by `count`. The sum must be a [single term](Self::from_u64).
     #[must_use]
     #[inline(always)]
     pub const fn times(self, count: u32) -> Self {
         Self([self.0[0].wrapping_mul(count as u64), self.0[1].wrapping_mul(count as u64)])
     }
 
-    /// One less. It is not 0.
+    /// Subtracts 1. The sum must not be 0.
     #[must_use]
     #[inline(always)]
     pub const fn minus_one(self) -> Self {
@@ -294,13 +308,14 @@ impl WideSum {
         Self([high.wrapping_sub((low == 0) as u64), low.wrapping_sub(1) as u64])
     }
 
-    /// The bits from 32 on, and those below.
+    /// Returns the value of the sum as `(value >> 32, low 32 bits)`.
     #[inline(always)]
     const fn normalized_halves(self) -> (u64, u32) {
         (self.0[0].wrapping_add(self.0[1] >> 32), self.0[1] as u32)
     }
 
-    /// The same sum, with a low half of at most 32 bits.
+    /// Returns an equal sum in which the low part's carry has been moved to the high part, so that the low
+    /// part fits in 32 bits.
     #[must_use]
     #[inline(always)]
     pub const fn normalized(self) -> Self {
@@ -308,7 +323,7 @@ impl WideSum {
         Self([high, low as u64])
     }
 
-    /// Whether it is more than `other`.
+    /// Returns whether this sum is greater than `other`.
     #[must_use]
     #[inline(always)]
     pub const fn exceeds(self, other: Self) -> bool {
@@ -316,16 +331,18 @@ impl WideSum {
         high > other_high || (high == other_high && low > other_low)
     }
 
-    /// `fraction` / 2^64 of it, rounded down, or 1 less. So it exceeds its shares, unless it is 0.
+    /// Multiplies by `fraction` / 2^64. The result is the product rounded down, or 1 less than that, so it is
+    /// strictly smaller than this sum unless the sum is 0.
     #[must_use]
     #[inline(always)]
     pub const fn times_fraction(self, fraction: u64) -> Self {
         let (high, low) = self.normalized_halves();
-        let [of_high, of_low] = [high as u128 * fraction as u128, low as u128 * fraction as u128];
-        Self([(of_high >> 64) as u64, (high.wrapping_mul(fraction) >> 32) + (of_low >> 64) as u64])
+        let [high_product, low_product] = [high as u128 * fraction as u128, low as u128 * fraction as u128];
+        Self([(high_product >> 64) as u64, (high.wrapping_mul(fraction) >> 32) + (low_product >> 64) as u64])
     }
 
-    /// The weight of so many [units](SamplingRule::units), less up to 2^−31.
+    /// Converts a sum of [fixed-point weights](SamplingRule::fixed_weight) to a float. It ignores the low 32
+    /// bits, which are worth less than 2^−31.
     #[must_use]
     #[inline(always)]
     pub const fn to_weight(self) -> f32 {
@@ -333,28 +350,31 @@ impl WideSum {
     }
 }
 
-/// What a selection among unsorted tokens looks for. Add up the tokens in their order: the one with which
-/// the [`TokenSums`] first exceed either number *holds* the limit.
+/// Describes the token that a [`CutoffFinder`] looks for.
+///
+/// If the tokens are added up from best to worst, the *cutoff token* is the first at which the running
+/// [`TokenSums`] exceed either limit. The cutoff token itself still survives.
 #[derive(Clone, Copy, Debug)]
 pub struct CutoffLimit {
-    /// The most tokens before that one.
+    /// The maximum number of tokens before the cutoff token.
     pub max_tokens: u32,
-    /// The most units before it.
+    /// The maximum total fixed-point weight of the tokens before the cutoff token.
     pub max_fixed_weight: WideSum,
 }
 
 impl CutoffLimit {
-    /// No tokens exceed it.
+    /// A limit that no set of tokens can exceed.
     pub const UNLIMITED: Self = Self { max_tokens: u32::MAX, max_fixed_weight: WideSum([u64::MAX, 0]) };
 
-    /// That of the token with this rank, counted from 0.
+    /// Creates a limit on the count only. Its cutoff token has the zero-based rank `max_tokens`.
     #[must_use]
     #[inline(always)]
     pub const fn from_token_count(max_tokens: u32) -> Self {
         Self { max_tokens, ..Self::UNLIMITED }
     }
 
-    /// That of the token which has the unit with this number, counted from 0.
+    /// Creates a limit on the weight only. Its cutoff token is the first at which the cumulative weight
+    /// exceeds `max_fixed_weight`.
     #[must_use]
     #[inline(always)]
     pub const fn from_fixed_weight(max_fixed_weight: WideSum) -> Self {
@@ -362,23 +382,25 @@ impl CutoffLimit {
     }
 }
 
-/// Selections among the unsorted tokens of a row. Each limit is held by the token of the one before, or by an
-/// earlier token.
+/// Searches an unsorted row for the cutoff token of a [`CutoffLimit`]. In successive searches of a row, each
+/// cutoff token is the previous cutoff token or an earlier one.
 ///
-/// Rows that share a warp must take their steps together. So a step is called even if the row has no need of
-/// it, and then gives `None`.
+/// Rows that share a warp must run their searches in lockstep. A method is therefore called even if the row
+/// does not need the search. In that case `is_needed` is false, and the method returns `None`.
 pub trait CutoffFinder {
-    /// The [place](SamplingRule::place) of the token that holds a limit, and the units of the tokens before it.
+    /// Returns the [sort key](SamplingRule::sort_key) of the cutoff token, and the total fixed-point weight
+    /// of the tokens before it.
     fn find(&mut self, limit: CutoffLimit, is_needed: bool) -> Option<(u64, WideSum)>;
 
-    /// Only the place. It is the last selection.
+    /// Returns only the sort key of the cutoff token, which can be cheaper than [`find`](Self::find). This
+    /// must be the last search of the row.
     #[inline(always)]
     fn find_sort_key(&mut self, limit: CutoffLimit, is_needed: bool) -> Option<u64> {
-        self.find(limit, is_needed).map(|(place, _)| place)
+        self.find(limit, is_needed).map(|(sort_key, _)| sort_key)
     }
 }
 
-/// Those of a row on its own.
+/// A closure can act as the finder of a row that need not run in lockstep with other rows.
 impl<F: FnMut(CutoffLimit) -> (u64, WideSum)> CutoffFinder for F {
     #[inline(always)]
     fn find(&mut self, limit: CutoffLimit, is_needed: bool) -> Option<(u64, WideSum)> {
@@ -386,57 +408,59 @@ impl<F: FnMut(CutoffLimit) -> (u64, WideSum)> CutoffFinder for F {
     }
 }
 
-/// The number and the units of some tokens.
+/// The count and the total weight of a set of tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokenSums {
-    /// Their number.
+    /// The number of tokens in the set.
     pub token_count: u32,
-    /// Their units.
+    /// The sum of the tokens' [fixed-point weights](SamplingRule::fixed_weight).
     pub fixed_weight: WideSum,
 }
 
 impl TokenSums {
-    /// Those of so many `tokens`, each of which has these `units`.
+    /// Returns the sums of `token_count` tokens that each have the fixed-point weight `tie_weight`.
     #[must_use]
     #[inline(always)]
-    pub const fn for_ties(token_count: u32, units: u64) -> Self {
-        Self { token_count, fixed_weight: WideSum::from_u64(units).times(token_count) }
+    pub const fn for_ties(token_count: u32, tie_weight: u64) -> Self {
+        Self { token_count, fixed_weight: WideSum::from_u64(tie_weight).times(token_count) }
     }
 
-    /// Whether these tokens, if they are the first, include the one that holds the limit.
+    /// Returns whether the count or the weight exceeds `limit`. For the sums of a row's best tokens, this
+    /// means that those tokens include the cutoff token.
     #[must_use]
     #[inline(always)]
     pub const fn exceeds(self, limit: CutoffLimit) -> bool {
         (self.token_count > limit.max_tokens) | self.fixed_weight.exceeds(limit.max_fixed_weight)
     }
 
-    /// Whether the token that holds the limit is among the `next` tokens, which follow these.
+    /// Returns whether the cutoff token is among the `next` tokens. `self` must cover all tokens before them.
     #[must_use]
     #[inline(always)]
     pub const fn crosses_limit_with(self, next: Self, limit: CutoffLimit) -> bool {
         self.plus(next).exceeds(limit) & !self.exceeds(limit)
     }
 
-    /// How many tokens with these `units` each can follow without exceeding the limit, if that is less than
-    /// `bound`. It is a division of 96 bits, bit by bit.
+    /// Returns how many tokens of fixed-point weight `tie_weight` can be added to these sums without
+    /// exceeding `limit`. The result is correct only if the true number is less than `bound`. This is a
+    /// 96-bit division, computed bit by bit.
     #[must_use]
     #[inline(always)]
-    pub const fn max_ties_within_limit(self, limit: CutoffLimit, units: u64, bound: u32) -> u32 {
+    pub const fn max_ties_within_limit(self, limit: CutoffLimit, tie_weight: u64, bound: u32) -> u32 {
         let (mut count, mut bit) = (0, 1 << (bound | 1).ilog2());
         while bit != 0 {
-            count |= if self.plus(Self::for_ties(count | bit, units)).exceeds(limit) { 0 } else { bit };
+            count |= if self.plus(Self::for_ties(count | bit, tie_weight)).exceeds(limit) { 0 } else { bit };
             bit /= 2;
         }
         count
     }
 
-    /// Those of these tokens and others.
+    /// Returns the sums of the union of two disjoint sets of tokens.
     #[must_use]
     #[inline(always)]
-    pub const fn plus(self, others: Self) -> Self {
+    pub const fn plus(self, other: Self) -> Self {
         Self {
-            token_count: self.token_count.wrapping_add(others.token_count),
-            fixed_weight: self.fixed_weight.plus(others.fixed_weight),
+            token_count: self.token_count.wrapping_add(other.token_count),
+            fixed_weight: self.fixed_weight.plus(other.fixed_weight),
         }
     }
 }

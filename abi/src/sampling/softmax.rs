@@ -1,57 +1,59 @@
 //! The log-softmax of a row: its sum of exponentials, and the log-probabilities that follow from that sum.
 //!
-//! Each term is rounded to a multiple of 2^−45 on its own, and the terms are added as integers. So the sum does
-//! not depend on how a row is divided among threads, blocks or vector lanes.
+//! Each term is rounded to a multiple of 2^−45 on its own, and the terms are added as integers. So the sum
+//! does not depend on how a row is divided among threads, blocks or vector lanes.
 //!
 //! A NaN among the logits usually means that the model has diverged, so it makes all results of its row NaN.
 //! Callers must therefore pass −∞, and not NaN, for the tokens that they exclude.
 //!
 //! # Error
 //!
-//! A log-probability is within 2e-6 of the exact one before its final rounding, for up to 2^26 logits:
+//! For up to 2^26 logits, a log-probability is within 2e-6 of the exact value before its final rounding:
 //!
-//! * A term is off by 3e-7 of itself from the polynomial, and by 6e-8 times its exponent from the subtraction
-//!   of the best logit. Terms with an exponent below −16 carry little of the sum.
+//! * The polynomial gives a term a relative error of 3e-7. Subtracting the best logit adds a relative error
+//!   of 6e-8 times the term's exponent, but terms with an exponent below −16 contribute little to the sum.
 //! * Rounding 2^26 terms to fixed point changes the sum, which is at least 1, by less than 1e-6.
-//! * The logarithm of the sum and the last subtraction are carried out in pairs of floats.
+//! * The logarithm of the sum and the final subtraction are computed with pairs of floats.
 
 use super::{SamplingRule, WideSum};
 use crate::logits::{is_above_neg_infinity, ln_as_two_floats};
 use core::f32::consts::LOG2_E;
 
-/// A number as the sum of a float and a much smaller one.
+/// A number with extra precision, represented as `[high, low]`: the sum of a float and a much smaller float.
 type DoubleFloat = [f32; 2];
 
-/// The softmax of a row at a temperature. `F` is a fused multiply-add, which `core` does not offer.
+/// Computes the terms of a row's softmax at a given temperature. `F` is a fused multiply-add, which the
+/// caller supplies because `core` has none.
 #[derive(Clone, Copy, Debug)]
 pub struct Softmax<F> {
-    /// Only its best logit and its temperature count.
+    /// Only the rule's best logit and temperature are used.
     rule: SamplingRule,
-    /// log2(e) divided by the temperature.
+    /// log2(e) / temperature, or just log2(e) if the rule is outside the
+    /// [fast range](SamplingRule::is_in_fast_range).
     log2_weight_per_logit: DoubleFloat,
-    /// A logit that is further below the best has the term 0.
+    /// Differences from the best logit are clamped to this value, at which a term rounds to 0.
     min_logit_difference: f32,
     multiply_add: F,
 }
 
-/// The most logits that [`Softmax::accumulate`] takes at once.
+/// The maximum number of logits in one call of [`Softmax::accumulate`].
 pub const MAX_SOFTMAX_TERMS: usize = 256;
 
-/// Set in the high half of a partial sum that has seen a NaN, so that the ordinary reduction of the sums carries
-/// this fact along. The terms of 2^31 − 1 logits add up to less, and the flags of a cluster's 2^14 threads add up
-/// to at most 2^58.
+/// A bit in the high part of a partial sum that records a NaN logit, so that the ordinary reduction of the
+/// sums propagates it. Real terms never reach this bit, even with 2^31 − 1 logits. The flags cannot overflow
+/// either: those of a cluster's 2^14 threads add up to at most 2^58.
 const NAN_FLAG: u64 = 1 << 44;
 
 impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
-    /// The softmax of a row whose largest logit is `best`. A negative or NaN temperature counts as 0.
+    /// Creates the softmax of a row whose largest logit is `best`. A negative or NaN temperature counts as 0.
     #[must_use]
     #[inline(always)]
     pub fn new(best: f32, temperature: f32, multiply_add: F) -> Self {
-        /// What `LOG2_E` lacks.
+        /// The rounding error of the constant `LOG2_E`.
         const LOG2_E_LOW: f32 = 1.925_963e-8;
         let temperature = if temperature > 0.0 { temperature } else { 0.0 };
         let rule = SamplingRule { temperature, ..SamplingRule::plain_softmax(best) };
-        // Under an unusual rule, `accumulate` has already divided each difference by the temperature.
+        // Outside the fast range, `accumulate` itself divides each difference by the temperature.
         let divisor = if rule.is_in_fast_range() { temperature } else { 1.0 };
         let log2_weight_per_logit = divide_double_float([LOG2_E, LOG2_E_LOW], divisor, multiply_add);
         Self { rule, log2_weight_per_logit, min_logit_difference: -40.0 * divisor, multiply_add }
@@ -59,7 +61,8 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
 
     /// Adds the terms of up to [`MAX_SOFTMAX_TERMS`] logits to one thread's `partial_sum`, in units of 2^−45.
     ///
-    /// −∞ adds nothing. A NaN sets a flag in the sum, which [`to_log_softmax`](Self::to_log_softmax) recognises.
+    /// −∞ adds nothing. A NaN sets a flag in the sum, which [`to_log_softmax`](Self::to_log_softmax)
+    /// recognises.
     #[must_use]
     #[inline(always)]
     pub fn accumulate(self, partial_sum: WideSum, logits: &[f32]) -> WideSum {
@@ -73,18 +76,21 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         WideSum([if has_nan { high | NAN_FLAG } else { high }, low])
     }
 
+    /// Returns the sum of the terms of `logits`, in units of 2^−45. `difference_of` maps a logit to its
+    /// difference from the best logit, on the scale that `log2_weight_per_logit` expects.
     #[inline(always)]
     fn sum_terms_by(self, logits: &[f32], difference_of: impl Fn(f32) -> f32) -> WideSum {
-        /// Adding it rounds to an integer, and leaves the biased exponent of 2^integer in the low bits.
+        /// Adding this bias rounds to an integer n, and leaves the biased exponent of 2^n in the low bits.
         const ROUNDING_BIAS: f32 = ((3 << 22) + 127) as f32;
-        /// The minimax polynomial for (2^x − 1) / x from −1/2 to 1/2. The best logit gets exactly 1.
+        /// The minimax polynomial for (2^x − 1) / x between −1/2 and 1/2. In this form, the best logit's term
+        /// is exactly 1.
         #[expect(
             clippy::approx_constant,
             reason = "a fitted coefficient, which is near ln 2 but not equal to it"
         )]
         const EXP2_COEFFICIENTS: [f32; 5] =
             [0.693_147, 0.240_222_42, 0.055_507_34, 0.009_671_534, 0.001_326_47];
-        /// Floats near it are 2^−45 apart.
+        /// Adding this bias rounds to a multiple of 2^−45, which is the spacing of the floats around it.
         const FINE_ROUNDING_BIAS: f32 = 3.0 / (1 << 23) as f32;
 
         let Self { log2_weight_per_logit: [high, low], min_logit_difference, multiply_add, .. } = self;
@@ -106,57 +112,57 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
                 1.0,
             );
             let scale = f32::from_bits(rounded.to_bits() << 23);
-            // Conversions to integers are slow. Instead the bits of 1 + term count units of 2^−23, and those
-            // of the rounding error plus `FINE_ROUNDING_BIAS` count units of 2^−45.
+            // Converting floats to integers is slow, so the loop adds bit patterns instead. The bits of 1 +
+            // term hold the term in units of 2^−23. The bits of that sum's rounding error plus
+            // `FINE_ROUNDING_BIAS` hold the remainder in units of 2^−45.
             let coarse = multiply_add(power, scale, 1.0);
             let fine = multiply_add(power, scale, (1.0 + FINE_ROUNDING_BIAS) - coarse);
             coarse_sum = coarse_sum.wrapping_add(coarse.to_bits());
             fine_sum = fine_sum.wrapping_add(fine.to_bits());
         }
-        let above = |sum_terms: u32, origin: f32| {
-            sum_terms.wrapping_sub(origin.to_bits().wrapping_mul(logits.len() as u32))
-        };
-        let fine = above(fine_sum, FINE_ROUNDING_BIAS).cast_signed();
-        WideSum::from_u64((u64::from(above(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
+        let remove_bias =
+            |bit_sum: u32, bias: f32| bit_sum.wrapping_sub(bias.to_bits().wrapping_mul(logits.len() as u32));
+        let fine = remove_bias(fine_sum, FINE_ROUNDING_BIAS).cast_signed();
+        WideSum::from_u64((u64::from(remove_bias(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
     }
 
-    /// The log-softmax of the row, given the `total` of all [partial sums](Self::accumulate).
+    /// Returns the log-softmax of the row, given the `total` of all [partial sums](Self::accumulate).
     #[must_use]
     #[inline(always)]
     pub fn to_log_softmax(self, total: WideSum) -> LogSoftmax<F> {
         let WideSum([high, low]) = total.normalized();
         let sum = high as f32 / (1 << 13) as f32 + low as u32 as f32 / (1u64 << 45) as f32;
-        let [of_exponent, of_fraction] = ln_as_two_floats(sum);
-        let log_sum = two_sum(of_exponent, of_fraction);
+        let [exponent_part, fraction_part] = ln_as_two_floats(sum);
+        let log_sum = two_sum(exponent_part, fraction_part);
         LogSoftmax { rule: self.rule, log_sum, has_nan: high >= NAN_FLAG, multiply_add: self.multiply_add }
     }
 }
 
-/// A [`Softmax`] whose terms have been added.
+/// Computes the log-probabilities of a row, once the terms of its [`Softmax`] have been summed.
 #[derive(Clone, Copy, Debug)]
 pub struct LogSoftmax<F> {
     rule: SamplingRule,
-    /// The logarithm of the sum. The term of the best logit is 1.
+    /// The natural logarithm of the sum of the terms, in which the best logit's term is 1.
     log_sum: DoubleFloat,
     has_nan: bool,
     multiply_add: F,
 }
 
 impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
-    /// The log-probability of one of the row's logits. If the row has a NaN, every log-probability is NaN.
+    /// Returns the log-probability of one of the row's logits. If the row contains a NaN, the result is NaN.
     #[must_use]
     #[inline(always)]
     pub fn log_probability(self, logit: f32) -> f32 {
         let [high, low] = self.log_sum;
         let precise = self.scale_and_add(two_sum(logit, -self.rule.best_logit), [-high, -low]);
-        // Infinities leave a NaN in the low half of a pair.
-        let number = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
-        let number = if is_above_neg_infinity(logit) & !number.is_nan() { number } else { f32::NEG_INFINITY };
-        if self.has_nan { f32::NAN } else { number }
+        // An infinite operand makes the arithmetic on pairs return NaN, so fall back to plain floats.
+        let result = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
+        let result = if is_above_neg_infinity(logit) & !result.is_nan() { result } else { f32::NEG_INFINITY };
+        if self.has_nan { f32::NAN } else { result }
     }
 
-    /// The logarithm of the sum of e^(logit / temperature). It is NaN if the row has a NaN, and otherwise
-    /// the best logit if that is infinite.
+    /// Returns the logarithm of the row's sum of e^(logit / temperature). If the row contains a NaN, the
+    /// result is NaN. Otherwise, if the best logit is infinite, the result is that logit.
     #[must_use]
     #[inline(always)]
     pub fn log_sum_exp(self) -> f32 {
@@ -173,21 +179,21 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
         }
     }
 
-    /// `number` / temperature + `addend`, rounded once.
+    /// Returns `value` / temperature + `addend`, rounded to `f32` only at the end.
     #[inline(always)]
-    fn scale_and_add(self, number: DoubleFloat, addend: DoubleFloat) -> f32 {
-        let quotient = divide_double_float(number, self.rule.temperature, self.multiply_add);
-        let [sum, lost] = two_sum(quotient[0], addend[0]);
-        sum + (lost + quotient[1] + addend[1])
+    fn scale_and_add(self, value: DoubleFloat, addend: DoubleFloat) -> f32 {
+        let quotient = divide_double_float(value, self.rule.temperature, self.multiply_add);
+        let [sum, rounding_error] = two_sum(quotient[0], addend[0]);
+        sum + (rounding_error + quotient[1] + addend[1])
     }
 }
 
-/// The rounded sum and its rounding error, by Knuth's TwoSum.
+/// Returns the rounded sum of `a` and `b`, and its rounding error. This is Knuth's TwoSum.
 #[inline(always)]
-const fn two_sum(one: f32, other: f32) -> DoubleFloat {
-    let sum = one + other;
-    let of_other = sum - one;
-    [sum, (one - (sum - of_other)) + (other - of_other)]
+const fn two_sum(a: f32, b: f32) -> DoubleFloat {
+    let sum = a + b;
+    let rounded_b = sum - a;
+    [sum, (a - (sum - rounded_b)) + (b - rounded_b)]
 }
 
 #[inline(always)]
