@@ -1,8 +1,10 @@
-//! Rejection sampling: pick a token before the filters are applied, and then [check](SurvivalCheck) that it survives them.
+//! Rejection sampling: picks a token before top-k and top-p are applied, and then [checks](SurvivalCheck)
+//! that the token survives them.
 //!
-//! The picked token is the *leader* of the race. A top-p of 0.95 rejects it in one row of 20, and the slowest row
-//! decides the time of a batch. So each pass also checks a *reserve*, which is the logit of the token that would
-//! probably be picked next. If all tokens down to that logit survive, the next pick usually needs no further pass.
+//! A top-p of 0.95 rejects the winner of the race in one row out of 20, and the slowest row determines the
+//! time of a batch. Each pass therefore also checks a *backup logit*: the logit of the token that would
+//! probably win the next race. If all tokens down to that logit survive, the next winner usually needs no
+//! further pass.
 
 use super::race::{BestContender, WholeRowRace};
 use super::reduction::{AlternatingReductionSlots, GroupReductionSlot};
@@ -17,99 +19,114 @@ use crate::arch::{Scalar, opaque};
 use cluster_topk_abi::sampling::{ApproximateSums, CheckOutcome, SurvivalCheck};
 use core::array::from_fn;
 
-/// With a lower [chance](SurvivalCheck::has_survival_chance) the unluckiest row of a batch would take longer than a search.
+/// Rejection sampling is used only if a winner [survives](SurvivalCheck::has_survival_chance) with at least
+/// this probability. Otherwise the unluckiest row of a batch would take longer than a cutoff search.
 pub(super) const MIN_SURVIVAL_CHANCE: f32 = 0.7;
 
-/// A row is searched after so many races. With the least chance that is one row of 30,000.
+/// After this many races, the row falls back to a cutoff search. At [`MIN_SURVIVAL_CHANCE`], that happens in
+/// one row out of 30,000.
 const MAX_RACES: u32 = 5;
 
-/// The first survivor in the race among the tokens up to the place `last`, unless it takes a search.
+/// Samples a token by rejection sampling, starting with a race among the tokens whose sort key is at most
+/// `cutoff`. Returns the highest-scoring survivor, or `None` if the caller must search for the exact cutoff.
 ///
 /// # Safety
 ///
-/// That of [`WholeRowRace::leader`]. The row has no top-k of [`THREADS`] or more.
+/// The conditions of [`WholeRowRace::find_winner`] apply. If the row has a top-k, `k` must be below
+/// [`THREADS`].
 #[inline(always)]
 pub(super) unsafe fn sample_and_verify<K: Scalar>(
-    (logits, mut last): (&RowLogits<'_, K>, u64),
+    (logits, mut cutoff): (&RowLogits<'_, K>, u64),
     filters: impl Fn() -> RowFilters,
     race: &mut WholeRowRace<'_>,
     slots: &mut AlternatingReductionSlots,
 ) -> Option<BestContender> {
-    // Every token from this logit on survives. A NaN stands for none.
-    let mut sure = f32::NAN;
+    // Every token with at least this logit is known to survive. NaN means that no such logit is known.
+    let mut min_verified_logit = f32::NAN;
     for _ in 0..opaque(MAX_RACES) {
-        let (leader, best) = (
-            race.find_winner((logits, TileBitmask::MAX), (filters().rule, last), slots.next()),
+        let (winner, best_logit) = (
+            race.find_winner((logits, TileBitmask::MAX), (filters().rule, cutoff), slots.next()),
             filters().rule.best_logit,
         );
-        if leader.logit >= sure
-            || leader.logit == best
-                && logits.first_token_with_logit(best, race.thread_best_logit(), slots.next()) == leader.token
+        if winner.logit >= min_verified_logit
+            || winner.logit == best_logit
+                && logits.first_token_with_logit(best_logit, race.thread_best_logit(), slots.next())
+                    == winner.token
         {
-            return Some(leader);
+            return Some(winner);
         }
-        let reserve = race.backup_logit(leader.logit, slots.next());
+        let backup_logit = race.backup_logit(winner.logit, slots.next());
         let check = filters().survival_check(logits.length())?;
         match check_winner_and_backup(
             (logits, race.thread_best_logit()),
             check,
-            (leader, reserve),
+            (winner, backup_logit),
             slots.next(),
         ) {
-            [CheckOutcome::Survives, _] => return Some(leader),
+            [CheckOutcome::Survives, _] => return Some(winner),
             [CheckOutcome::Inconclusive, _] => return None,
-            [CheckOutcome::Removed, of_reserve] => {
-                last = leader.sort_key().wrapping_sub(1);
-                sure = if of_reserve == CheckOutcome::Survives { reserve } else { f32::NAN };
+            [CheckOutcome::Removed, backup_outcome] => {
+                cutoff = winner.sort_key().wrapping_sub(1);
+                min_verified_logit =
+                    if backup_outcome == CheckOutcome::Survives { backup_logit } else { f32::NAN };
             }
         }
     }
     None
 }
 
-/// The pass: the verdicts on the leader, and on a token behind all that have the logit `reserve`, which is
-/// higher. `thread_best_logit` is the largest of this thread's logits.
+/// Makes one pass over the row, and returns the outcomes of two checks: for the `winner`, and for the backup.
+///
+/// `backup_logit` is higher than the winner's logit, or NaN. The second check is for an imaginary token that
+/// comes after all tokens with that logit, so if it survives, all of those tokens survive too.
 ///
 /// # Safety
 ///
-/// That of a [`GroupReductionSlot`].
+/// The conditions of [`GroupReductionSlot`] apply.
 #[inline(always)]
 unsafe fn check_winner_and_backup<K: Scalar>(
-    (logits, own_best): (&RowLogits<'_, K>, f32),
+    (logits, thread_best_logit): (&RowLogits<'_, K>, f32),
     check: SurvivalCheck,
-    (leader, reserve): (BestContender, f32),
+    (winner, backup_logit): (BestContender, f32),
     slot: GroupReductionSlot,
 ) -> [CheckOutcome; 2] {
-    let (mut all, mut before, mut tokens) = (0.0, [0.0; 2], [0u32; 2]);
-    let has_some_before = own_best >= leader.logit;
-    let must_count = has_some_before & check.has_top_k(logits.length());
+    let (mut total, mut weight_before, mut tokens_before) = (0.0, [0.0; 2], [0u32; 2]);
+    let may_precede_winner = thread_best_logit >= winner.logit;
+    let must_count = may_precede_winner & check.has_top_k(logits.length());
     logits.visit_tiles_prefetched(
-        if check.needs_total_weight() | has_some_before { TileBitmask::MAX } else { 0 },
-        |tile, first| {
-            let last = first + (ITEMS_PER_TILE - 1) * WARP_SIZE;
-            let least = [SurvivalCheck::min_logit_before_winner(last, leader.sort_key()), reserve];
+        if check.needs_total_weight() | may_precede_winner { TileBitmask::MAX } else { 0 },
+        |tile, first_token| {
+            let last_token = first_token + (ITEMS_PER_TILE - 1) * WARP_SIZE;
+            let min_logits =
+                [SurvivalCheck::min_logit_before_winner(last_token, winner.sort_key()), backup_logit];
             for &logit in &tile {
                 let weight = check.approximate_weight(logit, multiply_add);
-                all = if check.counts_in_total(logit) { all + weight } else { all };
-                before = from_fn(|nth| if logit >= least[nth] { before[nth] + weight } else { before[nth] });
+                total = if check.counts_in_total(logit) { total + weight } else { total };
+                weight_before = from_fn(|i| {
+                    if logit >= min_logits[i] { weight_before[i] + weight } else { weight_before[i] }
+                });
             }
-            // One tile of a thread may have ties on both sides of the leader.
-            if must_count | (first < leader.token) & (leader.token <= last) {
+            // Look at individual tokens to count them for top-k, and also if this tile spans the winner. In
+            // that case the comparison above misses the ties that precede the winner.
+            if must_count | (first_token < winner.token) & (winner.token <= last_token) {
                 for_each_flagged(
                     tile,
-                    item_mask_where(tile, |logit| (logit >= leader.logit).into()),
+                    item_mask_where(tile, |logit| (logit >= winner.logit).into()),
                     |logit, item| {
                         let is_before = SurvivalCheck::precedes_winner(
                             logit,
-                            first + item * WARP_SIZE,
-                            leader.sort_key(),
+                            first_token + item * WARP_SIZE,
+                            winner.sort_key(),
                         );
-                        before[0] += if is_before & (logit < least[0]) {
+                        weight_before[0] += if is_before & (logit < min_logits[0]) {
                             check.approximate_weight(logit, multiply_add)
                         } else {
                             0.0
                         };
-                        tokens = [tokens[0] + u32::from(is_before), tokens[1] + u32::from(logit >= reserve)];
+                        tokens_before = [
+                            tokens_before[0] + u32::from(is_before),
+                            tokens_before[1] + u32::from(logit >= backup_logit),
+                        ];
                     },
                 );
             }
@@ -117,23 +134,29 @@ unsafe fn check_winner_and_backup<K: Scalar>(
         },
     );
 
-    /// Sums of integers do not depend on the order of the additions, so all blocks take the same branches.
+    /// The threads' weights are added in fixed point, with this many fractional bits. An integer sum does not
+    /// depend on the order of the additions, so all blocks take the same branches.
     const FRACTION_BITS: u32 = 27;
-    let [all, of_leader, of_reserve] =
-        [all, before[0], before[1]].map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
-    // Both counts fit one sum, since it does not matter by how much they exceed `k`.
-    let both = u64::from(tokens[0].min(THREADS)) << FRACTION_BITS | u64::from(tokens[1].min(THREADS));
-    let [all, of_leader, of_reserve, both] = slot.sum_each_u64([all, of_leader, of_reserve, both]);
-    // What a thread loses to the fraction's bits is an eighth of a rounding of the best token's weight.
+    let [total, before_winner, before_backup] =
+        [total, weight_before[0], weight_before[1]].map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
+    // The two counts share one 64-bit sum. They can be clamped to `THREADS`, which is above `k`, because it
+    // does not matter by how much they exceed `k`.
+    let packed_counts =
+        u64::from(tokens_before[0].min(THREADS)) << FRACTION_BITS | u64::from(tokens_before[1].min(THREADS));
+    let [total, before_winner, before_backup, packed_counts] =
+        slot.sum_each_u64([total, before_winner, before_backup, packed_counts]);
+    // Converting to fixed point loses up to 2^−27 of the best token's weight per thread, which counts as one
+    // eighth of a rounded addition.
     let additions = logits.max_logits_per_thread() + 2 + group::width() * THREADS / 8;
-    [(of_leader, both >> FRACTION_BITS), (of_reserve, both % (1 << FRACTION_BITS))].map(|(before, tokens)| {
-        check.outcome(
-            ApproximateSums {
-                total_weight: all as f32,
-                weight_before: before as f32,
-                tokens_before: tokens as u32,
-            },
-            additions,
-        )
-    })
+    [(before_winner, packed_counts >> FRACTION_BITS), (before_backup, packed_counts % (1 << FRACTION_BITS))]
+        .map(|(weight_before, tokens_before)| {
+            check.outcome(
+                ApproximateSums {
+                    total_weight: total as f32,
+                    weight_before: weight_before as f32,
+                    tokens_before: tokens_before as u32,
+                },
+                additions,
+            )
+        })
 }

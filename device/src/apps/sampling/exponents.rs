@@ -1,10 +1,11 @@
-//! [`SamplingRule::exponent`] without a division for each logit, and with the same weights.
+//! Computes [`SamplingRule::exponent`] without a division for each logit. The resulting weights are
+//! identical.
 
 use crate::arch::float::multiply_add;
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// Divides by the temperature as Markstein does: with its reciprocal, rounded correctly, one correction
-/// rounds the quotient correctly, too.
+/// Computes (logit − best logit) / temperature with Markstein's division: multiplying by the correctly
+/// rounded reciprocal and applying one correction gives the correctly rounded quotient.
 #[derive(Clone, Copy)]
 pub(super) struct FastExponent {
     best_logit: f32,
@@ -13,7 +14,7 @@ pub(super) struct FastExponent {
 }
 
 impl FastExponent {
-    /// `None` unless the rule [is usual](SamplingRule::is_in_fast_range).
+    /// Returns `None` if the rule is outside the [fast range](SamplingRule::is_in_fast_range).
     #[inline(always)]
     pub(super) fn for_rule(
         rule @ SamplingRule { best_logit, temperature, .. }: SamplingRule,
@@ -27,9 +28,9 @@ impl FastExponent {
 
     #[inline(always)]
     pub(super) fn exponent(self, logit: f32) -> f32 {
-        let below = self.best_logit - logit;
-        let quotient = below * self.inverse_temperature;
-        -multiply_add(multiply_add(-self.temperature, quotient, below), self.inverse_temperature, quotient)
+        let distance = self.best_logit - logit;
+        let quotient = distance * self.inverse_temperature;
+        -multiply_add(multiply_add(-self.temperature, quotient, distance), self.inverse_temperature, quotient)
     }
 }
 
@@ -42,7 +43,8 @@ mod tests {
         SamplingRule { temperature, ..SamplingRule::plain_softmax(best) }
     }
 
-    /// With divisors whose reciprocals are rounded the most, which end in ones.
+    /// Includes divisors whose mantissas end in many ones, because their reciprocals have the largest
+    /// rounding errors.
     #[test]
     fn quotients_are_those_of_a_division() {
         let hard = (1..40).map(|below| f32::from_bits(2f32.to_bits() - below));

@@ -1,7 +1,7 @@
 //! Writes a copy of each row in which the tokens that the filters remove are −∞.
 //!
 //! 1. One pass finds the largest and the smallest logit.
-//! 2. Top-k and top-p take [one selection each](FilterRule::search_cutoff), to find their cutoffs.
+//! 2. Top-k and top-p each take one search (`cutoff_search`) to find their cutoff.
 //! 3. A final pass writes the row. Each token is read and written by the same thread, so the output may be
 //!    the input itself.
 
@@ -16,46 +16,48 @@ use crate::arch::global::Global;
 use cluster_topk_abi::params::FilterParams;
 use cluster_topk_abi::sampling::FilterRule;
 
+/// Filters one row per block or cluster.
+///
 /// # Safety
 ///
-/// Launched as [`CutoffSearchLayout`](cluster_topk_abi::params::CutoffSearchLayout) says; `params` describes live device
-/// memory.
+/// The kernel must be launched as [`CutoffSearchLayout`](cluster_topk_abi::params::CutoffSearchLayout)
+/// describes, and `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &FilterParams) {
-    let [for_extremes, for_passes, for_list, ..] = GroupReductionSlot::all_slots();
-    let mut memory = CutoffSearchMemory::new(for_passes, for_list.into_block_slot());
+    let [extremes_slot, pass_slot, list_slot, ..] = GroupReductionSlot::all_slots();
+    let mut memory = CutoffSearchMemory::new(pass_slot, list_slot.into_block_slot());
     let parameters = StagedParameters::fetch(params.float_parameters.each_ref(), &params.k, params.max_k);
-    let rule_with = |best: f32| {
-        let (rule, k) = parameters.rule_and_k(best);
+    let rule_for = |best_logit: f32| {
+        let (rule, k) = parameters.rule_and_k(best_logit);
         FilterRule::new(rule, k, params.max_k, params.keeps_ties != 0)
     };
 
     let logits = RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16);
-    let extremes = logits.find_extremes(for_extremes);
-    let best = extremes.row_range.max_logit;
-    let last = rule_with(best).trivial_cutoff(logits.length()).unwrap_or_else(|| {
+    let extremes = logits.find_extremes(extremes_slot);
+    let best_logit = extremes.row_range.max_logit;
+    let cutoff = rule_for(best_logit).trivial_cutoff(logits.length()).unwrap_or_else(|| {
         let filters = || {
-            let FilterRule { sampling, k, .. } = rule_with(best);
+            let FilterRule { sampling, k, .. } = rule_for(best_logit);
             RowFilters { rule: sampling, k, is_top_p_over_vocabulary: params.is_top_p_over_vocabulary != 0 }
         };
         let mut search =
             CutoffSearch::new(&logits, &mut memory, filters(), extremes, CountedTokens::AboveNegInfinity);
-        let first = search.begin(filters(), extremes);
-        search_cutoff(&mut search, filters, first, || rule_with(best).keeps_ties)
+        let first_step = search.begin(filters(), extremes);
+        search_cutoff(&mut search, filters, first_step, || rule_for(best_logit).keeps_ties)
     });
-    let rule = rule_with(best);
+    let rule = rule_for(best_logit);
     let address = params.out + u64::from(group::row()) * params.out_pitch * u64::from(K::BYTES);
     let out = Global::new(address, logits.length().into());
     logits.write_filtered(out, K::truncate(params.neg_infinity_bits.into()), |logit, token| {
-        rule.keeps(logit, token, last)
+        rule.keeps(logit, token, cutoff)
     });
 }
 
-/// Takes the [steps](super::steps) from `step` on, and returns the place of the last survivor.
+/// Runs the [filter steps](super::steps), starting with `step`, and returns the row's cutoff.
 ///
 /// # Safety
 ///
-/// That of [`CutoffSearch::find_cutoff`].
+/// The conditions of [`CutoffSearch::find_cutoff`] apply.
 #[inline(always)]
 unsafe fn search_cutoff<K: Scalar>(
     search: &mut CutoffSearch<'_, '_, K>,
@@ -67,13 +69,13 @@ unsafe fn search_cutoff<K: Scalar>(
         return u64::MAX;
     }
     loop {
-        let place = search.find_cutoff(|totals| filters().limit(step, totals));
+        let cutoff = search.find_cutoff(|totals| filters().limit(step, totals));
         let keeps_ties = step != FilterStep::TopP && keeps_ties();
         step = filters().step_after(step, keeps_ties);
         if step == FilterStep::Done {
-            return if keeps_ties { FilterRule::cutoff_including_ties(place) } else { place };
+            return if keeps_ties { FilterRule::cutoff_including_ties(cutoff) } else { cutoff };
         }
-        let ties = if keeps_ties { search.count_ties_after(place) } else { 0 };
+        let ties = if keeps_ties { search.count_ties_after(cutoff) } else { 0 };
         search.apply_cutoff(ties);
     }
 }

@@ -1,50 +1,53 @@
-//! The blocks that share a row: a cluster in the modules `draw_cluster_*`, and one block in the others.
+//! The *group*: the blocks that share a row. It is a cluster in the modules `draw_cluster_*`, and a single
+//! block in the other modules.
 //!
-//! The compiler knows the [`width`] of the latter, and drops what only several blocks need.
+//! For a single block, [`width`] is the constant 1, so the compiler removes the code that only clusters need.
 
 pub(super) use blocks::{arrive_relaxed, load_from, rank, row, store_to, sync, wait, width, width_log2};
 
+/// The group operations for a cluster.
 #[cfg(feature = "cluster")]
 mod blocks {
     pub(in super::super) use crate::arch::cluster::{arrive_relaxed, index as row, sync, wait, width};
     use crate::arch::shared::Shared;
     use crate::arch::{Scalar, cluster, opaque};
 
-    /// The binary logarithm of the width, rounded up. The compiler does not compute what follows from it
-    /// ahead of a loop, where that would take registers.
+    /// Returns the base-2 logarithm of the cluster width, rounded up. `opaque` stops the compiler from
+    /// hoisting derived values out of loops, where they would occupy registers.
     #[inline(always)]
     pub(in super::super) fn width_log2() -> u32 {
         opaque(u32::BITS - (width() - 1).leading_zeros())
     }
 
-    /// The block's rank, hidden in the same way.
+    /// Returns this block's rank in the cluster. `opaque` stops the compiler from hoisting derived values out
+    /// of loops, where they would occupy registers.
     #[inline(always)]
     pub(in super::super) fn rank() -> u32 {
         opaque(cluster::rank())
     }
 
-    /// An element of the block `rank`.
+    /// Loads `array[index]` from the shared memory of block `rank`.
     ///
     /// # Safety
     ///
-    /// That of [`Shared::map_to_rank`].
+    /// The conditions of [`Shared::map_to_rank`] apply.
     #[inline(always)]
     pub(in super::super) unsafe fn load_from<T: Scalar>(rank: u32, array: Shared<T>, index: u32) -> T {
         array.map_to_rank(rank).load(index)
     }
 
-    /// Sets an element of the block `rank`.
+    /// Stores `value` to `array[index]` in the shared memory of block `rank`.
     ///
     /// # Safety
     ///
-    /// That of [`Shared::map_to_rank`].
+    /// The conditions of [`Shared::map_to_rank`] apply.
     #[inline(always)]
     pub(in super::super) unsafe fn store_to<T: Scalar>(rank: u32, array: Shared<T>, index: u32, value: T) {
         array.map_to_rank(rank).store(index, value);
     }
 }
 
-/// The same for a block on its own.
+/// The group operations for a single block.
 #[cfg(not(feature = "cluster"))]
 mod blocks {
     use crate::arch::Scalar;
@@ -84,21 +87,21 @@ mod blocks {
     }
 }
 
-/// Whether several blocks share the row.
+/// Returns whether several blocks share the row.
 #[inline(always)]
 pub(super) fn has_multiple_blocks() -> bool {
     width() > 1
 }
 
-/// The width, rounded up to a power of two. Work that is shared out by rank is divided by this, which is a
-/// shift. The ranks from the width on have no block.
+/// Returns the number of blocks in the group, rounded up to a power of two. Work is divided into this many
+/// parts, so that the division is a shift. The ranks from [`width`] upwards have no block.
 #[inline(always)]
 pub(super) fn padded_width() -> u32 {
     1 << width_log2()
 }
 
-/// `number` divided by the [`padded_width`], rounded down.
+/// Returns `value` divided by the [`padded_width`], rounded down.
 #[inline(always)]
-pub(super) fn divide_by_padded_width(number: u32) -> u32 {
-    number >> width_log2()
+pub(super) fn divide_by_padded_width(value: u32) -> u32 {
+    value >> width_log2()
 }

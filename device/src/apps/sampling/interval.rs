@@ -1,10 +1,10 @@
-//! Ranges of logits.
+//! Closed intervals of logits, and their subdivision into histogram buckets.
 
 use super::reduction::GroupReductionSlot;
 use super::tile::LogitTile;
 use cluster_topk_abi::logits::{from_descending_key, to_descending_key};
 
-/// The logits from `largest` down to `least`. Neither is a NaN.
+/// The logits from `min_logit` to `max_logit`, inclusive. Neither end is NaN.
 #[derive(Clone, Copy)]
 pub(super) struct LogitInterval {
     pub(super) max_logit: f32,
@@ -14,7 +14,8 @@ pub(super) struct LogitInterval {
 impl LogitInterval {
     pub(super) const ABOVE_NEG_INFINITY: Self = Self { max_logit: f32::INFINITY, min_logit: f32::MIN };
     pub(super) const EMPTY: Self = Self { max_logit: f32::NEG_INFINITY, min_logit: f32::INFINITY };
-    /// An interval is divided into up to so many parts, each of as many floats.
+    /// The maximum number of parts into which an interval is divided. The parts span equally many floats,
+    /// except that the last may be shorter.
     pub(super) const MAX_PARTS: u32 = 512;
 
     #[inline(always)]
@@ -22,57 +23,59 @@ impl LogitInterval {
         (self.min_logit <= logit) & (logit <= self.max_logit)
     }
 
-    /// Whether it has more than one number.
+    /// Returns whether the interval contains more than one distinct value.
     #[inline(always)]
     pub(super) const fn has_multiple_values(self) -> bool {
         self.min_logit < self.max_logit
     }
 
-    /// The interval that also reaches `up_to` some logits, and `down_to` some. NaNs count for nothing.
-    #[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
+    /// Returns the interval with its maximum raised to include `max_candidates`, and its minimum lowered to
+    /// include `min_candidates`. NaNs are ignored.
+    #[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
     #[inline(always)]
-    pub(super) fn extended_by(self, up_to: LogitTile, down_to: LogitTile) -> Self {
+    pub(super) fn extended_by(self, max_candidates: LogitTile, min_candidates: LogitTile) -> Self {
         Self {
-            max_logit: up_to.iter().fold(self.max_logit, |largest, &logit| largest.max(logit)),
-            min_logit: down_to.iter().fold(self.min_logit, |least, &logit| least.min(logit)),
+            max_logit: max_candidates.iter().fold(self.max_logit, |max, &logit| max.max(logit)),
+            min_logit: min_candidates.iter().fold(self.min_logit, |min, &logit| min.min(logit)),
         }
     }
 
-    /// The interval around those of the group's threads.
+    /// Returns the smallest interval that contains the intervals of all threads in the group.
     ///
     /// # Safety
     ///
-    /// That of a [`GroupReductionSlot`].
+    /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     pub(super) unsafe fn union_over_group(self, slot: GroupReductionSlot) -> Self {
-        let [largest, least] =
+        let [max_key, inverted_min_key] =
             slot.reduce_min_pair([to_descending_key(self.max_logit), !to_descending_key(self.min_logit)]);
-        Self { max_logit: from_descending_key(largest), min_logit: from_descending_key(!least) }
+        Self { max_logit: from_descending_key(max_key), min_logit: from_descending_key(!inverted_min_key) }
     }
 
-    /// The binary logarithm of the floats in a part.
+    /// Returns the base-2 logarithm of the number of floats in each part.
     #[inline(always)]
     const fn part_size_log2(self) -> u32 {
         let range = to_descending_key(self.min_logit).wrapping_sub(to_descending_key(self.max_logit));
         (u32::BITS - range.leading_zeros()).saturating_sub(Self::MAX_PARTS.ilog2())
     }
 
-    /// The number of the part that has one of its logits. The parts begin with the largest.
+    /// Returns the index of the part that contains `logit`, which must be in the interval. Part 0 has the
+    /// largest logits.
     #[inline(always)]
     pub(super) const fn part_index(self, logit: f32) -> u32 {
         (to_descending_key(logit) - to_descending_key(self.max_logit)) >> self.part_size_log2()
     }
 
-    /// The logits for which [`part_index`](Self::part_index) gives `number`.
+    /// Returns the interval of the logits whose [`part_index`](Self::part_index) is `index`.
     #[inline(always)]
-    pub(super) fn part(self, number: u32) -> Self {
-        if number > self.part_index(self.min_logit) {
+    pub(super) fn part(self, index: u32) -> Self {
+        if index > self.part_index(self.min_logit) {
             return Self::EMPTY;
         }
-        let first = to_descending_key(self.max_logit) + (number << self.part_size_log2());
-        let last =
-            first.saturating_add((1 << self.part_size_log2()) - 1).min(to_descending_key(self.min_logit));
-        Self { max_logit: from_descending_key(first), min_logit: from_descending_key(last) }
+        let first_key = to_descending_key(self.max_logit) + (index << self.part_size_log2());
+        let last_key =
+            first_key.saturating_add((1 << self.part_size_log2()) - 1).min(to_descending_key(self.min_logit));
+        Self { max_logit: from_descending_key(first_key), min_logit: from_descending_key(last_key) }
     }
 }
 
@@ -95,7 +98,7 @@ mod tests {
                     own < LogitInterval::MAX_PARTS && parts.eq([own]),
                     "{logit} from {largest} to {least}"
                 );
-                // Or a search would not end.
+                // Each part must be smaller than the interval, or a search would never end.
                 assert!(!(interval.part(own).contains(largest) && interval.part(own).contains(least)));
             }
         }

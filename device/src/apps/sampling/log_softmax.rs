@@ -15,42 +15,47 @@ use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::params::{LogSoftmaxParams, PassedLogit};
 use cluster_topk_abi::sampling::{Softmax, WideSum};
 
+/// Computes the log-probabilities of one row per block or cluster.
+///
 /// # Safety
 ///
-/// Launched as [`LogSoftmaxParams`] says, behind the kernel that writes the tokens; `params` describes live
-/// device memory.
+/// The kernel must be launched as [`LogSoftmaxParams`] describes, after the kernel that writes the tokens.
+/// `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
-    let [for_best, for_total, ..] = GroupReductionSlot::all_slots();
+    let [extremes_slot, total_slot, ..] = GroupReductionSlot::all_slots();
     let logits =
         RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], group::row());
-    let items = LogSoftmaxOutput::for_row(params, &logits, group::row());
-    let own = group::rank() * THREADS + thread::index();
-    // Loaded before the pass, so that nothing waits for it afterwards.
-    let own_logit = items.logit(own);
-    let best = match params.passed_logit {
-        PassedLogit::Best => Some(items.passed_logit()),
-        PassedLogit::None if params.k > 0 => Some(items.logit(0)),
+    let output = LogSoftmaxOutput::for_row(params, &logits, group::row());
+    let first_rank = group::rank() * THREADS + thread::index();
+    // Load this logit before the pass, so that the pass hides the load's latency.
+    let first_logit = output.logit(first_rank);
+    let known_best_logit = match params.passed_logit {
+        PassedLogit::Best => Some(output.passed_logit()),
+        PassedLogit::None if params.k > 0 => Some(output.logit(0)),
         _ => None,
     };
-    // A block must have started before another writes to it. The pass for the extremes sees to that itself.
-    if best.is_some() {
+    // A block must have started before another block writes to its shared memory. If `find_extremes` runs, it
+    // ensures that itself.
+    if known_best_logit.is_some() {
         group::arrive_relaxed();
     }
-    let largest = best.unwrap_or_else(|| logits.find_extremes(for_best).row_range.max_logit);
-    let softmax = items.softmax(largest);
+    let best_logit =
+        known_best_logit.unwrap_or_else(|| logits.find_extremes(extremes_slot).row_range.max_logit);
+    let softmax = output.softmax(best_logit);
     let mut total = WideSum::default();
     logits.visit_tiles_in_pairs(|tile, _| total = softmax.accumulate(total, &tile));
-    if best.is_some() {
+    if known_best_logit.is_some() {
         group::wait();
     }
-    // Behind the barrier of this reduction, no thread reads the first item any more.
-    let total = WideSum(for_total.sum_each_u64(total.normalized().0));
-    items.write((softmax, total), (own, own_logit), group::width() * THREADS);
+    // Every thread may read the row's first output above. The barrier in this reduction ensures that all of
+    // them have done so before `write` overwrites that output.
+    let total = WideSum(total_slot.sum_each_u64(total.normalized().0));
+    output.write((softmax, total), (first_rank, first_logit), group::width() * THREADS);
 }
 
-/// The tokens of a row, and their log-probabilities.
+/// One row's outputs: the tokens that the previous kernel wrote, and their log-probabilities.
 pub(super) struct LogSoftmaxOutput<'p, K> {
     params: &'p LogSoftmaxParams,
     logits: &'p RowLogits<'p, K>,
@@ -60,34 +65,38 @@ pub(super) struct LogSoftmaxOutput<'p, K> {
 }
 
 impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
+    /// Creates the outputs of row `row`.
+    ///
     /// # Safety
     ///
-    /// `params` describes live device memory, and has that row.
+    /// `params` must describe live device memory, and `row` must be one of its rows.
     #[inline(always)]
     pub(super) unsafe fn for_row(
         params: &'p LogSoftmaxParams,
         logits: &'p RowLogits<'p, K>,
         row: u32,
     ) -> Self {
-        let part = |address: u64, words: u64| Global::new(address + 4 * u64::from(row) * words, words);
-        let token_words = part(params.tokens, u64::from(params.k) * u64::from(params.words_per_token));
+        let row_slice = |address: u64, words: u64| Global::new(address + 4 * u64::from(row) * words, words);
+        let token_words = row_slice(params.tokens, u64::from(params.k) * u64::from(params.words_per_token));
         Self {
             params,
             logits,
             row,
             token_words,
-            log_probabilities: part(params.log_probabilities, params.k.into()),
+            log_probabilities: row_slice(params.log_probabilities, params.k.into()),
         }
     }
 
-    /// The softmax of the row, given its `best` logit.
+    /// Returns the softmax of the row, given its largest logit.
     #[inline(always)]
-    pub(super) fn softmax(&self, best: f32) -> Softmax<impl Fn(f32, f32, f32) -> f32 + Copy + use<K>> {
-        // SAFETY: the promise made with the items.
+    pub(super) fn softmax(&self, best_logit: f32) -> Softmax<impl Fn(f32, f32, f32) -> f32 + Copy + use<K>> {
+        // SAFETY: the caller of `for_row` guarantees that `params` describes live device memory with this
+        // row.
         let temperature = unsafe { load_row_parameter(&self.params.temperature, self.row) };
-        Softmax::new(best, f32::from_bits(temperature), multiply_add)
+        Softmax::new(best_logit, f32::from_bits(temperature), multiply_add)
     }
 
+    /// Loads the [`PassedLogit`] that the sampling kernel stored in the log-probability output.
     #[inline(always)]
     fn passed_logit(&self) -> f32 {
         f32::from_bits(self.log_probabilities.load(0))
@@ -98,7 +107,8 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
         u64::from(rank) * u64::from(self.params.words_per_token)
     }
 
-    /// The logit of the item with this rank, or −∞ if there is none or its logit is a NaN.
+    /// Returns the logit of the row's output token number `rank`. The result is −∞ if there is no such token,
+    /// or if its logit is NaN.
     #[inline(always)]
     pub(super) fn logit(&self, rank: u32) -> f32 {
         let LogSoftmaxParams { k, first_id, passed_logit, .. } = *self.params;
@@ -111,22 +121,23 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
         if is_above_neg_infinity(logit) { logit } else { f32::NEG_INFINITY }
     }
 
-    /// Writes every `step`-th item from the rank `first` on, whose logit is given. The thread with the rank 0
-    /// also writes the log-sum-exp.
+    /// Writes the log-probabilities of the output tokens `first_rank`, `first_rank + step`, and so on, and
+    /// replaces each token whose logit is −∞ or NaN with −1. `first_logit` is the [`logit`](Self::logit) at
+    /// `first_rank`. The thread whose `first_rank` is 0 also writes the log-sum-exp.
     #[inline(always)]
     pub(super) fn write(
         &self,
         (softmax, total): (Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>, WideSum),
-        (first, first_logit): (u32, f32),
+        (first_rank, first_logit): (u32, f32),
         step: u32,
     ) {
         let LogSoftmaxParams { k, words_per_token, log_sum_exps, .. } = *self.params;
-        if first >= k.max(1) {
+        if first_rank >= k.max(1) {
             return;
         }
         let log_softmax = softmax.to_log_softmax(total);
-        for rank in strided(first, k, step) {
-            let logit = if rank == first { first_logit } else { self.logit(rank) };
+        for rank in strided(first_rank, k, step) {
+            let logit = if rank == first_rank { first_logit } else { self.logit(rank) };
             self.log_probabilities.store(rank.into(), log_softmax.log_probability(logit).to_bits());
             if !is_above_neg_infinity(logit) {
                 self.token_words.store(self.token_word_offset(rank), NO_TOKEN);
@@ -134,8 +145,9 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
                     .store(self.token_word_offset(rank) + u64::from(words_per_token) - 1, NO_TOKEN);
             }
         }
-        if (first == 0) & (log_sum_exps != 0) {
-            // SAFETY: the promise made with the items.
+        if (first_rank == 0) & (log_sum_exps != 0) {
+            // SAFETY: the caller of `for_row` guarantees that `params` describes live device memory with this
+            // row.
             let out = unsafe { Global::<u32>::new(log_sum_exps + 4 * u64::from(self.row), 1) };
             out.store(0, log_softmax.log_sum_exp().to_bits());
         }

@@ -1,49 +1,50 @@
-//! The sampling kernels. The code calls sampling a token a *draw*.
+//! The kernels that sample tokens, filter logits and compute log-probabilities.
 //!
 //! | kernel | what it does |
 //! | --- | --- |
 //! | [`sorted`] | samples from the candidates that a selection has sorted, with a block of [`SamplingParams::threads`] threads |
 //! | [`unsorted`] | samples from the whole row |
 //! | [`filter`] | applies the filters without sampling |
-//! | [`log_softmax`] | computes log-probabilities after a selection or a draw |
-//! | [`short_rows`] | does the work of the previous three for rows that fit in the registers of a few threads |
+//! | [`log_softmax`] | computes log-probabilities after a selection or a sampling kernel |
+//! | [`short_rows`] | does the work of `unsorted`, `filter` and `log_softmax` for rows that fit in the registers of a few threads |
 //!
 //! In `unsorted`, `filter` and `log_softmax`, the blocks of a cluster may share a row.
 //!
-//! All kernels except `short_rows` have at least [`SamplingParams::REDUCTION_BYTES`] of dynamic shared memory. Several
-//! threads or blocks read a row's parameters independently, so the parameters must not change while a kernel
-//! runs.
+//! All kernels except `short_rows` are launched with at least [`SamplingParams::REDUCTION_BYTES`] of dynamic
+//! shared memory. Several threads or blocks read a row's parameters independently, so the parameters must not
+//! change while a kernel runs.
 //!
 //! # Terms
 //!
-//! Sampling uses the Gumbel-max method, in the form of an exponential *race* between the tokens.
+//! Sampling uses the Gumbel-max method, in the form of an [exponential race](ExponentialRace): each token
+//! gets a random *score*, and the surviving token with the highest score wins.
 //!
 //! | term | meaning |
 //! | --- | --- |
 //! | weight | a token's probability, relative to that of the most likely token |
-//! | units, mass | a weight [as an integer](SamplingRule::units); a sum of such integers |
-//! | admitted, refused | kept by min-p; removed by min-p |
-//! | nucleus | the [total mass](SamplingRule::nucleus) up to which top-p keeps tokens |
-//! | place | [a sort key](SamplingRule::place) that orders tokens by descending logit, and then by index |
-//! | limit | how many tokens and how much mass may precede the token that a search looks for. That token *holds* the limit |
+//! | fixed-point weight | a weight [as an integer](SamplingRule::fixed_weight), so that sums are exact |
+//! | sort key | [an integer](SamplingRule::sort_key) that orders tokens by descending logit, and then by index |
+//! | survivors | the tokens that top-k, top-p and min-p all keep |
+//! | cutoff | the largest sort key that top-k and top-p keep |
+//! | limit, cutoff token | a [limit](cluster_topk_abi::sampling::CutoffLimit) on the count and the weight of the best tokens; the first token at which the running sums exceed that limit |
+//! | race entry | [an integer](SamplingRule::race_entry) that orders tokens by descending score |
+//! | score bounds | [cheap upper and lower bounds](cluster_topk_abi::sampling::ScoreBounds) on a token's score |
+//! | score threshold | the highest lower bound in some set of survivors |
+//! | contender | a token whose upper bound reaches the score threshold. Only a contender can win |
+//! | favourite | the token with the highest upper bound among one thread's tokens |
+//! | empty slot | a column whose id is −1. It is excluded like a masked token |
 //! | group | the blocks that share a row |
-//! | team, item | the threads that share a short row; one of a thread's logits |
-//! | tile, marks | the eight logits that a thread loads at once; one bit for each of them |
-//! | interval, span | a range of logits; a range of places |
-//! | tail | the last bucket of a histogram, which takes all logits that are too low for the other buckets |
-//! | accountant | the thread that does the computations which a block needs only once |
-//! | slot | the scratch memory of one reduction |
-//! | entry, ceiling, floor, bar, contender | terms of the [race](cluster_topk_abi::sampling::ScoreBounds), defined in its module |
-//! | favourite | the token with the highest ceiling among a thread's tokens |
-//! | leader | the token that wins a race, before it is known to pass the filters |
-//! | check | [a pass](cluster_topk_abi::sampling::Check) that determines whether the leader passes the filters |
-//! | reserve | a logit above the leader's, which the same pass checks in case another race is needed |
+//! | team | the threads that share a short row |
+//! | item | one of a thread's logits |
+//! | tile | the eight logits that a thread loads at once |
+//! | control thread | the one thread that does the computations which a block needs only once |
+//! | reduction slot | the shared memory that one reduction uses as scratch space |
 //!
 //! # Shared memory
 //!
-//! A kernel creates the handles to its regions once, at its start, and passes them down. A function that
-//! takes a handle by `&mut` may write the region, and one that takes it by `&` only reads it. A reduction
-//! consumes its slot.
+//! A kernel creates the handles to its shared-memory regions once, at its start, and passes them down. A
+//! function that takes a handle by `&mut` may write the region, and one that takes it by `&` only reads it. A
+//! reduction takes its slot by value, so that the slot cannot be reused by accident.
 
 mod check;
 mod cutoff_search;
@@ -70,61 +71,69 @@ use cluster_topk_abi::params::{PassedLogit, RowParameter, SamplingParams};
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule};
 use race::BestContender;
 
-/// The bits of the token −1.
+/// The token −1, which means that there is no token.
 const NO_TOKEN: u32 = u32::MAX;
 
-/// The threads of a block that reads a whole row.
+/// The block size of the kernels that read whole rows.
 const THREADS: u32 = SamplingParams::MAX_THREADS;
 
-/// Writes what a row has drawn: the id of its `leader`, and its `log_probability` among the survivors if that is
-/// wanted. `best` is the largest logit that the mask allows. One thread.
+/// Writes the id of a row's `winner`. One thread per row calls it.
+///
+/// If log-probabilities are requested, it also writes either the winner's `log_probability` among the
+/// survivors, or the [`PassedLogit`] for the next kernel. `best_logit` is the largest logit that the mask
+/// allows.
 ///
 /// # Safety
 ///
-/// `params` describes live device memory, and has that row.
+/// `params` must describe live device memory, and `row` must be one of its rows.
 #[inline(always)]
 unsafe fn write_sampled_token(
     params: &SamplingParams,
     row: u32,
-    (leader, best): (BestContender, f32),
+    (winner, best_logit): (BestContender, f32),
     log_probability: impl FnOnce() -> f32,
 ) {
-    let of_row = |address: u64| Global::<u32>::new(address + u64::from(row) * 4, 1);
-    let id = leader.id();
-    of_row(params.tokens).store(0, if id == NO_TOKEN { id } else { id.wrapping_add(params.first_id) });
+    let row_output = |address: u64| Global::<u32>::new(address + u64::from(row) * 4, 1);
+    let id = winner.id();
+    row_output(params.tokens).store(0, if id == NO_TOKEN { id } else { id.wrapping_add(params.first_id) });
     if params.log_probabilities != 0 {
-        let number = match params.passed_logit {
-            PassedLogit::Best => best,
+        let value = match params.passed_logit {
+            PassedLogit::Best => best_logit,
             PassedLogit::None if id != NO_TOKEN => log_probability(),
-            // A row without a token has the logit −∞.
-            _ => leader.logit,
+            // This is −∞ if the row has no token to sample.
+            _ => winner.logit,
         };
-        of_row(params.log_probabilities).store(0, number.to_bits());
+        row_output(params.log_probabilities).store(0, value.to_bits());
     }
 }
 
-/// Whether a draw writes its token's log-probability among the survivors, for which it must add them up.
+/// Returns whether the kernel must write the sampled token's log-probability among the survivors, which
+/// requires the survivors' total weight.
 #[inline(always)]
 fn needs_survivor_weight(params: &SamplingParams) -> bool {
     (params.log_probabilities != 0) & (params.passed_logit == PassedLogit::None)
 }
 
-/// The bits of a parameter of a row.
+/// Loads the bits of a per-row parameter.
 ///
 /// # Safety
 ///
-/// It describes live device memory, is of this size, and has that row.
+/// `parameter` must be an immediate, or describe live device memory that has a `T` for `row`.
 #[inline(always)]
-unsafe fn load_row_parameter<T: Scalar>(of: &RowParameter, row: u32) -> T {
-    let address = of.address + u64::from(row) * of.stride_bytes;
-    if of.address == 0 { T::truncate(of.immediate_bits) } else { Global::new(address, 1).load(0) }
+unsafe fn load_row_parameter<T: Scalar>(parameter: &RowParameter, row: u32) -> T {
+    let address = parameter.address + u64::from(row) * parameter.stride_bytes;
+    if parameter.address == 0 {
+        T::truncate(parameter.immediate_bits)
+    } else {
+        Global::new(address, 1).load(0)
+    }
 }
 
-/// The race of a row.
+/// Creates the race of a row from its seed and position.
 ///
 /// # Safety
 ///
-/// `params` describes live device memory, and has that row.
+/// `params` must describe live device memory, and `row` must be one of its rows.
 #[inline(always)]
 unsafe fn race_for_row(params: &SamplingParams, row: u32) -> ExponentialRace {
     let race = ExponentialRace::new(
@@ -136,42 +145,47 @@ unsafe fn race_for_row(params: &SamplingParams, row: u32) -> ExponentialRace {
     ExponentialRace { first_id: params.first_id, ..race }
 }
 
-/// The rule of a row, but for its best logit. The `floats` are temperature, min-p and top-p.
+/// Creates the sampling rule of a row, with its best logit not yet set. `floats` are the temperature, min-p
+/// and top-p.
 ///
 /// # Safety
 ///
-/// They describe live device memory, and have that row.
+/// Each of `floats` must be an immediate, or describe live device memory that has an `f32` for `row`.
 #[inline(always)]
 unsafe fn rule_for_row(floats: [&RowParameter; 3], row: u32) -> SamplingRule {
     SamplingRule::new(load_float_parameters(floats, row))
 }
 
+/// Loads a row's temperature, min-p and top-p.
+///
 /// # Safety
 ///
-/// That of [`rule_for_row`].
+/// Each of `floats` must be an immediate, or describe live device memory that has an `f32` for `row`.
 #[inline(always)]
 unsafe fn load_float_parameters(floats: [&RowParameter; 3], row: u32) -> [f32; 3] {
-    floats.map(|of| f32::from_bits(load_row_parameter(of, row)))
+    floats.map(|parameter| f32::from_bits(load_row_parameter(parameter, row)))
 }
 
-/// The same rule. The compiler does not compute what follows from it ahead of a loop, where that would take
-/// registers.
+/// Returns the rule unchanged, but hidden from the optimiser. Otherwise the compiler would hoist values that
+/// are derived from the rule out of loops, and each of them would occupy a register.
 #[inline(always)]
 fn rematerialize_rule(
     SamplingRule { best_logit, temperature, min_exponent, top_p }: SamplingRule,
 ) -> SamplingRule {
     let [best_logit, temperature, min_exponent, top_p] =
-        [best_logit, temperature, min_exponent, top_p].map(|number| f32::from_bits(opaque(number.to_bits())));
+        [best_logit, temperature, min_exponent, top_p].map(|value| f32::from_bits(opaque(value.to_bits())));
     SamplingRule { best_logit, temperature, min_exponent, top_p }
 }
 
-/// The same condition, for a branch that only some threads reach. The compiler would otherwise carry what it
-/// learns there into code behind it, and no longer see that all threads take the same way.
+/// Returns `condition` unchanged, but hidden from the optimiser. Use it for a branch that only some threads
+/// reach. Otherwise the compiler would propagate what it learns in that branch into later code, and could
+/// then no longer prove that the later branches are uniform across threads.
 #[inline(always)]
 fn opaque_condition(condition: bool) -> bool {
     opaque(condition.into()) != 0
 }
 
+/// Converts the bits of a logit to `f32`.
 #[inline(always)]
 fn widen_logit<K: Scalar>(params: &SamplingParams, bits: K) -> f32 {
     logit_from_bits(bits.widen() as u32, K::BYTES, params.is_bf16 != 0)

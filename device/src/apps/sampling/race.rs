@@ -1,11 +1,12 @@
-//! The [race](cluster_topk_abi::sampling::ScoreBounds) among the survivors of a row. Few of them get a score:
+//! Runs the [exponential race](ExponentialRace) among the survivors of a row. Cheap [`ScoreBounds`] rule out
+//! most tokens, so only a few need an exact score:
 //!
-//! 1. Each thread finds its favourite. In a long row the first pass may do that while it waits for memory,
-//!    and then also sees the tokens that the filters remove. A later race among fewer tokens has the same
-//!    favourites.
-//! 2. The floors of the favourites that survive give the bar of a block or a team.
-//! 3. The contenders get their entries. Nearly always they are favourites; a thread with another reads its
-//!    tiles again.
+//! 1. Each thread finds its *favourite*: its token with the highest upper bound. In a long row, the first
+//!    pass can do this while it waits for memory, although the favourite may then be a token that the filters
+//!    remove. If the race is repeated among fewer tokens, the favourites are reused.
+//! 2. The highest lower bound among the surviving favourites of a block or a team is its *score threshold*.
+//! 3. The *contenders*, whose upper bounds reach the threshold, get exact scores. Nearly all contenders are
+//!    favourites. A thread that may have another contender reads its tiles again.
 
 use super::reduction::{BlockReductionSlot, GroupReductionSlot};
 use super::row_logits::{LogitExtremes, RowLogits};
@@ -21,13 +22,13 @@ use cluster_topk_abi::params::{CutoffSearchLayout, SamplingParams};
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, ScoreBounds};
 use core::array::from_fn;
 
-/// Of the tokens that have been given an entry the one that leads.
+/// The token with the highest exact score among those considered so far.
 #[derive(Clone, Copy)]
 pub(super) struct BestContender {
-    /// Its low half is the id.
+    /// The token's [race entry](SamplingRule::race_entry), whose low 32 bits are the token's id.
     pub(super) race_entry: u64,
     pub(super) logit: f32,
-    /// The column.
+    /// The token's column.
     pub(super) token: u32,
 }
 
@@ -35,7 +36,8 @@ impl BestContender {
     pub(super) const NONE: Self =
         Self { race_entry: ExponentialRace::NO_ENTRY, logit: f32::NEG_INFINITY, token: NO_TOKEN };
 
-    /// Gives a survivor its entry. Columns with the same id can have the same entry, and then go by their place.
+    /// Computes a survivor's exact score, and keeps the survivor if it beats the current best. Columns with
+    /// the same id can have the same race entry, in which case the smaller sort key wins.
     #[inline(always)]
     pub(super) fn consider(
         &mut self,
@@ -44,35 +46,37 @@ impl BestContender {
         [token, id]: [u32; 2],
     ) {
         let other = Self { race_entry: rule.race_entry(race, logit, id), logit, token };
-        let leads = (other.race_entry < self.race_entry)
+        let is_better = (other.race_entry < self.race_entry)
             | (other.race_entry == self.race_entry) & (other.sort_key() < self.sort_key());
-        *self = if leads { other } else { *self };
+        *self = if is_better { other } else { *self };
     }
 
-    /// It is −1 if no token has raced.
+    /// Returns the token's id, or −1 if no token has been considered.
     #[inline(always)]
     pub(super) const fn id(self) -> u32 {
         self.race_entry as u32
     }
 
-    /// Its [place](SamplingRule::place).
+    /// Returns the token's [sort key](SamplingRule::sort_key).
     #[inline(always)]
     pub(super) const fn sort_key(self) -> u64 {
         SamplingRule::sort_key(self.logit, self.token)
     }
 }
 
-/// A thread's favourite, and the highest ceiling of its other tokens. NaNs count for nothing.
+/// A thread's *favourite*: the token with the highest [score upper bound](ScoreBounds::upper_bound) among the
+/// thread's tokens. Bounds that are NaN are ignored.
 #[derive(Clone, Copy)]
 pub(super) struct RaceFavorite {
     token: u32,
     logit: f32,
     upper_bound: f32,
+    /// The highest upper bound among the thread's other tokens.
     runner_up_bound: f32,
 }
 
 impl RaceFavorite {
-    /// That of no tokens.
+    /// The favourite of an empty set of tokens.
     pub(super) const EMPTY: Self = Self {
         token: 0,
         logit: f32::NAN,
@@ -80,81 +84,91 @@ impl RaceFavorite {
         runner_up_bound: f32::NEG_INFINITY,
     };
 
-    /// That of a thread which has not looked for its favourite.
+    /// A placeholder that says that the thread has yet to look for its favourite.
     const UNKNOWN: Self = Self { token: NO_TOKEN, ..Self::EMPTY };
 
-    /// The same with one more token.
-    #[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
+    /// Returns the favourite after also considering `token`, whose score is at most `upper_bound`.
+    #[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
     #[inline(always)]
-    pub(super) fn with_token(self, ceiling: f32, logit: f32, token: u32) -> Self {
-        let leads = ceiling > self.upper_bound;
+    pub(super) fn with_token(self, upper_bound: f32, logit: f32, token: u32) -> Self {
+        let is_better = upper_bound > self.upper_bound;
         Self {
-            token: if leads { token } else { self.token },
-            logit: if leads { logit } else { self.logit },
-            upper_bound: self.upper_bound.max(ceiling),
-            runner_up_bound: self.runner_up_bound.max(if leads { self.upper_bound } else { ceiling }),
+            token: if is_better { token } else { self.token },
+            logit: if is_better { logit } else { self.logit },
+            upper_bound: self.upper_bound.max(upper_bound),
+            runner_up_bound: self.runner_up_bound.max(if is_better { self.upper_bound } else { upper_bound }),
         }
     }
 
-    /// The same with the tile that begins with the token `first`.
+    /// Returns the favourite after also considering the tile that starts at `first_token`.
     #[inline(always)]
-    fn with_tile(self, bounds: ScoreBounds, (tile, ids): (LogitTile, LogitTile<u32>), first: u32) -> Self {
-        (0..).zip(&tile).fold(self, |prospect, (item, &logit)| {
-            prospect.with_token(
+    fn with_tile(
+        self,
+        bounds: ScoreBounds,
+        (tile, ids): (LogitTile, LogitTile<u32>),
+        first_token: u32,
+    ) -> Self {
+        (0..).zip(&tile).fold(self, |favorite, (item, &logit)| {
+            favorite.with_token(
                 bounds.upper_bound(logit, ids[item as usize]),
                 logit,
-                first + item * WARP_SIZE,
+                first_token + item * WARP_SIZE,
             )
         })
     }
 
-    /// The favourite's column.
+    /// Returns the favourite's column.
     #[inline(always)]
     pub(super) const fn token(self) -> u32 {
         self.token
     }
 
-    /// The bar of some threads, if `least` finds the least of their words. The survivors end at `last`, and `id`
-    /// is the favourite's.
+    /// Returns the score threshold of a block or a team: the highest lower bound among its threads'
+    /// favourites that [may win](SamplingRule::may_win). `id` is the id of this thread's favourite, and
+    /// `reduce_min` must return the minimum of its argument over those threads.
     #[inline(always)]
     pub(super) fn score_threshold(
         self,
-        (rule, last): (SamplingRule, u64),
+        (rule, cutoff): (SamplingRule, u64),
         (bounds, id): (ScoreBounds, u32),
-        least: impl FnOnce(u32) -> u32,
+        reduce_min: impl FnOnce(u32) -> u32,
     ) -> f32 {
         let Self { token, logit, .. } = self;
-        let floor = bounds.lower_bound(logit, id);
-        from_descending_key(least(to_descending_key(if rule.may_win(logit, token, last) {
-            floor
+        let lower_bound = bounds.lower_bound(logit, id);
+        from_descending_key(reduce_min(to_descending_key(if rule.may_win(logit, token, cutoff) {
+            lower_bound
         } else {
             f32::NEG_INFINITY
         })))
     }
 }
 
-/// The race of a long row. It lies in shared memory, since a search has no registers for it.
+/// The state of the race in a long row. It is stored in shared memory, because the cutoff search leaves no
+/// registers for it.
 pub(super) struct WholeRowRace<'p> {
     params: &'p SamplingParams,
+    /// The four words of [`ExponentialRace::key`].
     key: SharedRegion<u32>,
-    /// Of each thread its [`RaceFavorite`], and its best logit.
+    /// Five arrays with one word per thread. The first four hold the fields of the thread's [`RaceFavorite`],
+    /// in order, and the fifth holds the thread's largest logit.
     favorites: SharedRegion<u32>,
     threshold_slot: BlockReductionSlot,
 }
 
 impl<'p> WholeRowRace<'p> {
-    /// Has one thread compute the key of this group's row, while the accountant reads other parameters.
+    /// Creates the race for this group's row. One thread computes the key. It is in a different warp from the
+    /// control thread, which loads the row's other parameters at the same time.
     ///
     /// # Safety
     ///
-    /// The launch provides [`CutoffSearchLayout`], and `params` describes live device memory. Each thread calls it
-    /// once, and a barrier of the block comes before the key is used.
+    /// The launch must provide the shared memory of [`CutoffSearchLayout`], and `params` must describe live
+    /// device memory. Each thread must call this once, and a block barrier must precede any use of the key.
     #[inline(always)]
     pub(super) unsafe fn new(params: &'p SamplingParams, threshold_slot: BlockReductionSlot) -> Self {
         let mut key = SharedRegion::new(CutoffSearchLayout::RACE_KEY_OFFSET, 4);
         if rematerialize::thread_index() == THREADS - 1 - WARP_SIZE {
             let words = key.get_mut();
-            (0..).zip(&race_for_row(params, group::row()).key).for_each(|(at, &word)| words.store(at, word));
+            (0..).zip(&race_for_row(params, group::row()).key).for_each(|(i, &word)| words.store(i, word));
         }
         Self {
             params,
@@ -167,16 +181,18 @@ impl<'p> WholeRowRace<'p> {
     #[inline(always)]
     fn load_race(&self) -> ExponentialRace {
         let words = self.key.get();
-        ExponentialRace { key: from_fn(|at| words.load(at as u32)), first_id: self.params.first_id }
+        ExponentialRace { key: from_fn(|i| words.load(i as u32)), first_id: self.params.first_id }
     }
 
-    /// The first pass over the row. If it is given the `temperature`, it also finds the favourites.
+    /// Makes the first pass over the row, which finds the extremes of its logits. If a `temperature` is
+    /// given, the pass also finds each thread's favourite.
     ///
-    /// Also returns whether this thread may have met an empty place.
+    /// The second result says whether this thread may have seen an empty slot, that is, a column with the id
+    /// −1.
     ///
     /// # Safety
     ///
-    /// That of [`RowLogits::extremes`].
+    /// The conditions of [`RowLogits::find_extremes`] apply.
     #[inline(always)]
     pub(super) unsafe fn first_pass<K: Scalar>(
         &mut self,
@@ -184,126 +200,143 @@ impl<'p> WholeRowRace<'p> {
         temperature: Option<f32>,
         slot: GroupReductionSlot,
     ) -> (LogitExtremes, bool) {
-        let (mut own, mut has_empty_place) = (RaceFavorite::UNKNOWN, temperature.is_none());
+        let (mut favorite, mut has_empty_slot) = (RaceFavorite::UNKNOWN, temperature.is_none());
         let extremes = match temperature {
             Some(temperature) => {
                 let bounds = ScoreBounds::with_zero_origin(self.load_race(), temperature);
-                own = RaceFavorite::EMPTY;
-                // The ceilings need the ids anyway, so they are loaded once, here.
-                let extremes = logits.assume_no_empty_slots().find_extremes_with(slot, |tile, first| {
-                    let ids = logits.load_tile_ids(first);
-                    let is_empty = |nth: usize| logits.has_ids() & (ids[nth] == NO_TOKEN);
-                    has_empty_place |= (0..tile.len()).fold(false, |any, nth| any | is_empty(nth));
-                    let tile = from_fn(|nth| if is_empty(nth) { f32::NAN } else { tile[nth] });
-                    own = own.with_tile(bounds, (tile, ids), first);
-                    tile
-                });
+                favorite = RaceFavorite::EMPTY;
+                // The upper bounds need the ids anyway, so this closure also excludes the empty slots. That
+                // avoids loading the ids twice.
+                let extremes =
+                    logits.assume_no_empty_slots().find_extremes_with(slot, |tile, first_token| {
+                        let ids = logits.load_tile_ids(first_token);
+                        let is_empty = |i: usize| logits.has_ids() & (ids[i] == NO_TOKEN);
+                        has_empty_slot |= (0..tile.len()).fold(false, |any, i| any | is_empty(i));
+                        let tile = from_fn(|i| if is_empty(i) { f32::NAN } else { tile[i] });
+                        favorite = favorite.with_tile(bounds, (tile, ids), first_token);
+                        tile
+                    });
                 if !ScoreBounds::can_use_zero_origin(SamplingRule {
                     temperature,
                     ..SamplingRule::plain_softmax(extremes.row_range.max_logit)
                 }) {
-                    own = RaceFavorite::UNKNOWN;
+                    favorite = RaceFavorite::UNKNOWN;
                 }
                 extremes
             }
             None => logits.find_extremes(slot),
         };
-        self.store_favorite(own);
+        self.store_favorite(favorite);
         self.favorites
             .get_mut()
             .store(4 * THREADS + rematerialize::thread_index(), extremes.thread_best_logit.to_bits());
-        (extremes, has_empty_place)
+        (extremes, has_empty_slot)
     }
 
     #[inline(always)]
     fn store_favorite(&mut self, RaceFavorite { token, logit, upper_bound, runner_up_bound }: RaceFavorite) {
-        let (words, own) = (self.favorites.get_mut(), rematerialize::thread_index());
-        let all = [token, logit.to_bits(), upper_bound.to_bits(), runner_up_bound.to_bits()];
-        (0..).zip(&all).for_each(|(nth, &word)| words.store(nth * THREADS + own, word));
+        let (words, thread) = (self.favorites.get_mut(), rematerialize::thread_index());
+        let fields = [token, logit.to_bits(), upper_bound.to_bits(), runner_up_bound.to_bits()];
+        (0..).zip(&fields).for_each(|(field, &word)| words.store(field * THREADS + thread, word));
     }
 
+    /// Loads this thread's word from one of the five arrays in `favorites`.
     #[inline(always)]
-    fn load_thread_word(&self, nth: u32) -> u32 {
-        self.favorites.get().load(nth * THREADS + rematerialize::thread_index())
+    fn load_thread_word(&self, field: u32) -> u32 {
+        self.favorites.get().load(field * THREADS + rematerialize::thread_index())
     }
 
-    /// The largest of this thread's logits, after the first pass.
+    /// Returns the largest of this thread's logits. It is valid after the first pass.
     #[inline(always)]
     pub(super) fn thread_best_logit(&self) -> f32 {
         f32::from_bits(self.load_thread_word(4))
     }
 
-    /// Of the favourites above a logit the logit of that with the highest ceiling, or a NaN if there is none.
+    /// Returns the logit of the token that would probably win if the current winner were rejected. Among the
+    /// group's favourites with a logit above `winner_logit`, this is the one with the highest upper bound.
+    /// The result is NaN if there is no such favourite.
     ///
     /// # Safety
     ///
-    /// That of a [`GroupReductionSlot`]. It follows a [`leader`](Self::leader).
+    /// The conditions of [`GroupReductionSlot`] apply. [`find_winner`](Self::find_winner) must have run.
     #[inline(always)]
-    pub(super) unsafe fn backup_logit(&self, above: f32, slot: GroupReductionSlot) -> f32 {
-        let (logit, ceiling) = (self.load_thread_word(1), f32::from_bits(self.load_thread_word(2)));
-        let own = u64::from(to_descending_key(ceiling)) << 32 | u64::from(logit);
-        f32::from_bits(slot.reduce_min_u64(if f32::from_bits(logit) > above { own } else { u64::MAX }) as u32)
+    pub(super) unsafe fn backup_logit(&self, winner_logit: f32, slot: GroupReductionSlot) -> f32 {
+        let (logit_bits, upper_bound) = (self.load_thread_word(1), f32::from_bits(self.load_thread_word(2)));
+        let packed = u64::from(to_descending_key(upper_bound)) << 32 | u64::from(logit_bits);
+        f32::from_bits(slot.reduce_min_u64(if f32::from_bits(logit_bits) > winner_logit {
+            packed
+        } else {
+            u64::MAX
+        }) as u32)
     }
 
-    /// The first of the tokens up to the place `last`, of which this thread has its own in these `tiles`. If
-    /// logits have changed, there may be none.
+    /// Returns the winner of the race among the tokens whose sort key is at most `cutoff`. `tiles` must
+    /// include all of this thread's tiles that contain such a token. If the logits change while the kernel
+    /// runs, there may be no winner.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, after the first pass. `last` lies behind no place that an earlier
-    /// call had, unless logits have changed.
+    /// The whole group must call this together, after the first pass. `cutoff` must not exceed the cutoff of
+    /// an earlier call, unless the logits have changed.
     #[inline(always)]
     pub(super) unsafe fn find_winner<K: Scalar>(
         &mut self,
         (logits, tiles): (&RowLogits<'_, K>, TileBitmask),
-        (rule, last): (SamplingRule, u64),
+        (rule, cutoff): (SamplingRule, u64),
         slot: GroupReductionSlot,
     ) -> BestContender {
         let race = self.load_race();
-        let (bounds, least) = (ScoreBounds::new(race, rule), rule.min_winning_logit(last));
+        let (bounds, min_logit) = (ScoreBounds::new(race, rule), rule.min_winning_logit(cutoff));
         let [logit, upper_bound, runner_up_bound] =
-            [1, 2, 3].map(|nth| f32::from_bits(self.load_thread_word(nth)));
-        let mut own = RaceFavorite { token: self.load_thread_word(0), logit, upper_bound, runner_up_bound };
-        let tiles = if self.thread_best_logit() >= least { tiles } else { 0 };
-        if own.token == RaceFavorite::UNKNOWN.token {
-            own = RaceFavorite::EMPTY;
-            logits.visit_tiles_prefetched(tiles, |tile, first| {
-                let heavy = tile.map(|logit| if logit >= least { logit } else { f32::NAN });
-                own = own.with_tile(bounds, (heavy, logits.load_tile_ids(first)), first);
+            [1, 2, 3].map(|i| f32::from_bits(self.load_thread_word(i)));
+        let mut favorite =
+            RaceFavorite { token: self.load_thread_word(0), logit, upper_bound, runner_up_bound };
+        let tiles = if self.thread_best_logit() >= min_logit { tiles } else { 0 };
+        if favorite.token == RaceFavorite::UNKNOWN.token {
+            favorite = RaceFavorite::EMPTY;
+            logits.visit_tiles_prefetched(tiles, |tile, first_token| {
+                let eligible = tile.map(|logit| if logit >= min_logit { logit } else { f32::NAN });
+                favorite =
+                    favorite.with_tile(bounds, (eligible, logits.load_tile_ids(first_token)), first_token);
                 Some(false)
             });
-            self.store_favorite(own);
+            self.store_favorite(favorite);
         }
-        let for_bar = self.threshold_slot.reuse_without_sync();
-        let own_id = logits.id(own.token);
-        let bar =
-            own.score_threshold((rule, last), (bounds, own_id), |word| for_bar.reduce_min(THREADS, word));
+        let threshold_slot = self.threshold_slot.reuse_without_sync();
+        let favorite_id = logits.id(favorite.token);
+        let threshold = favorite.score_threshold((rule, cutoff), (bounds, favorite_id), |word| {
+            threshold_slot.reduce_min(THREADS, word)
+        });
 
-        let contends =
-            |logit: f32, ceiling: f32| (logit >= least) & ScoreBounds::reaches_threshold(ceiling, bar);
-        let mut leader = BestContender::NONE;
-        let mut meet = |logit: f32, token: u32, id: u32| {
-            if rule.may_win(logit, token, last) {
-                leader.consider((rule, race), logit, [token, id]);
+        let is_contender = |logit: f32, upper_bound: f32| {
+            (logit >= min_logit) & ScoreBounds::reaches_threshold(upper_bound, threshold)
+        };
+        let mut thread_best = BestContender::NONE;
+        let mut consider = |logit: f32, token: u32, id: u32| {
+            if rule.may_win(logit, token, cutoff) {
+                thread_best.consider((rule, race), logit, [token, id]);
             }
         };
-        if (tiles != 0) & ScoreBounds::reaches_threshold(own.runner_up_bound, bar) {
-            logits.visit_tiles(tiles, |tile, first| {
-                let ids = logits.load_tile_ids(first);
-                let ceiling = |nth: usize| bounds.upper_bound(tile[nth], ids[nth]);
-                let marks = item_mask_where(from_fn(|nth| contends(tile[nth], ceiling(nth))), u32::from);
-                for_each_flagged(tile, marks, |logit, item| {
-                    let token = first + item * WARP_SIZE;
-                    meet(logit, token, logits.id(token));
+        if (tiles != 0) & ScoreBounds::reaches_threshold(favorite.runner_up_bound, threshold) {
+            logits.visit_tiles(tiles, |tile, first_token| {
+                let ids = logits.load_tile_ids(first_token);
+                let upper_bound_at = |i: usize| bounds.upper_bound(tile[i], ids[i]);
+                let contender_mask =
+                    item_mask_where(from_fn(|i| is_contender(tile[i], upper_bound_at(i))), u32::from);
+                for_each_flagged(tile, contender_mask, |logit, item| {
+                    let token = first_token + item * WARP_SIZE;
+                    consider(logit, token, logits.id(token));
                 });
                 false
             });
-        } else if contends(own.logit, own.upper_bound) {
-            meet(own.logit, own.token, own_id);
+        } else if is_contender(favorite.logit, favorite.upper_bound) {
+            consider(favorite.logit, favorite.token, favorite_id);
         }
-        // A block that read the logit for itself might see another, and then take other branches.
-        let [race_entry, place] = slot.reduce_min_with_payload(leader.race_entry, leader.sort_key());
-        let token = if logits.has_ids() { place } else { race_entry } as u32;
-        BestContender { race_entry, logit: SamplingRule::logit_from_sort_key(place), token }
+        // The winner's logit is passed through the reduction. If each block loaded it instead, and the logits
+        // were changing, the blocks could see different values and take different branches.
+        let [race_entry, sort_key] =
+            slot.reduce_min_with_payload(thread_best.race_entry, thread_best.sort_key());
+        let token = if logits.has_ids() { sort_key } else { race_entry } as u32;
+        BestContender { race_entry, logit: SamplingRule::logit_from_sort_key(sort_key), token }
     }
 }

@@ -1,4 +1,5 @@
-//! Passes over all logits of a row, by the blocks that share it.
+//! Loads the logits of a row, applying the mask and the ids, and makes passes over them. All blocks that
+//! share the row take part in a pass.
 
 use super::interval::LogitInterval;
 use super::reduction::{BlockReductionSlot, GroupReductionSlot};
@@ -20,65 +21,73 @@ use cluster_topk_abi::sanitize::keys_remaining;
 use core::array::from_fn;
 use core::ops::Range;
 
-/// What the first pass over a row finds.
+/// The largest and smallest logits, which the first pass over a row finds.
 #[derive(Clone, Copy)]
 pub(super) struct LogitExtremes {
-    /// The largest of this thread's logits, or −∞.
+    /// The largest of this thread's logits, or −∞ if it has none.
     pub(super) thread_best_logit: f32,
-    /// From the row's largest logit, or −∞, to its least finite one, or +∞.
+    /// The interval from the row's smallest finite logit (+∞ if there is none) to its largest logit (−∞ if
+    /// there is none).
     pub(super) row_range: LogitInterval,
 }
 
-/// The logits of a row.
+/// A view of one row of logits in global memory, together with its mask and its ids.
+///
+/// A token is *absent* if the mask excludes it, if its id is −1, or if it is past the end of the row. The
+/// passes read an absent token as [`absent_logit`](Self::absent_logit), which is NaN by default.
 #[derive(Clone, Copy)]
 pub(super) struct RowLogits<'p, K> {
     rows: &'p LogitRows,
     is_bf16: bool,
     elements: Global<K>,
-    /// The logits that are there to be read.
+    /// The number of logits that can be read. It can be less than the row length, for example if the row
+    /// would run past the end of the buffer.
     readable_len: u32,
     mask: Option<Global<u32>>,
-    /// Two words for each column. The first is its id, or −1 in an empty place.
+    /// The `i64` ids, as two words per column. The first word is the column's id, or −1 for an *empty slot*.
     ids: Option<Global<u32>>,
-    /// Whether the passes must load the ids to leave out the empty places.
+    /// Whether the row may have empty slots, so that the passes must load the ids to exclude them.
     has_empty_slots: bool,
     /// Whether a token that is excluded, or past the end of the row, reads as NaN. Otherwise it reads as −∞.
     is_absent_nan: bool,
 }
 
 impl<'p, K: Scalar> RowLogits<'p, K> {
-    /// Those of this block's row.
+    /// Creates the view of this group's row.
     ///
     /// # Safety
     ///
-    /// `all` describes live device memory.
+    /// `rows` must describe live device memory, and the launch must have one group per row.
     #[inline(always)]
-    pub(super) unsafe fn for_group(all: &'p LogitRows, is_bf16: u32) -> Self {
-        Self::for_row(all, is_bf16, group::row())
+    pub(super) unsafe fn for_group(rows: &'p LogitRows, is_bf16: u32) -> Self {
+        Self::for_row(rows, is_bf16, group::row())
     }
 
+    /// Creates the view of row `row`.
+    ///
     /// # Safety
     ///
-    /// `all` describes live device memory, and has that row.
+    /// `rows` must describe live device memory, and `row` must be one of its rows.
     #[inline(always)]
     pub(super) unsafe fn for_row(rows: &'p LogitRows, is_bf16: u32, row: u32) -> Self {
         let row = u64::from(row);
-        let (word, has_none) = table_row(&rows.mask_rows, row);
-        // As in a selection, a row map that names a row of a mask without any leaves no token.
-        let length = if has_none || rows.mask_rows.count > 0 { rows.row_length } else { 0 };
-        let (first, readable_len) = if rows.row_starts.form == ScalarForm::Immediate {
-            // The host has checked such rows.
+        let (mask_offset, is_unmasked) = table_row(&rows.mask_rows, row);
+        // A negative entry in the row map means that the row has no mask. As in a selection, any other entry
+        // excludes all tokens if the mask has no rows.
+        let length = if is_unmasked || rows.mask_rows.count > 0 { rows.row_length } else { 0 };
+        let (start, readable_len) = if rows.row_starts.form == ScalarForm::Immediate {
+            // The host has checked that these rows are inside the buffer.
             ((row * rows.pitch).min(rows.buffer_len), length as u32)
         } else {
-            // A start in device memory may be any number.
-            let first =
+            // A start in device memory can have any value, so the row is clamped to the buffer.
+            let start =
                 (read_segment_scalar(&rows.row_starts, row).max(0) as u64).saturating_mul(rows.stride);
-            let first = first.saturating_add(row.saturating_mul(rows.pitch)).min(rows.buffer_len);
-            (first, keys_remaining(rows.buffer_len, first, rows.stride).min(length) as u32)
+            let start = start.saturating_add(row.saturating_mul(rows.pitch)).min(rows.buffer_len);
+            (start, keys_remaining(rows.buffer_len, start, rows.stride).min(length) as u32)
         };
-        let elements = Global::new(rows.address, rows.buffer_len).slice(first, rows.buffer_len - first);
-        let mask = (rows.mask != 0 && !has_none)
-            .then(|| Global::new(rows.mask + 4 * word, readable_len.div_ceil(32).into()));
+        let elements = Global::new(rows.address, rows.buffer_len).slice(start, rows.buffer_len - start);
+        let mask = (rows.mask != 0 && !is_unmasked)
+            .then(|| Global::new(rows.mask + 4 * mask_offset, readable_len.div_ceil(32).into()));
         Self {
             rows,
             is_bf16: is_bf16 != 0,
@@ -91,35 +100,36 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         }
     }
 
-    /// The same with the ids of this `row`, given the address of all ids and their pitch.
+    /// Attaches the ids of row `row`. `address` is the address of all rows' ids, and `pitch` is the distance
+    /// between their rows, in elements.
     ///
     /// # Safety
     ///
-    /// They describe live device memory, and have that row.
+    /// `address` and `pitch` must describe live device memory that has an `i64` for each column of `row`.
     #[inline(always)]
     pub(super) unsafe fn with_required_ids(self, [address, pitch]: [u64; 2], row: u32) -> Self {
         let ids = Global::new(address + 8 * u64::from(row) * pitch, 2 * self.rows.row_length);
         Self { ids: Some(ids), has_empty_slots: true, ..self }
     }
 
-    /// The same if there are ids, whose address is otherwise 0.
+    /// Attaches the ids of row `row`, unless their `address` is 0.
     ///
     /// # Safety
     ///
-    /// That of [`with_required_ids`](Self::with_required_ids).
+    /// If `address` is not 0, the conditions of [`with_required_ids`](Self::with_required_ids) apply.
     #[inline(always)]
     pub(super) unsafe fn with_optional_ids(self, ids @ [address, _]: [u64; 2], row: u32) -> Self {
         if address == 0 { self } else { self.with_required_ids(ids, row) }
     }
 
-    /// Makes absent tokens read as −∞, so that a pass can tell them from NaNs among the logits. This replaces the
-    /// NaNs that the other methods describe.
+    /// Makes absent tokens read as −∞ instead of NaN, so that a pass can distinguish them from logits that
+    /// really are NaN.
     #[inline(always)]
     pub(super) const fn with_absent_as_negative_infinity(self) -> Self {
         Self { is_absent_nan: false, ..self }
     }
 
-    /// The same row, for passes that need not look for empty places.
+    /// Returns a view whose passes do not load the ids to exclude empty slots.
     #[inline(always)]
     pub(super) const fn assume_no_empty_slots(self) -> Self {
         Self { has_empty_slots: false, ..self }
@@ -130,122 +140,130 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         self.ids.is_some()
     }
 
-    /// The id of a token, which is the token itself in a row without ids. Behind the row it is any number but −1.
+    /// Returns a token's id, or the token itself if the row has no ids. Past the end of the row, the result
+    /// is unspecified but not −1.
     #[inline(always)]
     pub(super) fn id(&self, token: u32) -> u32 {
         self.ids
             .map_or(token, |ids| ids.load_once_if_below(2 * u64::from(token), token, self.readable_len, 0))
     }
 
-    /// The ids of the tile that begins with the token `first`.
+    /// Loads the [ids](Self::id) of the tile that starts at `first_token`.
     #[inline(always)]
-    pub(super) fn load_tile_ids(&self, first: u32) -> LogitTile<u32> {
-        let left = self.readable_len.saturating_sub(first);
+    pub(super) fn load_tile_ids(&self, first_token: u32) -> LogitTile<u32> {
+        let remaining = self.readable_len.saturating_sub(first_token);
         from_fn(|item| {
-            let behind = item as u32 * WARP_SIZE;
-            let at = 2 * u64::from(first) + 2 * u64::from(behind);
-            self.ids.map_or(first + behind, |ids| ids.load_once_if_below(at, behind, left, 0))
+            let offset = item as u32 * WARP_SIZE;
+            let word_index = 2 * u64::from(first_token) + 2 * u64::from(offset);
+            self.ids
+                .map_or(first_token + offset, |ids| ids.load_once_if_below(word_index, offset, remaining, 0))
         })
     }
 
-    /// The logit of a token, whatever the mask says. Behind the row it is a NaN.
+    /// Loads a token's logit, ignoring the mask and the ids. Past the end of the row, it returns the
+    /// [`absent_logit`](Self::absent_logit).
     #[inline(always)]
     pub(super) fn load_logit(&self, token: u32) -> f32 {
-        let at = u64::from(token).wrapping_mul(self.rows.stride);
-        self.widen_to_f32([self.elements.load_once_if_below(at, token, self.readable_len, self.absent())])[0]
+        let index = u64::from(token).wrapping_mul(self.rows.stride);
+        self.widen_to_f32([self.elements.load_once_if_below(index, token, self.readable_len, self.absent())])
+            [0]
     }
 
-    /// A row of the same length whose logits are all absent.
+    /// Returns a view of the same length in which every token is absent, so that no logit is loaded.
     #[inline(always)]
     pub(super) const fn without_readable_logits(self) -> Self {
         Self { readable_len: 0, ..self }
     }
 
-    /// The tokens of a row.
+    /// Returns the number of tokens in the row, including absent ones.
     #[inline(always)]
     pub(super) fn length(&self) -> u32 {
         self.rows.row_length as u32
     }
 
-    /// Calls `each` with each of this thread's tiles. They have NaNs for the logits that the mask excludes or
-    /// that lie behind the row.
+    /// Calls `visit` with each of this thread's tiles.
     #[inline(always)]
-    pub(super) fn visit_all_tiles(&self, mut each: impl FnMut(LogitTile)) {
-        for first in strided(thread_first_token(), self.readable_len, tile_stride()) {
-            each(self.widen_to_f32(self.load_tile(first)));
+    pub(super) fn visit_all_tiles(&self, mut visit: impl FnMut(LogitTile)) {
+        for first_token in strided(thread_first_token(), self.readable_len, tile_stride()) {
+            visit(self.widen_to_f32(self.load_tile(first_token)));
         }
     }
 
-    /// The same in any order, with each tile's first token. It is for a pass that waits for memory, and has
-    /// two tiles in flight.
+    /// Calls `visit` with each of this thread's tiles and the tile's first token, in no particular order. It
+    /// keeps the loads of two tiles in flight, which helps a pass that is limited by memory latency.
     #[inline(always)]
-    pub(super) fn visit_tiles_in_pairs(&self, mut each: impl FnMut(LogitTile, u32)) {
-        for first in strided(thread_first_token(), self.readable_len, 2 * tile_stride()) {
-            let (one, second) = (self.load_tile(first), first + tile_stride());
-            if second < self.readable_len {
-                each(self.widen_to_f32(self.load_tile(second)), second);
+    pub(super) fn visit_tiles_in_pairs(&self, mut visit: impl FnMut(LogitTile, u32)) {
+        for token_a in strided(thread_first_token(), self.readable_len, 2 * tile_stride()) {
+            let (tile_a, token_b) = (self.load_tile(token_a), token_a + tile_stride());
+            if token_b < self.readable_len {
+                visit(self.widen_to_f32(self.load_tile(token_b)), token_b);
             }
-            each(self.widen_to_f32(one), first);
+            visit(self.widen_to_f32(tile_a), token_a);
         }
     }
 
-    /// Calls `each` with each of this thread's `tiles`, and its first token. Returns those for which it has
-    /// answered `true`, so that the next pass can skip the others.
+    /// Calls `visit` with each tile that `tiles` flags, and the tile's first token. Returns the bitmask of
+    /// the tiles for which `visit` returned `true`, so that the next pass can skip the others.
     #[inline(always)]
     pub(super) fn visit_tiles(
         &self,
         tiles: TileBitmask,
-        mut each: impl FnMut(LogitTile, u32) -> bool,
+        mut visit: impl FnMut(LogitTile, u32) -> bool,
     ) -> TileBitmask {
-        let (mut wanted, mut walk) = (0, TileCursor::new(tiles));
-        while walk.first_token < self.readable_len {
-            wanted |= if each(self.widen_to_f32(self.load_tile(walk.first_token)), walk.first_token) {
-                walk.tile_bit()
+        let (mut kept_tiles, mut cursor) = (0, TileCursor::new(tiles));
+        while cursor.first_token < self.readable_len {
+            kept_tiles |= if visit(self.widen_to_f32(self.load_tile(cursor.first_token)), cursor.first_token)
+            {
+                cursor.tile_bit()
             } else {
                 0
             };
-            walk = walk.next();
+            cursor = cursor.next();
         }
-        wanted
+        kept_tiles
     }
 
-    /// Calls `each` with each logit of this thread's `tiles` that `is_marked`, and its token. Returns the
-    /// tiles that have any.
+    /// Calls `visit` with the logit and the token of each item in `tiles` that satisfies `predicate`. Returns
+    /// the bitmask of the tiles that contain such an item.
     #[inline(always)]
     pub(super) fn visit_matching(
         &self,
         tiles: TileBitmask,
-        is_marked: impl Fn(f32) -> bool,
-        mut each: impl FnMut(f32, u32),
+        predicate: impl Fn(f32) -> bool,
+        mut visit: impl FnMut(f32, u32),
     ) -> TileBitmask {
-        self.visit_tiles(tiles, |tile, first| {
-            let marks = item_mask_where(tile, |logit| is_marked(logit).into());
-            for_each_flagged(tile, marks, |logit, item| each(logit, first + item * WARP_SIZE));
-            marks != 0
+        self.visit_tiles(tiles, |tile, first_token| {
+            let item_mask = item_mask_where(tile, |logit| predicate(logit).into());
+            for_each_flagged(tile, item_mask, |logit, item| visit(logit, first_token + item * WARP_SIZE));
+            item_mask != 0
         })
     }
 
-    /// Calls `each` with this thread's tiles among the `tokens`, and their first tokens. Here the warp takes
-    /// no turns, but reads all of these, in their order. They begin with a multiple of [`TOKENS_PER_WARP_TILE`].
+    /// Calls `visit` with each of this lane's tiles in the range `tokens`, and the tile's first token. Unlike
+    /// in the other passes, one warp reads the whole range, in order. The range must start at a multiple of
+    /// [`TOKENS_PER_WARP_TILE`].
     #[inline(always)]
-    pub(super) fn visit_tiles_in_order(&self, tokens: Range<u32>, mut each: impl FnMut(LogitTile, u32)) {
-        for of_warp in strided(tokens.start, tokens.end.min(self.readable_len), TOKENS_PER_WARP_TILE) {
-            let first = of_warp + rematerialize::thread_index() % WARP_SIZE;
-            each(self.widen_to_f32(self.load_tile(first)), first);
+    pub(super) fn visit_tiles_in_order(&self, tokens: Range<u32>, mut visit: impl FnMut(LogitTile, u32)) {
+        for warp_start in strided(tokens.start, tokens.end.min(self.readable_len), TOKENS_PER_WARP_TILE) {
+            let first_token = warp_start + rematerialize::thread_index() % WARP_SIZE;
+            visit(self.widen_to_f32(self.load_tile(first_token)), first_token);
         }
     }
 
-    /// [`visit_tiles`](Self::visit_tiles), in which the next tile loads meanwhile. That takes registers which
-    /// other passes lack. It ends if `each` answers `None`.
+    /// Works like [`visit_tiles`](Self::visit_tiles), but loads the next tile while `visit` processes the
+    /// current one. The prefetch needs registers that not every pass can spare. The pass stops if `visit`
+    /// returns `None`.
     #[inline(always)]
     pub(super) fn visit_tiles_prefetched(
         &self,
         tiles: TileBitmask,
-        mut each: impl FnMut(LogitTile, u32) -> Option<bool>,
+        mut visit: impl FnMut(LogitTile, u32) -> Option<bool>,
     ) -> TileBitmask {
-        let (mut wanted, mut next) = (0, TileCursor::new(tiles));
-        // No `Option`: its undefined bits would hold registers throughout any loop around this pass.
-        let (mut loaded, mut is_loaded, mut own) = ([self.absent(); ITEMS_PER_TILE as usize], false, next);
+        let (mut kept_tiles, mut next) = (0, TileCursor::new(tiles));
+        // `loaded` is not an `Option`, because the undefined payload of `None` would occupy registers
+        // throughout any loop around this pass.
+        let (mut loaded, mut is_loaded, mut current) =
+            ([self.absent(); ITEMS_PER_TILE as usize], false, next);
         loop {
             let (bits, was_loaded) = (loaded, is_loaded);
             is_loaded = next.first_token < self.readable_len;
@@ -253,135 +271,146 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
                 loaded = self.load_tile(next.first_token);
             }
             if was_loaded {
-                let answer = each(self.widen_to_f32(bits), own.first_token);
-                wanted |= if answer == Some(true) { own.tile_bit() } else { 0 };
-                is_loaded &= answer.is_some();
+                let result = visit(self.widen_to_f32(bits), current.first_token);
+                kept_tiles |= if result == Some(true) { current.tile_bit() } else { 0 };
+                is_loaded &= result.is_some();
             }
             if !is_loaded {
-                return wanted;
+                return kept_tiles;
             }
-            (own, next) = (next, next.next());
+            (current, next) = (next, next.next());
         }
     }
 
-    /// Whether a thread has more than so many tiles.
+    /// Returns whether any thread has more than `count` tiles.
     #[inline(always)]
-    pub(super) fn has_more_tiles_than(&self, tiles: u32) -> bool {
-        self.length() > tiles * tile_stride()
+    pub(super) fn has_more_tiles_than(&self, count: u32) -> bool {
+        self.length() > count * tile_stride()
     }
 
-    /// No thread has more logits. It takes no division by the width.
+    /// Returns an upper bound on the number of logits per thread. The group width is rounded down to a power
+    /// of two, which avoids a division.
     #[inline(always)]
     pub(super) fn max_logits_per_thread(&self) -> u32 {
         (self.length() >> group::width().ilog2()) / THREADS + ITEMS_PER_TILE
     }
 
-    /// The first pass.
+    /// Makes the first pass over the row, which finds its largest and smallest logits.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, before any other exchange.
+    /// The whole group must call this together, before its blocks communicate in any other way.
     #[inline(always)]
     pub(super) unsafe fn find_extremes(&self, slot: GroupReductionSlot) -> LogitExtremes {
         self.find_extremes_with(slot, |tile, _| tile)
     }
 
-    /// The same, which also calls `each` with each of this thread's tiles, and its first token. The tiles that
-    /// it returns count.
+    /// Works like [`find_extremes`](Self::find_extremes), but first passes each tile and its first token to
+    /// `visit`. The extremes are those of the tiles that `visit` returns.
     ///
     /// # Safety
     ///
-    /// That of [`find_extremes`](Self::find_extremes).
+    /// The conditions of [`find_extremes`](Self::find_extremes) apply.
     #[inline(always)]
     pub(super) unsafe fn find_extremes_with(
         &self,
         slot: GroupReductionSlot,
-        mut each: impl FnMut(LogitTile, u32) -> LogitTile,
+        mut visit: impl FnMut(LogitTile, u32) -> LogitTile,
     ) -> LogitExtremes {
-        // A block must have started before another writes to it.
+        // A block must have started before another block writes to its shared memory. This barrier ensures
+        // that.
         group::arrive_relaxed();
-        let mut own = LogitInterval::EMPTY;
-        self.visit_tiles_in_pairs(|tile, first| {
-            let tile = each(tile, first);
-            // The product makes a NaN of an infinity.
-            own = own.extended_by(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)));
+        let mut thread_range = LogitInterval::EMPTY;
+        self.visit_tiles_in_pairs(|tile, first_token| {
+            let tile = visit(tile, first_token);
+            // logit × 0 + logit turns an infinity into NaN, so the minimum covers only finite logits.
+            thread_range = thread_range.extended_by(tile, tile.map(|logit| multiply_add(logit, 0.0, logit)));
         });
         group::wait();
-        LogitExtremes { thread_best_logit: own.max_logit, row_range: own.union_over_group(slot) }
+        LogitExtremes {
+            thread_best_logit: thread_range.max_logit,
+            row_range: thread_range.union_over_group(slot),
+        }
     }
 
-    /// The first token that has the `best` logit. `thread_best_logit` is the largest of this thread's.
+    /// Returns the lowest token whose logit is `best_logit`, the row's largest logit.
     ///
     /// # Safety
     ///
-    /// That of a [`GroupReductionSlot`].
+    /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     pub(super) unsafe fn first_token_with_logit(
         &self,
-        best: f32,
-        own_best: f32,
+        best_logit: f32,
+        thread_best_logit: f32,
         slot: GroupReductionSlot,
     ) -> u32 {
-        let mut first = NO_TOKEN;
-        let tiles = if own_best == best { TileBitmask::MAX } else { 0 };
-        self.visit_matching(tiles, |logit| logit == best, |_, token| first = first.min(token));
-        slot.reduce_min(first)
+        let mut first_token = NO_TOKEN;
+        let tiles = if thread_best_logit == best_logit { TileBitmask::MAX } else { 0 };
+        self.visit_matching(
+            tiles,
+            |logit| logit == best_logit,
+            |_, token| first_token = first_token.min(token),
+        );
+        slot.reduce_min(first_token)
     }
 
-    /// The units of all logits, whatever min-p makes of them.
+    /// Returns the total fixed-point weight of the row, including the tokens that min-p removes.
     ///
     /// # Safety
     ///
-    /// A whole block of [`THREADS`] calls it together, which has the row to itself.
+    /// A whole block of [`THREADS`] threads must call this together, and must be the only block of its row.
     #[inline(always)]
     pub(super) unsafe fn total_fixed_weight(&self, rule: SamplingRule, slot: BlockReductionSlot) -> WideSum {
-        let mut units = WideSum::default();
+        let mut sum = WideSum::default();
         self.visit_all_tiles(|tile| {
-            units = tile
-                .iter()
-                .fold(units, |units, &logit| units.plus(WideSum::from_u64(rule.fixed_weight(logit))));
+            sum = tile.iter().fold(sum, |sum, &logit| sum.plus(WideSum::from_u64(rule.fixed_weight(logit))));
         });
-        WideSum(slot.prefix_sums(THREADS, units.0)[1])
+        WideSum(slot.prefix_sums(THREADS, sum.0)[1])
     }
 
-    /// Writes this thread's logits to `out`, with `otherwise` for those that it is not to `keep`. No other
-    /// thread reads them after the group's last barrier.
+    /// Copies this thread's logits to `out`, writing `replacement` wherever `keep` returns false. `out` may
+    /// be the row itself, because no other thread reads these logits after the group's last barrier.
     #[inline(always)]
-    pub(super) fn write_filtered(&self, out: Global<K>, otherwise: K, keep: impl Fn(f32, u32) -> bool) {
-        for first in strided(thread_first_token(), self.length(), tile_stride()) {
-            let bits = self.load_tile(first);
+    pub(super) fn write_filtered(&self, out: Global<K>, replacement: K, keep: impl Fn(f32, u32) -> bool) {
+        for first_token in strided(thread_first_token(), self.length(), tile_stride()) {
+            let bits = self.load_tile(first_token);
             for (item, (&bits, &logit)) in (0..).zip(bits.iter().zip(&self.widen_to_f32(bits))) {
-                let token = first + item * WARP_SIZE;
-                let kept = if keep(logit, token) { bits } else { otherwise };
+                let token = first_token + item * WARP_SIZE;
+                let output = if keep(logit, token) { bits } else { replacement };
                 if token < self.length() {
-                    out.store(u64::from(first) + u64::from(item * WARP_SIZE), kept);
+                    out.store(u64::from(first_token) + u64::from(item * WARP_SIZE), output);
                 }
             }
         }
     }
 
-    /// Each call of the result gives the bits of the next of the tokens `first`, `first + step`, …, whatever
-    /// the mask says. Behind the row they are NaNs. These loads fill the cache: a small team uses only a part
-    /// of what each of them transfers.
+    /// Returns a closure whose successive calls load the bits of the tokens `first`, `first + step`, and so
+    /// on.
+    ///
+    /// The closure ignores the mask and the ids, and returns the absent logit past the end of the row. Its
+    /// loads go through the cache, because a small team uses only part of the data that each load transfers.
     #[inline(always)]
     pub(super) fn strided_loader(&self, first: u32, step: u32) -> impl FnMut() -> K {
         let [start, distance] = [first, step].map(|tokens| u64::from(tokens).wrapping_mul(self.rows.stride));
-        // Behind the row `next` is only an address, from which nothing is loaded.
-        let (mut next, mut left) = (self.elements.slice(start, 1), self.readable_len as i32 - first as i32);
-        let nan_bits = self.absent();
+        // Past the end of the row, `next` is out of bounds, but nothing is loaded from it.
+        let (mut next, mut remaining) =
+            (self.elements.slice(start, 1), self.readable_len as i32 - first as i32);
+        let absent_bits = self.absent();
         move || {
-            let bits = if left > 0 { next.load(0) } else { nan_bits };
-            (next, left) = (next.slice(distance, 1), left - step as i32);
+            let bits = if remaining > 0 { next.load(0) } else { absent_bits };
+            (next, remaining) = (next.slice(distance, 1), remaining - step as i32);
             bits
         }
     }
 
+    /// Returns whether [`excludes`](Self::excludes) can be true for a token of this row.
     #[inline(always)]
     pub(super) const fn may_exclude(&self) -> bool {
         self.mask.is_some() | self.has_empty_slots
     }
 
-    /// Whether a mask excludes a token, or its place is empty.
+    /// Returns whether the mask excludes a token, or the token's id is −1.
     #[inline(always)]
     pub(super) fn excludes(&self, token: u32) -> bool {
         let word =
@@ -390,13 +419,13 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
             | (self.has_empty_slots && self.id(token) == NO_TOKEN)
     }
 
-    /// The value of a token that is excluded, or past the end of the row.
+    /// Returns the value of a token that is excluded, or past the end of the row.
     #[inline(always)]
     pub(super) const fn absent_logit(&self) -> f32 {
         if self.is_absent_nan { f32::NAN } else { f32::NEG_INFINITY }
     }
 
-    /// The bits of [`absent_logit`](Self::absent_logit) in the type of the logits.
+    /// Returns the bits of [`absent_logit`](Self::absent_logit) in the logits' own type.
     #[inline(always)]
     fn absent(&self) -> K {
         let negative_infinity = match (K::BYTES, self.is_bf16) {
@@ -407,39 +436,48 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         K::truncate(if self.is_absent_nan { u64::MAX } else { negative_infinity })
     }
 
-    /// The bits of the tile that begins with the token `first`.
+    /// Loads the bits of the tile that starts at `first_token`, and replaces the absent tokens.
     #[inline(always)]
-    fn load_tile(&self, first: u32) -> LogitTile<K> {
+    fn load_tile(&self, first_token: u32) -> LogitTile<K> {
         let (stride, absent) = (self.rows.stride, self.absent());
-        let left = self.readable_len.saturating_sub(first);
-        // The mask comes first: beside the logits its words would have no registers. Without one the marks
-        // are unused, but undefined ones would hold a register throughout any loop around the pass.
+        let remaining = self.readable_len.saturating_sub(first_token);
+        // The mask is loaded first, because there are not enough registers for its words and the logits at
+        // once. Without a mask, `allowed` still gets a defined value, because an undefined one would occupy a
+        // register throughout any loop around the pass.
         let mut allowed = self.mask.map_or(opaque(u32::MAX), |mask| {
             let word = |item: usize| {
-                mask.load_once_if_below(u64::from(first / 32) + item as u64, item as u32 * WARP_SIZE, left, 0)
+                mask.load_once_if_below(
+                    u64::from(first_token / 32) + item as u64,
+                    item as u32 * WARP_SIZE,
+                    remaining,
+                    0,
+                )
             };
-            item_mask_where(from_fn(word), |word| word >> (first % 32) & 1)
+            item_mask_where(from_fn(word), |word| word >> (first_token % 32) & 1)
         });
         if self.has_empty_slots {
-            allowed &= item_mask_where(self.load_tile_ids(first), |id| (id != NO_TOKEN).into());
+            allowed &= item_mask_where(self.load_tile_ids(first_token), |id| (id != NO_TOKEN).into());
         }
-        let bits: LogitTile<K> = if stride == 1 && (ITEMS_PER_TILE - 1) * WARP_SIZE < left {
-            from_fn(|item| self.elements.load_once(u64::from(first) + item as u64 * u64::from(WARP_SIZE)))
-        } else {
-            // Nothing is computed ahead, and each index follows from the one before it: that takes few
-            // registers.
-            let stride = u64::from(opaque((stride >> 32) as u32)) << 32 | u64::from(opaque(stride as u32));
-            let mut at = u64::from(first).wrapping_mul(stride);
+        let bits: LogitTile<K> = if stride == 1 && (ITEMS_PER_TILE - 1) * WARP_SIZE < remaining {
             from_fn(|item| {
-                let bits = self.elements.load_once_if_below(at, item as u32 * WARP_SIZE, left, absent);
-                at = at.wrapping_add(stride.wrapping_mul(WARP_SIZE.into()));
+                self.elements.load_once(u64::from(first_token) + item as u64 * u64::from(WARP_SIZE))
+            })
+        } else {
+            // To save registers, `opaque` keeps the offsets from being precomputed outside the loop over the
+            // tiles, and each index is derived from the previous one.
+            let stride = u64::from(opaque((stride >> 32) as u32)) << 32 | u64::from(opaque(stride as u32));
+            let mut index = u64::from(first_token).wrapping_mul(stride);
+            from_fn(|item| {
+                let bits =
+                    self.elements.load_once_if_below(index, item as u32 * WARP_SIZE, remaining, absent);
+                index = index.wrapping_add(stride.wrapping_mul(WARP_SIZE.into()));
                 bits
             })
         };
         if !self.may_exclude() {
             return bits;
         }
-        // The compiler must not do this for all rows to save the branch.
+        // `opaque` keeps the compiler from removing the branch above by masking the logits of every row.
         let allowed = opaque(allowed);
         from_fn(|item| if allowed >> item & 1 == 0 { absent } else { bits[item] })
     }

@@ -1,11 +1,11 @@
 //! Samples from the sorted candidates that a selection has written. Each thread takes a run of adjacent
 //! candidates.
 //!
-//! 1. The list is cut at the first candidate that has no probability, or that min-p removes.
+//! 1. The list is cut at the first candidate whose logit is −∞ or NaN, or that min-p removes.
 //! 2. A prefix sum of the weights finds the top-p cutoff. If top-p refers to the whole vocabulary, an earlier
 //!    pass over the row supplies the total weight.
-//! 3. Each remaining token computes its entry in the race. The first thread that holds the smallest entry
-//!    writes the token.
+//! 3. Each thread computes the [race entries](SamplingRule::race_entry) of its surviving tokens. The first
+//!    thread that holds the smallest entry writes the token.
 
 use super::race::BestContender;
 use super::reduction::BlockReductionSlot;
@@ -18,125 +18,138 @@ use crate::primitives::strided;
 use cluster_topk_abi::params::SamplingParams;
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 
-/// This block's row.
+/// The sorted candidates and the sampling parameters of this block's row.
 struct SortedCandidateRow<'p, K> {
     params: &'p SamplingParams,
     index: u64,
-    /// The logits of its candidates.
+    /// The candidates' logits, the largest first.
     logits: Global<K>,
     rule: SamplingRule,
-    /// How many candidates count.
+    /// The number of candidates that top-k keeps.
     k: u32,
     race: ExponentialRace,
 }
 
 impl<'p, K: Scalar> SortedCandidateRow<'p, K> {
+    /// Loads the parameters of this block's row.
+    ///
     /// # Safety
     ///
-    /// `params` describes live device memory.
+    /// `params` must describe live device memory, and the launch must have one block per row.
     #[inline(always)]
     unsafe fn for_block(params: &'p SamplingParams) -> Self {
-        let (number, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
-        let logits = Global::<K>::new(params.candidate_logits + number * pitch * u64::from(K::BYTES), pitch);
-        let (race, k) = (race_for_row(params, thread::block_index()), read_segment_scalar(&params.k, number));
+        let (index, pitch) = (u64::from(thread::block_index()), u64::from(params.pitch));
+        let logits = Global::<K>::new(params.candidate_logits + index * pitch * u64::from(K::BYTES), pitch);
+        let (race, k) = (race_for_row(params, thread::block_index()), read_segment_scalar(&params.k, index));
         let best_logit = if pitch > 0 { widen_logit(params, logits.load(0)) } else { f32::NEG_INFINITY };
         let floats = [&params.temperature, &params.min_p, &params.top_p];
         let rule = SamplingRule { best_logit, ..rule_for_row(floats, thread::block_index()) };
-        Self { params, index: number, logits, rule, k: rule.candidate_count(k, params.max_k), race }
+        Self { params, index, logits, rule, k: rule.candidate_count(k, params.max_k), race }
     }
 
-    /// The low half of the id of a column, or the column if there are no ids.
+    /// Returns the low 32 bits of a column's id, or the column itself if there are no ids.
     #[inline(always)]
     fn id_of(&self, column: u32) -> u32 {
         let SamplingParams { ids, id_pitch, logit_rows, .. } = self.params;
         if *ids == 0 {
             return column;
         }
-        // SAFETY: the promise made with the row.
+        // SAFETY: the caller of `for_block` guarantees that `params` describes live device memory with this
+        // row.
         let ids = unsafe { Global::<u64>::new(ids + self.index * id_pitch * 8, logit_rows.row_length) };
-        // If the logits have changed under the selection, it may have written any column.
+        // The load is bounds-checked, because the selection may write any column if the logits change while
+        // it runs.
         ids.load_once_if_below(column.into(), column, logit_rows.row_length as u32, NO_TOKEN.into()) as u32
     }
 
-    /// The row's part of a buffer with a word for each candidate. One thread writes each.
+    /// Returns this row's part of a buffer that has one word per candidate. `address` must be such a buffer
+    /// of `params`, and only one thread may write each word.
     #[inline(always)]
     fn row_slice(&self, address: u64) -> Global<u32> {
         let pitch = u64::from(self.params.pitch);
-        // SAFETY: the promise made with the row.
+        // SAFETY: the caller of `for_block` guarantees that `params` describes live device memory with this
+        // row.
         unsafe { Global::new(address + self.index * pitch * 4, pitch) }
     }
 }
 
+/// Samples a token from one row per block.
+///
 /// # Safety
 ///
-/// Launched as [the module](super) says; `params` describes live device memory.
+/// The kernel must be launched with one block of [`SamplingParams::threads`] threads per row, and at least
+/// [`SamplingParams::REDUCTION_BYTES`] of dynamic shared memory. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     let row = SortedCandidateRow::<K>::for_block(params);
     let SortedCandidateRow { rule, k, race, .. } = row;
-    let [for_vocabulary, for_admitted, for_survivors, for_winner, for_writer, ..] =
+    let [vocabulary_slot, top_p_slot, survivor_slot, winner_slot, writer_slot, ..] =
         BlockReductionSlot::all_slots();
-    let vocabulary = (params.is_top_p_over_vocabulary != 0 && rule.top_p < 1.0 && k > 1).then(|| {
-        RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16).total_fixed_weight(rule, for_vocabulary)
+    let vocabulary_weight = (params.is_top_p_over_vocabulary != 0 && rule.top_p < 1.0 && k > 1).then(|| {
+        RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16)
+            .total_fixed_weight(rule, vocabulary_slot)
     });
-    let [candidates, survivors, probabilities] =
+    let [columns, survivors, probabilities] =
         [params.candidate_columns, params.survivors, params.probabilities]
             .map(|address| row.row_slice(address));
     let logit = |rank: u32| super::widen_logit(params, row.logits.load(rank.into()));
-    // The race and `write_sampled_token` add the first id themselves.
-    let token = |rank: u32| row.id_of(candidates.load(rank.into()));
-    let each = k.div_ceil(params.threads.max(1));
-    let first = (thread::index() * each).min(k);
-    let end = (first + each).min(k);
-    let with = |units: WideSum, rank: u32| units.plus(WideSum::from_u64(rule.fixed_weight(logit(rank))));
+    // This id does not include `first_id`, because the race and `write_sampled_token` add it themselves.
+    let id_at = |rank: u32| row.id_of(columns.load(rank.into()));
+    let run_length = k.div_ceil(params.threads.max(1));
+    let run_start = (thread::index() * run_length).min(k);
+    let run_end = (run_start + run_length).min(k);
+    let add_weight =
+        |run_weight: WideSum, rank: u32| run_weight.plus(WideSum::from_u64(rule.fixed_weight(logit(rank))));
 
-    let (mut surviving, mut units) = (first, WideSum::default());
-    while surviving < end && rule.passes_min_p(logit(surviving)) {
-        units = with(units, surviving);
-        surviving += 1;
+    let (mut survivors_end, mut run_weight) = (run_start, WideSum::default());
+    while survivors_end < run_end && rule.passes_min_p(logit(survivors_end)) {
+        run_weight = add_weight(run_weight, survivors_end);
+        survivors_end += 1;
     }
     if rule.top_p < 1.0 {
-        let [before, total] = for_admitted.prefix_sums(params.threads, units.0).map(WideSum);
-        // At most one thread has the end of the nucleus within its run.
-        let (limit, admitted) = (rule.top_p_limit(vocabulary.unwrap_or(total)), surviving);
-        if before.plus(units).exceeds(limit) {
-            (surviving, units) = (first, WideSum::default());
-            while surviving < admitted && !before.plus(units).exceeds(limit) {
-                units = with(units, surviving);
-                surviving += 1;
+        let [weight_before, total] = top_p_slot.prefix_sums(params.threads, run_weight.0).map(WideSum);
+        // At most one thread has the top-p cutoff within its run. The threads after it keep no token.
+        let (limit, min_p_end) = (rule.top_p_limit(vocabulary_weight.unwrap_or(total)), survivors_end);
+        if weight_before.plus(run_weight).exceeds(limit) {
+            (survivors_end, run_weight) = (run_start, WideSum::default());
+            while survivors_end < min_p_end && !weight_before.plus(run_weight).exceeds(limit) {
+                run_weight = add_weight(run_weight, survivors_end);
+                survivors_end += 1;
             }
         }
     }
     let mut total = WideSum::default();
     if params.survivors != 0 || needs_survivor_weight(params) {
-        total = WideSum(for_survivors.prefix_sums(params.threads, units.0)[1]);
+        total = WideSum(survivor_slot.prefix_sums(params.threads, run_weight.0)[1]);
     }
 
-    let mut own = BestContender::NONE;
-    // Of equal entries the earlier stays in the lead, so the rank can stand in for the column.
-    (first..surviving).for_each(|rank| own.consider((rule, race), logit(rank), [rank, token(rank)]));
-    let winner = for_winner.reduce_min_u64(params.threads, own.race_entry);
-    let mut writes = own.race_entry == winner;
-    // Columns with the same id can have the same entry, and without a survivor all threads have.
-    if (params.ids != 0) | (winner == ExponentialRace::NO_ENTRY) {
-        let claim = if writes { thread::index() } else { u32::MAX };
-        writes = for_writer.reduce_min(params.threads, claim) == thread::index();
+    let mut thread_best = BestContender::NONE;
+    // The candidates are sorted, so their ranks break ties in the same way as their columns would.
+    (run_start..survivors_end)
+        .for_each(|rank| thread_best.consider((rule, race), logit(rank), [rank, id_at(rank)]));
+    let winning_entry = winner_slot.reduce_min_u64(params.threads, thread_best.race_entry);
+    let mut is_writer = thread_best.race_entry == winning_entry;
+    // Several threads can hold the winning entry: columns with the same id can have the same entry, and if no
+    // token survives, every thread has `NO_ENTRY`. The lowest such thread writes the result.
+    if (params.ids != 0) | (winning_entry == ExponentialRace::NO_ENTRY) {
+        let claim = if is_writer { thread::index() } else { u32::MAX };
+        is_writer = writer_slot.reduce_min(params.threads, claim) == thread::index();
     }
-    if writes {
-        write_sampled_token(params, thread::block_index(), (own, rule.best_logit), || {
-            rule.log_probability(own.logit, total)
+    if is_writer {
+        write_sampled_token(params, thread::block_index(), (thread_best, rule.best_logit), || {
+            rule.log_probability(thread_best.logit, total)
         });
     }
     if params.survivors != 0 {
-        for rank in first..surviving {
-            survivors.store(rank.into(), race.token_id(token(rank)));
+        for rank in run_start..survivors_end {
+            survivors.store(rank.into(), race.token_id(id_at(rank)));
             probabilities.store(rank.into(), rule.probability(logit(rank), total).to_bits());
         }
         let clear = |rank: u32| {
             survivors.store(rank.into(), NO_TOKEN);
             probabilities.store(rank.into(), 0);
         };
-        (surviving..end).for_each(clear);
+        (survivors_end..run_end).for_each(clear);
         strided(k + thread::index(), params.pitch, params.threads).for_each(clear);
     }
 }

@@ -1,37 +1,41 @@
-//! The radix selections by which a row finds its survivors, in order. A row skips those that would remove nothing.
+//! The sequence of cutoff searches that applies top-k and top-p to a long row. A row skips each step that
+//! would remove no token.
 //!
-//! | top-p is a share of | steps |
+//! | top-p is a fraction of the weight of | steps |
 //! | --- | --- |
-//! | the survivors | [`TopK`](FilterStep::TopK), [`TopP`](FilterStep::TopP) |
-//! | the vocabulary | [`TopKAndTopP`](FilterStep::TopKAndTopP) |
+//! | the tokens that top-k and min-p keep | [`TopK`](FilterStep::TopK), [`TopP`](FilterStep::TopP) |
+//! | the whole vocabulary | [`TopKAndTopP`](FilterStep::TopKAndTopP) |
 //!
-//! A filter that keeps ties takes `TopP` after `TopKAndTopP`, too.
+//! If top-k keeps ties, `TopKAndTopP` is also followed by `TopP`.
 //!
-//! The result equals that of [`SamplingRule::survivors`]. The kernels run the steps in a loop, so that they contain the
-//! selection code only once. With few rows, fetching a second copy would take a large part of the call.
+//! The result equals that of [`SamplingRule::find_cutoff_and_weight`]. The kernels run the steps in a loop,
+//! so that they contain the search code only once. With few rows, fetching the instructions of a second copy
+//! would take a large part of the call's time.
 
 use super::cutoff_search::WeightTotals;
 use super::opaque_condition;
 use cluster_topk_abi::sampling::{CutoffLimit, SamplingRule, SurvivalCheck};
 
+/// The filter whose cutoff the next search finds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FilterStep {
     TopK,
-    /// Top-p does not depend on top-k here, so one selection finds the filter that ends first.
+    /// Top-k together with a top-p over the whole vocabulary. The two are independent, so one search finds
+    /// whichever cutoff comes first.
     TopKAndTopP,
     TopP,
-    /// No filter is left.
+    /// All filters have been applied.
     Done,
 }
 
-/// Which filters a row has, and so which steps. A search has no registers for them, so each step reads them
-/// anew.
+/// A row's filters, which determine its [`FilterStep`]s. The search leaves no registers for this struct, so
+/// each step rebuilds it from shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct RowFilters {
     pub(super) rule: SamplingRule,
-    /// The number of candidates, which is not 0.
+    /// The number of tokens that top-k keeps. It is never 0.
     pub(super) k: u32,
-    /// Whether top-p, if the row has one, is a share of the vocabulary.
+    /// Whether top-p, if the row has one, is a fraction of the whole vocabulary's weight.
     pub(super) is_top_p_over_vocabulary: bool,
 }
 
@@ -41,28 +45,28 @@ impl RowFilters {
         self.rule.top_p < 1.0
     }
 
-    /// The check of a leader of a row with this `length`, if there is one.
+    /// Returns the [`SurvivalCheck`] for a row of `length` tokens, or `None` if these filters need a search.
     #[inline(always)]
     pub(super) const fn survival_check(self, length: u32) -> Option<SurvivalCheck> {
         SurvivalCheck::new(self.rule, [self.k, length], self.is_top_p_over_vocabulary)
     }
 
-    /// Whether a search must weigh all tokens, however few top-k leaves.
+    /// Returns whether the search needs the weight of every token, however few tokens top-k keeps.
     #[inline(always)]
     pub(super) fn needs_vocabulary_weight(self) -> bool {
         self.is_top_p_over_vocabulary & self.has_top_p()
     }
 
-    /// Whether a search of a row with this `length` begins with top-k on its own.
+    /// Returns whether the search of a row of `length` tokens begins with a step for top-k alone.
     #[inline(always)]
     pub(super) fn begins_with_top_k(self, length: u32) -> bool {
         (self.k < length) & !self.needs_vocabulary_weight()
     }
 
-    /// The first step, if so many `tokens` count.
+    /// Returns the first step for a row in which `token_count` tokens count towards top-k.
     #[inline(always)]
-    pub(super) fn first_step(self, tokens: u32) -> FilterStep {
-        match (self.k < tokens, self.needs_vocabulary_weight()) {
+    pub(super) fn first_step(self, token_count: u32) -> FilterStep {
+        match (self.k < token_count, self.needs_vocabulary_weight()) {
             (true, true) => FilterStep::TopKAndTopP,
             (true, false) => FilterStep::TopK,
             (false, _) if self.has_top_p() => FilterStep::TopP,
@@ -70,8 +74,8 @@ impl RowFilters {
         }
     }
 
-    /// The step after one of the filters. If that has let in ties of its last token, top-p may end among
-    /// these.
+    /// Returns the step that follows `step`. `has_kept_ties` says whether `step` also kept the ties of its
+    /// cutoff token. In that case the top-p cutoff may be among those ties, and needs a search of its own.
     #[inline(always)]
     pub(super) fn step_after(self, step: FilterStep, has_kept_ties: bool) -> FilterStep {
         if ((step == FilterStep::TopK) | has_kept_ties) & self.has_top_p() {
@@ -81,7 +85,8 @@ impl RowFilters {
         }
     }
 
-    /// The limit of a filter's step. Only the thread that has the `totals` calls it.
+    /// Returns the limit that `step` searches for. Only the control thread may call this, since it owns
+    /// `totals`.
     #[inline(always)]
     pub(super) fn limit(self, step: FilterStep, totals: &WeightTotals) -> CutoffLimit {
         CutoffLimit {

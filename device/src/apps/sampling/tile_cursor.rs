@@ -1,5 +1,6 @@
-//! Where the tiles of a thread lie in a long row. The warps of a group take turns, so all blocks get their
-//! share of every part of the vocabulary.
+//! Maps the tiles of a long row to threads, and iterates over a subset of a thread's tiles. The row is dealt
+//! out to the group's warps round-robin, so every block gets an equal portion of every part of the
+//! vocabulary.
 
 use super::tile::{ITEMS_PER_TILE, TOKENS_PER_WARP_TILE};
 use super::{THREADS, group};
@@ -7,45 +8,46 @@ use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp::{self, FULL_MASK};
 use crate::primitives::rematerialize;
 
-/// A bit for each of a thread's tiles, from the highest down; beyond 32 tiles they share the bits.
+/// A bitmask of a thread's tiles, in which the highest bit is the first tile. If a thread has more than 32
+/// tiles, tile `i` shares its bit with tile `i + 32`.
 pub(super) type TileBitmask = u32;
 
-/// The first token of this thread's first tile.
+/// Returns the first token of this thread's first tile.
 #[inline(always)]
 pub(super) fn thread_first_token() -> u32 {
     let (warp, lane) = (rematerialize::thread_index() / WARP_SIZE, rematerialize::thread_index() % WARP_SIZE);
     (warp * group::width() + group::rank()) * TOKENS_PER_WARP_TILE + lane
 }
 
-/// The tokens from a tile of a thread to its next.
+/// Returns the distance, in tokens, between consecutive tiles of a thread.
 #[inline(always)]
 pub(super) fn tile_stride() -> u32 {
     group::width() * THREADS * ITEMS_PER_TILE
 }
 
-/// A thread's tiles, or all if the lanes of its warp have many. Lanes that are at different tiles use
-/// only a word of what each of their loads transfers.
+/// Returns `tiles`, or the mask of all tiles if the warp's lanes have more than 32 tiles flagged in total.
+/// Lanes that are at different tiles make uncoalesced loads, so skipping tiles pays off only if few remain.
 ///
 /// # Safety
 ///
-/// The whole warp calls it together.
+/// The whole warp must call this together.
 #[inline(always)]
 pub(super) unsafe fn all_tiles_if_dense(tiles: TileBitmask) -> TileBitmask {
     if warp::reduce_add(FULL_MASK, tiles.count_ones()) > WARP_SIZE { TileBitmask::MAX } else { tiles }
 }
 
-/// One of some [`TileBitmask`]. Each lane of a warp skips the others for itself, so that all wait for their few
-/// tiles together.
+/// A cursor over the tiles that a [`TileBitmask`] flags. Each lane skips its own unflagged tiles, so the
+/// lanes of a warp wait for their loads together even if they need different tiles.
 #[derive(Clone, Copy)]
 pub(super) struct TileCursor {
     tiles: TileBitmask,
     tile_index: u32,
-    /// The first token of the tile. Without any tiles it lies behind every row.
+    /// The first token of the current tile. If no tile is flagged, it is past the end of any row.
     pub(super) first_token: u32,
 }
 
 impl TileCursor {
-    /// At the first of them.
+    /// Creates a cursor at the first flagged tile.
     #[inline(always)]
     pub(super) fn new(tiles: TileBitmask) -> Self {
         let tile_index = tiles.leading_zeros();
@@ -60,7 +62,7 @@ impl TileCursor {
         }
     }
 
-    /// At the next.
+    /// Returns a cursor at the next flagged tile.
     #[inline(always)]
     pub(super) fn next(self) -> Self {
         let steps = self.tiles.rotate_left(self.tile_index + 1).leading_zeros() + 1;
@@ -71,7 +73,7 @@ impl TileCursor {
         }
     }
 
-    /// The bit of the tile.
+    /// Returns the current tile's bit in a [`TileBitmask`].
     #[inline(always)]
     pub(super) const fn tile_bit(self) -> TileBitmask {
         (1u32 << (TileBitmask::BITS - 1)).wrapping_shr(self.tile_index)

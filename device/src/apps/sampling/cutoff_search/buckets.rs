@@ -1,5 +1,5 @@
-//! The buckets of a row's histogram: intervals of logits of one length, from the best logit down. They decide
-//! how long a search takes, and not what it finds.
+//! Maps logits to the buckets of a row's histogram. The buckets are equally wide intervals of logits, and
+//! bucket 0 contains the best logit. Their width affects only the speed of a search, never its result.
 
 use super::histogram::TAIL_BUCKET;
 use super::key_range::SortKeyRange;
@@ -7,55 +7,63 @@ use crate::apps::sampling::interval::LogitInterval;
 use crate::arch::float::multiply_add;
 use crate::arch::opaque;
 
-/// A sum with it has an integer in its low bits.
+/// Adding this bias to a small non-negative float rounds it to an integer, and leaves that integer in the low
+/// bits.
 const ROUNDING_BIAS: f32 = (1 << 23) as f32;
 
+/// The linear mapping from a row's logits to the buckets of its coarse histogram.
 #[derive(Clone, Copy)]
 pub(super) struct CutoffBuckets {
     best_logit: f32,
-    /// The buckets between two logits that differ by 1.
+    /// The reciprocal of a bucket's width.
     buckets_per_logit: f32,
 }
 
 impl CutoffBuckets {
-    /// They reach down to weights of e^−22, since top-p seldom ends among lighter tokens. A top-k on its own
-    /// often ends among them if the model is sure of one token, so then they reach at least 64 below the best
-    /// logit. But they reach no further than the row's `logits`, or those of a flat row would share a few.
+    /// Chooses the bucket width for a row whose logits are in `row_range`.
+    ///
+    /// By default the buckets extend down to a weight of e^−22, because the top-p cutoff is rarely lower. A
+    /// top-k cutoff often is lower, if the model is confident of one token. So if the search begins with
+    /// top-k, the buckets extend at least 64 below the best logit. They never extend below `row_range`,
+    /// because the logits of a nearly flat row would otherwise share only a few buckets.
     #[inline(always)]
-    pub(super) fn new(logits: LogitInterval, temperature: f32, begins_with_top_k: bool) -> Self {
-        let (reach, range) = (22.0 * temperature, logits.max_logit - logits.min_logit);
-        let reach = if begins_with_top_k && reach < 64.0 { 64.0 } else { reach };
-        let reach = if range > 0.0 && range < reach { range } else { reach };
-        Self { best_logit: logits.max_logit, buckets_per_logit: (TAIL_BUCKET - 1) as f32 / reach }
+    pub(super) fn new(row_range: LogitInterval, temperature: f32, begins_with_top_k: bool) -> Self {
+        let (extent, row_extent) = (22.0 * temperature, row_range.max_logit - row_range.min_logit);
+        let extent = if begins_with_top_k && extent < 64.0 { 64.0 } else { extent };
+        let extent = if row_extent > 0.0 && row_extent < extent { row_extent } else { extent };
+        Self { best_logit: row_range.max_logit, buckets_per_logit: (TAIL_BUCKET - 1) as f32 / extent }
     }
 
-    /// The bucket plus [`ROUNDING_BIAS`].
+    /// Returns the index of a logit's bucket plus [`ROUNDING_BIAS`], without clamping.
     #[inline(always)]
     fn biased_bucket(self, logit: f32) -> f32 {
         multiply_add(self.best_logit - logit, self.buckets_per_logit, ROUNDING_BIAS)
     }
 
-    /// The bucket, or `last` if that is less. NaNs give `last`; if the best logit does, so do all others.
+    /// Returns the index of a logit's bucket, clamped to `max_bucket`. NaN maps to `max_bucket`. If the best
+    /// logit maps to `max_bucket`, which happens for example if it is +∞, then so do all other logits.
     #[inline(always)]
-    pub(super) fn clamped_bucket(self, logit: f32, last: u32) -> u32 {
-        self.biased_bucket(logit).to_bits().wrapping_sub(ROUNDING_BIAS.to_bits()).min(last)
+    pub(super) fn clamped_bucket(self, logit: f32, max_bucket: u32) -> u32 {
+        self.biased_bucket(logit).to_bits().wrapping_sub(ROUNDING_BIAS.to_bits()).min(max_bucket)
     }
 
-    /// About the places of a bucket.
+    /// Returns the approximate range of the sort keys in a bucket.
     #[inline(always)]
     pub(super) fn approximate_key_range(self, bucket: u32) -> SortKeyRange {
-        let length = 1.0 / f32::from_bits(opaque(self.buckets_per_logit.to_bits()));
-        let largest = self.best_logit - (bucket as f32 - 0.5) * length;
-        SortKeyRange::from_logits(largest, largest - length)
+        let width = 1.0 / f32::from_bits(opaque(self.buckets_per_logit.to_bits()));
+        let max_logit = self.best_logit - (bucket as f32 - 0.5) * width;
+        SortKeyRange::from_logits(max_logit, max_logit - width)
     }
 
-    /// No logit of a bucket that comes before the [`TAIL_BUCKET`] is lower. Half a bucket is room for rounding.
+    /// Returns a lower bound on the logits in `bucket`, which must come before the [`TAIL_BUCKET`]. The bound
+    /// has half a bucket of slack for rounding errors.
     #[inline(always)]
     pub(super) fn logit_lower_bound(self, bucket: u32) -> f32 {
         self.best_logit - (bucket + 1) as f32 / self.buckets_per_logit
     }
 
-    /// By how many buckets a logit lies behind one that comes before the [`TAIL_BUCKET`].
+    /// Returns the index of a logit's bucket minus `bucket`, as a float. `bucket` must come before the
+    /// [`TAIL_BUCKET`].
     #[inline(always)]
     pub(super) fn bucket_distance(self, logit: f32, bucket: u32) -> f32 {
         self.biased_bucket(logit) - f32::from_bits(ROUNDING_BIAS.to_bits() + bucket)

@@ -1,4 +1,4 @@
-//! Step 1 of a [search](super): the histogram of the row.
+//! Step 1 of the [cutoff search](super): builds the histogram of the row.
 
 use super::histogram::{CutoffHistogram, TAIL_BUCKET, lane_rejected_bucket, lane_tail_bucket};
 use super::row::CutoffRow;
@@ -17,68 +17,71 @@ use cluster_topk_abi::logits::{exp, is_above_neg_infinity};
 use cluster_topk_abi::sampling::{CutoffLimit, SamplingRule};
 use core::array::from_fn;
 
-/// A bucket up to which more than `k` tokens count, by the best logit of each thread; or the [`TAIL_BUCKET`].
+/// Returns a bucket that bounds the top-k cutoff: that bucket and the earlier ones contain more than `k`
+/// tokens that count for top-k. It uses only each thread's best logit, and returns the [`TAIL_BUCKET`] if
+/// those logits give no bound.
 ///
 /// # Safety
 ///
-/// The whole group calls it together.
+/// The whole group must call this together.
 #[inline(always)]
 pub(super) unsafe fn top_k_bucket_bound<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     LogitExtremes { thread_best_logit, .. }: LogitExtremes,
     k: u32,
     fine: &mut CutoffHistogram,
-    target: &mut CutoffState,
+    state: &mut CutoffState,
 ) -> u32 {
     if k >= THREADS {
         return TAIL_BUCKET;
     }
     fine.clear();
     block::sync();
-    let counts = row.counts_for_top_k(thread_best_logit, row.weight_after_min_p(thread_best_logit));
-    fine.add_tokens([row.buckets.clamped_bucket(thread_best_logit, lane_tail_bucket())], [counts.into()]);
+    let is_counted = row.counts_for_top_k(thread_best_logit, row.weight_after_min_p(thread_best_logit));
+    fine.add_tokens([row.buckets.clamped_bucket(thread_best_logit, lane_tail_bucket())], [is_counted.into()]);
     fine.merge_across_group(true);
     fine.sum_runs(THREADS);
     if is_control_thread() {
-        target.begin_search(CutoffLimit::from_token_count(k));
+        state.begin_search(CutoffLimit::from_token_count(k));
     }
-    fine.narrow_search(target).index
+    fine.narrow_search(state).index
 }
 
-/// Makes the `coarse` histogram, at least up to the bucket `bound`, and returns this thread's tiles that it
-/// has. Unless it `has_tokens`, it has only units.
+/// Builds the `coarse` histogram of the row, which is complete at least up to the bucket `bound`. If
+/// `has_counts` is false, it sums only weights. Returns this thread's tiles that may have contributed to the
+/// histogram.
 ///
 /// # Safety
 ///
-/// The whole group calls it together, with an empty histogram.
+/// The whole group must call this together, and `coarse` must be empty.
 #[inline(always)]
 pub(super) unsafe fn build_histogram<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     extremes: LogitExtremes,
     bound: u32,
-    has_tokens: bool,
+    has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) -> TileBitmask {
     let mut tiles = TileBitmask::MAX;
     match FastExponent::for_rule(row.rule).filter(|_| bound == TAIL_BUCKET) {
         _ if extremes.row_range.max_logit == extremes.row_range.min_logit => {
-            add_constant_row(row, has_tokens, coarse)
+            add_constant_row(row, has_counts, coarse)
         }
-        Some(exponents) => add_all_logits(row, exponents, has_tokens, coarse),
-        None => tiles = add_logits_within_bound(row, bound, extremes.thread_best_logit, has_tokens, coarse),
+        Some(exponents) => add_all_logits(row, exponents, has_counts, coarse),
+        None => tiles = add_logits_within_bound(row, bound, extremes.thread_best_logit, has_counts, coarse),
     }
-    coarse.merge_across_group(has_tokens);
+    coarse.merge_across_group(has_counts);
     coarse.sum_runs(THREADS);
     tiles
 }
 
-/// Adds all of this thread's logits. Most of a search's time goes here, so a tile has no branch for each
-/// logit.
+/// Adds all of this thread's logits to the histogram. A search spends most of its time here, so there are no
+/// branches on individual logits.
 #[inline(always)]
 fn add_all_logits<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     exponents: FastExponent,
-    has_tokens: bool,
+    has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) {
     let tail = lane_tail_bucket();
@@ -86,67 +89,74 @@ fn add_all_logits<K: Scalar>(
         let exponents = tile.map(|logit| exponents.exponent(logit));
         let (weights, mut buckets) =
             (exponents.map(exp), tile.map(|logit| row.buckets.clamped_bucket(logit, tail)));
-        if has_tokens {
-            let admitted = |nth: usize| row.rule.apply_min_p(exponents[nth], weights[nth]);
-            coarse.add_tokens(buckets, from_fn(|nth| row.counts_for_top_k(tile[nth], admitted(nth)).into()));
+        if has_counts {
+            let weight_after_min_p = |i: usize| row.rule.apply_min_p(exponents[i], weights[i]);
+            coarse.add_tokens(
+                buckets,
+                from_fn(|i| row.counts_for_top_k(tile[i], weight_after_min_p(i)).into()),
+            );
         }
         if row.rule.has_min_p() {
-            // The compiler must not do this for all rows to save the branch.
-            let (least, refused) = (rematerialize_rule(row.rule).min_exponent, lane_rejected_bucket());
-            buckets = from_fn(|nth| if exponents[nth] < least { refused } else { buckets[nth] });
+            // `rematerialize_rule` keeps the compiler from removing this branch by applying min-p to every
+            // row.
+            let (min_exponent, rejected_bucket) =
+                (rematerialize_rule(row.rule).min_exponent, lane_rejected_bucket());
+            buckets = from_fn(|i| if exponents[i] < min_exponent { rejected_bucket } else { buckets[i] });
         }
         coarse.add_tile_weights(buckets, weights.map(SamplingRule::weight_to_fixed));
     });
 }
 
-/// Adds those up to the bucket `bound`, and returns the tiles that have any.
+/// Adds this thread's logits that fall into the buckets up to `bound`, and returns the tiles that contain
+/// any.
 #[inline(always)]
 fn add_logits_within_bound<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     bound: u32,
-    own_best: f32,
-    has_tokens: bool,
+    thread_best_logit: f32,
+    has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) -> TileBitmask {
-    let is_within = |logit: f32| is_above_neg_infinity(logit) & (row.bucket(logit) <= bound);
+    let is_within_bound = |logit: f32| is_above_neg_infinity(logit) & (row.bucket(logit) <= bound);
     row.logits.visit_matching(
-        if is_within(own_best) { TileBitmask::MAX } else { 0 },
-        is_within,
+        if is_within_bound(thread_best_logit) { TileBitmask::MAX } else { 0 },
+        is_within_bound,
         |logit, _| {
             let (rule, bucket) =
                 (rematerialize_rule(row.rule), row.buckets.clamped_bucket(logit, lane_tail_bucket()));
             let exponent = rule.exponent(logit);
-            let (weight, is_refused) = (exp(exponent), exponent < rule.min_exponent);
+            let (weight, is_rejected) = (exp(exponent), exponent < rule.min_exponent);
             coarse.add_tokens(
                 [bucket],
-                [(has_tokens & row.counts_for_top_k(logit, rule.apply_min_p(exponent, weight))).into()],
+                [(has_counts & row.counts_for_top_k(logit, rule.apply_min_p(exponent, weight))).into()],
             );
             coarse.add_fixed_weight(
-                if is_refused { lane_rejected_bucket() } else { bucket },
+                if is_rejected { lane_rejected_bucket() } else { bucket },
                 SamplingRule::weight_to_fixed(weight),
             );
         },
     )
 }
 
-/// Adds a row whose possible logits are all equal. One by one they would wait for each other at one word.
+/// Adds a row whose logits above −∞ are all equal, with one addition per warp. Adding them one by one would
+/// serialise all atomic additions on a single bucket.
 ///
 /// # Safety
 ///
-/// The whole warp calls it together.
+/// The whole warp must call this together.
 #[inline(always)]
 unsafe fn add_constant_row<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    has_tokens: bool,
+    has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) {
-    let mut own = 0;
+    let mut thread_count = 0;
     row.logits.visit_all_tiles(|tile| {
-        own += item_mask_where(tile, |logit| is_above_neg_infinity(logit).into()).count_ones()
+        thread_count += item_mask_where(tile, |logit| is_above_neg_infinity(logit).into()).count_ones()
     });
-    let (bucket, count) = (row.bucket(row.rule.best_logit), warp::reduce_add(FULL_MASK, own));
+    let (bucket, count) = (row.bucket(row.rule.best_logit), warp::reduce_add(FULL_MASK, thread_count));
     if rematerialize::thread_index().is_multiple_of(WARP_SIZE) {
-        coarse.add_tokens([bucket], [if has_tokens { count } else { 0 }]);
+        coarse.add_tokens([bucket], [if has_counts { count } else { 0 }]);
         coarse.add_weights_of_one(bucket, count);
     }
 }

@@ -1,4 +1,5 @@
-//! The last few tokens of a search. Each has a thread, which compares it with all others.
+//! Step 4 of the [cutoff search](super): ranks the last few remaining tokens, the *finalists*. Each finalist
+//! gets a thread, which compares it with all other finalists.
 
 use super::state::CutoffState;
 use crate::arch::block;
@@ -7,16 +8,19 @@ use crate::primitives::rematerialize;
 use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{TokenSums, WideSum};
 
+/// The last few tokens that may be the cutoff token, stored in shared memory in any order.
 pub(super) struct CutoffFinalists {
-    /// The place and the units of each.
+    /// Two elements per finalist: its sort key and its fixed-point weight.
     keys_and_weights: SharedRegion<u64>,
     count: SharedRegion<u32>,
 }
 
 impl CutoffFinalists {
+    /// Creates the handles to the finalists' shared memory, without clearing it.
+    ///
     /// # Safety
     ///
-    /// That of [`Memory::new`](super::Memory::new).
+    /// The conditions of [`CutoffSearchMemory::new`](super::CutoffSearchMemory::new) apply.
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
         let keys_and_weights =
@@ -24,46 +28,51 @@ impl CutoffFinalists {
         Self { keys_and_weights, count: SharedRegion::new(CutoffSearchLayout::FINALIST_COUNT_OFFSET, 1) }
     }
 
-    /// One thread. A barrier is to follow.
+    /// Removes all finalists. One thread calls it, and a barrier must follow.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
         self.count.get_mut().store(0, 0);
     }
 
-    /// Adds a token. There are at most [`CutoffSearchLayout::MAX_FINALISTS`].
+    /// Adds a finalist. The caller must not add more than [`CutoffSearchLayout::MAX_FINALISTS`] in total.
     #[inline(always)]
-    pub(super) fn push(&mut self, place: u64, units: u64) {
-        let (at, pairs) = (self.count.get_mut().fetch_add(0, 1), self.keys_and_weights.get_mut());
-        pairs.store(2 * at, place);
-        pairs.store(2 * at + 1, units);
+    pub(super) fn push(&mut self, sort_key: u64, weight: u64) {
+        let (index, pairs) = (self.count.get_mut().fetch_add(0, 1), self.keys_and_weights.get_mut());
+        pairs.store(2 * index, sort_key);
+        pairs.store(2 * index + 1, weight);
     }
 
-    /// Has the one that holds the limit [end](CutoffState::set_cutoff) the search. If logits have changed, there may
-    /// be none, and the token is −1.
+    /// Finds the cutoff token among the finalists, and [records it](CutoffState::set_cutoff) in `state`. If
+    /// the logits have changed during the search, there may be no such finalist, and the recorded token is
+    /// −1.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together.
+    /// The whole block must call this together.
     #[inline(always)]
-    pub(super) unsafe fn find_cutoff(&self, target: &mut CutoffState) {
+    pub(super) unsafe fn find_cutoff(&self, state: &mut CutoffState) {
         if rematerialize::thread_index() == 0 {
-            target.set_cutoff(u64::MAX, 0, WideSum::default());
+            state.set_cutoff(u64::MAX, 0, WideSum::default());
         }
         block::sync();
-        let (count, pairs, own) =
+        let (count, pairs, thread) =
             (self.count.get().load(0), self.keys_and_weights.get(), rematerialize::thread_index());
-        if own < count {
-            let units = |at: u32| pairs.load(2 * at + 1);
-            let sums = |at: u32| TokenSums { token_count: 1, fixed_weight: WideSum::from_u64(units(at)) };
-            let place = pairs.load(2 * own);
-            let mut before = target.sums_before();
+        if thread < count {
+            let weight_at = |index: u32| pairs.load(2 * index + 1);
+            let sums_at =
+                |index: u32| TokenSums { token_count: 1, fixed_weight: WideSum::from_u64(weight_at(index)) };
+            let sort_key = pairs.load(2 * thread);
+            let mut before = state.sums_before();
             for other in 0..count {
-                let of_other = sums(other);
-                before =
-                    before.plus(if pairs.load(2 * other) < place { of_other } else { TokenSums::default() });
+                let other_sums = sums_at(other);
+                before = before.plus(if pairs.load(2 * other) < sort_key {
+                    other_sums
+                } else {
+                    TokenSums::default()
+                });
             }
-            if before.crosses_limit_with(sums(own), target.limit()) {
-                target.set_cutoff(place, units(own), before.fixed_weight);
+            if before.crosses_limit_with(sums_at(thread), state.limit()) {
+                state.set_cutoff(sort_key, weight_at(thread), before.fixed_weight);
             }
         }
         block::sync();

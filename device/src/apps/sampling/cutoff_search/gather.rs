@@ -1,4 +1,5 @@
-//! Step 2 of a [search](super): from the row to the list.
+//! Step 2 of the [cutoff search](super): gathers the tokens of one histogram bucket from the row into the
+//! list.
 
 use super::histogram::TAIL_BUCKET;
 use super::list::CutoffList;
@@ -11,18 +12,20 @@ use crate::arch::float::multiply_add;
 use crate::arch::thread::WARP_SIZE;
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// Whether [`gather_bucket`] can find the tokens of a bucket, and may have room for them.
+/// Returns whether [`gather_bucket`] is worth trying. It cannot handle the tail, and an overfull bucket would
+/// not fit in the list.
 #[inline(always)]
 pub(super) const fn can_gather(bucket: CutoffBucket) -> bool {
     (bucket.index != TAIL_BUCKET) & !bucket.is_overfull()
 }
 
-/// Fills the list with a bucket, unless it has no room. Returns this thread's tiles that reach the bucket.
+/// Gathers the sort keys of the tokens in `bucket` into the list. Returns this thread's tiles that have a
+/// token in `bucket` or an earlier bucket, or `None` if the list overflows.
 ///
 /// # Safety
 ///
-/// The whole group calls it together, with an empty list.
-#[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
+/// The whole group must call this together, and the list must be empty.
+#[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
 #[inline(always)]
 pub(super) unsafe fn gather_bucket<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
@@ -30,17 +33,18 @@ pub(super) unsafe fn gather_bucket<K: Scalar>(
     list: &mut CutoffList,
 ) -> Option<TileBitmask> {
     let push = list.push_fn();
-    // It computes with floats, since a GPU compares at half their rate.
-    let tiles = row.logits.visit_tiles_prefetched(row.remaining_tiles, move |tile, first| {
-        let behind = tile.map(|logit| row.buckets.bucket_distance(logit, bucket));
-        // The square of an integer is below 1 only for 0. PTX leaves the sign of a NaN open, but a mark too
-        // many only costs time.
-        let marks = item_mask_where(behind, |behind| multiply_add(behind, behind, -1.0).to_bits() >> 31);
-        let mut has_room = true;
-        for_each_flagged(tile, marks, |logit, item| {
-            has_room = push(SamplingRule::sort_key(logit, first + item * WARP_SIZE))
+    // The bucket test uses float arithmetic, because a GPU executes comparisons at half the rate.
+    let tiles = row.logits.visit_tiles_prefetched(row.remaining_tiles, move |tile, first_token| {
+        let distances = tile.map(|logit| row.buckets.bucket_distance(logit, bucket));
+        // Each distance is an integer, so distance² − 1 is negative only for the distance 0. PTX does not
+        // specify the sign of a NaN, so a NaN may be flagged too, but that only costs time.
+        let item_mask =
+            item_mask_where(distances, |distance| multiply_add(distance, distance, -1.0).to_bits() >> 31);
+        let mut fits = true;
+        for_each_flagged(tile, item_mask, |logit, item| {
+            fits = push(SamplingRule::sort_key(logit, first_token + item * WARP_SIZE))
         });
-        has_room.then_some(behind.iter().fold(1f32, |least, &behind| least.min(behind)) <= 0.0)
+        fits.then_some(distances.iter().fold(1f32, |min, &distance| min.min(distance)) <= 0.0)
     });
     list.all_gather().then_some(tiles)
 }

@@ -1,7 +1,9 @@
-//! The tokens and the units of each of 1,024 buckets, and the search for the bucket that holds a limit.
+//! A histogram with the token count and the fixed-point weight of 1,024 buckets, and the search for the
+//! bucket that contains the cutoff token.
 //!
-//! A thread has a bucket, so a warp has a *run* of 32. The sums of the runs follow the buckets. One warp can
-//! then find a limit in two steps: its run, and its bucket.
+//! Each thread is responsible for one bucket, so each warp has a *run* of 32 buckets. The sums of the runs
+//! are stored after the buckets. One warp can then locate the cutoff in two steps: first its run, then its
+//! bucket.
 
 use super::state::{CutoffBucket, CutoffState};
 use crate::apps::sampling::tile::{LogitTile, for_each_flagged, item_mask_where};
@@ -17,39 +19,44 @@ use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{CutoffLimit, TokenSums, WideSum};
 use core::array::from_fn;
 
-/// The buckets of the run from this one on count as one. Most logits of a language model lie there, and
-/// additions to one word would wait for each other. So each lane has its own.
+/// The first bucket of the *tail*, which holds all logits that are too low for the earlier buckets.
+///
+/// The tail is a run of 32 buckets that count as one. Most logits of a language model fall into it, and
+/// atomic additions to a single word would be serialised, so each lane adds to its own bucket of the run.
 pub(super) const TAIL_BUCKET: u32 = MIN_P_REJECTED_BUCKET - WARP_SIZE;
 
-/// The last run has the units that min-p refuses, again in a bucket for each lane. No limit lies there.
+/// The first bucket of the last run, which collects the weight of the tokens that min-p removes. As in the
+/// tail, each lane adds to its own bucket. A cutoff is never in this run.
 const MIN_P_REJECTED_BUCKET: u32 = THREADS - WARP_SIZE;
 
-/// The tokens, and the three words of the units from the lowest on.
+/// The contents of a bucket: its token count, followed by the low, middle and high words of its 96-bit
+/// weight.
 type BucketWords = [u32; 4];
 
-/// The bucket of the tail to which this thread adds.
+/// Returns the bucket of the [tail](TAIL_BUCKET) to which this lane adds.
 #[inline(always)]
 pub(super) fn lane_tail_bucket() -> u32 {
     TAIL_BUCKET + rematerialize::thread_index() % WARP_SIZE
 }
 
-/// The bucket to which this thread adds the units that min-p refuses.
+/// Returns the bucket to which this lane adds the weight of the tokens that min-p removes.
 #[inline(always)]
 pub(super) fn lane_rejected_bucket() -> u32 {
     MIN_P_REJECTED_BUCKET + rematerialize::thread_index() % WARP_SIZE
 }
 
+/// A histogram in shared memory that sums the token count and the fixed-point weight of each bucket.
 pub(super) struct CutoffHistogram {
-    /// Each of the [`BucketWords`], for all buckets and runs.
+    /// Four arrays, one for each of the [`BucketWords`]. Each array has all buckets, followed by all runs.
     words: SharedRegion<u32>,
 }
 
 impl CutoffHistogram {
-    /// Both.
+    /// Creates the handles of the kernel's two histograms, without clearing them.
     ///
     /// # Safety
     ///
-    /// That of [`Memory::new`](super::Memory::new).
+    /// The conditions of [`CutoffSearchMemory::new`](super::CutoffSearchMemory::new) apply.
     #[inline(always)]
     pub(super) unsafe fn new_pair() -> [Self; 2] {
         const BYTES: u32 = CutoffSearchLayout::HISTOGRAM_BYTES;
@@ -65,49 +72,54 @@ impl CutoffHistogram {
     }
 
     #[inline(always)]
-    fn store(&mut self, bucket: u32, new: BucketWords) {
+    fn store(&mut self, bucket: u32, values: BucketWords) {
         let words = self.words.get_mut();
-        (0..).zip(&new).for_each(|(part, &word)| words.store(word_index(part, bucket), word));
+        (0..).zip(&values).for_each(|(part, &word)| words.store(word_index(part, bucket), word));
     }
 
-    /// Empties this thread's bucket. A barrier is to follow.
+    /// Clears this thread's bucket. A barrier must follow before the histogram is used.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
         self.store(rematerialize::thread_index(), [0; 4]);
     }
 
-    /// Adds a number of tokens to each of these buckets.
+    /// Adds `counts[i]` to the token count of `buckets[i]`, for each `i`.
     #[inline(always)]
-    pub(super) fn add_tokens<const N: usize>(&mut self, buckets: [u32; N], tokens: [u32; N]) {
+    pub(super) fn add_tokens<const N: usize>(&mut self, buckets: [u32; N], counts: [u32; N]) {
         let words = self.words.get_mut();
-        (0..N).for_each(|nth| words.add(word_index(0, buckets[nth]), tokens[nth]));
+        (0..N).for_each(|i| words.add(word_index(0, buckets[i]), counts[i]));
     }
 
-    /// Adds the units of a token. The branches spare the words with nothing to add, which matters if the
-    /// lanes share a bucket.
+    /// Adds one token's fixed-point weight to a bucket. It skips the words to which it would add 0, which
+    /// reduces contention if several lanes share the bucket.
     #[inline(always)]
-    pub(super) fn add_fixed_weight(&mut self, bucket: u32, units: u64) {
-        let (words, mut left) = (self.words.get_mut(), units);
+    pub(super) fn add_fixed_weight(&mut self, bucket: u32, weight: u64) {
+        let (words, mut remaining) = (self.words.get_mut(), weight);
         for part in 1..4 {
-            left = if left as u32 == 0 { left >> 32 } else { add_low_half(words, part, bucket, left) };
+            remaining = if remaining as u32 == 0 {
+                remaining >> 32
+            } else {
+                add_low_half(words, part, bucket, remaining)
+            };
         }
     }
 
-    /// Adds the units of a token to each of these buckets, word by word, so that no addition waits for the
-    /// one before it.
+    /// Adds the fixed-point weight `weights[i]` to `buckets[i]`, for each item of a tile. It adds all low
+    /// words first and then all middle words, so that no atomic addition waits for the one just before it.
     #[inline(always)]
-    pub(super) fn add_tile_weights(&mut self, buckets: LogitTile<u32>, units: LogitTile<u64>) {
+    pub(super) fn add_tile_weights(&mut self, buckets: LogitTile<u32>, weights: LogitTile<u64>) {
         let words = self.words.get_mut();
-        // A weight has 24 bits, so its units have room for a carry.
-        let middles: LogitTile<u64> = from_fn(|nth| add_low_half(words, 1, buckets[nth], units[nth]));
-        let carries: LogitTile<u64> = from_fn(|nth| add_low_half(words, 2, buckets[nth], middles[nth]));
+        // A fixed-point weight is at most 2^63, so its upper half plus a carry still fits in one word. The
+        // carry into the high word is therefore 0 or 1.
+        let middles: LogitTile<u64> = from_fn(|i| add_low_half(words, 1, buckets[i], weights[i]));
+        let carries: LogitTile<u64> = from_fn(|i| add_low_half(words, 2, buckets[i], middles[i]));
         if carries.iter().fold(0, |any, &carry| any | carry as u32) != 0 {
-            let marks = item_mask_where(carries, |carry| opaque(carry as u32));
-            for_each_flagged(buckets, marks, |bucket, _| words.add(word_index(3, bucket), 1));
+            let carry_mask = item_mask_where(carries, |carry| opaque(carry as u32));
+            for_each_flagged(buckets, carry_mask, |bucket, _| words.add(word_index(3, bucket), 1));
         }
     }
 
-    /// Adds the units of so many tokens of the weight 1.
+    /// Adds the fixed-point weight of `count` tokens that each have the weight 1.
     #[inline(always)]
     pub(super) fn add_weights_of_one(&mut self, bucket: u32, count: u32) {
         self.add_words(bucket, [0, 0, count << 31, count >> 1]);
@@ -122,34 +134,36 @@ impl CutoffHistogram {
         words.add(word_index(3, bucket), high.wrapping_add(carry as u32));
     }
 
-    /// Makes the histogram of each block the sum of those of the group. Each rank below the
-    /// [padded width](group::padded_width) has a part of the buckets, which one block adds up, with a thread
-    /// for each of them in each block. Unless the histogram `has_tokens`, it has only units.
+    /// Replaces each block's histogram with the sum of the histograms of the whole group. If `has_counts` is
+    /// false, only the weights are merged.
+    ///
+    /// The buckets are divided into [`padded_width`](group::padded_width) parts, and one block sums each
+    /// part. That block uses one thread for each pair of a bucket and a peer block.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together.
+    /// The whole group must call this together.
     #[inline(always)]
-    pub(super) unsafe fn merge_across_group(&mut self, has_tokens: bool) {
+    pub(super) unsafe fn merge_across_group(&mut self, has_counts: bool) {
         if !group::has_multiple_blocks() {
             return;
         }
         group::sync();
         let words = self.words.get_mut();
         for rank in strided(group::rank(), group::padded_width(), group::width()) {
-            let bits = THREADS.ilog2() - group::width_log2();
-            let peer = rematerialize::thread_index() >> bits;
-            let bucket = (rank << bits) + rematerialize::thread_index() % (1 << bits);
-            let is_other = (peer != group::rank()) & (peer < group::width());
-            let mut theirs = [0; 4];
-            if is_other {
+            let part_size_log2 = THREADS.ilog2() - group::width_log2();
+            let peer = rematerialize::thread_index() >> part_size_log2;
+            let bucket = (rank << part_size_log2) + rematerialize::thread_index() % (1 << part_size_log2);
+            let is_remote_peer = (peer != group::rank()) & (peer < group::width());
+            let mut peer_words = [0; 4];
+            if is_remote_peer {
                 let word = |part: u32| group::load_from(peer, words, word_index(part, bucket));
-                theirs = [if has_tokens { word(0) } else { 0 }, word(1), word(2), word(3)];
-                self.add_words(bucket, theirs);
+                peer_words = [if has_counts { word(0) } else { 0 }, word(1), word(2), word(3)];
+                self.add_words(bucket, peer_words);
             }
             block::sync();
-            for (part, (&sum, &old)) in (0..).zip(self.load(bucket).iter().zip(&theirs)) {
-                if is_other & (sum != old) {
+            for (part, (&sum, &old)) in (0..).zip(self.load(bucket).iter().zip(&peer_words)) {
+                if is_remote_peer & (sum != old) {
                     group::store_to(peer, words, word_index(part, bucket), sum);
                 }
             }
@@ -157,33 +171,33 @@ impl CutoffHistogram {
         group::sync();
     }
 
-    /// Adds up each run, once all tokens are there. They lie in the first `used` buckets, which are whole
-    /// runs.
+    /// Computes the sums of each run, after a barrier that waits for all additions to the histogram. Only the
+    /// first `used_buckets` buckets may contain tokens, and their number must be a multiple of 32.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together.
+    /// The whole block must call this together.
     #[inline(always)]
-    pub(super) unsafe fn sum_runs(&mut self, used: u32) {
+    pub(super) unsafe fn sum_runs(&mut self, used_buckets: u32) {
         block::sync();
         let bucket = rematerialize::thread_index();
-        let run = if bucket < used { warp_sum_words(self.load(bucket)) } else { [0; 4] };
+        let run_sums = if bucket < used_buckets { warp_sum_words(self.load(bucket)) } else { [0; 4] };
         if bucket.is_multiple_of(WARP_SIZE) {
-            self.store(THREADS + bucket / WARP_SIZE, run);
+            self.store(THREADS + bucket / WARP_SIZE, run_sums);
         }
     }
 
-    /// The sums of a bucket.
+    /// Returns the sums of a bucket. The indices from [`THREADS`] upwards give the sums of the runs.
     #[inline(always)]
     fn bucket_sums(&self, bucket: u32) -> TokenSums {
         sums_from_words(self.load(bucket))
     }
 
-    /// The sums of all buckets, without the units that min-p refuses.
+    /// Returns the sums of all buckets, excluding the weight of the tokens that min-p removes.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together, after [`sum_runs`](Self::sum_runs).
+    /// The whole block must call this together, after [`sum_runs`](Self::sum_runs).
     #[inline(always)]
     pub(super) unsafe fn total_after_min_p(&self) -> TokenSums {
         block::sync();
@@ -193,73 +207,86 @@ impl CutoffHistogram {
         })))
     }
 
-    /// The units that min-p refuses. It follows [`total_after_min_p`](Self::total_after_min_p).
+    /// Returns the weight of the tokens that min-p removes. Call it after
+    /// [`total_after_min_p`](Self::total_after_min_p), whose barrier makes that weight visible.
     #[inline(always)]
     pub(super) fn rejected_weight(&self) -> WideSum {
         self.bucket_sums(THREADS + MIN_P_REJECTED_BUCKET / WARP_SIZE).fixed_weight
     }
 
-    /// Narrows a target to the bucket that holds its limit, or else to the [`TAIL_BUCKET`].
+    /// Finds the bucket that contains the cutoff token, records it in `state`, and returns it. If no bucket
+    /// before the tail contains the cutoff token, the result is the [`TAIL_BUCKET`].
     ///
     /// # Safety
     ///
-    /// The whole block calls it together, after [`sum_runs`](Self::sum_runs).
+    /// The whole block must call this together, after [`sum_runs`](Self::sum_runs).
     #[inline(always)]
-    pub(super) unsafe fn narrow_search(&self, target: &mut CutoffState) -> CutoffBucket {
+    pub(super) unsafe fn narrow_search(&self, state: &mut CutoffState) -> CutoffBucket {
         block::sync();
         if rematerialize::thread_index() < WARP_SIZE {
-            let (bucket, before) = self.find_cutoff_bucket(target.limit(), target.sums_before());
+            let (bucket, before) = self.find_cutoff_bucket(state.limit(), state.sums_before());
             warp::sync(FULL_MASK);
             if rematerialize::thread_index() == 0 {
-                target.narrow_to_bucket(bucket, before);
+                state.narrow_to_bucket(bucket, before);
             }
         }
         block::sync();
-        target.bucket()
+        state.bucket()
     }
 
-    /// The bucket that holds a limit, or else the [`TAIL_BUCKET`], and the sums before it. `before` are those before
-    /// all buckets.
+    /// Returns the bucket that contains the cutoff token of `limit`, or else the [`TAIL_BUCKET`], and the
+    /// sums of all tokens before that bucket. `before` is the sums of the tokens that precede the whole
+    /// histogram.
     ///
     /// # Safety
     ///
-    /// The whole warp calls it together, and a barrier has followed [`sum_runs`](Self::sum_runs).
+    /// The whole warp must call this together, and a barrier must have followed [`sum_runs`](Self::sum_runs).
     #[inline(always)]
     unsafe fn find_cutoff_bucket(
         &self,
         limit: CutoffLimit,
         mut before: TokenSums,
     ) -> (CutoffBucket, TokenSums) {
-        // The runs, and then the buckets of one. Hidden, so that the compiler makes no copy of the round.
-        let mut first = opaque(THREADS);
+        // The first iteration searches the runs, and the second searches the buckets of one run. `opaque`
+        // keeps the compiler from unrolling the loop, which would duplicate its code.
+        let mut first_index = opaque(THREADS);
         loop {
-            let own = self.bucket_sums(first + rematerialize::thread_index() % WARP_SIZE);
-            let holder;
-            (holder, before) = find_cutoff_lane(own, before, limit);
-            let index = if first == THREADS { (holder * WARP_SIZE).min(TAIL_BUCKET) } else { first + holder };
-            if (first != THREADS) | (index == TAIL_BUCKET) {
-                // No token has a weight above 1.
-                let fewest = own.token_count.max((own.fixed_weight.0[0] >> 31) as u32);
+            let lane_sums = self.bucket_sums(first_index + rematerialize::thread_index() % WARP_SIZE);
+            let cutoff_lane;
+            (cutoff_lane, before) = find_cutoff_lane(lane_sums, before, limit);
+            let index = if first_index == THREADS {
+                (cutoff_lane * WARP_SIZE).min(TAIL_BUCKET)
+            } else {
+                first_index + cutoff_lane
+            };
+            if (first_index != THREADS) | (index == TAIL_BUCKET) {
+                // No weight is above 1, so a bucket's weight is a lower bound on its token count. This
+                // matters if the histogram does not count tokens.
+                let min_token_count = lane_sums.token_count.max((lane_sums.fixed_weight.0[0] >> 31) as u32);
                 return (
-                    CutoffBucket { index, token_count: warp::shuffle(FULL_MASK, fewest, holder) },
+                    CutoffBucket {
+                        index,
+                        token_count: warp::shuffle(FULL_MASK, min_token_count, cutoff_lane),
+                    },
                     before,
                 );
             }
-            first = opaque(index);
+            first_index = opaque(index);
         }
     }
 }
 
-/// The index of one of the [`BucketWords`] of a bucket.
+/// Returns the shared-memory index of word number `part` of a bucket's [`BucketWords`].
 #[inline(always)]
 const fn word_index(part: u32, bucket: u32) -> u32 {
     part * (THREADS + WARP_SIZE) + bucket
 }
 
-/// Adds the low half of `number` to a word. Returns what is left for the next: the high half, and the carry.
+/// Atomically adds the low 32 bits of `value` to word `part` of a bucket. Returns what must be added to the
+/// next word: the high 32 bits of `value`, plus the carry.
 #[inline(always)]
-fn add_low_half(words: Shared<u32>, part: u32, bucket: u32, number: u64) -> u64 {
-    number.wrapping_add(words.fetch_add(word_index(part, bucket), number as u32).into()) >> 32
+fn add_low_half(words: Shared<u32>, part: u32, bucket: u32, value: u64) -> u64 {
+    value.wrapping_add(words.fetch_add(word_index(part, bucket), value as u32).into()) >> 32
 }
 
 #[inline(always)]
@@ -267,11 +294,11 @@ const fn sums_from_words([token_count, low, middle, high]: BucketWords) -> Token
     TokenSums { token_count, fixed_weight: WideSum([(high as u64) << 32 | middle as u64, low as u64]) }
 }
 
-/// The sums of the lanes' words.
+/// Sums one bucket per lane over the warp, propagating the carries between the words of the weight.
 ///
 /// # Safety
 ///
-/// The whole warp calls it together.
+/// The whole warp must call this together.
 #[inline(always)]
 unsafe fn warp_sum_words([tokens, low, middle, high]: BucketWords) -> BucketWords {
     let sum = |word: u32| warp::reduce_add(FULL_MASK, word);
@@ -281,36 +308,41 @@ unsafe fn warp_sum_words([tokens, low, middle, high]: BucketWords) -> BucketWord
     [sum(tokens), low as u32, middle as u32, sum(high).wrapping_add((middle >> 32) as u32)]
 }
 
-/// The lane whose `own` sums hold the limit, or else the last, and the sums before it. `outside` are those
-/// before all lanes.
+/// Returns the lane whose `lane_sums` include the cutoff token, or else the last lane, and the sums of all
+/// tokens before that lane. `before_warp` is the sums of the tokens that precede lane 0.
 ///
 /// # Safety
 ///
-/// The whole warp calls it together.
+/// The whole warp must call this together.
 #[inline(always)]
-unsafe fn find_cutoff_lane(own: TokenSums, outside: TokenSums, limit: CutoffLimit) -> (u32, TokenSums) {
-    let mut through = own;
+unsafe fn find_cutoff_lane(
+    lane_sums: TokenSums,
+    before_warp: TokenSums,
+    limit: CutoffLimit,
+) -> (u32, TokenSums) {
+    let mut inclusive = lane_sums;
     for step in 0..WARP_SIZE.ilog2() {
-        let below = shuffle_sums(through, |word| warp::shuffle_up(FULL_MASK, word, 1 << step));
-        through = through.plus(if rematerialize::thread_index() % WARP_SIZE >= 1 << step {
-            below
+        let from_lower_lane = shuffle_sums(inclusive, |word| warp::shuffle_up(FULL_MASK, word, 1 << step));
+        inclusive = inclusive.plus(if rematerialize::thread_index() % WARP_SIZE >= 1 << step {
+            from_lower_lane
         } else {
             TokenSums::default()
         });
     }
-    let through = outside.plus(through);
-    let lane = warp::ballot(FULL_MASK, !through.exceeds(limit)).count_ones().min(WARP_SIZE - 1);
+    let inclusive = before_warp.plus(inclusive);
+    let lane = warp::ballot(FULL_MASK, !inclusive.exceeds(limit)).count_ones().min(WARP_SIZE - 1);
     let before =
-        shuffle_sums(through, |word| warp::shuffle(FULL_MASK, word, lane.wrapping_sub(1) % WARP_SIZE));
-    (lane, if lane == 0 { outside } else { before })
+        shuffle_sums(inclusive, |word| warp::shuffle(FULL_MASK, word, lane.wrapping_sub(1) % WARP_SIZE));
+    (lane, if lane == 0 { before_warp } else { before })
 }
 
-/// The sums of another lane, from which `shuffle` fetches a word.
+/// Fetches another lane's sums, using `shuffle` to fetch each 32-bit word.
 #[inline(always)]
 fn shuffle_sums(
     TokenSums { token_count, fixed_weight: WideSum(halves) }: TokenSums,
     shuffle: impl Fn(u32) -> u32,
 ) -> TokenSums {
-    let wide = |half: u64| u64::from(shuffle((half >> 32) as u32)) << 32 | u64::from(shuffle(half as u32));
-    TokenSums { token_count: shuffle(token_count), fixed_weight: WideSum(halves.map(wide)) }
+    let shuffle_u64 =
+        |half: u64| u64::from(shuffle((half >> 32) as u32)) << 32 | u64::from(shuffle(half as u32));
+    TokenSums { token_count: shuffle(token_count), fixed_weight: WideSum(halves.map(shuffle_u64)) }
 }

@@ -1,10 +1,10 @@
-//! Ranges of [places](SamplingRule::place).
+//! Ranges of [sort keys](SamplingRule::sort_key), and their subdivision into histogram buckets.
 
 use crate::apps::sampling::THREADS;
 use crate::apps::sampling::reduction::{BlockReductionSlot, warp_min_u64};
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// The places from `first` to `last`.
+/// The sort keys from `first` to `last`, inclusive.
 #[derive(Clone, Copy)]
 pub(super) struct SortKeyRange {
     first: u64,
@@ -14,70 +14,77 @@ pub(super) struct SortKeyRange {
 impl SortKeyRange {
     pub(super) const ALL: Self = Self { first: 0, last: u64::MAX };
     pub(super) const EMPTY: Self = Self { first: u64::MAX, last: 0 };
-    /// A span is divided into up to so many parts of one length.
+    /// The maximum number of equally long parts into which a range is divided.
     pub(super) const MAX_PARTS: u32 = 512;
 
-    /// The places of the logits from `largest` down to `least`.
+    /// Returns the range of the sort keys of all tokens whose logit is between `min_logit` and `max_logit`.
     #[inline(always)]
-    pub(super) const fn from_logits(largest: f32, least: f32) -> Self {
-        Self { first: SamplingRule::sort_key(largest, 0), last: SamplingRule::sort_key(least, u32::MAX) }
+    pub(super) const fn from_logits(max_logit: f32, min_logit: f32) -> Self {
+        Self {
+            first: SamplingRule::sort_key(max_logit, 0),
+            last: SamplingRule::sort_key(min_logit, u32::MAX),
+        }
     }
 
     #[inline(always)]
-    pub(super) const fn contains(self, place: u64) -> bool {
-        (self.first <= place) & (place <= self.last)
+    pub(super) const fn contains(self, sort_key: u64) -> bool {
+        (self.first <= sort_key) & (sort_key <= self.last)
     }
 
+    /// Extends the range to contain `sort_key`.
     #[inline(always)]
-    pub(super) fn include(&mut self, place: u64) {
-        *self = Self { first: self.first.min(place), last: self.last.max(place) };
+    pub(super) fn include(&mut self, sort_key: u64) {
+        *self = Self { first: self.first.min(sort_key), last: self.last.max(sort_key) };
     }
 
-    /// The binary logarithm of the length of a part.
+    /// Returns the base-2 logarithm of the length of each part.
     #[inline(always)]
     const fn part_size_log2(self) -> u32 {
         (u64::BITS - self.last.wrapping_sub(self.first).leading_zeros())
             .saturating_sub(Self::MAX_PARTS.ilog2())
     }
 
-    /// The number of the part that has a place. The first and the last part also have those outside the span.
+    /// Returns the index of the part that contains `sort_key`. A key outside the range is not an error: the
+    /// index is clamped to between 0 and `MAX_PARTS - 1`.
     #[inline(always)]
-    pub(super) fn part_index(self, place: u64) -> u32 {
-        (place.saturating_sub(self.first) >> self.part_size_log2()).min((Self::MAX_PARTS - 1).into()) as u32
+    pub(super) fn part_index(self, sort_key: u64) -> u32 {
+        (sort_key.saturating_sub(self.first) >> self.part_size_log2()).min((Self::MAX_PARTS - 1).into())
+            as u32
     }
 
-    /// The places `within` a span around this one for which [`part_index`](Self::part_index) has given `number`.
+    /// Returns the sort keys in `enclosing` whose [`part_index`](Self::part_index) is `index`. The first and
+    /// last parts extend to the ends of `enclosing`, because `part_index` clamps.
     #[inline(always)]
-    pub(super) fn part(self, number: u32, within: Self) -> Self {
-        let first = self.first.wrapping_add(u64::from(number) << self.part_size_log2());
-        let last = first.wrapping_add((1 << self.part_size_log2()) - 1).min(within.last);
-        match number {
-            0 => Self { first: within.first, last },
-            number if number < Self::MAX_PARTS - 1 => Self { first, last },
-            number if number == Self::MAX_PARTS - 1 => Self { first, last: within.last },
+    pub(super) fn part(self, index: u32, enclosing: Self) -> Self {
+        let first = self.first.wrapping_add(u64::from(index) << self.part_size_log2());
+        let last = first.wrapping_add((1 << self.part_size_log2()) - 1).min(enclosing.last);
+        match index {
+            0 => Self { first: enclosing.first, last },
+            index if index < Self::MAX_PARTS - 1 => Self { first, last },
+            index if index == Self::MAX_PARTS - 1 => Self { first, last: enclosing.last },
             _ => Self::EMPTY,
         }
     }
 
-    /// The span around those of the lanes.
+    /// Returns the smallest range that contains the ranges of all lanes of the warp.
     ///
     /// # Safety
     ///
-    /// The whole warp calls it together.
+    /// The whole warp must call this together.
     #[inline(always)]
     unsafe fn union_over_warp(self) -> Self {
         Self { first: warp_min_u64(self.first), last: !warp_min_u64(!self.last) }
     }
 
-    /// The span around those of the block's threads.
+    /// Returns the smallest range that contains the ranges of all threads of the block.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together.
+    /// The whole block must call this together.
     #[inline(always)]
     pub(super) unsafe fn union_over_block(self, slot: BlockReductionSlot) -> Self {
         let Self { first, last } = self.union_over_warp();
-        // The block has a warp for each lane, so no value is missing.
+        // The block has 32 warps, so every lane receives a warp's range, and the neutral value is never used.
         let [first, last] = slot.exchange_between_warps(THREADS, [first, last], 0);
         Self { first, last }.union_over_warp()
     }

@@ -1,20 +1,21 @@
-//! Finds the top-k or top-p cutoff of a whole row without sorting it, by selecting on the number of tokens or
-//! on their mass. The [parent module](super) defines the terms.
+//! Finds the top-k or top-p cutoff of a long row without sorting it. A search looks for the *cutoff token*:
+//! the first token, from best to worst, at which the running count or weight exceeds a [`CutoffLimit`]. The
+//! [parent module](super) defines the other terms.
 //!
-//! 1. One histogram of the row serves all selections. It [adds up](count) the number of tokens and their mass
-//!    in each [bucket](buckets). With a small `k`, the threads' largest logits give a bound that excludes
-//!    most tokens from the histogram.
-//! 2. A pass [gathers](gather) the places of the tokens in the bucket that contains the cutoff into a list.
-//!    Later passes read only the tiles that reach that bucket.
-//! 3. As long as many tokens remain, a histogram over their span of places [narrows the span](rank).
+//! 1. One histogram is built for all searches of the row. It [sums](count) the count and the weight of the
+//!    tokens in each [bucket](buckets). With a small `k`, the threads' largest logits give a bound that
+//!    excludes most tokens from the histogram.
+//! 2. A pass [gathers](gather) the sort keys of the cutoff token's bucket into a list. Later passes read only
+//!    the tiles that have a token in that bucket or a better one.
+//! 3. While many tokens remain, a histogram of their sort keys [narrows the range](rank).
 //! 4. The last few tokens, the [finalists], are compared with each other.
 //!
-//! A bucket that does not fit in the list is [crowded]. Further passes narrow it until it fits, or until only
-//! [ties] remain, which are then counted.
+//! A bucket that does not fit in the list is [overfull]. Further passes narrow such a bucket until it fits,
+//! or until only [ties] remain, which are then counted.
 //!
 //! The blocks of a [group] add up their histograms and concatenate their lists. Both contain integers, so all
 //! blocks get the same results and take the same branches. This holds even if the logits change while the
-//! kernel runs. The token is wrong in that case, but each round still narrows the span.
+//! kernel runs. The token is wrong in that case, but each round still narrows the range.
 
 mod buckets;
 mod count;
@@ -47,30 +48,31 @@ use list::CutoffList;
 use row::CutoffRow;
 use state::CutoffState;
 
-/// The shared memory of a search. Each step gets the regions that it needs.
+/// The shared-memory regions of a cutoff search. Each step of the search borrows the regions that it needs.
 pub(super) struct CutoffSearchMemory {
-    /// The histogram of the row.
+    /// The histogram of the whole row.
     coarse_histogram: CutoffHistogram,
-    /// The histogram of the threads' best logits, and then of the parts of one bucket.
+    /// A scratch histogram: first for the threads' best logits, and later for subdividing one coarse bucket.
     fine_histogram: CutoffHistogram,
     list: CutoffList,
     finalists: CutoffFinalists,
-    /// What the current selection looks for.
+    /// The limit and the progress of the current search.
     state: CutoffState,
     totals: WeightTotals,
-    /// For the results of passes over the row.
+    /// The slot for the reductions that follow passes over the row.
     pass_slot: GroupReductionSlot,
-    /// For the span of the list.
+    /// The slot for the reduction that finds the range of the sort keys in the list.
     list_slot: BlockReductionSlot,
 }
 
 impl CutoffSearchMemory {
-    /// Empties what must be empty when a search begins.
+    /// Creates the regions, and clears the coarse histogram and the list.
     ///
     /// # Safety
     ///
-    /// The launch provides [`CutoffSearchLayout`](cluster_topk_abi::params::CutoffSearchLayout). Each thread calls it
-    /// once, and a barrier of the block follows.
+    /// The launch must provide the shared memory of
+    /// [`CutoffSearchLayout`](cluster_topk_abi::params::CutoffSearchLayout). Each thread must call this once,
+    /// and a block barrier must precede any use of the result.
     #[inline(always)]
     pub(super) unsafe fn new(pass_slot: GroupReductionSlot, list_slot: BlockReductionSlot) -> Self {
         let ([mut coarse_histogram, fine_histogram], state, mut list) =
@@ -81,13 +83,15 @@ impl CutoffSearchMemory {
         Self { coarse_histogram, fine_histogram, list, finalists, state, totals, pass_slot, list_slot }
     }
 
-    /// A place that is not before that of a row's `k`-th token, and about how many tokens there are up to it.
-    /// That takes no pass over the row, and a search can still follow. None for a `k` of [`THREADS`] or more,
-    /// and for equal logits.
+    /// Estimates the top-k cutoff from the threads' best logits, without a pass over the row. A full search
+    /// can still follow.
+    ///
+    /// Returns a sort key that is at least that of the `k`-th token, and roughly how many tokens have a sort
+    /// key up to it. Returns `None` if `k` is at least [`THREADS`], or if all logits are equal.
     ///
     /// # Safety
     ///
-    /// That of [`CutoffSearch::begin`].
+    /// The conditions of [`CutoffSearch::begin`] apply.
     #[inline(always)]
     pub(super) unsafe fn top_k_bound<K: Scalar>(
         &mut self,
@@ -101,32 +105,34 @@ impl CutoffSearchMemory {
         let row = CutoffRow::new(logits, filters, extremes, CountedTokens::NonzeroWeight);
         match count::top_k_bucket_bound(&row, extremes, filters.k, &mut self.fine_histogram, &mut self.state)
         {
-            // The tokens there weigh next to nothing.
+            // The tokens in the tail have negligible weight, so they are left out of the estimated count.
             TAIL_BUCKET => Some((u64::MAX, filters.k)),
             bucket => {
-                let last = SamplingRule::sort_key(row.buckets.logit_lower_bound(bucket), u32::MAX);
-                Some((last, self.state.sums_before().token_count + self.state.bucket().token_count))
+                let cutoff = SamplingRule::sort_key(row.buckets.logit_lower_bound(bucket), u32::MAX);
+                Some((cutoff, self.state.sums_before().token_count + self.state.bucket().token_count))
             }
         }
     }
 
-    /// Only for the [accountant](is_control_thread), after a search.
+    /// Returns the row's total weights. They are valid after a search, and only the
+    /// [control thread](is_control_thread) may read them.
     #[inline(always)]
     pub(super) const fn totals(&self) -> &WeightTotals {
         &self.totals
     }
 }
 
-/// The whole group calls its unsafe methods together.
+/// A search for the top-k and top-p cutoffs of one long row. Call [`begin`](Self::begin) once, and then
+/// [`find_cutoff`](Self::find_cutoff) for each [`FilterStep`].
 pub(super) struct CutoffSearch<'l, 'p, K> {
     row: CutoffRow<'l, 'p, K>,
     memory: &'l mut CutoffSearchMemory,
-    /// Whether the list has been used.
+    /// Whether an earlier step may have filled the list, which must then be cleared before it is used again.
     has_gathered: bool,
 }
 
 impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
-    /// One that has not [begun](Self::begin).
+    /// Creates a search without reading the row. [`begin`](Self::begin) must be called next.
     #[inline(always)]
     pub(super) fn new(
         logits: &'l RowLogits<'p, K>,
@@ -138,11 +144,11 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         Self { row: CutoffRow::new(logits, filters, extremes, counted), memory, has_gathered: false }
     }
 
-    /// Makes the histogram, and says which step is the first.
+    /// Builds the histogram of the row, and returns the first step to run.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, after the pass that has found the `extremes`.
+    /// The whole group must call this together, after the pass that found `extremes`.
     #[inline(always)]
     pub(super) unsafe fn begin(&mut self, filters: RowFilters, extremes: LogitExtremes) -> FilterStep {
         let Self {
@@ -157,55 +163,61 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         };
         row.remaining_tiles =
             all_tiles_if_dense(count::build_histogram(row, extremes, bound, has_top_k, coarse_histogram));
-        let admitted = coarse_histogram.total_after_min_p();
+        let after_min_p = coarse_histogram.total_after_min_p();
         if is_control_thread() {
-            let all = admitted.fixed_weight.plus(coarse_histogram.rejected_weight());
+            let vocabulary_weight = after_min_p.fixed_weight.plus(coarse_histogram.rejected_weight());
             totals.initialize(
-                admitted.fixed_weight,
-                if filters.needs_vocabulary_weight() { all } else { WideSum::default() },
+                after_min_p.fixed_weight,
+                if filters.needs_vocabulary_weight() { vocabulary_weight } else { WideSum::default() },
             );
         }
-        // Without a top-k the histogram has no tokens.
-        filters.first_step(admitted.token_count)
+        // Without a top-k the histogram does not count tokens, so this count is 0.
+        filters.first_step(after_min_p.token_count)
     }
 
-    /// This thread's tiles that may have a token up to the one that was found last.
+    /// Returns this thread's tiles that may contain a token within the most recent cutoff.
     #[inline(always)]
     pub(super) const fn remaining_tiles(&self) -> TileBitmask {
         self.row.remaining_tiles
     }
 
-    /// The place of the token that holds a limit, for which the [accountant](is_control_thread) calls `aim`.
+    /// Returns the sort key of the cutoff token. The [control thread](is_control_thread) calls
+    /// `compute_limit` to get the limit to search for.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together.
+    /// The whole group must call this together, after [`begin`](Self::begin).
     #[inline(always)]
-    pub(super) unsafe fn find_cutoff(&mut self, aim: impl FnOnce(&WeightTotals) -> CutoffLimit) -> u64 {
+    pub(super) unsafe fn find_cutoff(
+        &mut self,
+        compute_limit: impl FnOnce(&WeightTotals) -> CutoffLimit,
+    ) -> u64 {
         if is_control_thread() {
-            self.memory.state.begin_search(aim(&self.memory.totals));
+            self.memory.state.begin_search(compute_limit(&self.memory.totals));
             self.memory.finalists.clear();
         }
         let is_gathered = self.gather_cutoff_bucket();
         let CutoffSearchMemory { fine_histogram, list, finalists, state, pass_slot, list_slot, .. } =
             self.memory;
-        let tied = if is_gathered {
+        let tied_logit = if is_gathered {
             None
         } else {
             overfull::narrow_until_list_fits(&self.row, list, fine_histogram, state, pass_slot)
         };
-        match tied {
+        match tied_logit {
             Some(logit) => ties::find_cutoff_among_ties(&self.row, logit, state, pass_slot),
             None => rank::find_cutoff_in_list(&self.row, list, fine_histogram, finalists, state, list_slot),
         }
         state.cutoff()
     }
 
-    /// Narrows the target to a bucket, and fills the list with that, unless it is [crowded].
+    /// Narrows the search to one bucket of the coarse histogram, and tries to gather that bucket into the
+    /// list. Returns false if the bucket is [overfull] or is the tail bucket.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together, with a new target.
+    /// The whole group must call this together, after the control thread has called
+    /// [`CutoffState::begin_search`].
     #[inline(always)]
     unsafe fn gather_cutoff_bucket(&mut self) -> bool {
         let CutoffSearchMemory { coarse_histogram, list, state, .. } = self.memory;
@@ -223,11 +235,12 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         tiles.is_some()
     }
 
-    /// Leaves the tokens up to the one that was found last, and so many `ties` of it, as the survivors.
+    /// Updates the survivors' total weight to cover the tokens up to the most recent cutoff token, plus
+    /// `ties` further tokens with the same logit.
     ///
     /// # Safety
     ///
-    /// It follows a [`find_cutoff`](Self::find_cutoff).
+    /// [`find_cutoff`](Self::find_cutoff) must have run.
     #[inline(always)]
     pub(super) unsafe fn apply_cutoff(&mut self, ties: u32) {
         if is_control_thread() {
@@ -235,13 +248,13 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         }
     }
 
-    /// The number of tokens behind a place that have its logit.
+    /// Counts the tokens that come after the token with this `sort_key` and have the same logit.
     ///
     /// # Safety
     ///
-    /// The whole group calls it together.
+    /// The whole group must call this together.
     #[inline(always)]
-    pub(super) unsafe fn count_ties_after(&mut self, place: u64) -> u32 {
-        ties::count_ties_after(&self.row, place, self.memory.pass_slot.sync_and_reuse())
+    pub(super) unsafe fn count_ties_after(&mut self, sort_key: u64) -> u32 {
+        ties::count_ties_after(&self.row, sort_key, self.memory.pass_slot.sync_and_reuse())
     }
 }

@@ -1,5 +1,6 @@
-//! The slow way of a [search](super) from the row to a list, for any bucket: one with more tokens than a list
-//! has room for, or the tail. Each pass reads only the tiles that have any of the tokens that are left.
+//! The slow path of the [cutoff search](super), for a bucket that cannot be gathered directly: the tail
+//! bucket, or an *overfull* bucket, which has more tokens than the list can hold. Each pass reads only the
+//! tiles that contain one of the remaining tokens.
 
 use super::histogram::{CutoffHistogram, TAIL_BUCKET};
 use super::list::CutoffList;
@@ -12,15 +13,16 @@ use crate::apps::sampling::tile_cursor::{TileBitmask, all_tiles_if_dense};
 use crate::arch::Scalar;
 use cluster_topk_abi::sampling::SamplingRule;
 
-// The parts of an interval are buckets of a histogram.
+// Each part of an interval needs its own histogram bucket before the tail.
 const _: () = assert!(LogitInterval::MAX_PARTS <= TAIL_BUCKET);
 
-/// The tokens that are left: those of a coarse bucket whose logits are `within` an interval.
+/// The tokens that may still be the cutoff token: those in the coarse `bucket` whose logits are in
+/// `interval`.
 #[derive(Clone, Copy)]
 struct RemainingTokens {
     bucket: u32,
     interval: LogitInterval,
-    /// This thread's tiles that may have any.
+    /// This thread's tiles that may contain such a token.
     tiles: TileBitmask,
 }
 
@@ -31,39 +33,40 @@ impl RemainingTokens {
     }
 }
 
-/// Narrows the target's bucket until the list has the tokens that are left. If these are too many, and all
-/// have one logit, it returns that instead.
+/// Subdivides the cutoff token's bucket until the remaining tokens fit in the list, gathers them there, and
+/// returns `None`. If the remaining tokens all have the same logit, it may return that logit instead, without
+/// filling the list.
 ///
 /// # Safety
 ///
-/// The whole group calls it together, when the coarse histogram has narrowed the target.
+/// The whole group must call this together, after the coarse histogram has narrowed `state` to one bucket.
 #[inline(always)]
 pub(super) unsafe fn narrow_until_list_fits<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     list: &mut CutoffList,
     fine: &mut CutoffHistogram,
-    target: &mut CutoffState,
+    state: &mut CutoffState,
     slot: &mut GroupReductionSlot,
 ) -> Option<f32> {
-    let bucket = target.bucket();
-    let mut left = RemainingTokens {
+    let bucket = state.bucket();
+    let mut remaining = RemainingTokens {
         bucket: bucket.index,
         interval: LogitInterval::ABOVE_NEG_INFINITY,
         tiles: row.remaining_tiles,
     };
-    // Any other bucket that may have room has been tried.
-    let mut may_have_room = (bucket.index == TAIL_BUCKET) & !bucket.is_overfull();
+    // The caller has already tried to gather any bucket that might fit, except for the tail.
+    let mut may_fit = (bucket.index == TAIL_BUCKET) & !bucket.is_overfull();
     loop {
-        if may_have_room && gather_remaining(row, left, list) {
+        if may_fit && gather_remaining(row, remaining, list) {
             return None;
         }
         fine.clear();
-        left = shrink_to_fit(row, left, slot.sync_and_reuse());
-        let RemainingTokens { interval, tiles, .. } = left;
+        remaining = shrink_to_fit(row, remaining, slot.sync_and_reuse());
+        let RemainingTokens { interval, tiles, .. } = remaining;
         if !interval.has_multiple_values() {
             return Some(interval.max_logit);
         }
-        // No other bucket has a logit within this interval.
+        // The interval is inside the bucket after shrinking, so this pass need not test the bucket.
         row.logits.visit_matching(
             tiles,
             |logit| interval.contains(logit),
@@ -71,52 +74,56 @@ pub(super) unsafe fn narrow_until_list_fits<K: Scalar>(
         );
         fine.merge_across_group(true);
         fine.sum_runs(LogitInterval::MAX_PARTS);
-        let part = fine.narrow_search(target);
-        (left.interval, may_have_room) = (interval.part(part.index), !part.is_overfull());
+        let part = fine.narrow_search(state);
+        (remaining.interval, may_fit) = (interval.part(part.index), !part.is_overfull());
     }
 }
 
-/// Fills the list with the tokens that are left, and says whether it had room.
+/// Gathers the remaining tokens into the list, and returns whether they all fitted.
 ///
 /// # Safety
 ///
-/// The whole group calls it together. A barrier has followed the last use of the list.
+/// The whole group must call this together, and a barrier must have followed the last use of the list.
 #[inline(always)]
 unsafe fn gather_remaining<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    left: RemainingTokens,
+    remaining: RemainingTokens,
     list: &mut CutoffList,
 ) -> bool {
     list.clear();
     group::sync();
-    let mut has_room = true;
+    let mut fits = true;
     row.logits.visit_matching(
-        left.tiles,
-        |logit| left.contains(row, logit),
+        remaining.tiles,
+        |logit| remaining.contains(row, logit),
         |logit, token| {
-            has_room = has_room && list.push_fn()(SamplingRule::sort_key(logit, token));
+            fits = fits && list.push_fn()(SamplingRule::sort_key(logit, token));
         },
     );
     list.all_gather()
 }
 
-/// The same tokens, with the least interval and the fewest tiles. Most of a row may be left, so a tile has no
-/// branch for each logit.
+/// Returns the same set of tokens, with its interval and its tiles shrunk to fit them. Most of the row may
+/// still remain, so there are no branches on individual logits.
 ///
 /// # Safety
 ///
-/// That of a [`GroupReductionSlot`].
+/// The conditions of [`GroupReductionSlot`] apply.
 #[inline(always)]
 unsafe fn shrink_to_fit<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    left: RemainingTokens,
+    remaining: RemainingTokens,
     slot: GroupReductionSlot,
 ) -> RemainingTokens {
-    let mut own = LogitInterval::EMPTY;
-    let tiles = row.logits.visit_tiles(left.tiles, |tile, _| {
-        let logits = tile.map(|logit| if left.contains(row, logit) { logit } else { f32::NAN });
-        own = own.extended_by(logits, logits);
+    let mut thread_range = LogitInterval::EMPTY;
+    let tiles = row.logits.visit_tiles(remaining.tiles, |tile, _| {
+        let logits = tile.map(|logit| if remaining.contains(row, logit) { logit } else { f32::NAN });
+        thread_range = thread_range.extended_by(logits, logits);
         logits.iter().fold(false, |any, logit| any | !logit.is_nan())
     });
-    RemainingTokens { interval: own.union_over_group(slot), tiles: all_tiles_if_dense(tiles), ..left }
+    RemainingTokens {
+        interval: thread_range.union_over_group(slot),
+        tiles: all_tiles_if_dense(tiles),
+        ..remaining
+    }
 }

@@ -1,4 +1,5 @@
-//! Steps 3 and 4 of a [search](super): from a list to a token. Each block does them for itself.
+//! Steps 3 and 4 of the [cutoff search](super): finds the cutoff token in the gathered list. Each block has
+//! its own copy of the list, and runs these steps without communicating with the other blocks.
 
 use super::finalists::CutoffFinalists;
 use super::histogram::{CutoffHistogram, TAIL_BUCKET};
@@ -11,51 +12,58 @@ use crate::arch::{Scalar, block, opaque};
 use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::SamplingRule;
 
-// The parts of a span are buckets of a histogram.
+// Each part of a range needs its own histogram bucket before the tail.
 const _: () = assert!(SortKeyRange::MAX_PARTS <= TAIL_BUCKET);
 
-/// [Ends](CutoffState::set_cutoff) the search at the token of a list that holds the limit.
+/// Finds the cutoff token among the tokens in `list`, and [records it](CutoffState::set_cutoff) in `state`.
 ///
 /// # Safety
 ///
-/// The whole block calls it together, without any finalists.
+/// The whole block must call this together, and `finalists` must be empty.
 #[inline(always)]
 pub(super) unsafe fn find_cutoff_in_list<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     list: &CutoffList,
     fine: &mut CutoffHistogram,
     finalists: &mut CutoffFinalists,
-    target: &mut CutoffState,
+    state: &mut CutoffState,
     slot: &mut BlockReductionSlot,
 ) {
-    let mut within = SortKeyRange::ALL;
-    let mut left = list.count();
-    let mut is_first = true;
-    while left > CutoffSearchLayout::MAX_FINALISTS {
+    let mut remaining_range = SortKeyRange::ALL;
+    let mut remaining_count = list.count();
+    let mut is_first_round = true;
+    while remaining_count > CutoffSearchLayout::MAX_FINALISTS {
         fine.clear();
-        let mut span = SortKeyRange::EMPTY;
-        if is_first {
-            // That saves a look at the places. If they lie elsewhere, this round only leaves more of them.
-            span = row.buckets.approximate_key_range(target.bucket().index);
+        let mut histogram_range = SortKeyRange::EMPTY;
+        if is_first_round {
+            // Estimating the range from the bucket saves a pass over the list. If the estimate is off, this
+            // round merely discards fewer tokens.
+            histogram_range = row.buckets.approximate_key_range(state.bucket().index);
             block::sync();
         } else {
-            list.for_each_in_range(within, |place| span.include(place));
-            span = span.union_over_block(slot.sync_and_reuse());
+            list.for_each_in_range(remaining_range, |sort_key| histogram_range.include(sort_key));
+            histogram_range = histogram_range.union_over_block(slot.sync_and_reuse());
         }
-        list.for_each_in_range(within, |place| {
-            row.add_to_histogram(fine, span.part_index(place), SamplingRule::logit_from_sort_key(place))
+        list.for_each_in_range(remaining_range, |sort_key| {
+            row.add_to_histogram(
+                fine,
+                histogram_range.part_index(sort_key),
+                SamplingRule::logit_from_sort_key(sort_key),
+            )
         });
         fine.sum_runs(SortKeyRange::MAX_PARTS);
-        let part = fine.narrow_search(target);
-        (within, left) = (span.part(part.index, within), part.token_count);
-        // Hidden, so that the compiler makes no copy of the round.
-        is_first = opaque(0) != 0;
+        let part = fine.narrow_search(state);
+        (remaining_range, remaining_count) =
+            (histogram_range.part(part.index, remaining_range), part.token_count);
+        // This is always false. `opaque` keeps the compiler from peeling the first round, which would
+        // duplicate the loop's code.
+        is_first_round = opaque(0) != 0;
     }
-    list.for_each_in_range(within, |place| {
-        let weight = row.weight_after_min_p(SamplingRule::logit_from_sort_key(place));
-        if row.counts_for_top_k(SamplingRule::logit_from_sort_key(place), weight) {
-            finalists.push(place, SamplingRule::weight_to_fixed(weight));
+    list.for_each_in_range(remaining_range, |sort_key| {
+        let weight = row.weight_after_min_p(SamplingRule::logit_from_sort_key(sort_key));
+        if row.counts_for_top_k(SamplingRule::logit_from_sort_key(sort_key), weight) {
+            finalists.push(sort_key, SamplingRule::weight_to_fixed(weight));
         }
     });
-    finalists.find_cutoff(target);
+    finalists.find_cutoff(state);
 }

@@ -1,4 +1,4 @@
-//! What all steps of a [search](super) know about a row.
+//! The information about a row that all steps of the [cutoff search](super) share.
 
 use super::buckets::CutoffBuckets;
 use super::histogram::{CutoffHistogram, TAIL_BUCKET};
@@ -10,20 +10,22 @@ use crate::arch::Scalar;
 use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// The tokens that top-k counts.
+/// Selects which tokens count towards the `k` tokens that top-k keeps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum CountedTokens {
+    /// Every token whose logit is above −∞. The filter kernel uses this.
     AboveNegInfinity,
-    /// Those that can be drawn.
+    /// Only the tokens that pass min-p and have a nonzero fixed-point weight, since no others can be sampled.
     NonzeroWeight,
 }
 
+/// A row that is being searched: its logits, its sampling rule and its histogram buckets.
 pub(super) struct CutoffRow<'l, 'p, K> {
     pub(super) logits: &'l RowLogits<'p, K>,
     pub(super) rule: SamplingRule,
     pub(super) buckets: CutoffBuckets,
     pub(super) counted_tokens: CountedTokens,
-    /// This thread's tiles that may have a token which a selection can still find.
+    /// This thread's tiles that may contain the cutoff token of a later search, or any token before it.
     pub(super) remaining_tiles: TileBitmask,
 }
 
@@ -40,18 +42,20 @@ impl<'l, 'p, K: Scalar> CutoffRow<'l, 'p, K> {
         Self { logits, rule, buckets, counted_tokens, remaining_tiles: TileBitmask::MAX }
     }
 
+    /// Returns a logit's bucket in the coarse histogram. The whole tail counts as the [`TAIL_BUCKET`].
     #[inline(always)]
     pub(super) fn bucket(&self, logit: f32) -> u32 {
         self.buckets.clamped_bucket(logit, TAIL_BUCKET)
     }
 
-    /// The weight of a logit if min-p admits it, and else 0.
+    /// Returns a token's weight, or 0 if min-p removes the token.
     #[inline(always)]
     pub(super) fn weight_after_min_p(&self, logit: f32) -> f32 {
         rematerialize_rule(self.rule).weight_after_min_p(logit)
     }
 
-    /// Whether top-k counts a token with this [admitted weight](Self::weight_after_min_p).
+    /// Returns whether a token counts for top-k. `weight` is its
+    /// [weight after min-p](Self::weight_after_min_p).
     #[inline(always)]
     pub(super) fn counts_for_top_k(&self, logit: f32, weight: f32) -> bool {
         if self.counted_tokens == CountedTokens::AboveNegInfinity {
@@ -61,7 +65,7 @@ impl<'l, 'p, K: Scalar> CutoffRow<'l, 'p, K> {
         }
     }
 
-    /// Adds a token to a bucket of the `fine` histogram, if it counts.
+    /// Adds a token's count and weight to a bucket of the `fine` histogram, if the token counts for top-k.
     #[inline(always)]
     pub(super) fn add_to_histogram(&self, fine: &mut CutoffHistogram, bucket: u32, logit: f32) {
         let weight = self.weight_after_min_p(logit);

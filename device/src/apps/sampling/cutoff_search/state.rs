@@ -1,30 +1,34 @@
-//! What a selection looks for, and how far it has come. This lies in shared memory, since the passes over a
-//! row have no registers for it, and only a few threads need it. One thread calls each method that writes.
+//! The limit and the progress of a [cutoff search](super). They are stored in shared memory, because the
+//! passes over a row leave no registers for them, and only a few threads need them.
 
 use super::totals::{load_wide_sum, store_wide_sum};
 use crate::primitives::region::SharedRegion;
 use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{CutoffLimit, TokenSums, WideSum};
 
-/// A bucket of a histogram.
+/// The histogram bucket to which a search has been narrowed.
 #[derive(Clone, Copy)]
 pub(super) struct CutoffBucket {
     pub(super) index: u32,
-    /// The tokens that count in it. If the histogram has only units, they may be more.
+    /// The number of tokens in the bucket that count for top-k. If the histogram sums only weights, this is a
+    /// lower bound.
     pub(super) token_count: u32,
 }
 
 impl CutoffBucket {
-    /// Whether it certainly has more tokens than a list has room for.
+    /// Returns whether the bucket is known to have more tokens than the list can hold.
     #[inline(always)]
     pub(super) const fn is_overfull(self) -> bool {
         self.token_count > CutoffSearchLayout::LIST_CAPACITY
     }
 }
 
+/// The limit that a search looks for, the bucket to which it has been narrowed, and finally its result. Only
+/// one thread at a time may call a method that writes.
 pub(super) struct CutoffState(SharedRegion<u64>);
 
 impl CutoffState {
+    // The offsets of the fields, in 64-bit words. A `WideSum` takes two words.
     const MAX_TOKENS_WORD: u32 = 0;
     const MAX_WEIGHT_WORD: u32 = 1;
     const BUCKET_WORD: u32 = 3;
@@ -35,15 +39,17 @@ impl CutoffState {
     const CUTOFF_WEIGHT_WORD: u32 = 9;
     const WEIGHT_BEFORE_CUTOFF_WORD: u32 = 10;
 
+    /// Creates the handle to the state's shared memory, without initialising it.
+    ///
     /// # Safety
     ///
-    /// That of [`Memory::new`](super::Memory::new).
+    /// The conditions of [`CutoffSearchMemory::new`](super::CutoffSearchMemory::new) apply.
     #[inline(always)]
     pub(super) const unsafe fn new() -> Self {
         Self(SharedRegion::new(CutoffSearchLayout::STATE_OFFSET, CutoffSearchLayout::STATE_BYTES / 8))
     }
 
-    /// Begins a selection of the token that holds a limit.
+    /// Resets the state to search the whole row for the cutoff token of `limit`.
     #[inline(always)]
     pub(super) fn begin_search(&mut self, limit: CutoffLimit) {
         let words = self.0.get_mut();
@@ -61,7 +67,8 @@ impl CutoffState {
         }
     }
 
-    /// Leaves the tokens of a bucket, which have these sums `before` them.
+    /// Records that the cutoff token is in the given bucket. `before` is the sums of all tokens before the
+    /// bucket.
     #[inline(always)]
     pub(super) fn narrow_to_bucket(
         &mut self,
@@ -76,11 +83,11 @@ impl CutoffState {
 
     #[inline(always)]
     pub(super) fn bucket(&self) -> CutoffBucket {
-        let both = self.0.get().load(Self::BUCKET_WORD);
-        CutoffBucket { index: both as u32, token_count: (both >> 32) as u32 }
+        let packed = self.0.get().load(Self::BUCKET_WORD);
+        CutoffBucket { index: packed as u32, token_count: (packed >> 32) as u32 }
     }
 
-    /// The sums before the tokens that are left.
+    /// Returns the sums of all tokens before the current bucket.
     #[inline(always)]
     pub(super) fn sums_before(&self) -> TokenSums {
         let words = self.0.get();
@@ -90,7 +97,7 @@ impl CutoffState {
         }
     }
 
-    /// The tokens that are left have one logit, and so many of them come before the one that holds the limit.
+    /// Records how many ties precede the cutoff token, for when all remaining tokens have the same logit.
     #[inline(always)]
     pub(super) fn set_skipped_ties(&mut self, count: u32) {
         self.0.get_mut().store(Self::SKIPPED_TIES_WORD, count.into());
@@ -101,21 +108,24 @@ impl CutoffState {
         self.0.get().load(Self::SKIPPED_TIES_WORD) as u32
     }
 
-    /// Ends the selection at a place, with its units and those before it.
+    /// Records the result of the search: the cutoff token's sort key and fixed-point weight, and the total
+    /// weight of the tokens before it.
     #[inline(always)]
-    pub(super) fn set_cutoff(&mut self, place: u64, units: u64, before: WideSum) {
+    pub(super) fn set_cutoff(&mut self, sort_key: u64, weight: u64, weight_before: WideSum) {
         let words = self.0.get_mut();
-        words.store(Self::CUTOFF_WORD, place);
-        words.store(Self::CUTOFF_WEIGHT_WORD, units);
-        store_wide_sum(words, Self::WEIGHT_BEFORE_CUTOFF_WORD, before);
+        words.store(Self::CUTOFF_WORD, sort_key);
+        words.store(Self::CUTOFF_WEIGHT_WORD, weight);
+        store_wide_sum(words, Self::WEIGHT_BEFORE_CUTOFF_WORD, weight_before);
     }
 
+    /// Returns the sort key of the cutoff token, once the search has finished.
     #[inline(always)]
     pub(super) fn cutoff(&self) -> u64 {
         self.0.get().load(Self::CUTOFF_WORD)
     }
 
-    /// The units through that place, and so many `ties` behind it.
+    /// Returns the total weight of the tokens up to and including the cutoff token, plus `ties` further
+    /// tokens with the same logit.
     #[inline(always)]
     pub(super) fn weight_through_cutoff(&self, ties: u32) -> WideSum {
         let words = self.0.get();

@@ -1,5 +1,5 @@
-//! Tokens with one logit. They have the same units and are ordered by their indices, so it is enough to count
-//! them.
+//! The parts of the [cutoff search](super) that handle ties, that is, tokens with the same logit. Ties have
+//! the same weight and are ordered by index, so counting them is enough to find the cutoff token.
 
 use super::row::CutoffRow;
 use super::state::CutoffState;
@@ -13,87 +13,94 @@ use crate::arch::{Scalar, block, opaque};
 use crate::primitives::rematerialize;
 use cluster_topk_abi::sampling::{SamplingRule, TokenSums};
 
-/// [Ends](CutoffState::set_cutoff) the search at the token that holds the limit, if the tokens that are left are those
-/// with this logit. If logits have changed, there may be none, and the token is −1.
+/// Finds the cutoff token when all remaining tokens have this `logit`, and
+/// [records it](CutoffState::set_cutoff) in `state`. If the logits have changed during the search, there may
+/// be no such token, and the recorded token is −1.
 ///
 /// # Safety
 ///
-/// The whole group calls it together.
+/// The whole group must call this together.
 #[inline(always)]
 pub(super) unsafe fn find_cutoff_among_ties<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     logit: f32,
-    target: &mut CutoffState,
+    state: &mut CutoffState,
     slot: &mut GroupReductionSlot,
 ) {
-    let units = || SamplingRule::weight_to_fixed(row.weight_after_min_p(logit));
+    let tie_weight = || SamplingRule::weight_to_fixed(row.weight_after_min_p(logit));
     if is_control_thread() {
-        let (units, length) = (units(), opaque(row.logits.length()));
-        target.set_skipped_ties(target.sums_before().max_ties_within_limit(target.limit(), units, length));
+        let (tie_weight, length) = (tie_weight(), opaque(row.logits.length()));
+        state.set_skipped_ties(state.sums_before().max_ties_within_limit(state.limit(), tie_weight, length));
     }
-    let token = find_tied_token(row, logit, target, slot);
+    let token = find_tied_token(row, logit, state, slot);
     if is_control_thread() {
-        let (units, skipped) = (units(), target.skipped_ties());
-        let before = target.sums_before().plus(TokenSums::for_ties(skipped, units));
-        target.set_cutoff(SamplingRule::sort_key(logit, token), units, before.fixed_weight);
+        let (tie_weight, skipped) = (tie_weight(), state.skipped_ties());
+        let before = state.sums_before().plus(TokenSums::for_ties(skipped, tie_weight));
+        state.set_cutoff(SamplingRule::sort_key(logit, token), tie_weight, before.fixed_weight);
     }
     block::sync();
 }
 
-/// The token with this logit that follows the [skipped](CutoffState::skipped_ties) ones. Each warp counts those in
-/// one stretch of the row, and the warp that has the token reads its stretch again.
+/// Returns the token with this `logit` that has exactly [`CutoffState::skipped_ties`] ties before it. Each
+/// warp counts the ties in one contiguous part of the row, and the warp that has the token then reads its
+/// part again.
 ///
 /// # Safety
 ///
-/// The whole group calls it together.
+/// The whole group must call this together.
 #[inline(always)]
 unsafe fn find_tied_token<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     logit: f32,
-    target: &CutoffState,
+    state: &CutoffState,
     slot: &mut GroupReductionSlot,
 ) -> u32 {
-    // Hidden, or the compiler would keep it in a register from the start of the search.
-    let of_block = opaque(row.logits.length()).div_ceil(group::width().max(1));
-    let length = of_block.div_ceil(THREADS * ITEMS_PER_TILE) * TOKENS_PER_WARP_TILE;
-    let start = (group::rank() * THREADS + rematerialize::thread_index()) / WARP_SIZE * length;
-    let mut own = 0;
-    row.logits.visit_tiles_in_order(start..start + length, |tile, _| {
-        own += item_mask_where(tile, |other| (other == logit).into()).count_ones();
+    // Without `opaque`, the compiler would compute this at the start of the search, and keep it in a
+    // register.
+    let tokens_per_block = opaque(row.logits.length()).div_ceil(group::width().max(1));
+    let tokens_per_warp = tokens_per_block.div_ceil(THREADS * ITEMS_PER_TILE) * TOKENS_PER_WARP_TILE;
+    let start = (group::rank() * THREADS + rematerialize::thread_index()) / WARP_SIZE * tokens_per_warp;
+    let mut thread_ties = 0;
+    row.logits.visit_tiles_in_order(start..start + tokens_per_warp, |tile, _| {
+        thread_ties += item_mask_where(tile, |other| (other == logit).into()).count_ones();
     });
-    let before = slot.sync_and_reuse().sum_before_warp(own);
-    // The ties of this warp that are still to be skipped. Behind the token it wraps around.
-    let mut to_skip = target.skipped_ties().wrapping_sub(before);
-    let has_token = to_skip < warp::reduce_add(FULL_MASK, own);
+    let ties_before_warp = slot.sync_and_reuse().sum_before_warp(thread_ties);
+    // The number of this warp's ties that still have to be skipped. Once the token has been passed, this
+    // wraps around to a huge value, so no later tie matches.
+    let mut to_skip = state.skipped_ties().wrapping_sub(ties_before_warp);
+    let has_token = to_skip < warp::reduce_add(FULL_MASK, thread_ties);
     let mut token = NO_TOKEN;
-    row.logits.visit_tiles_in_order(start..if has_token { start + length } else { start }, |tile, first| {
-        let below = (1 << (first % WARP_SIZE)) - 1;
-        for (item, &other) in (0..).zip(&tile) {
-            let lanes = warp::ballot(FULL_MASK, other == logit);
-            let is_next = (other == logit) & ((lanes & below).count_ones() == to_skip);
-            token = if is_next { first + item * WARP_SIZE } else { token };
-            to_skip = to_skip.wrapping_sub(lanes.count_ones());
-        }
-    });
+    row.logits.visit_tiles_in_order(
+        start..if has_token { start + tokens_per_warp } else { start },
+        |tile, first_token| {
+            let lower_lanes = (1 << (first_token % WARP_SIZE)) - 1;
+            for (item, &other) in (0..).zip(&tile) {
+                let tied_lanes = warp::ballot(FULL_MASK, other == logit);
+                let is_cutoff_token = (other == logit) & ((tied_lanes & lower_lanes).count_ones() == to_skip);
+                token = if is_cutoff_token { first_token + item * WARP_SIZE } else { token };
+                to_skip = to_skip.wrapping_sub(tied_lanes.count_ones());
+            }
+        },
+    );
     slot.sync_and_reuse().reduce_min(token)
 }
 
-/// The number of tokens behind a place that have its logit.
+/// Counts the tokens that come after the token with this `sort_key` and have the same logit.
 ///
 /// # Safety
 ///
-/// That of a [`GroupReductionSlot`].
+/// The conditions of [`GroupReductionSlot`] apply.
 #[inline(always)]
 pub(super) unsafe fn count_ties_after<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    place: u64,
+    sort_key: u64,
     slot: GroupReductionSlot,
 ) -> u32 {
-    let mut own = 0;
+    let mut thread_ties = 0;
     row.logits.visit_matching(
         row.remaining_tiles,
-        |logit| logit == SamplingRule::logit_from_sort_key(place),
-        |_, token| own += u32::from(token > place as u32),
+        |logit| logit == SamplingRule::logit_from_sort_key(sort_key),
+        |_, token| thread_ties += u32::from(token > sort_key as u32),
     );
-    slot.sum(own)
+    slot.sum(thread_ties)
 }

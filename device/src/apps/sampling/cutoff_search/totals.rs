@@ -1,5 +1,5 @@
-//! The units from which the limits of a row are computed. They lie in shared memory, since the passes over a
-//! row have no registers for them, and only one thread needs them.
+//! The total weights from which a row's top-p limit is computed. They are stored in shared memory, because
+//! the passes over a row leave no registers for them, and only one thread needs them.
 
 use crate::apps::sampling::THREADS;
 use crate::arch::shared::Shared;
@@ -8,32 +8,36 @@ use crate::primitives::rematerialize;
 use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{SamplingRule, WideSum};
 
-/// Whether this is the block's *accountant*: the thread that keeps the [`WeightTotals`] and computes the limits.
-/// Its warp has the fewest logits.
+/// Returns whether this is the block's *control thread*, which maintains the [`WeightTotals`] and computes
+/// the limits. It is the last thread, because the last warp has the fewest logits.
 #[inline(always)]
 pub(in super::super) fn is_control_thread() -> bool {
     rematerialize::thread_index() == THREADS - 1
 }
 
-/// Only the [accountant](is_control_thread) uses them.
+/// The total fixed-point weights of a row's survivors and of its whole vocabulary. Only the
+/// [control thread](is_control_thread) may access them.
 pub(in super::super) struct WeightTotals(SharedRegion<u64>);
 
 impl WeightTotals {
     const SURVIVOR_WEIGHT_WORD: u32 = 0;
     const VOCABULARY_WEIGHT_WORD: u32 = 2;
 
+    /// Creates the handle to the totals' shared memory, without initialising it.
+    ///
     /// # Safety
     ///
-    /// That of [`Memory::new`](super::Memory::new).
+    /// The conditions of [`CutoffSearchMemory::new`](super::CutoffSearchMemory::new) apply.
     #[inline(always)]
     pub(super) const unsafe fn new() -> Self {
         Self(SharedRegion::new(CutoffSearchLayout::TOTALS_OFFSET, 4))
     }
 
-    /// The units of the `vocabulary` are 0 unless top-p is a share of them.
+    /// Sets both totals. `after_min_p` is the weight of the tokens that pass min-p. `vocabulary` is the
+    /// weight of all tokens if top-p is a fraction of that weight, and otherwise must be 0.
     #[inline(always)]
-    pub(super) fn initialize(&mut self, admitted: WideSum, vocabulary: WideSum) {
-        self.set_survivor_weight(admitted);
+    pub(super) fn initialize(&mut self, after_min_p: WideSum, vocabulary: WideSum) {
+        self.set_survivor_weight(after_min_p);
         store_wide_sum(self.0.get_mut(), Self::VOCABULARY_WEIGHT_WORD, vocabulary);
     }
 
@@ -42,30 +46,31 @@ impl WeightTotals {
         store_wide_sum(self.0.get_mut(), Self::SURVIVOR_WEIGHT_WORD, survivors);
     }
 
-    /// The units of the tokens that the filters have left so far.
+    /// Returns the total weight of the tokens that have survived the filters so far.
     #[inline(always)]
     pub(in super::super) fn survivor_weight(&self) -> WideSum {
         load_wide_sum(self.0.get(), Self::SURVIVOR_WEIGHT_WORD)
     }
 
-    /// The limit of top-p. A survivor holds it: the last one, if they all lie within the nucleus of the
-    /// vocabulary.
+    /// Returns the weight limit for the top-p search. The limit is below the survivors' total weight, so the
+    /// cutoff token is always a survivor. If a top-p over the vocabulary keeps all survivors, it is the last
+    /// one.
     #[inline(always)]
     pub(in super::super) fn top_p_limit(&self, rule: SamplingRule) -> WideSum {
         let (survivors, vocabulary) =
             (self.survivor_weight(), load_wide_sum(self.0.get(), Self::VOCABULARY_WEIGHT_WORD));
-        let nucleus = rule.top_p_limit(if vocabulary.0[0] == 0 { survivors } else { vocabulary });
-        if survivors.exceeds(nucleus) { nucleus } else { survivors.minus_one() }
+        let limit = rule.top_p_limit(if vocabulary.0[0] == 0 { survivors } else { vocabulary });
+        if survivors.exceeds(limit) { limit } else { survivors.minus_one() }
     }
 }
 
 #[inline(always)]
-pub(super) fn load_wide_sum(from: ReadOnlyShared<u64>, at: u32) -> WideSum {
-    WideSum([from.load(at), from.load(at + 1)])
+pub(super) fn load_wide_sum(words: ReadOnlyShared<u64>, index: u32) -> WideSum {
+    WideSum([words.load(index), words.load(index + 1)])
 }
 
 #[inline(always)]
-pub(super) fn store_wide_sum(to: Shared<u64>, at: u32, WideSum([high, low]): WideSum) {
-    to.store(at, high);
-    to.store(at + 1, low);
+pub(super) fn store_wide_sum(words: Shared<u64>, index: u32, WideSum([high, low]): WideSum) {
+    words.store(index, high);
+    words.store(index + 1, low);
 }

@@ -1,9 +1,9 @@
-//! The selections of [`SamplingRule::survivors`] in a short row:
+//! Finds the cutoff token of a [`CutoffLimit`] in a short row, in two steps:
 //!
-//! 1. Rounds halve an interval that has the logit of the token which holds the limit. After some of them the
-//!    interval shrinks to the logits that it still has, until that is only one. So neither a distant logit
-//!    nor two close ones cost a round for each bit.
-//! 2. The tokens with that logit have the same units, so it is enough to count them.
+//! 1. Bisection finds the cutoff token's logit. Each round halves an interval that contains that logit. Every
+//!    few rounds, the interval is shrunk to fit the row's logits inside it, until only one value remains.
+//!    Thanks to the shrinking, neither an outlier nor two close logits cost a round for each bit.
+//! 2. All tokens with that logit have the same weight, so counting them is enough to find the cutoff token.
 
 use super::row::{TeamItemMask, TeamRow};
 use super::team::any_team;
@@ -12,63 +12,71 @@ use crate::arch::warp::{self, FULL_MASK};
 use cluster_topk_abi::params::TeamLayout;
 use cluster_topk_abi::sampling::{CutoffFinder, CutoffLimit, SamplingRule, TokenSums, WideSum};
 
-/// The rounds between two shrinkings. At first there are as many more as would part evenly spaced logits.
+/// The number of bisection rounds between two shrinking passes. Before the first shrinking pass there are
+/// log2(token count) extra rounds, which would be enough to separate evenly spaced logits.
 const ROUNDS_PER_SHRINK: u32 = 3;
 
-/// The selections in one row. Their limits are of tokens or of units, and not of both.
+/// Finds the cutoffs of one short row by bisection. Each limit must restrict either the token count or the
+/// weight, but not both.
 pub(super) struct CutoffBisection<'r> {
     row: &'r TeamRow<'r>,
     rule: SamplingRule,
-    /// The units of the whole row.
+    /// The total fixed-point weight of the row.
     total_fixed_weight: WideSum,
-    /// The logits down to that of the last selection.
+    /// The interval from the best logit down to the logit of the previous cutoff, or to the smallest logit if
+    /// there has been no search yet.
     remaining_interval: LogitInterval,
-    /// About how many tokens have these.
+    /// An estimate of the number of tokens in `remaining_interval`.
     remaining_tokens: u32,
-    /// Whether the row needs any selection.
+    /// If false, every search returns `None`, although the team still takes part in its warp's searches.
     is_enabled: bool,
 }
 
 impl CutoffFinder for CutoffBisection<'_> {
     #[inline(always)]
     fn find(&mut self, limit: CutoffLimit, is_needed: bool) -> Option<(u64, WideSum)> {
-        // SAFETY: the promise made with the bisection.
+        // SAFETY: the caller of `new` guarantees that all teams of the warp, and all warps of the team,
+        // search together and with the same kind of limit.
         unsafe { self.find_cutoff::<true>(limit, is_needed) }
     }
 
     #[inline(always)]
     fn find_sort_key(&mut self, limit: CutoffLimit, is_needed: bool) -> Option<u64> {
-        // SAFETY: the promise made with the bisection.
-        unsafe { self.find_cutoff::<false>(limit, is_needed) }.map(|(place, _)| place)
+        // SAFETY: the caller of `new` guarantees that all teams of the warp, and all warps of the team,
+        // search together and with the same kind of limit.
+        unsafe { self.find_cutoff::<false>(limit, is_needed) }.map(|(sort_key, _)| sort_key)
     }
 }
 
 impl<'r> CutoffBisection<'r> {
-    /// `all` are the sums of the row. Unless it `is_wanted`, it finds nothing.
+    /// Prepares to search `row`, given the range and the sums of its tokens.
     ///
     /// # Safety
     ///
-    /// Its selections are called as the methods of a [`TeamRow`], with the same kind of limit in all threads.
+    /// All teams of a warp must call each [`CutoffFinder`] method of the result together, and so must all
+    /// warps of a team. All of these threads must pass the same kind of limit: on the count, or on the
+    /// weight.
     #[inline(always)]
     pub(super) const unsafe fn new(
         row: &'r TeamRow<'r>,
         rule: SamplingRule,
-        (extremes, all): (LogitInterval, TokenSums),
+        (extremes, row_sums): (LogitInterval, TokenSums),
         is_enabled: bool,
     ) -> Self {
         Self {
             row,
             rule,
-            total_fixed_weight: all.fixed_weight,
+            total_fixed_weight: row_sums.fixed_weight,
             remaining_interval: extremes,
-            remaining_tokens: all.token_count,
+            remaining_tokens: row_sums.token_count,
             is_enabled,
         }
     }
 
-    /// [`CutoffFinder::find`]. The units before the token take a pass, and are right only `WITH_UNITS`.
+    /// Implements [`CutoffFinder::find`]. The weight before the cutoff token takes an extra pass, so it is
+    /// valid only if `WITH_WEIGHT` is true.
     #[inline(always)]
-    unsafe fn find_cutoff<const WITH_UNITS: bool>(
+    unsafe fn find_cutoff<const WITH_WEIGHT: bool>(
         &mut self,
         limit: CutoffLimit,
         is_needed: bool,
@@ -77,88 +85,101 @@ impl<'r> CutoffBisection<'r> {
         if !any_team(is_needed) {
             return None;
         }
-        let is_of_units = limit.max_tokens == CutoffLimit::UNLIMITED.max_tokens;
-        let logit = if is_of_units {
+        let is_weight_limit = limit.max_tokens == CutoffLimit::UNLIMITED.max_tokens;
+        let logit = if is_weight_limit {
             self.logit_at_weight_limit(limit.max_fixed_weight, is_needed)
         } else {
             self.bisect(self.remaining_interval, is_needed & (limit.max_tokens > 0), |pivot, _| {
                 row.count_tokens_above(pivot) > limit.max_tokens
             })
         };
-        let ties = row.tie_mask(logit);
-        let count = row.team.sum(ties.count_ones());
-        let (mut skipped, mut before) = (0, WideSum::default());
-        if WITH_UNITS || any_team(is_needed & (count > 1)) {
-            let token_count = if is_of_units { 0 } else { row.count_tokens_above(logit) };
-            let (above, units) = (
+        let tie_mask = row.tie_mask(logit);
+        let tie_count = row.team.sum(tie_mask.count_ones());
+        let (mut skipped, mut weight_before) = (0, WideSum::default());
+        if WITH_WEIGHT || any_team(is_needed & (tie_count > 1)) {
+            let token_count = if is_weight_limit { 0 } else { row.count_tokens_above(logit) };
+            let (sums_above, tie_weight) = (
                 TokenSums { token_count, fixed_weight: row.fixed_weight_above(logit) },
                 self.rule.fixed_weight_after_min_p(logit),
             );
-            skipped = if is_needed { above.max_ties_within_limit(limit, units, count) } else { 0 };
-            before = above.plus(TokenSums::for_ties(skipped, units)).fixed_weight;
+            skipped =
+                if is_needed { sums_above.max_ties_within_limit(limit, tie_weight, tie_count) } else { 0 };
+            weight_before = sums_above.plus(TokenSums::for_ties(skipped, tie_weight)).fixed_weight;
         }
-        let token = nth_flagged_token(row, ties, skipped);
+        let token = nth_flagged_token(row, tie_mask, skipped);
         if !is_needed {
             return None;
         }
         (self.remaining_interval.min_logit, self.remaining_tokens) =
             (logit, self.remaining_tokens.min(limit.max_tokens));
-        Some((SamplingRule::sort_key(logit, token), before))
+        Some((SamplingRule::sort_key(logit, token), weight_before))
     }
 
-    /// The logit of the token that has a unit.
+    /// Returns the logit of the first token at which the cumulative fixed-point weight exceeds `max_weight`.
     ///
-    /// Adding up units takes several times the instructions of adding up weights. So a round does the former
-    /// only if the latter comes so close to the limit that its rounding errors could decide.
+    /// Adding fixed-point weights takes several times as many instructions as adding floats. Each round
+    /// therefore adds floats, and uses the exact sum only if the float sum is so close to the limit that its
+    /// rounding errors could matter.
     #[allow(clippy::disallowed_methods, reason = "there are no NaNs")]
     #[inline(always)]
-    unsafe fn logit_at_weight_limit(&self, unit: WideSum, is_needed: bool) -> f32 {
-        /// Twice the relative error of a thread's sum, which leaves room for the few other roundings.
+    unsafe fn logit_at_weight_limit(&self, max_weight: WideSum, is_needed: bool) -> f32 {
+        /// Twice the relative error of a thread's float sum, which leaves room for the few other roundings.
         const RELATIVE_ERROR: f32 = TeamLayout::MAX_ITEMS_PER_THREAD as f32 * f32::EPSILON;
-        /// A weight of e to the minus this is less than a unit.
+        /// A token whose exponent is this far below 0 has a fixed-point weight of 0.
         const ZERO_WEIGHT_DISTANCE: f32 = 45.0;
         let row = self.row;
-        // The threads add their weights as integers, with up to 2^31 for the whole row, so each sum fits a
-        // word. Each thread loses less than 1.
+        // The threads' float sums are scaled and added as integers. The scale maps the whole row's weight to
+        // at most 2^31, so every sum fits in a word. Each thread loses less than 1 in the conversion.
         let scale = (1u32 << ((self.total_fixed_weight.to_weight() as u32 | 1).leading_zeros() - 1)) as f32;
-        let limit = unit.to_weight() * scale;
+        let limit = max_weight.to_weight() * scale;
         let slack = limit * RELATIVE_ERROR + (row.team.threads() + 4) as f32;
-        let (least_close, most_close) = ((limit - slack) as u32, (limit + slack) as u32);
-        // Programs rule tokens out by very low logits, which would cost many rounds.
+        let (min_uncertain, max_uncertain) = ((limit - slack) as u32, (limit + slack) as u32);
+        // Callers often exclude tokens by giving them very low logits. Those would cost many rounds, so the
+        // interval stops where the weights become 0.
         let min_logit = self
             .remaining_interval
             .min_logit
             .max(self.rule.best_logit - ZERO_WEIGHT_DISTANCE * self.rule.temperature);
-        self.bisect(LogitInterval { min_logit, ..self.remaining_interval }, is_needed, |pivot, matters| {
-            let weight = row.team.sum((row.thread_weight_above(pivot) * scale).to_int_unchecked());
-            if any_team(matters & (least_close <= weight) & (weight <= most_close)) {
-                row.fixed_weight_above(pivot).exceeds(unit)
-            } else {
-                weight > most_close
-            }
-        })
+        self.bisect(
+            LogitInterval { min_logit, ..self.remaining_interval },
+            is_needed,
+            |pivot, is_searching| {
+                let weight = row.team.sum((row.thread_weight_above(pivot) * scale).to_int_unchecked());
+                if any_team(is_searching & (min_uncertain <= weight) & (weight <= max_uncertain)) {
+                    row.fixed_weight_above(pivot).exceeds(max_weight)
+                } else {
+                    weight > max_uncertain
+                }
+            },
+        )
     }
 
-    /// The logit `within` an interval that is looked for if that `is_needed`, and else the best. `lies_above`
-    /// tells whether it is above a pivot, and learns whether its answer matters to this team.
+    /// Returns the cutoff token's logit, which must be in `interval`. If `is_needed` is false, it returns the
+    /// interval's maximum instead.
+    ///
+    /// `is_above(pivot, is_searching)` must return whether the cutoff token's logit is above `pivot`. If
+    /// `is_searching` is false, this team ignores the answer, and runs only to stay in lockstep with its
+    /// warp.
     #[allow(clippy::disallowed_methods, reason = "there are no NaNs")]
     #[inline(always)]
     unsafe fn bisect(
         &self,
-        mut within: LogitInterval,
+        mut interval: LogitInterval,
         is_needed: bool,
-        lies_above: impl Fn(f32, bool) -> bool,
+        is_above: impl Fn(f32, bool) -> bool,
     ) -> f32 {
         let mut rounds = ROUNDS_PER_SHRINK + warp::reduce_max(FULL_MASK, (self.remaining_tokens | 1).ilog2());
-        let mut is_open = is_needed & within.has_multiple_values();
-        while any_team(is_open) {
-            // The logit is above `below`. The first pivot parts the ends of the interval, so it loses one.
-            let (LogitInterval { mut max_logit, mut min_logit }, mut below) = (within, f32::NEG_INFINITY);
+        let mut is_searching = is_needed & interval.has_multiple_values();
+        while any_team(is_searching) {
+            // Invariant: the cutoff token's logit is above `exclusive_min`. The first pivot separates the two
+            // ends of the interval, so each iteration of the outer loop drops at least one of them.
+            let (LogitInterval { mut max_logit, mut min_logit }, mut exclusive_min) =
+                (interval, f32::NEG_INFINITY);
             loop {
                 let middle = (0.5 * min_logit + 0.5 * max_logit).min(f32::MAX);
                 let pivot = if middle < max_logit { middle } else { min_logit };
-                if lies_above(pivot, is_open) {
-                    (min_logit, below) = (pivot, pivot);
+                if is_above(pivot, is_searching) {
+                    (min_logit, exclusive_min) = (pivot, pivot);
                 } else {
                     max_logit = pivot;
                 }
@@ -167,48 +188,49 @@ impl<'r> CutoffBisection<'r> {
                     break;
                 }
             }
-            let shrunk = self.row.shrink_interval(below, max_logit);
-            if is_open {
-                within = LogitInterval { min_logit: shrunk.min_logit.max(within.min_logit), ..shrunk };
+            let shrunk = self.row.shrink_interval(exclusive_min, max_logit);
+            if is_searching {
+                interval = LogitInterval { min_logit: shrunk.min_logit.max(interval.min_logit), ..shrunk };
             }
-            is_open &= within.has_multiple_values();
+            is_searching &= interval.has_multiple_values();
             rounds = ROUNDS_PER_SHRINK;
         }
-        within.max_logit
+        interval.max_logit
     }
 }
 
-/// The token of the marked item that follows so many `skipped` ones.
+/// Returns the token of the flagged item that has exactly `skipped` flagged items before it in the row.
 ///
 /// # Safety
 ///
-/// That of a [`TeamRow`].
+/// The conditions of [`TeamRow`] apply.
 #[inline(always)]
-unsafe fn nth_flagged_token(row: &TeamRow<'_>, marks: TeamItemMask, skipped: u32) -> u32 {
+unsafe fn nth_flagged_token(row: &TeamRow<'_>, item_mask: TeamItemMask, skipped: u32) -> u32 {
     if !any_team(skipped > 0) {
-        // Without a mark this is a token behind the row.
-        return row.team.min_each([row.team.token(marks.trailing_zeros())])[0];
+        // For a thread with no flagged item, this token is past the end of the row.
+        return row.team.min_each([row.team.token(item_mask.trailing_zeros())])[0];
     }
     let (mut token, mut bit) = (0, 1 << (row.length | 1).ilog2());
     while bit != 0 {
-        token |= if row.count_flagged_before(marks, token | bit) <= skipped { bit } else { 0 };
+        token |= if row.count_flagged_before(item_mask, token | bit) <= skipped { bit } else { 0 };
         bit /= 2;
     }
     token
 }
 
-/// The number of tokens behind a place that have its logit, or 0 without a place.
+/// Counts the tokens that come after the token with this `sort_key` and have the same logit. Returns 0 for
+/// `None`.
 ///
 /// # Safety
 ///
-/// That of a [`TeamRow`].
+/// The conditions of [`TeamRow`] apply.
 #[inline(always)]
-pub(super) unsafe fn count_ties_after(row: &TeamRow<'_>, place: Option<u64>) -> u32 {
-    if !any_team(place.is_some()) {
+pub(super) unsafe fn count_ties_after(row: &TeamRow<'_>, sort_key: Option<u64>) -> u32 {
+    if !any_team(sort_key.is_some()) {
         return 0;
     }
-    let (logit, token) =
-        place.map_or((f32::NAN, 0), |place| (SamplingRule::logit_from_sort_key(place), place as u32));
-    let ties = row.tie_mask(logit);
-    row.team.sum(ties.count_ones()) - row.count_flagged_before(ties, token + 1)
+    let (logit, token) = sort_key
+        .map_or((f32::NAN, 0), |sort_key| (SamplingRule::logit_from_sort_key(sort_key), sort_key as u32));
+    let tie_mask = row.tie_mask(logit);
+    row.team.sum(tie_mask.count_ones()) - row.count_flagged_before(tie_mask, token + 1)
 }

@@ -1,10 +1,11 @@
-//! Samples from short rows and filters them, with one [team](TeamLayout) of threads per row.
+//! Samples from short rows, filters them and computes their log-probabilities, with one [team](TeamLayout) of
+//! threads per row.
 //!
-//! For a few thousand logits, the histograms and lists of a search would cost more than all work on the
-//! logits themselves. A team instead loads its row into registers, and finds the cutoffs by `bisection`. It
-//! applies the same rules as the CPU engine, [`SamplingRule::find_cutoff_and_weight`] and [`FilterRule::find_cutoff`]. The
-//! rules see a single copy of the logits, so a row that changes during the kernel cannot make them
-//! inconsistent.
+//! For a few thousand logits, the histograms and lists of a cutoff search would cost more than all the work
+//! on the logits themselves. A team instead loads its row into registers, and finds the cutoffs by bisection.
+//! It applies the same rules as the CPU engine, [`SamplingRule::find_cutoff_and_weight`] and
+//! [`FilterRule::find_cutoff`]. The rules see a single copy of the logits, so a row that changes during the
+//! kernel cannot make them inconsistent.
 //!
 //! The teams of a warp run in lockstep. If only one row needs a step, the other teams run it too and ignore
 //! the result.
@@ -30,11 +31,12 @@ use core::array::from_fn;
 use row::TeamRow;
 use team::{Team, any_team};
 
-/// Draws a token for each row.
+/// Samples a token from each row.
 ///
 /// # Safety
 ///
-/// Launched as the [`TeamLayout`] say; `params` describes live device memory, and has ids if `HAS_IDS`.
+/// The kernel must be launched as `layout` describes. `params` must describe live device memory, and must
+/// have ids if `HAS_IDS` is true.
 #[inline(always)]
 pub unsafe fn sample<K: Scalar, const HAS_IDS: bool>(
     TeamParams { base: params, layout }: &TeamSamplingParams,
@@ -45,111 +47,120 @@ pub unsafe fn sample<K: Scalar, const HAS_IDS: bool>(
         logits = logits.with_required_ids([params.ids, params.id_pitch], team.row());
     }
     let mut row = TeamRow::load(&team, &logits);
-    let given = rule_for_row([&params.temperature, &params.min_p, &params.top_p], team.row());
+    let partial_rule = rule_for_row([&params.temperature, &params.min_p, &params.top_p], team.row());
     let k = read_segment_scalar(&params.k, team.row().into());
     let race = race_for_row(params, team.row());
 
     let extremes = row.logit_range();
-    // That makes a greedy row one with a single candidate.
-    let FilterRule { sampling: rule, k, .. } =
-        FilterRule::new(SamplingRule { best_logit: extremes.max_logit, ..given }, k, params.max_k, false);
-    let vocabulary = row.compute_weights(rule, params.is_top_p_over_vocabulary != 0);
-    let all = row.token_sums(k);
-    let bisection = CutoffBisection::new(&row, rule, (extremes, all), k > 0);
-    let (last, total) = rule.find_cutoff_and_weight((k, all, vocabulary), bisection);
-    let last = if k == 0 { FilterRule::REJECT_ALL_CUTOFF } else { last };
-    let own = row.thread_best_contender((rule, last), race, |token| logits.id(token));
-    let least = |number: u64| min_u64_by_halves(number, |half| team.min_each([half])[0]);
-    let winner = least(own.race_entry);
-    let mut leads = own.race_entry == winner;
+    // `FilterRule::new` turns a greedy row into an ordinary row with `k` = 1.
+    let FilterRule { sampling: rule, k, .. } = FilterRule::new(
+        SamplingRule { best_logit: extremes.max_logit, ..partial_rule },
+        k,
+        params.max_k,
+        false,
+    );
+    let vocabulary_weight = row.compute_weights(rule, params.is_top_p_over_vocabulary != 0);
+    let row_sums = row.token_sums(k);
+    let bisection = CutoffBisection::new(&row, rule, (extremes, row_sums), k > 0);
+    let (cutoff, total) = rule.find_cutoff_and_weight((k, row_sums, vocabulary_weight), bisection);
+    let cutoff = if k == 0 { FilterRule::REJECT_ALL_CUTOFF } else { cutoff };
+    let thread_best = row.thread_best_contender((rule, cutoff), race, |token| logits.id(token));
+    let team_min = |value: u64| min_u64_by_halves(value, |half| team.min_each([half])[0]);
+    let winning_entry = team_min(thread_best.race_entry);
+    let mut has_winner = thread_best.race_entry == winning_entry;
     if HAS_IDS {
-        leads &= own.sort_key() == least(if leads { own.sort_key() } else { u64::MAX });
+        has_winner &=
+            thread_best.sort_key() == team_min(if has_winner { thread_best.sort_key() } else { u64::MAX });
     }
-    // A team without a row has no entry.
-    if leads & ((winner != ExponentialRace::NO_ENTRY) | team.is_writer_thread()) {
-        write_sampled_token(params, team.row(), (own, rule.best_logit), || {
-            rule.log_probability(own.logit, total)
+    // A team without a row has no winner and no writer thread, so it writes nothing.
+    if has_winner & ((winning_entry != ExponentialRace::NO_ENTRY) | team.is_writer_thread()) {
+        write_sampled_token(params, team.row(), (thread_best, rule.best_logit), || {
+            rule.log_probability(thread_best.logit, total)
         });
     }
 }
 
-/// Writes each row with −∞ for the tokens that a draw would leave out. A token is read and written by one
-/// thread only, so the row may be its own output.
+/// Writes a copy of each row in which the tokens that the filters remove are −∞. Each token is read and
+/// written by only one thread, so the output may be the input itself.
 ///
 /// # Safety
 ///
-/// Launched as the [`TeamLayout`] say; `params` describes live device memory.
+/// The kernel must be launched as `layout` describes, and `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn filter<K: Scalar>(TeamParams { base: params, layout }: &TeamFilterParams) {
     let team = Team::new(*layout);
     let logits = team_logits::<K>(&team, &params.logit_rows, params.is_bf16);
     let mut row = TeamRow::load(&team, &logits);
-    let given = rule_for_row(params.float_parameters.each_ref(), team.row());
+    let partial_rule = rule_for_row(params.float_parameters.each_ref(), team.row());
     let k = read_segment_scalar(&params.k, team.row().into());
 
     let extremes = row.logit_range();
     let rule = FilterRule::new(
-        SamplingRule { best_logit: extremes.max_logit, ..given },
+        SamplingRule { best_logit: extremes.max_logit, ..partial_rule },
         k,
         params.max_k,
         params.keeps_ties != 0,
     );
-    let evident = rule.trivial_cutoff(logits.length());
-    let mut vocabulary = None;
+    let trivial_cutoff = rule.trivial_cutoff(logits.length());
+    let mut vocabulary_weight = None;
     if any_team(rule.sampling.top_p < 1.0) {
-        vocabulary = row.compute_weights(rule.sampling, params.is_top_p_over_vocabulary != 0);
+        vocabulary_weight = row.compute_weights(rule.sampling, params.is_top_p_over_vocabulary != 0);
     }
-    let all = row.token_sums(rule.k);
-    let bisection = CutoffBisection::new(&row, rule.sampling, (extremes, all), evident.is_none());
-    let found = rule.find_cutoff((all, vocabulary), bisection, |place| count_ties_after(&row, place));
-    let last = evident.unwrap_or(found);
+    let row_sums = row.token_sums(rule.k);
+    let bisection = CutoffBisection::new(&row, rule.sampling, (extremes, row_sums), trivial_cutoff.is_none());
+    let searched_cutoff = rule
+        .find_cutoff((row_sums, vocabulary_weight), bisection, |sort_key| count_ties_after(&row, sort_key));
+    let cutoff = trivial_cutoff.unwrap_or(searched_cutoff);
 
-    // The survivors keep their bits, which the registers do not have. The cache has them.
+    // The survivors must keep their original bits, but the registers hold only the logits converted to `f32`.
+    // The row is therefore loaded again, from the cache.
     let length = if team.has_row() { logits.length() } else { 0 };
     let address = params.out + u64::from(team.row()) * params.out_pitch * u64::from(K::BYTES);
-    let (out, impossible) =
+    let (out, neg_infinity) =
         (Global::new(address, length.into()), K::truncate(params.neg_infinity_bits.into()));
-    let mut next = logits.strided_loader(team.token(0), team.threads());
-    for first in strided(team.token(0), length, TeamLayout::ITEMS_PER_CHUNK * team.threads()) {
-        let bits: [K; TeamLayout::ITEMS_PER_CHUNK as usize] = from_fn(|_| next());
-        for (nth, (&bits, &logit)) in (0..).zip(bits.iter().zip(&logits.widen_to_f32(bits))) {
-            let token = first + nth * team.threads();
-            let survives = rule.keeps(logit, token, last) & !logits.excludes(token);
+    let mut load_next = logits.strided_loader(team.token(0), team.threads());
+    for first_token in strided(team.token(0), length, TeamLayout::ITEMS_PER_CHUNK * team.threads()) {
+        let bits: [K; TeamLayout::ITEMS_PER_CHUNK as usize] = from_fn(|_| load_next());
+        for (i, (&bits, &logit)) in (0..).zip(bits.iter().zip(&logits.widen_to_f32(bits))) {
+            let token = first_token + i * team.threads();
+            let survives = rule.keeps(logit, token, cutoff) & !logits.excludes(token);
             if token < length {
-                out.store(token.into(), if survives { bits } else { impossible });
+                out.store(token.into(), if survives { bits } else { neg_infinity });
             }
         }
     }
 }
 
-/// As [`log_softmax`](super::log_softmax). A team has its row in registers, so it finds the best logit itself.
+/// Computes log-probabilities, as [`log_softmax`](super::log_softmax) does for long rows. A team has its row
+/// in registers, so it always finds the best logit itself.
 ///
 /// # Safety
 ///
-/// Launched as the [`TeamLayout`] say, behind the kernel that writes the tokens; `params` describes live device
-/// memory.
+/// The kernel must be launched as `layout` describes, after the kernel that writes the tokens. `params` must
+/// describe live device memory.
 #[inline(always)]
 pub unsafe fn log_softmax<K: Scalar>(TeamParams { base: params, layout }: &TeamLogSoftmaxParams) {
     let team = Team::new(*layout);
     let logits =
         team_logits::<K>(&team, &params.logit_rows, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], team.row());
-    let (row, items) =
+    let (row, output) =
         (TeamRow::load(&team, &logits), LogSoftmaxOutput::for_row(params, &logits, team.row()));
-    // A team without a row gets a rank behind all items.
-    let own = if team.has_row() { team.token(0) } else { u32::MAX };
-    let own_logit = items.logit(own);
-    let softmax = items.softmax(row.logit_range().max_logit);
-    items.write((softmax, row.sum_softmax_terms(softmax)), (own, own_logit), team.threads());
+    // A team without a row starts past the end of the output, so it writes nothing.
+    let first_rank = if team.has_row() { team.token(0) } else { u32::MAX };
+    let first_logit = output.logit(first_rank);
+    let softmax = output.softmax(row.logit_range().max_logit);
+    output.write((softmax, row.sum_softmax_terms(softmax)), (first_rank, first_logit), team.threads());
 }
 
-/// The logits of a team's row. One without a row reads none: another team may be writing them.
+/// Returns the view of a team's row. A team without a row gets a view that loads no logits, because it would
+/// otherwise read the last row, which another team may be overwriting.
 ///
 /// # Safety
 ///
-/// `all` describes live device memory.
+/// `rows` must describe live device memory that has all rows of the team's layout.
 #[inline(always)]
-unsafe fn team_logits<'p, K: Scalar>(team: &Team, all: &'p LogitRows, is_bf16: u32) -> RowLogits<'p, K> {
-    let logits = RowLogits::for_row(all, is_bf16, team.row());
+unsafe fn team_logits<'p, K: Scalar>(team: &Team, rows: &'p LogitRows, is_bf16: u32) -> RowLogits<'p, K> {
+    let logits = RowLogits::for_row(rows, is_bf16, team.row());
     if team.has_row() { logits } else { logits.without_readable_logits() }
 }

@@ -14,16 +14,19 @@ use core::array::from_fn;
 const MAX_ITEMS: usize = TeamLayout::MAX_ITEMS_PER_THREAD as usize;
 const ITEMS_PER_CHUNK: usize = TeamLayout::ITEMS_PER_CHUNK as usize;
 
-/// Evaluates `$body` for the first item of each chunk that a thread with so many `$items` has, and at least
-/// of one. It is no loop, since an index that the compiler does not know would move the row to local memory.
+/// Evaluates `$body` once for each chunk of a thread that has `$items` items, with `$first` bound to the
+/// index of the chunk's first item. The first chunk is always evaluated.
 ///
-/// A `light` pass takes pairs of chunks, since its work on one would cost less than the branch.
+/// The chunks are unrolled, because indexing with a runtime value would move the row to local memory. A
+/// `heavy` pass tests for the end of the row before each chunk. A `light` pass tests only before every second
+/// chunk, because its work on one chunk costs less than the branch.
 macro_rules! for_chunks {
     (heavy, $($rest:tt)*) => { for_chunks!(@every 1, [0 1 2 3 4 5 6 7], $($rest)*) };
     (light, $($rest:tt)*) => { for_chunks!(@every 2, [0 1 2 3 4 5 6 7], $($rest)*) };
     (@every $step:literal, [$($chunk:literal)*], $items:expr, |$first:ident| $body:expr) => {{
         const { assert!([$($chunk),*].len() * ITEMS_PER_CHUNK == MAX_ITEMS) };
-        // Hidden, or each comparison would hold a predicate throughout the kernel, which has too few.
+        // Without `opaque`, the result of each comparison would occupy a predicate register throughout the
+        // kernel, and there are too few of those.
         let items = opaque($items);
         'chunks: {$({
             let chunk: usize = $chunk;
@@ -36,7 +39,7 @@ macro_rules! for_chunks {
     }};
 }
 
-/// The same for each item of these chunks.
+/// Evaluates `$body` for each item of the chunks that `for_chunks!` visits, with `$item` bound to its index.
 macro_rules! for_items {
     ($work:ident, $items:expr, |$item:ident| $body:expr) => {
         for_chunks!($work, $items, |first| for $item in first..first + ITEMS_PER_CHUNK {
@@ -45,264 +48,284 @@ macro_rules! for_items {
     };
 }
 
-/// A bit for each of a thread's items.
+/// A bitmask in which bit `i` flags item `i` of a thread.
 pub(super) type TeamItemMask = u32;
 
+/// One thread's part of a short row, held in registers.
+///
 /// # Safety
 ///
-/// Its unsafe methods are called as those of a [`Team`].
+/// All teams of a warp must call each unsafe method together, and so must all warps of a team.
 pub(super) struct TeamRow<'t> {
     pub(super) team: &'t Team,
     pub(super) length: u32,
-    /// The most items that a thread has. It is the same for all, so that they skip the same chunks.
+    /// The maximum number of items in any thread. All threads use this value, so that they skip the same
+    /// chunks.
     items_per_thread: u32,
-    /// [`RowLogits::absent_logit`] for the tokens that the mask excludes, or that are past the end of the row.
+    /// The thread's logits. A token that is excluded or past the end of the row has
+    /// [`RowLogits::absent_logit`].
     logits: [f32; MAX_ITEMS],
-    /// 0 unless the row [is weighed](Self::weigh).
+    /// The weights of the logits. They are 0 until [`compute_weights`](Self::compute_weights) has run.
     weights: [f32; MAX_ITEMS],
     has_weights: bool,
 }
 
 impl<'t> TeamRow<'t> {
+    /// Loads this thread's items of the row from `source` into registers.
     #[inline(always)]
-    pub(super) fn load<K: Scalar>(team: &'t Team, from: &RowLogits<'_, K>) -> Self {
+    pub(super) fn load<K: Scalar>(team: &'t Team, source: &RowLogits<'_, K>) -> Self {
         let items = team.items_per_thread();
-        // Hidden, or the compiler would set all that remain anew before each chunk.
-        let all = |number: f32| -> [f32; MAX_ITEMS] { from_fn(|_| f32::from_bits(opaque(number.to_bits()))) };
-        let (mut logits, mut next) =
-            (all(from.absent_logit()), from.strided_loader(team.token(0), team.threads()));
-        // All loads begin before the first logit is used.
-        for_items!(heavy, items, |item| logits[item] = f32::from_bits(next().widen() as u32));
+        // Without `opaque`, the compiler would initialise all remaining items again before each chunk.
+        let splat = |value: f32| -> [f32; MAX_ITEMS] { from_fn(|_| f32::from_bits(opaque(value.to_bits()))) };
+        let (mut logits, mut load_next) =
+            (splat(source.absent_logit()), source.strided_loader(team.token(0), team.threads()));
+        // Issue all loads before using any logit, so that their latencies overlap.
+        for_items!(heavy, items, |item| logits[item] = f32::from_bits(load_next().widen() as u32));
         if K::BYTES < 4 {
             for_chunks!(heavy, items, |first| {
-                let chunk = from.widen_to_f32::<ITEMS_PER_CHUNK>(from_fn(|nth| {
-                    K::truncate(logits[first + nth].to_bits().into())
+                let chunk = source.widen_to_f32::<ITEMS_PER_CHUNK>(from_fn(|i| {
+                    K::truncate(logits[first + i].to_bits().into())
                 }));
-                (0..ITEMS_PER_CHUNK).for_each(|nth| logits[first + nth] = chunk[nth]);
+                (0..ITEMS_PER_CHUNK).for_each(|i| logits[first + i] = chunk[i]);
             });
         }
-        if from.may_exclude() {
+        if source.may_exclude() {
             for_items!(heavy, items, |item| {
-                logits[item] =
-                    if from.excludes(team.token(item as u32)) { from.absent_logit() } else { logits[item] }
+                logits[item] = if source.excludes(team.token(item as u32)) {
+                    source.absent_logit()
+                } else {
+                    logits[item]
+                }
             });
         }
         Self {
             team,
-            length: from.length(),
+            length: source.length(),
             items_per_thread: items,
             logits,
-            weights: all(0.0),
+            weights: splat(0.0),
             has_weights: false,
         }
     }
 
-    /// The least interval around the logits that are above `below`, and at most `largest`.
+    /// Returns the smallest interval that contains the row's logits in the range `lower < logit <= upper`.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
-    #[allow(clippy::disallowed_methods, reason = "NaNs are to be lost")]
+    /// The conditions of [`TeamRow`] apply.
+    #[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
     #[inline(always)]
-    pub(super) unsafe fn shrink_interval(&self, below: f32, largest: f32) -> LogitInterval {
-        let mut own = LogitInterval::EMPTY;
+    pub(super) unsafe fn shrink_interval(&self, lower: f32, upper: f32) -> LogitInterval {
+        let mut thread_range = LogitInterval::EMPTY;
         for_items!(light, self.items_per_thread, |item| {
             let logit = self.logits[item];
-            own.max_logit = if logit <= largest { own.max_logit.max(logit) } else { own.max_logit };
-            own.min_logit = if logit > below { own.min_logit.min(logit) } else { own.min_logit };
+            thread_range.max_logit =
+                if logit <= upper { thread_range.max_logit.max(logit) } else { thread_range.max_logit };
+            thread_range.min_logit =
+                if logit > lower { thread_range.min_logit.min(logit) } else { thread_range.min_logit };
         });
-        let [largest, least] =
-            self.team.min_each([to_descending_key(own.max_logit), !to_descending_key(own.min_logit)]);
-        LogitInterval { max_logit: from_descending_key(largest), min_logit: from_descending_key(!least) }
+        let [max_key, inverted_min_key] = self.team.min_each([
+            to_descending_key(thread_range.max_logit),
+            !to_descending_key(thread_range.min_logit),
+        ]);
+        LogitInterval {
+            max_logit: from_descending_key(max_key),
+            min_logit: from_descending_key(!inverted_min_key),
+        }
     }
 
-    /// The interval from the best logit, or −∞, down to the least possible one.
+    /// Returns the interval from the row's smallest logit above −∞ to its largest logit. If no logit is above
+    /// −∞, the interval is empty and its maximum is −∞.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn logit_range(&self) -> LogitInterval {
         self.shrink_interval(f32::NEG_INFINITY, f32::INFINITY)
     }
 
-    /// Gives each token its weight if min-p admits it. If top-p `is_of_vocabulary`, it returns the units of
-    /// all tokens.
+    /// Computes each token's weight, or 0 if min-p removes the token. If `needs_vocabulary_weight` is true,
+    /// it returns the total fixed-point weight of all tokens before min-p is applied.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`]. All threads have the same `is_of_vocabulary`.
+    /// The conditions of [`TeamRow`] apply. All threads must pass the same `needs_vocabulary_weight`.
     #[inline(always)]
     pub(super) unsafe fn compute_weights(
         &mut self,
         rule: SamplingRule,
-        is_of_vocabulary: bool,
+        needs_vocabulary_weight: bool,
     ) -> Option<WideSum> {
         let Self { items_per_thread: items, logits, weights, .. } = self;
-        let mut refused: TeamItemMask = 0;
-        let mut weigh = |item: usize, exponent: f32| {
+        let mut rejected_mask: TeamItemMask = 0;
+        let mut set_weight = |item: usize, exponent: f32| {
             weights[item] = exp(exponent);
-            refused |= TeamItemMask::from(exponent < rule.min_exponent) << item;
+            rejected_mask |= TeamItemMask::from(exponent < rule.min_exponent) << item;
         };
         match FastExponent::for_rule(rule) {
-            Some(usual) => for_items!(heavy, *items, |item| weigh(item, usual.exponent(logits[item]))),
-            None => for_items!(heavy, *items, |item| weigh(item, rule.exponent(logits[item]))),
+            Some(fast) => for_items!(heavy, *items, |item| set_weight(item, fast.exponent(logits[item]))),
+            None => for_items!(heavy, *items, |item| set_weight(item, rule.exponent(logits[item]))),
         }
         self.has_weights = true;
-        let vocabulary = if is_of_vocabulary { Some(self.total_fixed_weight()) } else { None };
+        let vocabulary_weight = if needs_vocabulary_weight { Some(self.total_fixed_weight()) } else { None };
         if any_team(rule.has_min_p()) {
             for_items!(light, self.items_per_thread, |item| self.weights[item] =
-                if refused >> item & 1 == 1 { 0.0 } else { self.weights[item] });
+                if rejected_mask >> item & 1 == 1 { 0.0 } else { self.weights[item] });
         }
-        vocabulary
+        vocabulary_weight
     }
 
-    /// The leader of this thread's contenders in a row that [is weighed](Self::weigh), and whose survivors
-    /// end at `last`. `id_of` gives the id of a token.
+    /// Returns the highest-scoring contender among this thread's tokens whose sort key is at most `cutoff`.
+    /// `id_of` maps a token to its id. [`compute_weights`](Self::compute_weights) must have run.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn thread_best_contender(
         self,
-        (rule, last): (SamplingRule, u64),
+        (rule, cutoff): (SamplingRule, u64),
         race: ExponentialRace,
         id_of: impl Fn(u32) -> u32,
     ) -> BestContender {
         let Self { team, items_per_thread: items, logits, weights, .. } = self;
         let bounds = ScoreBounds::new(race, rule);
-        // They take the registers of the weights.
-        let (mut ceilings, mut prospect) = (weights, RaceFavorite::EMPTY);
-        let mut survivors: TeamItemMask = 0;
+        // The upper bounds reuse the registers of the weights.
+        let (mut upper_bounds, mut favorite) = (weights, RaceFavorite::EMPTY);
+        let mut survivor_mask: TeamItemMask = 0;
         for_items!(heavy, items, |item| {
             let (logit, token) = (logits[item], team.token(item as u32));
             let survives = (weights[item] >= SamplingRule::MIN_NONZERO_WEIGHT)
-                & SamplingRule::is_within_cutoff(logit, token, last);
+                & SamplingRule::is_within_cutoff(logit, token, cutoff);
             let id = id_of(token);
-            ceilings[item] = if survives { bounds.upper_bound(logit, id) } else { f32::NAN };
-            survivors |= TeamItemMask::from(survives) << item;
-            prospect = prospect.with_token(ceilings[item], logit, token);
+            upper_bounds[item] = if survives { bounds.upper_bound(logit, id) } else { f32::NAN };
+            survivor_mask |= TeamItemMask::from(survives) << item;
+            favorite = favorite.with_token(upper_bounds[item], logit, token);
         });
-        let bar = prospect.score_threshold((rule, last), (bounds, id_of(prospect.token())), |word| {
+        let threshold = favorite.score_threshold((rule, cutoff), (bounds, id_of(favorite.token())), |word| {
             team.min_each([word])[0]
         });
-        let mut contenders: TeamItemMask = 0;
-        for_items!(light, items, |item| contenders |=
-            TeamItemMask::from(ScoreBounds::reaches_threshold(ceilings[item], bar)) << item);
-        contenders &= survivors;
+        let mut contender_mask: TeamItemMask = 0;
+        for_items!(light, items, |item| contender_mask |=
+            TeamItemMask::from(ScoreBounds::reaches_threshold(upper_bounds[item], threshold)) << item);
+        contender_mask &= survivor_mask;
 
-        let mut leader = BestContender::NONE;
-        while contenders != 0 {
-            let (next, mut logit) = (contenders.trailing_zeros(), 0.0);
-            contenders &= contenders - 1;
-            for_items!(light, items, |item| logit = if item as u32 == next { logits[item] } else { logit });
-            leader.consider((rule, race), logit, [team.token(next), id_of(team.token(next))]);
+        let mut thread_best = BestContender::NONE;
+        while contender_mask != 0 {
+            let (next_item, mut logit) = (contender_mask.trailing_zeros(), 0.0);
+            contender_mask &= contender_mask - 1;
+            for_items!(light, items, |item| logit =
+                if item as u32 == next_item { logits[item] } else { logit });
+            thread_best.consider((rule, race), logit, [team.token(next_item), id_of(team.token(next_item))]);
         }
-        leader
+        thread_best
     }
 
-    /// The sum of the row's terms in a softmax.
+    /// Returns the sum of the row's softmax terms.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn sum_softmax_terms(
         &self,
         softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>,
     ) -> WideSum {
-        let mut own = WideSum::default();
-        for_chunks!(heavy, self.items_per_thread, |first| own =
-            softmax.accumulate(own, &self.logits[first..first + ITEMS_PER_CHUNK]));
-        self.team.sum_wide(own)
+        let mut sum = WideSum::default();
+        for_chunks!(heavy, self.items_per_thread, |first| sum =
+            softmax.accumulate(sum, &self.logits[first..first + ITEMS_PER_CHUNK]));
+        self.team.sum_wide(sum)
     }
 
-    /// The sums of all possible tokens. Only a top-k needs their number, so without one it may be the length.
+    /// Returns the count and the total weight of the row's tokens above −∞. Only top-k needs the count, so if
+    /// `k` is at least the row length, the count may simply be that length.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn token_sums(&self, k: u32) -> TokenSums {
-        let tokens =
+        let token_count =
             if any_team(k < self.length) { self.count_tokens_above(f32::NEG_INFINITY) } else { self.length };
-        TokenSums { token_count: tokens, fixed_weight: self.total_fixed_weight() }
+        TokenSums { token_count, fixed_weight: self.total_fixed_weight() }
     }
 
-    /// The units of all tokens.
+    /// Returns the total fixed-point weight of the row, or 0 if the weights have not been computed.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn total_fixed_weight(&self) -> WideSum {
         self.fixed_weight_where(|_| true)
     }
 
-    /// The units of the tokens above a logit.
+    /// Returns the total fixed-point weight of the row's tokens whose logit is above `logit`.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn fixed_weight_above(&self, logit: f32) -> WideSum {
-        self.fixed_weight_where(|own| own > logit)
+        self.fixed_weight_where(|item_logit| item_logit > logit)
     }
 
     #[inline(always)]
-    unsafe fn fixed_weight_where(&self, counts: impl Fn(f32) -> bool) -> WideSum {
-        let mut own = WideSum::default();
+    unsafe fn fixed_weight_where(&self, predicate: impl Fn(f32) -> bool) -> WideSum {
+        let mut sum = WideSum::default();
         if !self.has_weights {
-            return own;
+            return sum;
         }
         for_items!(heavy, self.items_per_thread, |item| {
-            let weight = if counts(self.logits[item]) { self.weights[item] } else { 0.0 };
-            own = own.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
+            let weight = if predicate(self.logits[item]) { self.weights[item] } else { 0.0 };
+            sum = sum.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
         });
-        self.team.sum_wide(own)
+        self.team.sum_wide(sum)
     }
 
-    /// The number of tokens above a logit.
+    /// Returns the number of the row's tokens whose logit is above `logit`.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     pub(super) unsafe fn count_tokens_above(&self, logit: f32) -> u32 {
-        // Floats count so few exactly, and their additions do not compete with the comparisons.
-        let mut own = 0f32;
-        for_items!(light, self.items_per_thread, |item| own =
-            if self.logits[item] > logit { own + 1.0 } else { own });
-        self.team.sum(own.to_int_unchecked())
+        // The count is a float, which is exact for so few items. Unlike integer additions, float additions do
+        // not compete with the comparisons for the same execution units.
+        let mut count = 0f32;
+        for_items!(light, self.items_per_thread, |item| count =
+            if self.logits[item] > logit { count + 1.0 } else { count });
+        self.team.sum(count.to_int_unchecked())
     }
 
-    /// The weight of this thread's tokens above a logit. Each addition is rounded.
+    /// Returns the weight of this thread's tokens whose logit is above `logit`, as a rounded floating-point
+    /// sum.
     #[inline(always)]
     pub(super) fn thread_weight_above(&self, logit: f32) -> f32 {
-        let mut own = 0.0;
-        for_items!(light, self.items_per_thread, |item| own =
-            if self.logits[item] > logit { own + self.weights[item] } else { own });
-        own
+        let mut sum = 0.0;
+        for_items!(light, self.items_per_thread, |item| sum =
+            if self.logits[item] > logit { sum + self.weights[item] } else { sum });
+        sum
     }
 
-    /// This thread's items that have a logit.
+    /// Returns the bitmask of this thread's items whose logit equals `logit`.
     #[inline(always)]
     pub(super) fn tie_mask(&self, logit: f32) -> TeamItemMask {
-        let mut marks = 0;
-        for_items!(light, self.items_per_thread, |item| marks |=
+        let mut item_mask = 0;
+        for_items!(light, self.items_per_thread, |item| item_mask |=
             TeamItemMask::from(self.logits[item] == logit) << item);
-        marks
+        item_mask
     }
 
-    /// How many of the marked items of all threads come before a token.
+    /// Returns the number of flagged items in the whole team whose token index is less than `token`.
     ///
     /// # Safety
     ///
-    /// See [`TeamRow`].
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
-    pub(super) unsafe fn count_flagged_before(&self, marks: TeamItemMask, token: u32) -> u32 {
-        let others = TeamItemMask::MAX.unbounded_shl(self.team.items_before(token));
-        self.team.sum((marks & !others).count_ones())
+    pub(super) unsafe fn count_flagged_before(&self, item_mask: TeamItemMask, token: u32) -> u32 {
+        let later_items = TeamItemMask::MAX.unbounded_shl(self.team.items_before(token));
+        self.team.sum((item_mask & !later_items).count_ones())
     }
 }
