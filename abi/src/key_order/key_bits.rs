@@ -15,16 +15,17 @@ mod sealed {
 
 /// An unsigned integer that holds the bits of one key: `u8`, `u16`, `u32` or `u64`.
 ///
-/// For code that is generic over the key width; the `const` forms are inherent methods of [`KeyMasks`].
+/// This trait is for code that is generic over the key width. For `const` contexts, [`KeyMasks`] has
+/// equivalent inherent methods.
 pub trait KeyBits: sealed::Sealed + Copy + Ord + Hash + Debug + Send + Sync + 'static {
     /// The width of the key.
     const WIDTH: KeyWidth;
-    /// No bit set.
+    /// The value with no bit set.
     const ZERO: Self;
-    /// Every bit set.
+    /// The value with every bit set.
     const ONES: Self;
 
-    /// The low bits of 64-bit masks.
+    /// Truncates 64-bit masks to this width.
     fn narrow_masks(wide: KeyMasks<u64>) -> KeyMasks<Self>;
 
     /// Maps the bits of a key to an unsigned integer of the same order.
@@ -33,10 +34,10 @@ pub trait KeyBits: sealed::Sealed + Copy + Ord + Hash + Debug + Send + Sync + 's
     /// The inverse of [`to_ordered`](Self::to_ordered), up to the sign of zero.
     fn from_ordered(ordered: Self, masks: KeyMasks<Self>) -> Self;
 
-    /// The low bits of `wide`.
+    /// Truncates `wide` to this width.
     fn from_u64(wide: u64) -> Self;
 
-    /// The bits, zero-extended.
+    /// Zero-extends the bits to 64 bits.
     fn to_u64(self) -> u64;
 }
 

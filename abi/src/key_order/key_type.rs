@@ -19,22 +19,22 @@ pub enum KeyWidth {
 }
 
 impl KeyWidth {
-    /// All four widths, ascending.
+    /// All four widths, in ascending order.
     pub const ALL: [Self; 4] = [Self::W8, Self::W16, Self::W32, Self::W64];
 
-    /// Width in bytes: 1, 2, 4 or 8. Also the alignment that keys of this width must have.
+    /// Returns the width in bytes, which is also the required alignment: 1, 2, 4 or 8.
     #[must_use]
     pub const fn bytes(self) -> u32 {
         self as u32
     }
 
-    /// Width in bits: 8, 16, 32 or 64.
+    /// Returns the width in bits: 8, 16, 32 or 64.
     #[must_use]
     pub const fn bits(self) -> u32 {
         self.bytes() << 3
     }
 
-    /// The low [`bits`](Self::bits) bits set.
+    /// Returns a mask with the low [`bits`](Self::bits) bits set.
     #[must_use]
     pub const fn mask(self) -> u64 {
         match self {
@@ -45,7 +45,7 @@ impl KeyWidth {
         }
     }
 
-    /// The topmost bit of a key of this width.
+    /// Returns a mask with only the highest bit of a key set.
     #[must_use]
     pub const fn sign_bit(self) -> u64 {
         match self {
@@ -57,7 +57,7 @@ impl KeyWidth {
     }
 }
 
-/// How the bits of a key are read.
+/// How the bits of a key are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum KeyKind {
@@ -65,8 +65,8 @@ pub enum KeyKind {
     Unsigned = 0,
     /// A two's complement integer.
     Signed = 1,
-    /// A sign-magnitude float: any format whose topmost bit is the sign and whose magnitude grows with the
-    /// rest.
+    /// A sign-magnitude float: the highest bit is the sign, and the magnitude increases with the remaining
+    /// bits.
     Float = 2,
 }
 

@@ -2,21 +2,21 @@
 
 use super::{KeyBits, KeyKind, KeyType};
 
-/// The map from keys to their absolute values. A NaN becomes the positive one with its payload.
+/// Maps keys to their absolute values. A NaN becomes the positive NaN with the same payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Magnitude {
     /// The bits that are flipped in a negative key.
     pub flipped: u64,
-    /// What is added then: 0 or 1.
+    /// The value that is added after the flip: 1 for signed integers, otherwise 0.
     pub carry: u64,
 }
 
 impl Magnitude {
-    /// Keys stay as they are.
+    /// The map that leaves keys unchanged.
     pub const NONE: Self = Self { flipped: 0, carry: 0 };
 
-    /// That of keys of a type.
+    /// Returns the map for keys of type `key_type`.
     #[must_use]
     #[inline(always)]
     pub const fn of(key_type: KeyType) -> Self {
@@ -27,7 +27,7 @@ impl Magnitude {
         }
     }
 
-    /// The bits of a key's magnitude.
+    /// Returns the bits of the absolute value of `key`.
     #[must_use]
     #[inline(always)]
     pub fn apply<K: KeyBits>(self, key: K) -> K {

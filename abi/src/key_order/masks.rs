@@ -1,24 +1,24 @@
 //! The bitmasks that map a key to an unsigned integer of the same order.
 
-/// The run-time masks of the order-preserving map, for keys whose bits are held in a `U`.
+/// The bitmasks that map a key, whose bits are held in a `U`, to an unsigned integer of the same order.
 ///
-/// [`KeyType::masks`](super::KeyType::masks) gives them in 64 bits, as the kernel parameter block carries
-/// them; a kernel [narrows](KeyMasks::narrowed) them to its own width once.
+/// [`KeyType::masks`](super::KeyType::masks) returns 64-bit masks, which is how kernels receive them. A
+/// kernel [narrows](KeyMasks::narrowed) them to its key width once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct KeyMasks<U> {
-    /// Bits flipped where the sign bit is set: all ones for floats, else 0.
+    /// The bits that are flipped if the sign bit is set: all ones for floats, otherwise 0.
     pub m1: U,
-    /// Bits always flipped: the sign bit for signed integers and floats, else 0.
+    /// The bits that are always flipped: the sign bit for signed integers and floats, otherwise 0.
     pub m2: U,
-    /// The pattern that is read as 0: the sign bit alone for floats, else 0 (which changes nothing).
+    /// The bit pattern that is replaced by 0: −0.0 for floats, and otherwise 0, which has no effect.
     pub negative_zero: U,
 }
 
 macro_rules! impl_key_masks {
     ($($unsigned:ident, $signed:ident;)*) => {$(
         impl KeyMasks<$unsigned> {
-            /// The low bits of 64-bit masks.
+            /// Truncates 64-bit masks to this width.
             #[must_use]
             pub const fn narrowed(wide: KeyMasks<u64>) -> Self {
                 Self {
@@ -28,8 +28,8 @@ macro_rules! impl_key_masks {
                 }
             }
 
-            /// Maps the bits of a key to an unsigned integer of the same order. −0.0 and +0.0 map to the same integer;
-            /// every other pair of distinct patterns stays distinct.
+            /// Maps the bits of a key to an unsigned integer of the same order. −0.0 and +0.0 map to the same
+            /// integer, and all other bit patterns stay distinct.
             #[must_use]
             #[inline(always)]
             pub const fn ordered(self, bits: $unsigned) -> $unsigned {
@@ -37,12 +37,13 @@ macro_rules! impl_key_masks {
                 bits ^ ((((bits as $signed) >> ($unsigned::BITS - 1)) as $unsigned & self.m1) | self.m2)
             }
 
-            /// The bits that [`ordered`](Self::ordered) maps to `ordered`: its inverse, up to the sign of zero, which
-            /// comes back as +0.0.
+            /// Returns the bits of the key that [`ordered`](Self::ordered) maps to `ordered`. A zero is
+            /// always returned as +0.0.
             #[must_use]
             #[inline(always)]
             pub const fn bits(self, ordered: $unsigned) -> $unsigned {
-                // `ordered` flips the sign bit of every float, so a clear top bit means that the key was negative.
+                // `ordered` flips the sign bit of every float, so a clear top bit means that the key was
+                // negative.
                 ordered ^ ((((!ordered as $signed) >> ($unsigned::BITS - 1)) as $unsigned & self.m1) | self.m2)
             }
         }

@@ -1,4 +1,4 @@
-//! The order of keys, as unsigned bits.
+//! The order of keys, defined as a mapping to unsigned integers.
 //!
 //! Integers are ordered numerically. Floats follow the IEEE 754 total order, except that −0.0 and +0.0 are
 //! equal: −NaN < −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN, where NaNs are told apart by their bits alone.
@@ -17,9 +17,10 @@
 //! | signed | 0 | sign bit | 0 (no change) |
 //! | float | all ones | sign bit | sign bit |
 //!
-//! The [masks](KeyMasks) are run-time values, so one kernel per key *width* serves every key type of that
-//! width. A direction never changes the map: it inverts the *ordered* bits, in which −0.0 and +0.0 are one
-//! value already. Were the key's own bits inverted, the two zeros would not be merged.
+//! The [masks](KeyMasks) are run-time values, so one kernel per key *width* handles every key type of that
+//! width. The direction does not change the map. It is applied afterwards, by inverting the ordered bits, in
+//! which −0.0 and +0.0 are already equal. Inverting the key's own bits instead would keep the two zeros
+//! apart.
 
 mod direction;
 mod key_bits;

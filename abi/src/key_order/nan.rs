@@ -41,21 +41,21 @@ impl NanOrder {
     }
 }
 
-/// The order of a call, as unsigned *ranks* of the key's width: the best key has the least. Every engine and
-/// kernel takes the place of NaNs from here.
+/// The order of a call, expressed as unsigned *ranks* of the key's width. The best key has the smallest rank.
+/// All engines and kernels derive the position of NaNs from this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ranking {
     /// The type of the keys.
     pub key_type: KeyType,
-    /// Which end is the best.
+    /// Whether the largest or the smallest keys are the best.
     pub direction: Direction,
-    /// What is added to an ordered key after the direction has inverted it, modulo the width, to give its
-    /// rank.
+    /// The offset that turns an ordered key into its rank. It is added after the direction has been applied,
+    /// and wraps around at the key width.
     pub shift: u64,
 }
 
 impl Ranking {
-    /// The one in which NaNs stand as `nans` says.
+    /// Returns the ranking for a key type, a direction and an order of NaNs.
     #[must_use]
     pub const fn of(key_type: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let shift = nans.shift(key_type, direction);
@@ -63,11 +63,11 @@ impl Ranking {
         Self { key_type, direction, shift: shift & key_type.width().mask() }
     }
 
-    /// The rank of zero in *offset binary*, where a key lies as far from zero as its magnitude says, and both
-    /// zeros of a float are one.
+    /// Returns the rank of zero in *offset binary*, in which a key's distance from zero equals the bits of
+    /// its magnitude. −0.0 and +0.0 then have the same rank.
     ///
-    /// That leaves floats one rank unused. It must lie at the end that the moved NaNs do not wrap around, or
-    /// one of them would stay behind.
+    /// Merging the zeros leaves one rank of a float unused. That rank must be at the end of the range that
+    /// the moved NaNs do not wrap around, because otherwise one NaN would not be moved.
     #[must_use]
     pub const fn zero(self) -> u64 {
         let mask = self.key_type.width().mask();

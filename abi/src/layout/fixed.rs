@@ -4,45 +4,48 @@ use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::key_order::KeyWidth;
 use crate::policy::ClusterPolicy;
 
-/// Where each part of the fixed region lies, in bytes from the first byte of dynamic shared memory.
+/// The byte offsets of the parts of a block's shared memory whose size does not depend on the launch.
 ///
-/// Every block of a cluster has the same one, so that a peer's part is found at the same offset. Parts are
-/// ordered by falling alignment need, so that none is padded.
+/// All blocks of a cluster use the same layout, so a block finds another block's parts at the same offsets.
+/// The parts are in descending order of alignment, to avoid padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FixedRegion {
-    /// Barriers of the bulk-copy pipeline: two of 8 bytes per stage.
+    /// Offset of the barriers for bulk copies: two 8-byte barriers per stage.
     pub barriers: u32,
-    /// Shared state: [`STATE_BYTES`](Self::STATE_BYTES), aligned to 16.
+    /// Offset of the block's shared state, which takes [`STATE_BYTES`](Self::STATE_BYTES); a multiple of 16.
     pub state: u32,
-    /// Histogram: one `u32` per bucket and for the [discard bin](Self::DISCARD_BINS), aligned to 16.
+    /// Offset of the histogram, which has one `u32` for each bucket and for the [discard
+    /// bin](Self::DISCARD_BINS); a multiple of 16.
     pub histogram: u32,
-    /// Keys before the first chunk: fewer than one line, aligned to 16.
+    /// Offset of the unaligned keys before the first chunk; a multiple of 16.
     pub head_edge: u32,
-    /// Keys after the last chunk: fewer than one line, aligned to 16.
+    /// Offset of the unaligned keys after the last chunk; a multiple of 16.
     pub tail_edge: u32,
-    /// One pair of `u32` per warp, for scans over the block, aligned to 16.
+    /// Offset of the scratch memory for block-wide scans, which has two `u32` values per warp; a multiple of
+    /// 16.
     pub scan: u32,
-    /// Indices of candidates: one `u32` for each of [`list_capacity`](ClusterPolicy::list_capacity), aligned
-    /// to 16.
+    /// Offset of the candidates' indices, which are [`list_capacity`](ClusterPolicy::list_capacity) `u32`
+    /// values; a multiple of 16.
     pub candidate_indices: u32,
-    /// Keys of candidates, beside their indices, aligned to 16.
+    /// Offset of the candidates' keys, in the same order as their indices; a multiple of 16.
     pub candidate_keys: u32,
-    /// What the caller asked for beyond these, aligned to 16.
+    /// Offset of the additional scratch memory that the caller has requested; a multiple of 16.
     pub scratch: u32,
-    /// Size of the whole region: a multiple of 16.
+    /// Size of the whole region in bytes; a multiple of 16.
     pub bytes: u32,
 }
 
 impl FixedRegion {
-    /// Size of the shared state: 64 bytes of pass result and counters, 8 bytes for each block of the widest
-    /// cluster, and 32 bytes that describe the segment and the call.
+    /// Size of the shared state: 64 bytes for the result of a pass and for counters, 8 bytes for each block
+    /// of the widest cluster, and 32 bytes that describe the segment and the call.
     pub const STATE_BYTES: u32 = 64 + 8 * MAX_CLUSTER_WIDTH + 32;
 
-    /// Bins of a histogram for keys without a bucket: one, which nobody reads. Counting such a key is faster
-    /// than branching.
+    /// Number of extra histogram bins for keys that belong to no bucket. The bin is never read, but counting
+    /// such a key is faster than branching around it.
     pub const DISCARD_BINS: u32 = 1;
 
-    /// The region for a valid policy and keys of one width, followed by `scratch_bytes`.
+    /// Returns the layout for a valid `policy` and keys of the given width, with `scratch_bytes` of
+    /// additional scratch memory at the end.
     #[must_use]
     pub const fn of(policy: &ClusterPolicy, width: KeyWidth, scratch_bytes: u32) -> Self {
         // No pass needs more buckets than there are keys of this width.

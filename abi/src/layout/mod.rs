@@ -1,8 +1,8 @@
-//! How many keys fit in the shared memory of a thread block.
+//! Computes how many keys fit in the shared memory of a thread block.
 //!
-//! A block of the cluster backend has one budget of dynamic shared memory. Rust has no static shared memory,
-//! so what does not grow with the budget ([`FixedRegion`]: barriers, histogram, edges, state) comes first;
-//! the rest is cut into *stages* of one chunk each:
+//! Rust has no static shared memory, so a block of the cluster backend takes everything from one *budget* of
+//! dynamic shared memory. The parts of a fixed size come first ([`FixedRegion`]). The remainder is divided
+//! into *stages*, each of which holds one *chunk* of keys:
 //!
 //! ```text
 //! | fixed region | pad | stage 0 | stage 1 | … | stage m−1 | unused |
@@ -11,11 +11,11 @@
 //! of SMEM_BASE_ALIGN_BYTES
 //! ```
 //!
-//! A stage must be aligned like the global memory that a bulk copy fills it from. The base of the budget
-//! promises less, so the layout allows for the largest pad that any base can make necessary;
-//! [`TileGeometry::stages_base`] finds the actual one.
+//! A bulk copy fills a stage from global memory, so the stage must have the same alignment as its source. The
+//! base address of dynamic shared memory is less strictly aligned. The layout therefore reserves the largest
+//! padding that any base could need, and [`TileGeometry::stages_base`] computes the actual address.
 //!
-//! All sizes are in bytes and 64-bit, unless a name says keys, chunks or stages.
+//! All sizes are 64-bit numbers of bytes, unless the name says keys, chunks or stages.
 
 mod fixed;
 
@@ -25,28 +25,28 @@ use crate::arith;
 use crate::key_order::KeyWidth;
 use crate::policy::ClusterPolicy;
 
-/// The alignment of the first byte of dynamic shared memory that may be relied on, in bytes.
+/// The guaranteed alignment of the start of dynamic shared memory, in bytes.
 pub const SMEM_BASE_ALIGN_BYTES: u64 = 16;
 
-/// The sizes that are fixed when a kernel is compiled.
+/// The sizes and alignments in a block's shared memory that are fixed when a kernel is compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TileGeometry {
-    /// Size of the fixed region.
+    /// Size of the [`FixedRegion`].
     pub fixed_bytes: u64,
-    /// Size of a chunk, which is one stage: a positive multiple of
+    /// Size of a chunk, and so of a stage: a positive multiple of
     /// [`load_align_bytes`](Self::load_align_bytes).
     pub chunk_bytes: u64,
     /// Alignment of a chunk in global memory: a power of two, at least the key width.
     pub load_align_bytes: u64,
     /// Size of one key: 1, 2, 4 or 8.
     pub key_bytes: u64,
-    /// Alignment of a key: a power of two. Above `load_align_bytes` only for over-aligned keys.
+    /// Alignment of a key: a power of two. It exceeds `load_align_bytes` only for over-aligned keys.
     pub key_align_bytes: u64,
 }
 
 impl TileGeometry {
-    /// The geometry of a valid policy for keys of one width, with `scratch_bytes` more in the fixed region
-    /// than [`FixedRegion`] knows of.
+    /// Returns the geometry for a valid `policy` and keys of the given width, with `scratch_bytes` of
+    /// additional scratch memory in the [`FixedRegion`].
     #[must_use]
     pub const fn of(policy: &ClusterPolicy, width: KeyWidth, scratch_bytes: u32) -> Self {
         Self {
@@ -58,42 +58,44 @@ impl TileGeometry {
         }
     }
 
-    /// Alignment of every stage in shared memory.
+    /// Returns the alignment of every stage in shared memory.
     #[must_use]
     pub const fn stage_align_bytes(self) -> u64 {
         arith::max(self.load_align_bytes, self.key_align_bytes)
     }
 
-    /// Number of keys in a full chunk.
+    /// Returns the number of keys in a full chunk.
     #[must_use]
     pub const fn chunk_keys(self) -> u64 {
         arith::div_floor(self.chunk_bytes, self.key_bytes)
     }
 
-    /// Number of keys between two multiples of the load alignment: one more than the longest edge.
+    /// Returns the number of keys in a *line*, which is the range between two consecutive multiples of the
+    /// load alignment. The unaligned head and tail of a segment are each shorter than a line.
     #[must_use]
     pub const fn line_keys(self) -> u64 {
         arith::div_floor(self.load_align_bytes, self.key_bytes)
     }
 
-    /// Address of stage 0, given the address of the first byte of dynamic shared memory.
+    /// Returns the address of stage 0, if dynamic shared memory starts at `smem_base`.
     #[must_use]
     pub const fn stages_base(self, smem_base: u64) -> u64 {
         arith::round_up(smem_base.saturating_add(self.fixed_bytes), self.stage_align_bytes())
     }
 
-    /// The largest distance from the first byte of dynamic shared memory to stage 0, over every base that is
+    /// Returns the largest possible offset of stage 0 in dynamic shared memory, for any base address that is
     /// a multiple of [`SMEM_BASE_ALIGN_BYTES`].
     #[must_use]
     pub const fn worst_case_stages_offset(self) -> u64 {
         let stage_align = self.stage_align_bytes();
-        // Base and offset are multiples of `step`, so a pad to the next stage boundary is at most one step
-        // short of it.
+        // The base and the rounded size are multiples of `step`, so the padding is at most
+        // `stage_align - step`.
         let step = arith::min(SMEM_BASE_ALIGN_BYTES, stage_align);
         arith::round_up(self.fixed_bytes, step).saturating_add(stage_align.saturating_sub(step))
     }
 
-    /// The smallest budget that holds `stages` stages: the inverse of [`smem_block_tile_layout`].
+    /// Returns the smallest budget that holds `stages` stages. This is the inverse of
+    /// [`smem_block_tile_layout`].
     #[must_use]
     pub const fn bytes_for_stages(self, stages: u64) -> u64 {
         if stages == 0 {
@@ -102,10 +104,10 @@ impl TileGeometry {
         self.worst_case_stages_offset().saturating_add(stages.saturating_mul(self.chunk_bytes))
     }
 
-    /// The most chunks that a segment of `len` keys has, wherever it starts.
+    /// Returns the maximum number of chunks in a segment of `len` keys, for any start address.
     ///
-    /// That is when it starts on a multiple of the load alignment: any other start moves keys from the chunks
-    /// to the head edge. The tail edge keeps keys off the chunks in any case.
+    /// An aligned start is the worst case, because any other start moves keys from the chunks to the
+    /// unaligned head. The keys of the unaligned tail are never part of a chunk.
     #[must_use]
     pub const fn worst_case_chunks(self, len: u64) -> u64 {
         let bulk = arith::round_down(len.saturating_mul(self.key_bytes), self.load_align_bytes);
@@ -113,18 +115,18 @@ impl TileGeometry {
     }
 }
 
-/// A budget of dynamic shared memory, cut into stages.
+/// A budget of dynamic shared memory, divided into stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SmemBlockTileLayout {
-    /// What was cut.
+    /// The sizes of the fixed region and of each stage.
     pub geometry: TileGeometry,
-    /// The budget.
+    /// Total dynamic shared memory per block.
     pub budget_bytes: u64,
-    /// Number of stages: 0 where not even one chunk fits, and no launch is possible.
+    /// Number of stages. It is 0 if not even one chunk fits, in which case no launch is possible.
     pub stages: u64,
 }
 
-/// Cuts a per-block budget of dynamic shared memory into stages.
+/// Divides a block's budget of dynamic shared memory into as many stages as fit.
 #[must_use]
 pub const fn smem_block_tile_layout(budget_bytes: u64, geometry: TileGeometry) -> SmemBlockTileLayout {
     let for_stages = budget_bytes.saturating_sub(geometry.worst_case_stages_offset());
@@ -132,7 +134,7 @@ pub const fn smem_block_tile_layout(budget_bytes: u64, geometry: TileGeometry) -
 }
 
 impl SmemBlockTileLayout {
-    /// The same budget with at most `max_stages` stages in use.
+    /// Returns this layout, limited to at most `max_stages` stages.
     #[must_use]
     pub const fn capped(self, max_stages: Option<u32>) -> Self {
         match max_stages {
@@ -141,16 +143,17 @@ impl SmemBlockTileLayout {
         }
     }
 
-    /// Keys that the stages of one block hold.
+    /// Returns the number of keys that the stages of one block hold.
     #[must_use]
     pub const fn block_tile_capacity(self) -> u64 {
         self.stages.saturating_mul(self.geometry.chunk_keys())
     }
 
-    /// The longest segment, in keys, that stays resident in a cluster of `width` blocks wherever it starts.
+    /// Returns the maximum length of a segment that fits in the shared memory of a cluster of `width` blocks,
+    /// for any start address.
     ///
-    /// The stages of the cluster, and one key less than a line, which the tail edge takes; a segment that
-    /// starts inside a line could be longer.
+    /// This is the capacity of all stages, plus the longest possible unaligned tail. A segment with an
+    /// unaligned start could be longer.
     #[must_use]
     pub const fn resident_capacity(self, width: u64) -> u64 {
         let in_stages = self.block_tile_capacity().saturating_mul(arith::max(width, 1));
