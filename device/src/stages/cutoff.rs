@@ -1,23 +1,23 @@
-//! The cutoff: the worst item that is still selected, or kept as a candidate. The stages pass it on, and
-//! compare items with it.
+//! [`Cutoff`], the threshold that the stages pass to each other and compare items with.
 
 use crate::primitives::ordered_key::OrderedKey;
 
-/// The last item of some number of best ones.
+/// An inclusive threshold on items, which are ordered by ordered key and then by tie-break preference. It
+/// describes the worst item that is still selected, or still kept as a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cutoff<W> {
-    /// Its ordered key.
+    /// The largest ordered key that the cutoff admits.
     pub ordered: W,
-    /// Its [preference](crate::primitives::ties) among equal keys. Greater than any if all of these are
-    /// within the cutoff.
+    /// The largest [tie-break preference](crate::primitives::ties) that the cutoff admits among the items
+    /// whose key equals [`ordered`](Self::ordered). `u32::MAX` admits all of these items.
     pub preference: u32,
 }
 
 impl<W: OrderedKey> Cutoff<W> {
-    /// A cutoff that all items are within.
+    /// The cutoff that admits every item.
     pub const ALL: Self = Self { ordered: W::WORST, preference: u32::MAX };
 
-    /// Whether an item is within the cutoff.
+    /// Returns whether the item with this ordered key and preference is at least as good as the cutoff.
     #[inline(always)]
     pub fn admits(self, ordered: W, preference: u32) -> bool {
         ordered < self.ordered || (ordered == self.ordered && preference <= self.preference)

@@ -1,5 +1,5 @@
-//! The filter: each block reads its keys once, and copies those within a cutoff to its candidate buffer.
-//! Later passes read only the candidates.
+//! The filter stage: each block reads its keys once, and copies those that pass a cutoff to its candidate
+//! buffer. Later stages read only these candidates.
 
 use super::cutoff::Cutoff;
 use crate::arch::shared::Shared;
@@ -9,17 +9,20 @@ use crate::primitives::ordered_key::{Key, KeyLimit, OrderedKey};
 use crate::primitives::ties::TiePreference;
 use crate::source::{GlobalKeys, LoadedVector, batch_mask};
 
-/// Copies the items of this block within the cutoff to the first places of `candidates`, up to `capacity`.
-/// Returns their number in every thread; it also counts items beyond that.
+/// Copies the items of this block that pass `cutoff` to the start of `candidates`, but no more than
+/// `capacity` of them. Returns, in every thread, the number of items that pass, which can exceed `capacity`.
 ///
-/// Thread `t` has written candidates `t`, `t + THREADS`, …: a barrier must follow before others read them.
+/// Thread `t` writes candidates `t`, `t + THREADS`, … last. It may read these immediately, but other threads
+/// may read them only after a barrier.
 ///
-/// Ties with the cutoff are kept or dropped a whole vector at a time, by the preference of the best item of
-/// each. So a few items more may be kept; none is left out that is better than one that is kept.
+/// Keys that equal the cutoff's key are kept or dropped a whole vector at a time, depending on the vector's
+/// most preferred index. The filter can therefore keep a few items that the cutoff does not admit, but it
+/// never drops an item that is better than one that it keeps.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together; nobody else uses the candidates and `count`, a word.
+/// All threads of the block must call this function together. Nothing else may use `candidates`, or the
+/// single word of `counter`, during the call.
 #[inline(always)]
 pub unsafe fn filter<K: Key, const THREADS: u32>(
     keys: &GlobalKeys<'_, K, THREADS>,
@@ -27,72 +30,78 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
     preference: TiePreference,
     candidates: SharedItems<K::Ordered, u32>,
     capacity: u32,
-    count: Shared<u32>,
+    counter: Shared<u32>,
 ) -> u32 {
     begin_stage!("filter");
     if thread::index() == 0 {
-        count.store(0, 0);
+        counter.store(0, 0);
     }
     block::sync();
-    // First only the indices, so that no thread waits for keys that it loads one after another.
-    let keep = |at: u32, index: u32| {
-        if at < capacity {
-            candidates.set(at, K::Ordered::BEST, index);
+    // Only the indices are stored at first, and `load_candidate_keys` adds the keys at the end. Loading each
+    // key here would make a thread wait for one load after another.
+    let store_index = |slot: u32, index: u32| {
+        if slot < capacity {
+            candidates.set(slot, K::Ordered::BEST, index);
         }
     };
     let order = keys.key_order;
-    let within = order.key_limit(order.total_order_limit(cutoff.ordered));
-    // For vectors whose ties are not kept.
-    let (better, are_there_better) =
+    let inclusive_limit = order.key_limit(order.total_order_limit(cutoff.ordered));
+    // The strict limit excludes the cutoff's own key. It applies to the vectors whose ties are dropped.
+    let (strict_limit, better_keys_exist) =
         (order.key_limit(order.total_order_limit_below(cutoff.ordered)), cutoff.ordered != K::Ordered::BEST);
     let splits_ties = cutoff.preference < preference.max_value();
-    let (first, ties) =
+    let (first_tie_vector, tie_vector_count) =
         preference.vectors_within(cutoff.preference, keys.first_key_index(0), const { K::PER_VEC16 as u32 });
     keys.for_each_batch(|batch| {
         let (keeps_ties, limit) = (
-            |number: u32| !splits_ties || number.wrapping_sub(first) < ties,
-            |keeps_ties| if keeps_ties { within } else { better },
+            |vector_index: u32| {
+                !splits_ties || vector_index.wrapping_sub(first_tie_vector) < tie_vector_count
+            },
+            |keeps_ties| if keeps_ties { inclusive_limit } else { strict_limit },
         );
-        let of_ties = |mark: &dyn Fn(Vec16, KeyLimit<K>) -> u32| {
+        let mask_with_ties = |compare: &dyn Fn(Vec16, KeyLimit<K>) -> u32| {
             keys.batch_mask(batch, |LoadedVector { vector, vector_index }| {
-                let marks = mark(*vector, limit(keeps_ties(*vector_index)));
-                if keeps_ties(*vector_index) || are_there_better { marks } else { 0 }
+                let vector_mask = compare(*vector, limit(keeps_ties(*vector_index)));
+                if keeps_ties(*vector_index) || better_keys_exist { vector_mask } else { 0 }
             })
         };
-        let mut marked = if splits_ties {
-            of_ties(&batch_mask::within_limit)
+        let mut mask = if splits_ties {
+            mask_with_ties(&batch_mask::within_limit)
         } else {
-            keys.batch_mask(batch, |loaded| batch_mask::within_limit(loaded.vector, within))
+            keys.batch_mask(batch, |loaded| batch_mask::within_limit(loaded.vector, inclusive_limit))
         };
         if order.has_nan_shift() {
-            let wrong = of_ties(&|vector, limit| {
-                let (moved, are_others) = order.nan_shift_correction(limit);
-                batch_mask::within_limit(vector, moved)
-                    ^ if are_others { const { batch_mask::full_vector_mask::<K>() } } else { 0 }
+            // The limits misjudge some keys if the order has been rotated to put all NaNs at one end. Find
+            // those keys, and flip their bits in the mask.
+            let misjudged = mask_with_ties(&|vector, limit| {
+                let (correction_limit, is_inverted) = order.nan_shift_correction(limit);
+                batch_mask::within_limit(vector, correction_limit)
+                    ^ if is_inverted { const { batch_mask::full_vector_mask::<K>() } } else { 0 }
             });
-            marked = [marked[0] ^ wrong[0], marked[1] ^ wrong[1]];
+            mask = [mask[0] ^ misjudged[0], mask[1] ^ misjudged[1]];
         }
-        let marks = batch_mask::count::<K>(marked);
-        if marks > 0 {
-            let mut at = count.fetch_add(0, marks);
-            keys.for_each_flagged(batch, marked, |index| {
-                keep(at, index);
-                at += 1;
+        let passed_count = batch_mask::count::<K>(mask);
+        if passed_count > 0 {
+            let mut slot = counter.fetch_add(0, passed_count);
+            keys.for_each_flagged(batch, mask, |index| {
+                store_index(slot, index);
+                slot += 1;
             });
         }
     });
     keys.for_each_edge_key(|ordered, index| {
         if cutoff.admits(ordered, preference.for_index(index)) {
-            keep(count.fetch_add(0, 1), index);
+            store_index(counter.fetch_add(0, 1), index);
         }
     });
     block::sync();
-    let count = count.load(0);
+    let count = counter.load(0);
     load_candidate_keys(keys, candidates, count.min(capacity));
     count
 }
 
-/// Completes this thread's part of the first `count` candidates, which have indices only.
+/// Loads the ordered keys of the first `count` candidates, which so far have only their indices. Thread `t`
+/// handles candidates `t`, `t + THREADS`, ….
 #[inline(always)]
 pub fn load_candidate_keys<K: Key, const THREADS: u32>(
     keys: &GlobalKeys<'_, K, THREADS>,
@@ -101,14 +110,15 @@ pub fn load_candidate_keys<K: Key, const THREADS: u32>(
 ) {
     let mut next = thread::index();
     while next < count {
-        // Beyond the end the first key is loaded again: without a branch all loads are in flight together.
-        let mut held = [(K::Ordered::BEST, 0); 4];
-        for (nth, item) in held.iter_mut().enumerate() {
-            let at = next + nth as u32 * THREADS;
-            let index = candidates.index(if at < count { at } else { next });
+        // For a slot past the end, the key of slot `next` is loaded again. That avoids a branch, so all four
+        // loads are in flight together.
+        let mut loaded = [(K::Ordered::BEST, 0); 4];
+        for (i, item) in loaded.iter_mut().enumerate() {
+            let slot = next + i as u32 * THREADS;
+            let index = candidates.index(if slot < count { slot } else { next });
             *item = (keys.load_ordered(index), index);
         }
-        for (ordered, index) in &held {
+        for (ordered, index) in &loaded {
             if next < count {
                 candidates.set(next, *ordered, *index);
             }

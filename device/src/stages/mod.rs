@@ -1,18 +1,21 @@
-//! The steps that [gather](crate::select::gather) is made of, for any [source](crate::source) of keys, and
-//! where it pays for any [group](crate::group).
+//! The steps that make up the [gather](crate::select::gather) algorithm. They accept any
+//! [source](crate::source) of keys, and some of them also run on any [group](crate::group) of blocks, so
+//! other kernels use them too.
 //!
-//! | stage | does |
+//! | stage | what it does |
 //! | --- | --- |
-//! | [`bound`] | finds a key that is a little worse than the k-th, by a sample |
-//! | [`filter`] | reads all keys once and keeps those within the bound |
-//! | [`select`] | selects and sorts the candidates of one block in a single pass; if it declines, the next three follow |
-//! | [`refine`] | finds the k-th item exactly, by histograms |
+//! | [`bound`] | estimates, from a sample of the keys, a bound that is slightly worse than the k-th key |
+//! | [`filter`] | reads all keys once and keeps those that pass the bound, which are the *candidates* |
+//! | [`select`] | selects and sorts one block's candidates in a single pass. If it cannot, the next three stages do the work |
+//! | [`refine`] | finds the k-th item exactly, with radix passes |
 //! | [`scatter`] | gives each selected item its output offset |
 //! | [`sort`] | sorts the selected items |
 //!
-//! They pass their results on as a [`cutoff`]: the worst item that is still selected, or kept as a candidate.
+//! The stages pass their results to each other as a [`cutoff`], which is the worst item that is still
+//! selected, or still kept as a candidate.
 //!
-//! [`warp`](crate::select::warp) and [`block`](crate::select::block) share their last stage, `candidates`.
+//! The module `candidates` is not part of gather. It is the last stage of both the
+//! [`warp`](crate::select::warp) and the [`block`](crate::select::block) algorithm.
 
 pub mod bound;
 pub(crate) mod candidates;

@@ -1,8 +1,9 @@
-//! Finds the k-th item exactly, by radix passes: histograms over an interval that gets narrower.
+//! The refine stage, which finds the k-th item exactly with radix passes.
 //!
-//! A pass divides the interval into buckets, counts the items in each, and goes on with the bucket that holds
-//! the k-th. When the interval is down to a single key and not all items with that key are selected, the
-//! passes go on over their [preferences](TiePreference), that is, their indices.
+//! Each pass divides an interval of keys into buckets, counts the items in each bucket, and narrows the
+//! interval to the bucket that holds the k-th item. If the interval shrinks to a single key and only some of
+//! the items with that key are selected, further passes search among the [preferences](TiePreference) of
+//! those items, which are derived from their indices.
 
 use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
@@ -12,36 +13,39 @@ use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::ties::TiePreference;
 use crate::source::ItemSource;
 
-/// Which item is searched for, and where.
+/// The input of [`refine`]: the rank of the item to find, and the range of ordered keys to search.
 #[derive(Clone, Copy, Debug)]
 pub struct KthSearch<W> {
-    /// Its rank, from 1 on.
+    /// The rank of the item to find. The best item has rank 1.
     pub k: u32,
-    /// No item is better than this, unless the search [`may_have_better`](Self::may_have_better) ones. To find such a
-    /// better item costs another pass.
+    /// The smallest ordered key of the range. No item may be better, unless
+    /// [`may_have_better`](Self::may_have_better) is set.
     pub min_key: W,
-    /// No ordered key of an item that counts is greater.
+    /// The largest ordered key of the range. Worse items are ignored.
     pub max_key: W,
-    /// The cutoff may admit up to this many items more than `k`, which can save passes.
+    /// The number of items beyond `k` that the resulting cutoff may admit. Some slack can save passes.
     pub slack: u32,
-    /// Whether there may be items that are better than [`least`](Self::least).
+    /// Whether items may be better than [`min_key`](Self::min_key). If the k-th item is one of them, the
+    /// search takes an extra pass.
     pub may_have_better: bool,
 }
 
 impl<W: OrderedKey> KthSearch<W> {
-    /// The search for exactly the item of rank `k`, if nothing is known of the keys.
+    /// Returns a search for exactly the item of rank `k`, over all possible keys.
     #[inline(always)]
     pub fn over_full_range<K: Key<Ordered = W>>(k: u32) -> Self {
         Self { k, min_key: W::BEST, max_key: K::ONES.zero_extended(), slack: 0, may_have_better: false }
     }
 }
 
-/// Finds the cutoff that admits the `k` best items of the group, or up to [`KthSearch::slack`] more.
+/// Returns the cutoff that admits the `search.k` best items of the group, and at most [`KthSearch::slack`]
+/// further items.
 ///
 /// # Safety
 ///
-/// All threads of the group call it together with the same search; a barrier of the block has followed the
-/// last write to the source. The group has at least `k` items up to [`KthSearch::greatest`].
+/// All threads of the group must call this function together, with the same `search`. A block barrier must
+/// have followed the last write to `source`, unless each thread reads only the items that it wrote itself.
+/// The group must have at least `search.k` items whose ordered key is at most [`KthSearch::max_key`].
 #[inline(always)]
 pub unsafe fn refine<G, S, W>(
     group: &mut G,
@@ -57,62 +61,70 @@ where
     begin_stage!("refine");
     let KthSearch { k, min_key, max_key, slack, may_have_better } = search;
     let mut interval = KeyInterval { min: min_key, max: max_key, k };
-    // In the first pass, bucket 0 takes what is better than the interval.
-    let mut is_open = may_have_better;
-    // The key that the interval is down to; the interval is then one of preferences.
-    let mut tied: Option<W> = None;
+    // If items may be better than the interval, the first pass reserves bucket 0 for them.
+    let mut has_better_bucket = may_have_better;
+    // Set once the interval has shrunk to a single key. From then on, `interval` is a range of preferences.
+    let mut tied_key: Option<W> = None;
     loop {
-        if !is_open && tied.is_none() && interval.min == interval.max {
-            tied = Some(interval.min);
+        if !has_better_bucket && tied_key.is_none() && interval.min == interval.max {
+            tied_key = Some(interval.min);
             let max = W::from_shifted(preference.max_value(), 0);
             interval = KeyInterval { min: W::BEST, max, ..interval };
         }
-        // SAFETY: what the loop depends on is the same in the whole group.
+        // SAFETY: the loop's conditions are uniform across the group, so all threads get here together.
         unsafe { group.clear_histogram() };
         let span = interval.max.wrapping_sub(interval.min);
         let mut shift = interval.bucket_shift(group.bucket_count());
-        if is_open && span.shr(shift).low_u32().wrapping_add(1) == group.bucket_count() {
+        if has_better_bucket && span.shr(shift).low_u32().wrapping_add(1) == group.bucket_count() {
             shift += 1;
         }
-        let count = |value: W| {
+        let count_value = |value: W| {
             let offset = value.wrapping_sub(interval.min);
             if offset <= span {
-                group.count_in_bucket(offset.shr(shift).low_u32().wrapping_add(u32::from(is_open)));
-            } else if is_open && value < interval.min {
+                group.count_in_bucket(offset.shr(shift).low_u32().wrapping_add(u32::from(has_better_bucket)));
+            } else if has_better_bucket && value < interval.min {
                 group.count_in_bucket(0);
             }
         };
-        match tied {
-            None => source.for_each(|ordered, _| count(ordered)),
+        match tied_key {
+            None => source.for_each(|ordered, _| count_value(ordered)),
             Some(key) => source.for_each(|ordered, index| {
                 if ordered == key {
-                    count(W::from_shifted(preference.for_index(index), 0));
+                    count_value(W::from_shifted(preference.for_index(index), 0));
                 }
             }),
         }
         let bucket = group.find_bucket(interval.k);
-        let left = interval.k.wrapping_sub(bucket.count_before);
-        interval = if is_open && bucket.index == 0 {
-            KeyInterval { min: W::BEST, max: interval.min.wrapping_sub(W::from_shifted(1, 0)), k: left }
+        let k_in_bucket = interval.k.wrapping_sub(bucket.count_before);
+        interval = if has_better_bucket && bucket.index == 0 {
+            KeyInterval {
+                min: W::BEST,
+                max: interval.min.wrapping_sub(W::from_shifted(1, 0)),
+                k: k_in_bucket,
+            }
         } else {
-            interval.narrow_to_bucket(bucket.index.wrapping_sub(u32::from(is_open)), shift, left)
+            interval.narrow_to_bucket(
+                bucket.index.wrapping_sub(u32::from(has_better_bucket)),
+                shift,
+                k_in_bucket,
+            )
         };
-        is_open = false;
-        let is_single = interval.min == interval.max;
-        if bucket.count <= left.saturating_add(slack) || (is_single && tied.is_some()) {
-            return match tied {
+        has_better_bucket = false;
+        let is_single_value = interval.min == interval.max;
+        if bucket.count <= k_in_bucket.saturating_add(slack) || (is_single_value && tied_key.is_some()) {
+            return match tied_key {
                 Some(ordered) => Cutoff { ordered, preference: interval.max.low_u32() },
                 None => Cutoff { ordered: interval.max, preference: u32::MAX },
             };
         }
-        // The last bucket often holds a plateau, such as −∞, and nothing else. To see that saves the passes
-        // that would narrow it.
+        // The last bucket often holds only a plateau at `max_key`, such as many keys of −∞. Detecting that
+        // case saves the passes that would narrow the bucket down to that key.
         let is_plateau = || {
             let mut is_plateau = true;
             source.for_each(|ordered, _| is_plateau &= !(interval.min..max_key).contains(&ordered));
             is_plateau
         };
-        if tied.is_none() && interval.max == max_key && group.is_known_true_for_all(is_plateau) {
+        if tied_key.is_none() && interval.max == max_key && group.is_known_true_for_all(is_plateau) {
             interval.min = max_key;
         }
     }

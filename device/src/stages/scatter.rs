@@ -1,6 +1,6 @@
-//! The scatter: gives each selected item an output offset, by a prefix sum over the block and one reservation
-//! for all items of the block ([`Group::reserve`]). The caller writes the items: to the output row, or to a
-//! sort buffer.
+//! The scatter stage, which gives each selected item an output offset. It uses a prefix sum within the block,
+//! and a single [`Group::reserve`] for all items of the block. The caller decides whether the items go to the
+//! output row or to a sort buffer.
 
 use super::cutoff::Cutoff;
 use crate::arch::begin_stage;
@@ -11,15 +11,16 @@ use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::ties::TiePreference;
 use crate::source::ItemSource;
 
-/// Calls `store` with the offset, the ordered key and the index of each item within the cutoff. The offsets
-/// of all items of the group are consecutive from 0 on, and are assigned in no particular order. Returns the
-/// offset behind those of this block.
+/// Calls `store(offset, ordered, index)` for each item that `cutoff` admits. The items of the whole group get
+/// consecutive offsets starting at 0, in no particular order. Returns the end of this block's range of
+/// offsets.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the group's blocks call it together, at most once between two barriers of the
-/// group. `scratch` holds [`block_scan_scratch_words`](crate::primitives::block_scan_scratch_words) words that nobody
-/// else uses until the next barrier of the block.
+/// All `THREADS` threads of every block of the group must call this function together, and at most once
+/// between two barriers of the group. `scratch` must hold
+/// [`block_scan_scratch_words`](crate::primitives::block_scan_scratch_words) words, which nothing else may
+/// use until the next block barrier.
 #[inline(always)]
 pub unsafe fn scatter<G, S, W, const THREADS: u32>(
     group: &mut G,
@@ -35,17 +36,19 @@ where
     W: OrderedKey,
 {
     begin_stage!("scatter");
-    let mut own = 0;
-    source.for_each(|ordered, index| own += u32::from(cutoff.admits(ordered, preference.for_index(index))));
-    let (before, total) = block_exclusive_sum::<THREADS>(scratch, own);
-    let first = group.reserve(total);
-    let mut place = first.wrapping_add(before);
+    let mut thread_total = 0;
+    source.for_each(|ordered, index| {
+        thread_total += u32::from(cutoff.admits(ordered, preference.for_index(index)))
+    });
+    let (thread_start, block_total) = block_exclusive_sum::<THREADS>(scratch, thread_total);
+    let block_start = group.reserve(block_total);
+    let mut offset = block_start.wrapping_add(thread_start);
     source.for_each_matching(
         |ordered, index| cutoff.admits(ordered, preference.for_index(index)),
         |ordered, index| {
-            store(place, ordered, index);
-            place = place.wrapping_add(1);
+            store(offset, ordered, index);
+            offset = offset.wrapping_add(1);
         },
     );
-    first.wrapping_add(total)
+    block_start.wrapping_add(block_total)
 }

@@ -1,5 +1,5 @@
-//! The sort, for sorted output: one block sorts the selected items of a segment in shared memory, up to a few
-//! for each of its threads, and writes them to the output row.
+//! The sort stage, for calls with sorted output. One block sorts the selected items of a segment in shared
+//! memory, and writes them to the output row. It can sort a few items per thread.
 
 use crate::arch::{begin_stage, thread};
 use crate::primitives::bucket_sort::{BitonicFallback, BucketSortScratch, FallbackSort, bucket_sort};
@@ -9,15 +9,15 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy};
 
-/// Items of a thread in the kernels of the grid backend.
+/// The maximum number of items that each thread sorts in the gather and serving kernels.
 pub const SORT_ITEMS_PER_THREAD: usize = 4;
 
-/// A buffer for up to `THREADS × ITEMS` items, and what sorting them takes.
+/// Shared memory for up to `THREADS × ITEMS` items, together with the scratch memory for sorting them.
 #[derive(Clone, Copy, Debug)]
 pub struct SortBuffer<W, const THREADS: u32, const ITEMS: usize> {
-    /// Where its memory starts, in bytes.
+    /// The byte offset of the buffer in shared memory.
     start: u32,
-    /// The items.
+    /// The items to be sorted.
     pub items: SharedItems<W, u32>,
     /// The number of items that fit.
     pub capacity: u32,
@@ -26,11 +26,13 @@ pub struct SortBuffer<W, const THREADS: u32, const ITEMS: usize> {
 impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREADS, ITEMS> {
     const POLICY: BucketSortPolicy = BucketSortPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
 
-    /// A buffer for `capacity` items, `start` bytes into shared memory, a multiple of 16.
+    /// Returns a buffer for `capacity` items, or for `THREADS × ITEMS` if that is less. It begins at byte
+    /// offset `start` of shared memory, which must be a multiple of 16.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes of [`BucketSortLayout`], which nobody else uses.
+    /// The launch must provide the bytes of a [`BucketSortLayout`] for that capacity at `start`, and nothing
+    /// else may use them.
     #[inline(always)]
     pub unsafe fn carve(start: u32, capacity: u32) -> Self {
         let capacity = capacity.min(const { Self::POLICY.capacity() });
@@ -39,31 +41,33 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         Self { start, items, capacity }
     }
 
-    /// Stores a selected item at its place. If the capacity is 0, since the output is not sorted, it writes
-    /// the item to the output row instead. Any thread, one for each place.
+    /// Stores a selected item in slot `offset` of the buffer. A capacity of 0 means that the output is not
+    /// sorted, and the item is then written directly to that offset of the output row. Any thread may call
+    /// this function, but only one for each offset.
     #[inline(always)]
     pub fn set_or_write<K: Key<Ordered = W>>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
-        place: u32,
+        offset: u32,
         ordered: W,
         index: u32,
     ) {
-        // More items than selected come only if keys have changed while the kernel ran.
-        if place < self.capacity {
-            self.items.set(place, ordered, index);
-        } else if self.capacity == 0 && place < segment.selected_count() {
-            segment.write_ordered(place, index, ordered, key_order);
+        // The offset can be out of range only if the keys have changed while the kernel ran.
+        if offset < self.capacity {
+            self.items.set(offset, ordered, index);
+        } else if self.capacity == 0 && offset < segment.selected_count() {
+            segment.write_ordered(offset, index, ordered, key_order);
         }
     }
 
-    /// Sorts the first `count` items, at most as many as there is capacity for, and writes them to the
-    /// segment's output row.
+    /// Sorts the first `count` items of the buffer, and writes them to the segment's output row. `count` must
+    /// not exceed the capacity.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier has followed the last write to the items.
+    /// All threads of the block must call this function together, after a barrier that follows the last write
+    /// to the items.
     #[inline(always)]
     pub unsafe fn write_sorted<K: Key<Ordered = W>>(
         &self,
@@ -75,66 +79,67 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
             segment,
             key_order,
             count,
-            |at| self.items.index(at),
-            |at, _| self.items.ordered(at),
+            |slot| self.items.index(slot),
+            |slot, _| self.items.ordered(slot),
         );
     }
 
-    /// [`write_sorted`](Self::write_sorted) of items that are not in the buffer: item `at` has the index
-    /// `index(at)` and the ordered key `ordered(at, index)`.
+    /// Like [`write_sorted`](Self::write_sorted), but reads the items through closures instead of from the
+    /// buffer. Item `slot` has the index `index_at(slot)` and the ordered key `ordered_at(slot, index)`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; a barrier has followed the last write to what the closures
-    /// read.
+    /// All threads of the block must call this function together, after a barrier that follows the last write
+    /// to the memory that the closures read.
     #[inline(always)]
     pub unsafe fn write_sorted_from<K: Key<Ordered = W>>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
         count: u32,
-        index: impl Fn(u32) -> u32,
-        ordered: impl Fn(u32, u32) -> W,
+        index_at: impl Fn(u32) -> u32,
+        ordered_at: impl Fn(u32, u32) -> W,
     ) {
         let write = |offset, ordered, index| segment.write_ordered(offset, index, ordered, key_order);
-        self.sort(count, segment.len().wrapping_sub(1), index, ordered, BitonicFallback, write);
+        self.sort(count, segment.len().wrapping_sub(1), index_at, ordered_at, BitonicFallback, write);
     }
 
-    /// Sorts `count` items, which `index` and `ordered` give as above, and calls `each` with the place, the
-    /// ordered key and the index of this thread's. The `fallback` sorts keys that buckets do not spread.
+    /// Sorts `count` items, and calls `visit(rank, ordered, index)` for each item that this thread is
+    /// responsible for. Item `slot` of the input has the index `index_at(slot)` and the ordered key
+    /// `ordered_at(slot, index)`. `fallback` sorts the items if too many of them fall into one bucket.
     ///
-    /// If keys have changed while the kernel ran, an index is whatever the memory held. So it is cut to
-    /// `last`, that of the segment's last key.
+    /// Every index is clamped to `max_index`, the index of the segment's last key. If the keys have changed
+    /// while the kernel ran, a slot may never have been written, and its index is then arbitrary.
     ///
     /// # Safety
     ///
-    /// As for [`write_sorted_from`](Self::write_sorted_from).
+    /// The conditions of [`write_sorted_from`](Self::write_sorted_from) apply.
     #[inline(always)]
     pub unsafe fn sort(
         &self,
         count: u32,
-        last: u32,
-        index: impl Fn(u32) -> u32,
-        ordered: impl Fn(u32, u32) -> W,
+        max_index: u32,
+        index_at: impl Fn(u32) -> u32,
+        ordered_at: impl Fn(u32, u32) -> W,
         fallback: impl FallbackSort<W, u32>,
-        each: impl Fn(u32, W, u32),
+        visit: impl Fn(u32, W, u32),
     ) {
         begin_stage!("order");
         let memory = BucketSortLayout::new(Self::POLICY, W::BYTES, self.capacity);
         let scratch = BucketSortScratch::carve(Self::POLICY, &memory, self.start, count);
-        let index = |at| index(at).min(last);
+        let index_at = |slot| index_at(slot).min(max_index);
         let sorted = bucket_sort::<W, u32, THREADS, ITEMS, _>(
             self.items,
             scratch,
             count,
-            last.bit_length(),
-            index,
-            ordered,
+            max_index.bit_length(),
+            index_at,
+            ordered_at,
             fallback,
         );
-        for own in strided(thread::index(), count, THREADS) {
-            let (offset, ordered, index) = sorted.ranked_item(own);
-            each(offset, ordered, index);
+        for slot in strided(thread::index(), count, THREADS) {
+            let (offset, ordered, index) = sorted.ranked_item(slot);
+            visit(offset, ordered, index);
         }
     }
 }

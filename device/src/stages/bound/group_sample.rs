@@ -1,6 +1,9 @@
-//! The sample of a group of many blocks: each samples other keys, and gives the best key of each warp, its
-//! *delegate*, to all blocks. The bound is tighter than that of a [sample](super::sample) that one block can
-//! take, so that fewer candidates are left. It costs a barrier of the group.
+//! Estimates a bound from a sample that many blocks take together.
+//!
+//! Each block samples different keys, and publishes the best sampled key of each of its warps, which is that
+//! warp's *delegate*. Every block then derives the bound from the delegates of all blocks. This costs a
+//! barrier of the group, but the bound is tighter than the bound from [one block's sample](super::sample), so
+//! fewer candidates pass it.
 
 use super::sample::{SampleEstimate, SampleLayout, bound_from_sample};
 use crate::arch::thread::{self, WARP_SIZE};
@@ -14,37 +17,39 @@ use crate::primitives::warps_per_block;
 use crate::source::{CandidateSource, GlobalKeys};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
-/// The binary logarithm of the number of neighbouring vectors that are sampled: 128 bytes, a line of the
-/// cache.
+/// Base-2 logarithm of the number of adjacent vectors in each sampled run. Eight vectors are 128 bytes, which
+/// is one cache line.
 const LOG2_RUN_VECTORS: u32 = 3;
 
-/// How a group takes its sample: a vector for each thread.
+/// The plan for a sample that all blocks of a group take together. Each thread samples at most one vector.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupSample {
     layout: SampleLayout,
     group_size: u32,
-    /// The rank of the delegate that bounds the item searched for.
+    /// The rank of the delegate that becomes the bound.
     bound_rank: u32,
-    /// All delegates.
+    /// The number of delegates of the whole group: one per warp.
     delegate_count: u32,
 }
 
 impl GroupSample {
-    /// The sample by which `members` blocks bound the item of rank `k` of `len` keys. `None` if they are too
-    /// few to gain by it, if the delegates do not fit `room`, or if so many keys of the sample are wanted
-    /// that a warp often has several.
+    /// Plans the sample with which `group_size` blocks estimate a bound on the `k`-th best of `len` keys.
+    ///
+    /// Returns `None` if the group is too small to benefit, if the segment has no whole vector, or if there
+    /// are more than `capacity` delegates. It also returns `None` if the bound's rank is so high that a warp
+    /// would often hold several keys that pass the bound, because a warp contributes only one.
     #[inline(always)]
     pub fn new<K: Key, const THREADS: u32>(
         keys: &GlobalKeys<'_, K, THREADS>,
         k: u32,
         len: u32,
         group_size: u32,
-        room: u32,
+        capacity: u32,
     ) -> Option<Self> {
         let delegate_count = group_size.wrapping_mul(const { warps_per_block(THREADS) });
         if group_size < GridPolicy::MIN_BLOCKS_FOR_GROUP_SAMPLE
             || keys.vector_count() == 0
-            || delegate_count > room
+            || delegate_count > capacity
         {
             return None;
         }
@@ -59,58 +64,64 @@ impl GroupSample {
         })
     }
 
-    /// Writes the delegates of block `rank` to the group's records, which are there for all after the next
-    /// barrier of the group.
+    /// Samples this block's vectors, and writes its delegates to `records`. `rank` is the block's rank in its
+    /// group. The other blocks can read the delegates after the next barrier of the group.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. There is room for the delegates of all blocks.
+    /// All threads of the block must call this function together. `records` must have space for the delegates
+    /// of all blocks.
     #[inline(always)]
     pub unsafe fn publish_delegates<K: Key, const THREADS: u32>(
         self,
         keys: &GlobalKeys<'_, K, THREADS>,
         rank: u32,
         preference: TiePreference,
-        to: GlobalRecords<K::Ordered>,
+        records: GlobalRecords<K::Ordered>,
     ) {
         begin_stage!("sample");
-        // Neighbouring parts go to different blocks, so that no warp has several of the best keys where these
-        // lie side by side.
-        let neighbour = thread::index() & const { (1 << LOG2_RUN_VECTORS) - 1 };
+        // Adjacent parts of the segment go to different blocks. If the best keys are stored next to each
+        // other, they are then still spread over many warps.
+        let offset_in_run = thread::index() & const { (1 << LOG2_RUN_VECTORS) - 1 };
         let part =
             thread::index().wrapping_shr(LOG2_RUN_VECTORS).wrapping_mul(self.group_size).wrapping_add(rank);
-        let nth = part.wrapping_shl(LOG2_RUN_VECTORS).wrapping_add(neighbour);
-        let number = self.layout.vector_index(nth & self.layout.count().wrapping_sub(1));
-        let [vector] = keys.load_vectors([number]);
-        let is_sampled = nth < self.layout.count();
-        let own = if is_sampled { keys.key_order.best_in_vector(vector) } else { K::Ordered::WORST };
-        let best = own.warp_min();
-        let lanes = warp::ballot(warp::FULL_MASK, own == best && is_sampled);
-        // The preferred one of equal keys, or a bound among ties would admit far too many. Lane 0 writes for
-        // a warp beyond the sample.
-        let lane =
-            if preference.is_reversed() { (lanes | 1).ilog2() } else { lanes.trailing_zeros() % WARP_SIZE };
-        if thread::lane() == lane {
-            // With the index of the vector's first key, as in a block's sample.
-            to.set(
+        let sample_index = part.wrapping_shl(LOG2_RUN_VECTORS).wrapping_add(offset_in_run);
+        let vector_index = self.layout.vector_index(sample_index & self.layout.count().wrapping_sub(1));
+        let [vector] = keys.load_vectors([vector_index]);
+        let is_sampled = sample_index < self.layout.count();
+        let lane_best = if is_sampled { keys.key_order.best_in_vector(vector) } else { K::Ordered::WORST };
+        let warp_best = lane_best.warp_min();
+        let best_lanes = warp::ballot(warp::FULL_MASK, lane_best == warp_best && is_sampled);
+        // If several lanes hold the best key, take the lane with the preferred index. Otherwise a bound that
+        // falls among ties would admit far too many of them. In a warp that has sampled nothing, no bit is
+        // set, and lane 0 writes the record.
+        let writer_lane = if preference.is_reversed() {
+            (best_lanes | 1).ilog2()
+        } else {
+            best_lanes.trailing_zeros() % WARP_SIZE
+        };
+        if thread::lane() == writer_lane {
+            // As in a single block's sample, the delegate gets the index of the first key of its vector.
+            records.set(
                 rank * const { warps_per_block(THREADS) } + thread::warp_index(),
-                best,
-                keys.first_key_index(number),
+                warp_best,
+                keys.first_key_index(vector_index),
             );
         }
     }
 
-    /// Bounds the item by the delegates of all blocks.
+    /// Copies the delegates of all blocks from `records` to `buffer`, and derives the bound from them.
     ///
     /// # Safety
     ///
-    /// As for [`sample`](super::sample::sample), after the barrier of the group. The buffer has room for all
-    /// delegates.
+    /// All threads of the block must call this function together, after a barrier of the group that follows
+    /// [`publish_delegates`](Self::publish_delegates). Nothing else may use the shared memory of `block` or
+    /// `buffer`, and `buffer` must have space for all delegates.
     #[inline(always)]
     pub unsafe fn find_bound<W, const THREADS: u32, const BUCKETS: u32>(
         self,
         block: &mut BlockGroup<THREADS, BUCKETS>,
-        from: GlobalRecords<W>,
+        records: GlobalRecords<W>,
         buffer: SharedItems<W, u32>,
         preference: TiePreference,
     ) -> SampleEstimate<W>
@@ -118,9 +129,9 @@ impl GroupSample {
         W: OrderedKey,
     {
         begin_stage!("bound");
-        let (least, greatest) = from.copy_to(buffer, self.delegate_count, THREADS);
+        let (thread_min, thread_max) = records.copy_to(buffer, self.delegate_count, THREADS);
         let delegates = CandidateSource::<_, THREADS> { items: buffer, count: self.delegate_count };
-        // SAFETY: each thread reads the delegates that it has copied.
-        unsafe { bound_from_sample(block, &delegates, least, greatest, self.bound_rank, preference) }
+        // SAFETY: no barrier is needed, because each thread reads only the delegates that it has copied.
+        unsafe { bound_from_sample(block, &delegates, thread_min, thread_max, self.bound_rank, preference) }
     }
 }

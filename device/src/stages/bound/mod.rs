@@ -1,5 +1,6 @@
-//! Ways to bound the k-th key, so that few candidates are left: by a block's [`sample`], or by a larger one
-//! that many blocks take together ([`group_sample`]).
+//! The bound stage, which estimates a threshold that the k best keys pass and few other keys do. The estimate
+//! comes either from one block's [`sample`] of the keys, or from a larger [`group_sample`] that many blocks
+//! take together.
 
 pub mod group_sample;
 pub mod sample;

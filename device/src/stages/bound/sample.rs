@@ -1,13 +1,16 @@
-//! The sample: estimates a key slightly worse than the k-th from a small part of the keys, so that the filter
-//! can drop most of the others.
+//! Estimates a bound that is slightly worse than the k-th key from a small sample of the keys, so that the
+//! filter can drop most other keys.
 //!
-//! A sample of a fraction f of the keys holds about k·f of the k best, and its key of a slightly greater rank
-//! is the bound ([`sample_rank`]). With that rank, fewer than k keys are within the bound in about one
-//! segment in a million. The caller notices, since it counts the keys within the bound. All blocks of a group
-//! take the same sample, which saves a barrier; if they are many, a [sample of the
-//! group](super::group_sample) gains more. The sample is stratified: each of many equal parts of the segment
-//! gives a run of up to 32 neighbouring keys at a random place, so that neither sorted nor periodic
-//! input distorts the estimate. The sampled keys stay in registers.
+//! A sample that contains a fraction f of the keys holds about k·f of the k best. The bound is the sampled
+//! key of a slightly higher rank, which [`sample_rank`] computes. In about one segment in a million, fewer
+//! than k keys pass this bound. The caller detects that case, because it counts the keys that pass.
+//!
+//! The sample is stratified, so that neither sorted nor periodic input distorts the estimate. The segment is
+//! divided into many equal *parts*, and each part contributes one *run* of up to 32 adjacent keys, which
+//! starts at a pseudorandom position. The sampled keys stay in registers.
+//!
+//! All blocks of a group take the same sample, so they agree on the bound without a barrier. For a group of
+//! many blocks, a [joint sample](super::group_sample) is worth its barrier.
 
 use crate::arch::{begin_stage, opaque, thread, warp};
 use crate::group::BlockGroup;
@@ -19,97 +22,104 @@ use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{KthSearch, refine};
 use cluster_topk_abi::policy::{GridPolicy, sample_rank};
 
-/// The most vectors of a thread, and the most keys in them.
+/// The maximum number of vectors that one thread samples.
 const MAX_VECTORS_PER_THREAD: usize = 4;
+/// The maximum number of keys in the vectors that one thread samples.
 const MAX_KEYS_PER_THREAD: usize = 16;
 
-/// What a sample says of a segment.
+/// The result of sampling a segment's keys.
 #[derive(Clone, Copy, Debug)]
 pub struct SampleEstimate<W> {
-    /// The best key of the sample.
+    /// The smallest ordered key in the sample.
     pub best_key: W,
-    /// An item that is probably worse than the k-th.
+    /// The estimated bound, which very probably admits the k best items.
     pub cutoff: Cutoff<W>,
 }
 
 impl<W: OrderedKey> SampleEstimate<W> {
-    /// What is known without a sample.
+    /// The estimate to use when no sample is taken. It admits every item.
     pub const UNBOUNDED: Self = Self { best_key: W::BEST, cutoff: Cutoff::ALL };
 }
 
-/// The sampled vectors of a segment: neighbours from each of many equal parts.
+/// Describes which vectors of a segment are sampled: one run of adjacent vectors from each of many equal
+/// parts of the segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SampleLayout {
-    /// The number of sampled vectors: two to this power.
+    /// Base-2 logarithm of the number of sampled vectors.
     log2_count: u32,
     segment_vectors: u32,
-    /// The binary logarithm of the number of neighbours. A vector alone takes as long to load as a line of
-    /// the cache.
+    /// Base-2 logarithm of the number of vectors in a run. Runs are cheap, because loading a single vector
+    /// takes as long as loading a whole cache line.
     log2_run_vectors: u32,
 }
 
 impl SampleLayout {
-    /// Samples the greatest power of two of vectors that is at most `max` and at most the number of vectors.
-    /// Both are at least 1.
+    /// Returns the layout of the largest sample whose number of vectors is a power of two and exceeds neither
+    /// `max_vectors` nor `segment_vectors`. Both of these must be at least 1.
     #[inline(always)]
-    pub(super) fn new(segment_vectors: u32, max: u32, log2_run_vectors: u32) -> Self {
+    pub(super) fn new(segment_vectors: u32, max_vectors: u32, log2_run_vectors: u32) -> Self {
         Self {
-            log2_count: segment_vectors.min(max).bit_length().wrapping_sub(1),
+            log2_count: segment_vectors.min(max_vectors).bit_length().wrapping_sub(1),
             segment_vectors,
             log2_run_vectors,
         }
     }
 
+    /// Returns the number of sampled vectors.
     #[inline(always)]
     pub(super) fn count(self) -> u32 {
         1u32.wrapping_shl(self.log2_count)
     }
 
-    /// Sampled vector `nth`. The neighbours of a part begin at a pseudorandom place.
+    /// Returns the index within the segment of the sample's vector number `sample_index`.
     #[inline(always)]
-    pub(super) fn vector_index(self, nth: u32) -> u32 {
-        let neighbours = self.log2_count.min(self.log2_run_vectors);
-        let (places, bits) =
-            (self.segment_vectors.wrapping_shr(neighbours), self.log2_count.wrapping_sub(neighbours));
-        let part = nth.wrapping_shr(neighbours);
-        let first = (u64::from(part) * u64::from(places)).wrapping_shr(bits) as u32;
+    pub(super) fn vector_index(self, sample_index: u32) -> u32 {
+        let log2_run = self.log2_count.min(self.log2_run_vectors);
+        let (segment_runs, log2_parts) =
+            (self.segment_vectors.wrapping_shr(log2_run), self.log2_count.wrapping_sub(log2_run));
+        let part = sample_index.wrapping_shr(log2_run);
+        // `part_start` and `run` are positions in the segment, in units of one run.
+        let part_start = (u64::from(part) * u64::from(segment_runs)).wrapping_shr(log2_parts) as u32;
         // Any multiplicative hash will do.
         let random = part.wrapping_add(1).wrapping_mul(0x9e37_79b9);
-        let place = first + ((u64::from(random) * u64::from(places.wrapping_shr(bits))) >> 32) as u32;
-        nth.wrapping_add(place.wrapping_sub(part).wrapping_shl(neighbours))
+        let run = part_start
+            + ((u64::from(random) * u64::from(segment_runs.wrapping_shr(log2_parts))) >> 32) as u32;
+        sample_index.wrapping_add(run.wrapping_sub(part).wrapping_shl(log2_run))
     }
 }
 
-/// A thread's sampled keys, in registers.
+/// One thread's share of the sampled keys, held in registers.
 struct ThreadKeySample<K: Key> {
     ordered: [K::Ordered; MAX_KEYS_PER_THREAD],
     /// The index of the first key of each vector.
     first_indices: [u32; MAX_VECTORS_PER_THREAD],
-    /// The number of vectors that are part of the sample.
+    /// The number of this thread's vectors that belong to the sample. Its other vectors are ignored.
     vector_count: u32,
-    /// If only the thread's best key counts: that key, and the index of the first key of its vector.
+    /// If set, the thread contributes only this item instead of all its keys. The item consists of the
+    /// thread's best key and the index of the first key of that key's vector.
     delegate: Option<(K::Ordered, u32)>,
 }
 
 impl<K: Key> ThreadKeySample<K> {
     const VECTORS_PER_THREAD: usize = GridPolicy::sample_vectors_per_thread(K::BYTES) as usize;
 
-    /// The binary logarithm of the number of neighbouring vectors: they hold [`GridPolicy::MAX_SAMPLE_RUN`]
-    /// keys, or are a line of the cache.
+    /// Base-2 logarithm of the number of vectors in a run. A run has [`GridPolicy::MAX_SAMPLE_RUN`] keys,
+    /// except for 64-bit keys, where it is one cache line.
     const LOG2_RUN_VECTORS: u32 =
         if K::BYTES > 4 { 3 } else { (GridPolicy::MAX_SAMPLE_RUN / K::PER_VEC16 as u32).ilog2() };
 
-    /// The best key, and the index of the first key of its vector.
+    /// Returns the thread's best sampled key, and the index of the first key of that key's vector.
     #[inline(always)]
     fn best(&self, preference: TiePreference) -> (K::Ordered, u32) {
         let mut best = (K::Ordered::WORST, self.first_indices[0]);
-        for nth in 0..Self::VECTORS_PER_THREAD {
-            let of_vector = (0..K::PER_VEC16).map(|lane| self.ordered[nth * K::PER_VEC16 + lane]);
-            let of_vector = of_vector.fold(K::Ordered::WORST, Ord::min);
-            // Vectors come in the order of their indices.
-            let is_better = of_vector < best.0 || (of_vector == best.0 && preference.is_reversed());
-            if is_better && (nth as u32) < self.vector_count {
-                best = (of_vector, self.first_indices[nth]);
+        for vector in 0..Self::VECTORS_PER_THREAD {
+            let vector_keys = (0..K::PER_VEC16).map(|lane| self.ordered[vector * K::PER_VEC16 + lane]);
+            let vector_best = vector_keys.fold(K::Ordered::WORST, Ord::min);
+            // The vectors are in ascending order of index, so a later vector wins a tie only if larger
+            // indices are preferred.
+            let is_better = vector_best < best.0 || (vector_best == best.0 && preference.is_reversed());
+            if is_better && (vector as u32) < self.vector_count {
+                best = (vector_best, self.first_indices[vector]);
             }
         }
         best
@@ -118,36 +128,39 @@ impl<K: Key> ThreadKeySample<K> {
 
 impl<K: Key> ItemSource<K::Ordered> for ThreadKeySample<K> {
     #[inline(always)]
-    fn for_each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+    fn for_each(&self, mut visit: impl FnMut(K::Ordered, u32)) {
         if let Some((ordered, index)) = self.delegate {
-            return each(ordered, index);
+            return visit(ordered, index);
         }
-        for nth in 0..Self::VECTORS_PER_THREAD {
-            if (nth as u32) < self.vector_count {
-                // Opaque, so that the compiler does not compute the preferences of all keys ahead of the
-                // passes, most of which need none.
-                let first = opaque(self.first_indices[nth]);
+        for vector in 0..Self::VECTORS_PER_THREAD {
+            if (vector as u32) < self.vector_count {
+                // `opaque` stops the compiler from computing the preferences of all keys before the radix
+                // passes, most of which do not need them.
+                let first = opaque(self.first_indices[vector]);
                 for lane in 0..K::PER_VEC16 {
-                    each(self.ordered[nth * K::PER_VEC16 + lane], first + lane as u32);
+                    visit(self.ordered[vector * K::PER_VEC16 + lane], first + lane as u32);
                 }
             }
         }
     }
 }
 
-/// Bounds the item of rank `k` of a segment of `len` keys, for a filter that has `room` for so many
-/// candidates.
+/// Samples a segment of `len` keys, and returns a bound on its `k`-th best item. `capacity` is the number of
+/// candidates that the filter can store. Returns [`SampleEstimate::UNBOUNDED`] if the segment is too short,
+/// or `k` too large, for a sample to help.
 ///
-/// A sample that is not `in_runs` has single vectors. It takes longer, and is not misled if the best keys lie
-/// side by side. `meanwhile` is called once the loads have been issued.
+/// If `samples_runs` is false, the sample consists of single vectors instead of runs. Such a sample takes
+/// longer to load, but is not distorted when the best keys are stored next to each other. `while_loading` is
+/// called once the sample's loads have been issued, and not at all if nothing is loaded.
 ///
-/// If few of the sampled keys are wanted, only the best of each thread counts. A thread rarely holds two of
-/// them, unless the best keys lie side by side. Then the bound is looser, so each thread gives all its keys
-/// unless the buffer has room for more candidates.
+/// If the bound has a low rank in the sample, each thread contributes only its best key, because a thread
+/// rarely holds two keys that pass the bound. It can hold several when the best keys are adjacent, and the
+/// bound is then looser. This shortcut is therefore taken only if `capacity` allows for the extra candidates.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, and nobody else uses its memory.
+/// All threads of the block must call this function together, and nothing else may use the shared memory of
+/// `block` during the call.
 #[inline(always)]
 pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut BlockGroup<THREADS, BUCKETS>,
@@ -155,9 +168,9 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     k: u32,
     len: u32,
     preference: TiePreference,
-    room: u32,
-    in_runs: bool,
-    meanwhile: impl FnOnce(),
+    capacity: u32,
+    samples_runs: bool,
+    while_loading: impl FnOnce(),
 ) -> SampleEstimate<K::Ordered> {
     begin_stage!("sample");
     const {
@@ -166,82 +179,90 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
                 && THREADS.is_power_of_two()
         )
     };
-    // For up to four keys of each thread, selecting takes less time than sampling.
-    if keys.vector_count() == 0 || len <= room.min(const { 4 * THREADS }) {
+    // With at most four keys per thread, selecting from all keys is faster than sampling them first.
+    if keys.vector_count() == 0 || len <= capacity.min(const { 4 * THREADS }) {
         return SampleEstimate::UNBOUNDED;
     }
-    let neighbours = if in_runs { ThreadKeySample::<K>::LOG2_RUN_VECTORS } else { 0 };
-    let parts = SampleLayout::new(
+    let log2_run_vectors = if samples_runs { ThreadKeySample::<K>::LOG2_RUN_VECTORS } else { 0 };
+    let layout = SampleLayout::new(
         keys.vector_count(),
         const { ThreadKeySample::<K>::VECTORS_PER_THREAD as u32 * THREADS },
-        neighbours,
+        log2_run_vectors,
     );
-    // Vectors beyond the sample repeat its first ones: without a branch all loads are in flight together.
-    let numbers: [u32; MAX_VECTORS_PER_THREAD] = core::array::from_fn(|nth| {
-        parts.vector_index((nth as u32 * THREADS + thread::index()) & (parts.count() - 1))
+    // Positions past the end of the sample wrap around to its start. That avoids a branch, so all loads are
+    // in flight together.
+    let vector_indices: [u32; MAX_VECTORS_PER_THREAD] = core::array::from_fn(|i| {
+        layout.vector_index((i as u32 * THREADS + thread::index()) & (layout.count() - 1))
     });
-    let vectors = keys.load_vectors(numbers);
-    meanwhile();
-    let sampled = parts.count() * const { K::PER_VEC16 as u32 };
-    let rank = sample_rank(k, len, sampled);
-    if rank >= sampled {
+    let vectors = keys.load_vectors(vector_indices);
+    while_loading();
+    let sampled_keys = layout.count() * const { K::PER_VEC16 as u32 };
+    let rank = sample_rank(k, len, sampled_keys);
+    if rank >= sampled_keys {
         return SampleEstimate::UNBOUNDED;
     }
-    // Each sampled vector stands for `len >> parts.bits` keys. If keys are sorted, all of these pass, and so
-    // do those up to the next run.
-    let loosest = u64::from(rank + rank / 4 + const { 1 << ThreadKeySample::<K>::LOG2_RUN_VECTORS })
-        * u64::from(len.wrapping_shr(parts.log2_count));
-    let takes_best = in_runs && rank <= THREADS / 4 && parts.count() >= THREADS && loosest <= room.into();
+    // The worst case if each thread contributes only its best key. Each sampled vector represents
+    // `len >> layout.log2_count` keys of the segment. If the keys are sorted, all of these pass the bound,
+    // and so do the keys up to the next sampled run.
+    let max_candidates = u64::from(rank + rank / 4 + const { 1 << ThreadKeySample::<K>::LOG2_RUN_VECTORS })
+        * u64::from(len.wrapping_shr(layout.log2_count));
+    let uses_delegates =
+        samples_runs && rank <= THREADS / 4 && layout.count() >= THREADS && max_candidates <= capacity.into();
 
-    let held = core::array::from_fn(|nth| {
-        vectors[nth / K::PER_VEC16 % MAX_VECTORS_PER_THREAD].get(nth % K::PER_VEC16)
-    });
+    let raw_keys =
+        core::array::from_fn(|i| vectors[i / K::PER_VEC16 % MAX_VECTORS_PER_THREAD].get(i % K::PER_VEC16));
     let mut sample = ThreadKeySample::<K> {
-        ordered: keys.key_order.ordered_array(&held),
-        first_indices: numbers.map(|number| keys.first_key_index(number)),
-        vector_count: parts.count().saturating_sub(thread::index()).div_ceil(THREADS),
+        ordered: keys.key_order.ordered_array(&raw_keys),
+        first_indices: vector_indices.map(|vector_index| keys.first_key_index(vector_index)),
+        vector_count: layout.count().saturating_sub(thread::index()).div_ceil(THREADS),
         delegate: None,
     };
     let best = sample.best(preference);
-    sample.delegate = takes_best.then_some(best);
-    let reached = best_among_neighbors::<_, THREADS>(best.0, rank);
-    let reached =
-        if rank <= THREADS { reached.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
-    // SAFETY: there are more keys than the rank says.
-    unsafe { bound_from_sample(block, &sample, best.0, reached, rank, preference) }
+    sample.delegate = uses_delegates.then_some(best);
+    let range_end = best_among_neighbors::<_, THREADS>(best.0, rank);
+    let range_end =
+        if rank <= THREADS { range_end.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
+    // SAFETY: all threads of the block are here, and the sample has more than `rank` keys.
+    unsafe { bound_from_sample(block, &sample, best.0, range_end, rank, preference) }
 }
 
-/// The best key of a few neighbouring threads, of which each has its `best`. The threads form at least `rank`
-/// such groups, if they are as many. So `rank` keys are within the worst result, where a histogram can end.
-/// Larger groups give a better key, and so narrower buckets and fewer atomic operations.
+/// Returns the best of the `best` keys of a set of one, two or four adjacent threads. It uses the largest of
+/// these set sizes that still leaves the block at least `rank` sets.
+///
+/// If `rank` is at most `THREADS`, at least `rank` sampled keys are therefore as good as the worst result in
+/// the block, so the histogram can end at that result. Larger sets give a better key, which means narrower
+/// buckets and fewer atomic operations.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together with the same `rank`.
+/// All threads of the block must call this function together, with the same `rank`.
 #[inline(always)]
 unsafe fn best_among_neighbors<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
-    let mut reached = best;
+    let mut set_best = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {
-            // SAFETY: the branch is the same in the whole block.
-            reached = reached.min(unsafe { warp::shuffle_xor(warp::FULL_MASK, reached, 1 << step) });
+            // SAFETY: the branch is uniform across the block.
+            set_best = set_best.min(unsafe { warp::shuffle_xor(warp::FULL_MASK, set_best, 1 << step) });
         }
     }
-    reached
+    set_best
 }
 
-/// Bounds the item of rank `rank` of a sample. None of this thread's items is better than `least`, and at
-/// least `rank` items are within the greatest `greatest` of all threads.
+/// Returns a bound that admits at least the `rank` best items of `sample`.
+///
+/// None of this thread's items may be better than `thread_min`. At least `rank` items of the whole sample
+/// must have an ordered key that is at most the block's largest `thread_max`.
 ///
 /// # Safety
 ///
-/// As for [`sample`].
+/// All threads of the block must call this function together, with the same `rank`. Nothing else may use the
+/// shared memory of `block` during the call.
 #[inline(always)]
 pub(super) unsafe fn bound_from_sample<S, W, const THREADS: u32, const BUCKETS: u32>(
     block: &mut BlockGroup<THREADS, BUCKETS>,
     sample: &S,
-    least: W,
-    greatest: W,
+    thread_min: W,
+    thread_max: W,
     rank: u32,
     preference: TiePreference,
 ) -> SampleEstimate<W>
@@ -249,7 +270,7 @@ where
     S: ItemSource<W>,
     W: OrderedKey,
 {
-    let (min_key, max_key) = block_extremes::<W, THREADS>(block.extremes_scratch(), least, greatest);
+    let (min_key, max_key) = block_extremes::<W, THREADS>(block.extremes_scratch(), thread_min, thread_max);
     let search = KthSearch { k: rank, min_key, max_key, slack: rank / 4, may_have_better: false };
     SampleEstimate { best_key: min_key, cutoff: refine(block, sample, preference, search) }
 }

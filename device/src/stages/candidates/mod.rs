@@ -1,10 +1,11 @@
-//! Selects from the keys of a segment within a bound, if these *candidates* are few: the last step of
-//! [`warp`](crate::select::warp), and of [`block`](crate::select::block).
+//! Selects the k best keys when only a few keys, the *candidates*, pass a bound. This is the last stage of
+//! the [`warp`](crate::select::warp) and [`block`](crate::select::block) algorithms.
 //!
-//! 1. *Stage.* Each thread copies its keys within the bound to a column of its own in shared memory, since
-//!    registers cannot be addressed by a number.
-//! 2. *Gather.* It adds them to the candidates of all threads, with their indices.
-//! 3. *Write.* One warp selects the k best: see [`write_best`]. For larger k all threads of a block do.
+//! 1. *Stage.* Each thread copies its keys that pass the bound from registers to a staging area in shared
+//!    memory, because registers cannot be indexed at run time.
+//! 2. *Gather.* Each thread appends its staged keys, with their indices, to a common [`CandidateBuffer`].
+//! 3. *Write.* One warp selects and writes the k best candidates: see [`write_best`]. For larger k, the block
+//!    algorithm uses all of its threads for this step instead.
 
 mod write_best;
 
@@ -16,42 +17,48 @@ use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::strided;
 use cluster_topk_abi::policy::WarpMemory;
 
-/// The most candidates of which the worst may be dropped one after another.
+/// The maximum number of candidates for which a warp tries to select by dropping the worst ones one at a
+/// time. With more candidates it always uses bisection.
 pub(crate) const MAX_FEW_CANDIDATES: u32 = WarpMemory::SMALL_K_CANDIDATES;
-/// The most candidates that are selected from.
+/// The maximum number of candidates that one warp selects from.
 pub(crate) const MAX_CANDIDATES: u32 = WarpMemory::LARGE_K_CANDIDATES;
-/// The largest k that one warp selects from them.
+/// The largest k for which one warp can select from the candidates.
 pub(crate) const MAX_WARP_K: u32 = 128;
 
-/// A thread's keys within a bound, copied to shared memory.
+/// The keys of one thread that pass a bound, copied to the staging area in shared memory.
+///
+/// The staging area is a row-major matrix with one column for each of the `THREADS` threads. If it has
+/// `ITEMS` rows or more, a thread's item `i` goes to row `i`. Otherwise the keys that pass are packed into
+/// the first rows, and some of them may not fit.
 pub(crate) struct StagedKeys<W, const ITEMS: usize, const THREADS: u32> {
-    /// The block's columns, from this thread's on: a row has a place for each thread.
+    /// The staging area from this thread's first slot onwards. The thread's slots are `THREADS` apart.
     column: Shared<W>,
-    /// The rows.
+    /// The number of rows of the staging area, which is the number of slots per thread.
     rows: u32,
-    /// Which of the thread's items they are.
+    /// The thread's items that pass the bound, including any that did not fit.
     pub(crate) items: ItemSet,
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS, THREADS> {
-    /// Copies the keys up to `greatest`. `columns` has `rows` places for each thread, a constant. With fewer
-    /// than `ITEMS` some keys may be missing: see [`Self::fits`]. Any thread; nobody else uses its
-    /// column.
+    /// Copies the `keys` that are at most `bound` to column `thread` of `staging_area`, which nothing else
+    /// may use. `rows` should be a compile-time constant. If it is less than `ITEMS`, some keys may be lost,
+    /// which [`Self::fits`] detects.
     #[inline(always)]
-    pub(crate) fn new(held: &[W; ITEMS], greatest: W, columns: Shared<W>, rows: u32, thread: u32) -> Self {
-        let column = columns.slice(thread, columns.len().wrapping_sub(thread));
-        let unchecked = Self::keys_between_checks(rows);
-        // From here on there is room for as many keys as are copied before the place is checked again.
-        let last = rows.saturating_sub(unchecked) * THREADS;
-        let last = column.slice(last, column.len().wrapping_sub(last));
+    pub(crate) fn new(keys: &[W; ITEMS], bound: W, staging_area: Shared<W>, rows: u32, thread: u32) -> Self {
+        let column = staging_area.slice(thread, staging_area.len().wrapping_sub(thread));
+        let check_interval = Self::keys_between_checks(rows);
+        // The write position is clamped only after every `check_interval` keys. `last_start` is the last
+        // position from which that many keys still fit in the column.
+        let last_start = rows.saturating_sub(check_interval) * THREADS;
+        let last_start = column.slice(last_start, column.len().wrapping_sub(last_start));
         let (mut items, mut next) = (ItemSet::EMPTY, column);
-        for (item, &ordered) in held.iter().enumerate() {
+        for (item, &ordered) in keys.iter().enumerate() {
             if rows < ITEMS as u32 {
-                next.append_if_at_most(ordered, greatest, THREADS, items.word_and_bit(item));
-                if (item as u32 + 1).is_multiple_of(unchecked) {
-                    next = next.clamp_start(last);
+                next.append_if_at_most(ordered, bound, THREADS, items.word_and_bit(item));
+                if (item as u32 + 1).is_multiple_of(check_interval) {
+                    next = next.clamp_start(last_start);
                 }
-            } else if ordered <= greatest {
+            } else if ordered <= bound {
                 column.store(item as u32 * THREADS, ordered);
                 items.insert(item);
             }
@@ -59,125 +66,141 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
         Self { column, rows, items }
     }
 
-    /// How many keys are copied before the place of the next is checked.
+    /// Returns how many keys [`new`](Self::new) processes between two checks of its write position.
     #[inline(always)]
     const fn keys_between_checks(rows: u32) -> u32 {
         if rows >= 16 { 4 } else { 1 }
     }
 
-    /// Whether no key is missing.
+    /// Returns whether all keys that pass the bound are certain to have been staged.
     #[inline(always)]
     pub(crate) fn fits(&self) -> bool {
         self.rows >= ITEMS as u32
             || self.items.count() + Self::keys_between_checks(self.rows) - 1 <= self.rows
     }
 
-    /// Calls `each` with the number and the ordered key of every staged item.
+    /// Calls `visit(item, ordered)` for each staged key, where `item` is the key's position among the
+    /// thread's `ITEMS` keys. All keys must have [fitted](Self::fits).
     #[inline(always)]
-    pub(crate) fn for_each(&self, mut each: impl FnMut(u32, W)) {
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(u32, W)) {
         let mut next = 0;
         self.items.for_each(|item| {
-            each(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
+            visit(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
             next += THREADS;
         });
     }
 }
 
-/// The candidates of a warp or a block, in no particular order.
+/// A buffer in shared memory that collects the candidates of a warp or a block, in no particular order.
 #[derive(Clone, Copy)]
 pub(crate) struct CandidateBuffer<W> {
     pub(crate) items: SharedItems<W>,
-    /// Their number, including those beyond the capacity, which are not there.
+    /// The number of candidates that were added, including those that did not fit. It is also pushed above
+    /// the capacity if a thread could not stage all of its keys.
     count: Shared<u32>,
-    /// How many of them have room.
+    /// The number of candidates that fit in `items`.
     pub(crate) capacity: u32,
 }
 
 impl<W: OrderedKey> CandidateBuffer<W> {
+    /// Returns a buffer for `capacity` candidates at the given byte offsets of shared memory.
+    ///
     /// # Safety
     ///
-    /// As for [`SharedItems::carve`]; the word at `count` is there, too.
+    /// The conditions of [`SharedItems::carve`] apply to `items_offset`, `indices_offset` and `capacity`. The
+    /// launch must also provide a word at `count_offset`, which nothing else uses.
     #[inline(always)]
-    pub(crate) unsafe fn carve(front: u32, indices: u32, capacity: u32, count: u32) -> Self {
-        let items = SharedItems::carve(front, indices, capacity);
-        let count = Shared::carve(count, 1);
+    pub(crate) unsafe fn carve(
+        items_offset: u32,
+        indices_offset: u32,
+        capacity: u32,
+        count_offset: u32,
+    ) -> Self {
+        let items = SharedItems::carve(items_offset, indices_offset, capacity);
+        let count = Shared::carve(count_offset, 1);
         Self { items, count, capacity }
     }
 
-    /// Removes all. One thread; a barrier is to follow.
+    /// Empties the buffer. One thread must call this function, and a barrier must follow.
     #[inline(always)]
     pub(crate) fn clear(self) {
         self.count.store(0, 0);
     }
 
-    /// What the count says beside their number if some were added without their keys.
+    /// Added to the count by each thread that adds its candidates without their keys. The count modulo this
+    /// value is the real number of candidates.
     const MISSING_KEYS_FLAG: u32 = 1 << 20;
 
-    /// Adds a thread's staged keys. Any thread; a barrier is to follow. Item `i` of thread `t` is key
-    /// `THREADS × i + t`.
+    /// Appends a thread's staged keys to the buffer. Item `i` of thread `t` gets the index `THREADS × i + t`.
+    /// A barrier must follow before the buffer is read.
     #[inline(always)]
     pub(crate) fn add<const ITEMS: usize, const THREADS: u32>(
         self,
         staged: &StagedKeys<W, ITEMS, THREADS>,
         thread: u32,
     ) {
-        let own = staged.items.count();
+        let added_count = staged.items.count();
         if !staged.fits() && ITEMS < 64 {
-            // Some keys are missing. So the caller must find too many candidates.
+            // Some keys were not staged. Push the count above the capacity, so that the caller does not use
+            // the buffer.
             self.count.fetch_add(0, self.capacity + 1);
         } else if !staged.fits() {
-            // The same, but the caller may complete them.
-            let mut at = self.count.fetch_add(0, Self::MISSING_KEYS_FLAG + own) % Self::MISSING_KEYS_FLAG;
+            // Some keys were not staged, so store only the indices. The flag pushes the count above the
+            // capacity, but the caller can recover with `reload_missing_keys`.
+            let mut slot =
+                self.count.fetch_add(0, Self::MISSING_KEYS_FLAG + added_count) % Self::MISSING_KEYS_FLAG;
             staged.items.for_each_while(|item| {
-                let fits = at < self.capacity;
+                let fits = slot < self.capacity;
                 if fits {
-                    self.items.set(at, W::BEST, item * THREADS + thread);
+                    self.items.set(slot, W::BEST, item * THREADS + thread);
                 }
-                at += 1;
+                slot += 1;
                 fits
             });
-        } else if own > 0 {
-            let mut at = self.count.fetch_add(0, own);
+        } else if added_count > 0 {
+            let mut slot = self.count.fetch_add(0, added_count);
             if ITEMS >= 64 {
-                at %= Self::MISSING_KEYS_FLAG;
+                slot %= Self::MISSING_KEYS_FLAG;
             }
-            // Where many keys are equal, most threads have nothing to add any more.
-            if at < self.capacity {
+            // If many keys are equal, the buffer is already full for most threads, which then skip the loop.
+            if slot < self.capacity {
                 staged.for_each(|item, ordered| {
-                    if at < self.capacity {
-                        self.items.set(at, ordered, item * THREADS + thread);
+                    if slot < self.capacity {
+                        self.items.set(slot, ordered, item * THREADS + thread);
                     }
-                    at += 1;
+                    slot += 1;
                 });
             }
         }
     }
 
-    /// If [`count`](Self::count) has exceeded the capacity only since few threads have had most keys, loads
-    /// these again by `ordered`, and returns the true number. Otherwise that count.
+    /// Repairs the buffer if `count`, the result of [`count`](Self::count), exceeds the capacity only because
+    /// some threads could not stage all of their keys. In that case it reloads every candidate's key with
+    /// `load_ordered(index)`, and returns the real number of candidates. Otherwise it returns `count`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with the same count.
+    /// All threads of the block must call this function together, with the same `count`.
     #[inline(always)]
     pub(crate) unsafe fn reload_missing_keys<const THREADS: u32>(
         self,
         count: u32,
-        ordered: impl Fn(u32) -> W,
+        load_ordered: impl Fn(u32) -> W,
     ) -> u32 {
-        let own = count % Self::MISSING_KEYS_FLAG;
-        if own > self.capacity {
+        let real_count = count % Self::MISSING_KEYS_FLAG;
+        if real_count > self.capacity {
             return count;
         }
-        for at in strided(thread::index(), own, THREADS) {
-            let index = self.items.index(at);
-            self.items.set(at, ordered(index), index);
+        for slot in strided(thread::index(), real_count, THREADS) {
+            let index = self.items.index(slot);
+            self.items.set(slot, load_ordered(index), index);
         }
         block::sync();
-        own
+        real_count
     }
 
-    /// Their number. Any thread, after the barrier.
+    /// Returns the number of candidates. A result above the capacity means that the buffer is incomplete. A
+    /// barrier must have followed the last [`add`](Self::add).
     #[inline(always)]
     pub(crate) fn count(self) -> u32 {
         self.count.load(0)

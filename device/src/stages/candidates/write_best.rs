@@ -1,9 +1,10 @@
-//! Writes the k best of up to 256 [candidates](super) to the output row, by one warp.
+//! Uses one warp to select the k best of up to 256 [candidates](super) and to write them to the output row.
+//! Lane `l` handles the candidates in slots `l`, `l + 32`, ….
 //!
-//! If the candidates are few, the worst are dropped, one value after another, until k are left. If they are
-//! many, or too many must go, bisection finds the k-th. Where it matters which ties are selected, a second
-//! bisection finds the index of the last one. If the call asks for sorted output, the warp sorts the k items
-//! in its registers.
+//! If there are few candidates, the warp drops the worst key repeatedly until k candidates are left. If there
+//! are many, or if too many would have to be dropped, it finds the k-th key by bisection. When it matters
+//! which ties are selected, a second bisection finds the index of the last selected tie. For sorted output,
+//! the warp then sorts the k items in its registers.
 
 use super::{CandidateBuffer, MAX_CANDIDATES, MAX_FEW_CANDIDATES, MAX_WARP_K};
 use crate::arch::thread::{self, WARP_SIZE};
@@ -18,27 +19,26 @@ use crate::primitives::warp_sort::warp_bitonic_sort;
 use crate::primitives::warp_tile::WarpTile;
 use cluster_topk_abi::params::Flags;
 
-/// The most items that a lane sorts.
+/// The maximum number of items that each lane sorts.
 const SORTED_PER_LANE: usize = (MAX_WARP_K / WARP_SIZE) as usize;
-/// Candidates of a lane if they are few: those at `lane`, `lane + 32`, ….
 const FEW_CANDIDATES_PER_LANE: usize = (MAX_FEW_CANDIDATES / WARP_SIZE) as usize;
-/// Candidates of a lane otherwise.
 const MAX_CANDIDATES_PER_LANE: usize = (MAX_CANDIDATES / WARP_SIZE) as usize;
-/// The most candidates that are dropped one after another. For more it takes fewer steps to find the k-th by
-/// bisection.
+/// The maximum number of candidates that are dropped one at a time. For more, finding the k-th key by
+/// bisection takes fewer steps.
 const MAX_DROPPED: u32 = 32;
 
-/// The output offset of each of this lane's candidates, in any order; `u32::MAX` for those that are not
-/// selected.
+/// The output offsets of a lane's candidates. Element `i` belongs to the candidate in slot `32 × i + lane`,
+/// and is `u32::MAX` if that candidate is not selected.
 type OutputOffsets<const N: usize> = [u32; N];
 
 impl<W: OrderedKey> CandidateBuffer<W> {
-    /// Writes the `k` best of the `count` candidates to the output row.
+    /// Writes the `k` best of the buffer's `count` candidates to the output row.
     ///
     /// # Safety
     ///
-    /// All lanes of a warp call it together. `k` is at most [`MAX_WARP_K`]. There are `k` to `capacity`
-    /// candidates, all within `bound`, and a barrier has followed the last [`add`](Self::add).
+    /// All lanes of one warp must call this function together, after a barrier that follows the last
+    /// [`add`](Self::add). `k` must be at most [`MAX_WARP_K`], and `count` must be in `k..=capacity`. No
+    /// candidate's ordered key may exceed `bound`.
     #[inline(always)]
     pub(crate) unsafe fn write_best<K: Key<Ordered = W>>(
         self,
@@ -51,38 +51,42 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         let flags = segment.flags();
         let (is_sorted, preference) =
             (flags.contains(Flags::SORTED), TiePreference::from_flags(flags, segment.len()));
-        // The output offsets of this lane's candidates, once they are known; and how many candidates are left
-        // to choose from, or to sort.
-        let (mut known, mut left) = (None, count);
-        // To rank a few candidates takes no longer than to drop some of them first.
+        // `final_offsets` is set once each lane knows where its candidates go. `remaining` is the number of
+        // candidates that are still to be ranked or sorted.
+        let (mut final_offsets, mut remaining) = (None, count);
+        // Sorted output of at most 32 candidates skips this selection, because ranking them all takes no
+        // longer than dropping some of them first.
         if !is_sorted || count > WARP_SIZE {
             if self.capacity <= MAX_FEW_CANDIDATES || count <= MAX_FEW_CANDIDATES {
-                // SAFETY: the branches are the same in the whole warp.
+                // SAFETY: the enclosing branches are uniform across the warp.
                 let offsets = unsafe { offsets_for_few(self.items, count, k, bound, flags) };
                 if is_sorted {
                     self.compact_selected(offsets, k);
                 } else {
-                    known = Some(offsets);
+                    final_offsets = Some(offsets);
                 }
             } else {
                 let offsets =
                     offsets_by_bisection::<W, MAX_CANDIDATES_PER_LANE>(self.items, count, k, bound, flags);
                 self.compact_selected(offsets, k);
             }
-            left = k;
+            remaining = k;
         }
-        if known.is_none() && left <= WARP_SIZE {
-            let own = thread::lane();
-            let offset =
-                if own < left { self.items.rank_among_best(own, left, k, preference) } else { u32::MAX };
-            known = Some([offset, u32::MAX, u32::MAX]);
+        if final_offsets.is_none() && remaining <= WARP_SIZE {
+            let slot = thread::lane();
+            let offset = if slot < remaining {
+                self.items.rank_among_best(slot, remaining, k, preference)
+            } else {
+                u32::MAX
+            };
+            final_offsets = Some([offset, u32::MAX, u32::MAX]);
         }
-        if let Some(offsets) = known {
+        if let Some(offsets) = final_offsets {
             let row = segment.key_index_row();
             for (item, &offset) in offsets.iter().enumerate() {
                 if offset < k {
-                    let own = item as u32 * WARP_SIZE + thread::lane();
-                    let item = (offset, self.items.index(own), self.items.ordered(own));
+                    let slot = item as u32 * WARP_SIZE + thread::lane();
+                    let item = (offset, self.items.index(slot), self.items.ordered(slot));
                     segment.write_item(row, item, key_order);
                 }
             }
@@ -95,47 +99,48 @@ impl<W: OrderedKey> CandidateBuffer<W> {
                 self.sort::<SORTED_PER_LANE>(k);
             }
         }
-        for own in strided(thread::lane(), k, WARP_SIZE) {
-            segment.write_ordered(own, self.items.index(own), self.items.ordered(own), key_order);
+        for slot in strided(thread::lane(), k, WARP_SIZE) {
+            segment.write_ordered(slot, self.items.index(slot), self.items.ordered(slot), key_order);
         }
     }
 
-    /// Sorts the first `k` candidates, equal ones by index. A lane reads and writes those at `lane`, `lane +
-    /// 32`, … only.
+    /// Sorts the first `k` candidates by key and then by index. Each lane reads and writes only the slots
+    /// `lane`, `lane + 32`, ….
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best); `k` is at most `32 N`.
+    /// The conditions of [`write_best`](Self::write_best) apply, and `k` must be at most `32 × N`.
     #[inline(always)]
     unsafe fn sort<const N: usize>(self, k: u32) {
-        let place = |item: usize| item as u32 * WARP_SIZE + thread::lane();
+        let slot_of = |item: usize| item as u32 * WARP_SIZE + thread::lane();
         let mut items = [W::WORST.with_index(u32::MAX); N];
-        for (nth, item) in items.iter_mut().enumerate() {
-            if place(nth) < k {
-                *item = self.items.ordered(place(nth)).with_index(self.items.index(place(nth)));
+        for (i, item) in items.iter_mut().enumerate() {
+            if slot_of(i) < k {
+                *item = self.items.ordered(slot_of(i)).with_index(self.items.index(slot_of(i)));
             }
         }
         warp_bitonic_sort(&mut items, k);
-        for (nth, &item) in items.iter().enumerate() {
+        for (i, &item) in items.iter().enumerate() {
             let (ordered, index) = W::split_item(item);
-            if place(nth) < k {
-                self.items.set(place(nth), ordered, index);
+            if slot_of(i) < k {
+                self.items.set(slot_of(i), ordered, index);
             }
         }
     }
 
-    /// Moves those of this lane's candidates whose offset is below `k` there.
+    /// Moves each candidate whose offset is below `k` to the slot with that number, so that the selected
+    /// candidates fill the start of the buffer.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together; offsets below `k` are distinct.
+    /// All 32 lanes must call this function together. The offsets below `k` must be distinct.
     #[inline(always)]
     unsafe fn compact_selected<const N: usize>(self, offsets: OutputOffsets<N>, k: u32) {
         let mut items = [(W::WORST, 0); N];
-        for (item, own) in items.iter_mut().enumerate() {
-            let at = item as u32 * WARP_SIZE + thread::lane();
+        for (item, candidate) in items.iter_mut().enumerate() {
+            let slot = item as u32 * WARP_SIZE + thread::lane();
             if offsets.get(item).is_some_and(|&offset| offset < k) {
-                *own = (self.items.ordered(at), self.items.index(at));
+                *candidate = (self.items.ordered(slot), self.items.index(slot));
             }
         }
         warp::sync(warp::FULL_MASK);
@@ -148,11 +153,12 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     }
 }
 
-/// The [`OutputOffsets`] of few candidates.
+/// Selects the `k` best of at most [`MAX_FEW_CANDIDATES`] candidates, and returns this lane's
+/// [`OutputOffsets`]. It tries [`drop_worst`] first, and falls back to bisection.
 ///
 /// # Safety
 ///
-/// As for [`offsets_by_bisection`].
+/// The conditions of [`offsets_by_bisection`] apply, with `N` equal to [`FEW_CANDIDATES_PER_LANE`].
 #[inline(always)]
 unsafe fn offsets_for_few<W: OrderedKey>(
     candidates: SharedItems<W>,
@@ -172,12 +178,12 @@ unsafe fn offsets_for_few<W: OrderedKey>(
     }
 }
 
-/// The [`OutputOffsets`] of this lane's candidates, from the k-th that bisection finds.
+/// Selects the `k` best candidates by bisecting for the k-th key, and returns this lane's [`OutputOffsets`].
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together; `k` ≤ `count` ≤ `32 N`, and all candidates are within `bound` and may be
-/// read.
+/// All 32 lanes must call this function together, with `k` ≤ `count` ≤ `32 × N`. A barrier must have followed
+/// the last write to the candidates, and no candidate's ordered key may exceed `bound`.
 #[inline(always)]
 unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
     candidates: SharedItems<W>,
@@ -189,13 +195,14 @@ unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
     let mut offsets = [u32::MAX; N];
     let keys: [W; N] = load_lane_keys(candidates, count, W::WORST);
     let tile = WarpTile { keys, remaining: count.saturating_sub(thread::lane()) };
-    let tied = tile.assign_offsets(bound, k, TiePreference::SMALLER_INDEX, |item, offset| {
-        if let Some(to) = offsets.get_mut(item) {
-            *to = offset;
+    let tied_key = tile.assign_offsets(bound, k, TiePreference::SMALLER_INDEX, |item, offset| {
+        if let Some(item_offset) = offsets.get_mut(item) {
+            *item_offset = offset;
         }
     });
-    match tied {
-        // SAFETY: the branch is the same in all lanes.
+    match tied_key {
+        // SAFETY: the branch is uniform across the warp, and `assign_offsets` returns the k-th key only if
+        // some of its ties are not selected.
         Some(kth) if TiePreference::matters(flags) => unsafe {
             offsets_with_tie_break(candidates, count, k, kth, flags)
         },
@@ -203,12 +210,14 @@ unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
     }
 }
 
-/// The [`OutputOffsets`] of this lane's candidates that are better than `kth`, and of as many of the ties that the
-/// call prefers as make `k`.
+/// Selects all candidates that are better than `kth`, plus enough of the preferred ties to make `k`. Returns
+/// this lane's [`OutputOffsets`].
 ///
 /// # Safety
 ///
-/// As for [`offsets_by_bisection`]. At most `k` candidates are better than `kth`, and more than `k` reach it.
+/// All 32 lanes must call this function together, with `count` ≤ `32 × N`, after a barrier that follows the
+/// last write to the candidates. At most `k` candidates may be better than `kth`, and more than `k` must be
+/// at least as good as `kth`.
 #[inline(always)]
 unsafe fn offsets_with_tie_break<W: OrderedKey, const N: usize>(
     candidates: SharedItems<W>,
@@ -217,36 +226,39 @@ unsafe fn offsets_with_tie_break<W: OrderedKey, const N: usize>(
     kth: W,
     flags: Flags,
 ) -> OutputOffsets<N> {
-    // Only the order of preferences matters here, so any length does that no segment exceeds.
+    // Only the order of the preferences matters here, so the maximum segment length can stand in for the
+    // real length.
     let preference = TiePreference::from_flags(flags, u32::MAX / 2);
-    // Better candidates have the value 0. Ties follow by preference, each with a value of its own, so that
-    // exactly k reach some value.
-    let (mut values, mut least, mut greatest) = ([u32::MAX; N], u32::MAX, 0);
+    // Better candidates get the value 0, and each tie gets its preference plus 1. The ties' values are
+    // distinct, so there is a threshold that exactly `k` values pass.
+    let (mut values, mut min, mut max) = ([u32::MAX; N], u32::MAX, 0);
     for (item, value) in values.iter_mut().enumerate() {
-        let own = item as u32 * WARP_SIZE + thread::lane();
-        if own < count {
-            let ordered = candidates.ordered(own);
+        let slot = item as u32 * WARP_SIZE + thread::lane();
+        if slot < count {
+            let ordered = candidates.ordered(slot);
             if ordered < kth {
                 *value = 0;
             } else if ordered == kth {
-                *value = preference.for_index(candidates.index(own)) + 1;
-                (least, greatest) = (least.min(*value - 1), greatest.max(*value));
+                *value = preference.for_index(candidates.index(slot)) + 1;
+                (min, max) = (min.min(*value - 1), max.max(*value));
             }
         }
     }
-    let least = least.warp_min();
-    let greatest = greatest.warp_max();
-    // SAFETY: it does no harm that better candidates lie below `least`: at most k reach that.
-    let last = unsafe { bisect_for_bound(&values, least, greatest, k, 0) };
-    offsets_where(&values, |_, value| value <= last).0
+    let min = min.warp_min();
+    let max = max.warp_max();
+    // SAFETY: all lanes are here, and more than `k` values are at most `max`. The better candidates may be
+    // below `min`, but that is harmless: at most `k` values are at most `min`, so the threshold need not be
+    // lower than `min`.
+    let threshold = unsafe { bisect_for_bound(&values, min, max, k, 0) };
+    offsets_where(&values, |_, value| value <= threshold).0
 }
 
-/// The [`OutputOffsets`] of this lane's candidates that are kept, by their number and value; and how many the warp
-/// keeps.
+/// Assigns consecutive output offsets to the warp's candidates for which `is_kept(slot, value)` is true.
+/// Returns this lane's [`OutputOffsets`], and the number of candidates that the whole warp keeps.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
 unsafe fn offsets_where<T: Copy, const N: usize>(
     values: &[T; N],
@@ -264,54 +276,58 @@ unsafe fn offsets_where<T: Copy, const N: usize>(
     (offsets, kept)
 }
 
-/// The ordered keys of this lane's candidates, and `missing` beyond the last.
+/// Returns the ordered keys of this lane's candidates, with `padding` for the slots at or past `count`.
 #[inline(always)]
 fn load_lane_keys<W: OrderedKey, const N: usize>(
     candidates: SharedItems<W>,
     count: u32,
-    missing: W,
+    padding: W,
 ) -> [W; N] {
-    let mut held = [missing; N];
-    for (item, ordered) in held.iter_mut().enumerate() {
-        let own = item as u32 * WARP_SIZE + thread::lane();
-        if own < count {
-            *ordered = candidates.ordered(own);
+    let mut keys = [padding; N];
+    for (item, ordered) in keys.iter_mut().enumerate() {
+        let slot = item as u32 * WARP_SIZE + thread::lane();
+        if slot < count {
+            *ordered = candidates.ordered(slot);
         }
     }
-    held
+    keys
 }
 
-/// The output offsets of this lane's candidates, of which the `count - k` worst are dropped; a dropped one
-/// gets `u32::MAX`. `None` for keys of 64 bits, if more than [`MAX_DROPPED`] are to be dropped, and if equal
-/// keys are among those dropped or at the boundary.
+/// Selects the `k` best candidates by dropping the worst key `count - k` times, and returns this lane's
+/// [`OutputOffsets`].
+///
+/// Returns `None` for 64-bit keys, which have no single-instruction warp reduction, and if more than
+/// [`MAX_DROPPED`] candidates must be dropped. It also returns `None` if equal keys, which are always dropped
+/// together, leave a number of candidates other than `k`.
 ///
 /// # Safety
 ///
-/// As for [`offsets_by_bisection`].
+/// All 32 lanes must call this function together, with `k` ≤ `count` ≤ `32 × N`, after a barrier that follows
+/// the last write to the candidates.
 #[inline(always)]
 unsafe fn drop_worst<W: OrderedKey, const N: usize>(
     candidates: SharedItems<W>,
     count: u32,
     k: u32,
 ) -> Option<OutputOffsets<N>> {
-    let dropped = count.wrapping_sub(k);
-    if !W::HAS_NATIVE_WARP_REDUCE || dropped > MAX_DROPPED {
+    let drop_count = count.wrapping_sub(k);
+    if !W::HAS_NATIVE_WARP_REDUCE || drop_count > MAX_DROPPED {
         return None;
     }
-    let held: [W; N] = load_lane_keys(candidates, count, W::BEST);
-    // Subtracting the worst value from all makes it the least. The others wrap around, which keeps their
-    // order: they are now greater than all that have been dropped. What has been subtracted in all leads
-    // back to the last value dropped.
-    let mut left = held;
+    let keys: [W; N] = load_lane_keys(candidates, count, W::BEST);
+    // Each step subtracts the current maximum from all values. The maximum becomes 0, while the other values
+    // wrap around. They keep their order and stay above every dropped value, so the next step finds the
+    // next-worst key. The total that has been subtracted equals the last key that was dropped.
+    let mut shifted = keys;
     let drop_one = || {
-        let own = left.iter().fold(W::BEST, |worst, &value| worst.max(value));
-        // SAFETY: the trip count is the same in every lane.
-        let worst = unsafe { own.warp_max() };
-        left.iter_mut().for_each(|value| *value = value.wrapping_sub(worst));
+        let lane_worst = shifted.iter().fold(W::BEST, |worst, &value| worst.max(value));
+        // SAFETY: all lanes run the same number of steps.
+        let worst = unsafe { lane_worst.warp_max() };
+        shifted.iter_mut().for_each(|value| *value = value.wrapping_sub(worst));
     };
-    repeat_unrolled(dropped, drop_one);
-    let last_dropped = held[0].wrapping_sub(left[0]);
-    let is_kept = |own, ordered| own < count && (dropped == 0 || ordered < last_dropped);
-    let (offsets, kept) = offsets_where(&held, is_kept);
+    repeat_unrolled(drop_count, drop_one);
+    let last_dropped = keys[0].wrapping_sub(shifted[0]);
+    let is_kept = |slot, ordered| slot < count && (drop_count == 0 || ordered < last_dropped);
+    let (offsets, kept) = offsets_where(&keys, is_kept);
     (kept == k).then_some(offsets)
 }

@@ -1,5 +1,5 @@
-//! The buckets of a [`BucketSelect`]: the prefix sum over its histogram, and where buckets and keys lie in
-//! its list.
+//! The prefix sum over the histogram of a [`BucketSelect`], and the positions of buckets and of equal keys in
+//! the resulting list.
 
 use super::{BucketSelect, MAX_RANKED_BY_COUNTING};
 use crate::arch::shared::Shared;
@@ -7,7 +7,7 @@ use crate::arch::{Scalar, Vec16, block, thread};
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::{block_exclusive_sum_no_total, block_scan_scratch_words, strided};
 
-/// The bucket that holds the k-th item, and the part of the list that it takes.
+/// The *boundary bucket*, which holds the k-th item, and the slots `start..end` that it occupies in the list.
 #[derive(Clone, Copy)]
 pub(super) struct KthBucketRange {
     pub(super) bucket: u32,
@@ -16,38 +16,47 @@ pub(super) struct KthBucketRange {
 }
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
-    /// Replaces the count of each bucket by its start, and finds the boundary. `None` if a bucket has too
-    /// many candidates to rank them.
+    /// Replaces each count in the histogram by the bucket's start in the list, up to the bucket that holds
+    /// the k-th item, and returns that bucket. Returns `None` if a bucket that must be ranked has more than
+    /// [`MAX_RANKED_BY_COUNTING`] candidates. For sorted output all of these buckets must be ranked, and
+    /// otherwise only the last one.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after they have counted at least `k` candidates.
+    /// All threads of the block must call this function together, after they have added at least `k`
+    /// candidates to the histogram.
     #[inline(always)]
     pub(super) unsafe fn scan(&self, k: u32, is_sorted: bool) -> Option<KthBucketRange> {
-        // Four buckets in one access, which avoids bank conflicts.
+        // A thread accesses four buckets at a time, as one vector, which avoids bank conflicts.
         let per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
-        let first = thread::index() * per_thread;
-        let own = || strided(first, if first < BUCKETS { first + per_thread } else { first }, 4);
-        let sums = const { block_scan_scratch_words(THREADS) };
-        // SAFETY: the promise made with the memory.
-        let scratch = unsafe { Shared::<u32>::carve(self.scratch_start, sums + 3) };
+        let first_bucket = thread::index() * per_thread;
+        let vector_starts = || {
+            strided(
+                first_bucket,
+                if first_bucket < BUCKETS { first_bucket + per_thread } else { first_bucket },
+                4,
+            )
+        };
+        let result_offset = const { block_scan_scratch_words(THREADS) };
+        // SAFETY: the caller of `carve` guarantees that the launch provides the scratch memory.
+        let scratch = unsafe { Shared::<u32>::carve(self.scratch_start, result_offset + 3) };
         block::sync();
-        let sum = own().map(|at| self.histogram.load16(at).0.iter().sum::<u32>()).sum();
+        let sum = vector_starts().map(|bucket| self.histogram.load16(bucket).0.iter().sum::<u32>()).sum();
         let mut start = block_exclusive_sum_no_total(THREADS, scratch, sum);
-        let mut are_small = true;
-        for at in own() {
-            // Later buckets are not used.
+        let mut can_rank = true;
+        for bucket in vector_starts() {
+            // The buckets after the boundary bucket are never used.
             if start < k {
-                let Vec16([a, b, c, d]) = self.histogram.load16(at);
-                let mut boundary = KthBucketRange { bucket: at, start, end: start + a };
-                self.histogram.store16(at, Vec16([start, start + a, start + a + b, start + a + b + c]));
+                let Vec16([a, b, c, d]) = self.histogram.load16(bucket);
+                let mut boundary = KthBucketRange { bucket, start, end: start + a };
+                self.histogram.store16(bucket, Vec16([start, start + a, start + a + b, start + a + b + c]));
                 start += a + b + c + d;
                 if start < k {
-                    are_small &= !is_sorted || a.max(b).max(c.max(d)) <= MAX_RANKED_BY_COUNTING;
+                    can_rank &= !is_sorted || a.max(b).max(c.max(d)) <= MAX_RANKED_BY_COUNTING;
                     continue;
                 }
-                // The boundary is the first of these buckets that reaches the k-th item.
-                let mut most = a;
+                // The boundary bucket is the first of these four buckets that ends at or after the k-th item.
+                let mut max_ranked_count = a;
                 let mut advance = |count: u32| {
                     if boundary.end < k {
                         boundary = KthBucketRange {
@@ -55,52 +64,56 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                             start: boundary.end,
                             end: boundary.end + count,
                         };
-                        most = if is_sorted { most.max(count) } else { count };
+                        max_ranked_count = if is_sorted { max_ranked_count.max(count) } else { count };
                     }
                 };
                 advance(b);
                 advance(c);
                 advance(d);
-                are_small &= most <= MAX_RANKED_BY_COUNTING;
-                scratch.store(sums, boundary.bucket);
-                scratch.store(sums + 1, boundary.start);
-                scratch.store(sums + 2, boundary.end);
+                can_rank &= max_ranked_count <= MAX_RANKED_BY_COUNTING;
+                scratch.store(result_offset, boundary.bucket);
+                scratch.store(result_offset + 1, boundary.start);
+                scratch.store(result_offset + 2, boundary.end);
             }
         }
-        block::sync_all(are_small).then_some(KthBucketRange {
-            bucket: scratch.load(sums),
-            start: scratch.load(sums + 1),
-            end: scratch.load(sums + 2),
+        block::sync_all(can_rank).then_some(KthBucketRange {
+            bucket: scratch.load(result_offset),
+            start: scratch.load(result_offset + 1),
+            end: scratch.load(result_offset + 2),
         })
     }
 
-    /// Where a bucket up to the boundary ends in the list, once the candidates have moved.
+    /// Returns the end of `bucket` in the list. The candidates must already have been moved to the list, and
+    /// `bucket` must not come after the bucket of the k-th item.
     #[inline(always)]
     pub(super) fn bucket_end(&self, bucket: u32) -> u32 {
         self.histogram.load(bucket)
     }
 
-    /// Where such a bucket starts.
+    /// Returns the start of `bucket` in the list, under the same conditions as
+    /// [`bucket_end`](Self::bucket_end).
     #[inline(always)]
     pub(super) fn bucket_start(&self, bucket: u32) -> u32 {
         if bucket > 0 { self.bucket_end(bucket - 1) } else { 0 }
     }
 
-    /// Where the listed candidates with one key start and end in sorted order. The key has the buckets from
-    /// `first` to `last`.
+    /// Returns the start and the end of the ranks that the list's candidates with the key `ordered` have in
+    /// sorted order. Items with this key fall into the buckets `first_bucket..=last_bucket`.
     #[inline(always)]
     pub(super) fn equal_range(
         &self,
         ordered: W,
-        (first, last): (u32, u32),
+        (first_bucket, last_bucket): (u32, u32),
         boundary: KthBucketRange,
     ) -> (u32, u32) {
-        let (mut start, mut end) = (self.bucket_start(first), self.bucket_end(last.min(boundary.bucket)));
-        // Only a key with a single bucket can share it with other keys.
-        if first == last {
-            for at in strided(start, end, 1) {
-                start += u32::from(self.list.ordered(at) < ordered);
-                end -= u32::from(self.list.ordered(at) > ordered);
+        let (mut start, mut end) =
+            (self.bucket_start(first_bucket), self.bucket_end(last_bucket.min(boundary.bucket)));
+        // A key that is spread over several buckets has them to itself. A single bucket may also hold other
+        // keys, which must be excluded.
+        if first_bucket == last_bucket {
+            for slot in strided(start, end, 1) {
+                start += u32::from(self.list.ordered(slot) < ordered);
+                end -= u32::from(self.list.ordered(slot) > ordered);
             }
         }
         (start, end)

@@ -1,17 +1,18 @@
-//! Selection by one block in a single histogram pass: a bucket sort that stops at the bucket of the k-th
-//! item.
+//! The select stage, in which one block selects from its candidates with a single histogram pass. It is a
+//! bucket sort that stops at the bucket of the k-th item.
 //!
-//! 1. *Count.* The interval of the candidates is divided into buckets, by key and then by index. A histogram
-//!    and a prefix sum give the start of each bucket, and the *boundary*: the bucket that holds the k-th
-//!    item.
-//! 2. *Move.* The candidates up to the boundary move to their buckets in a list.
-//! 3. *Write.* A candidate of the boundary counts the candidates of its bucket that precede it, which gives
-//!    its output offset. For sorted output every candidate counts so. For unsorted output the candidates of
-//!    better buckets keep their place in the list.
+//! 1. *Count.* The range of the candidates is divided into buckets, by key and then by index. A histogram and
+//!    a prefix sum give the start of each bucket. They also identify the *boundary bucket*, which holds the
+//!    k-th item.
+//! 2. *Move.* The candidates of all buckets up to and including the boundary bucket are moved to a list, in
+//!    which they are grouped by bucket.
+//! 3. *Write.* Each candidate of the boundary bucket is *ranked*: it counts the candidates of its bucket that
+//!    precede it, which gives its output offset. For sorted output, the candidates of the better buckets are
+//!    ranked too. For unsorted output, their slot in the list is their output offset.
 //!
-//! Counting takes quadratic time. So if such a bucket has many candidates, the steps are repeated with
-//! separate buckets for the ties at the worst key. If that does not help, nothing is written, and the caller
-//! uses radix passes or a sorting network instead.
+//! Ranking takes time quadratic in the size of the bucket. So if a bucket that must be ranked is too full,
+//! the steps are repeated with separate buckets for the candidates that have the worst key. If that does not
+//! help, the stage *declines*: it writes nothing, and the caller uses radix passes or a sorting network.
 
 mod buckets;
 mod ties;
@@ -30,69 +31,70 @@ use crate::source::ItemSource;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::SelectMemory;
 
-/// The most candidates of a bucket that are ranked by counting.
+/// The maximum number of candidates in a bucket that are ranked by comparing them with each other.
 const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
-/// What [`BucketSelect::write_best`] has done.
+/// The result of [`BucketSelect::write_best`].
 #[derive(Clone, Copy, Debug)]
 pub enum BucketSelectOutcome<W> {
-    /// It has written the k best items.
+    /// The k best items have been written to the output row.
     Written,
-    /// It has written nothing. The ordered keys of the candidates lie within these limits.
+    /// Nothing has been written, because a bucket was too full. The caller must select in another way.
     Declined {
-        /// The best one.
+        /// The smallest ordered key of the candidates.
         min_key: W,
-        /// The worst one.
+        /// The largest ordered key of the candidates.
         max_key: W,
     },
 }
 
-/// The limits of the candidates.
+/// Inclusive limits on the ordered keys and the tie-break preferences of the candidates.
 #[derive(Clone, Copy)]
 struct CandidateLimits<W> {
-    /// No ordered key is less.
     min_key: W,
-    /// No ordered key is greater.
     max_key: W,
-    /// No preference is greater.
     max_preference: u32,
 }
 
-/// The shared memory with which a block of `THREADS` threads selects by `BUCKETS` buckets. An `I` holds any
-/// index of the segment.
+/// Selects from a block's candidates with one histogram of `BUCKETS` buckets. The struct holds the shared
+/// memory that a block of `THREADS` threads needs for this. `I` is an integer type that can hold every index
+/// of the segment.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32, I = u32> {
-    /// Where the scratch of scans and reductions starts, in bytes.
+    /// The byte offset of the scratch memory for scans and reductions.
     scratch_start: u32,
-    /// Where the list starts, in bytes.
+    /// The byte offset of `list`, which also serves as scratch memory until it is filled.
     list_start: u32,
     histogram: Shared<u32>,
-    /// Ordered keys with their preferences.
+    /// The candidates, grouped by bucket. Each stores its tie-break preference instead of its index.
     list: SharedItems<W, I>,
 }
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
-    /// The memory to select up to `listed` items.
+    /// Returns a `BucketSelect` that can select up to `max_selected` items.
     ///
     /// # Safety
     ///
-    /// The launch provides `memory`, which is laid out for so many threads, buckets and items.
+    /// The launch must provide `memory`, laid out for `THREADS` threads, `BUCKETS` buckets and `max_selected`
+    /// items.
     #[inline(always)]
-    pub unsafe fn carve(memory: SelectMemory, listed: u32) -> Self {
-        let capacity = listed + MAX_RANKED_BY_COUNTING;
+    pub unsafe fn carve(memory: SelectMemory, max_selected: u32) -> Self {
+        let capacity = max_selected + MAX_RANKED_BY_COUNTING;
         let histogram = Shared::carve(memory.histogram, BUCKETS);
         let list = SharedItems::carve(memory.list, memory.list + 8 * capacity, capacity);
         Self { scratch_start: memory.scratch, list_start: memory.list, histogram, list }
     }
 
-    /// Writes the best candidates to the segment's output row, as many as the segment selects. Ties are
-    /// always selected by index.
+    /// Writes the best [`Segment::selected_count`] candidates to the segment's output row, unless a bucket is
+    /// too full. Ties are always broken by index.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, and nobody else uses the memory until the first barrier
-    /// after the call. The segment selects at least one item, and no more than there are candidates, or
-    /// than the memory is for. The candidates do not change, and have distinct indices of the segment.
+    /// * All threads of the block must call this function together.
+    /// * Nothing else may use the shared memory of `self` until the first barrier after the call.
+    /// * The segment must select at least one item, but no more than the number of candidates, and no more
+    ///   than the `max_selected` that was passed to [`carve`](Self::carve).
+    /// * The candidates must not change during the call, and must have distinct indices within the segment.
     #[inline(always)]
     pub unsafe fn write_best<K: Key<Ordered = W>, S>(
         &self,
@@ -106,17 +108,19 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         begin_stage!("select");
         let preference = TiePreference::from_flags(segment.flags(), segment.len());
         self.clear_histogram();
-        // SAFETY: what is branched on is the same in the whole block.
+        // SAFETY: all threads of the block get here together, and nothing else uses the scratch memory.
         let (min_key, max_key) =
             unsafe { Self::extremes(self.scratch_start, candidates, |ordered, _| ordered) };
         let mut max_preference = preference.max_value();
         if min_key == max_key {
-            // The filter keeps only the first ties, whose preferences are a small part of all.
+            // All candidates tie, so the buckets must separate them by preference. The filter keeps only the
+            // most preferred ties, which cover a small part of the full range, so find the actual maximum.
             let preferences = |_, index| preference.for_index(index);
-            // SAFETY: other threads may still read the scratch, but the list is free.
+            // SAFETY: the branch is uniform across the block. Other threads may still be reading the scratch
+            // memory, so this reduction uses the list, which is still empty.
             (_, max_preference) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
         }
-        let distribution = UniformBucketMap::for_key_order(
+        let bucket_map = UniformBucketMap::for_key_order(
             min_key,
             max_key,
             key_order,
@@ -131,7 +135,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             || segment.key_index_row(),
             key_order,
             candidates,
-            (limits, distribution),
+            (limits, bucket_map),
         ) {
             BucketSelectOutcome::Declined { .. } => {
                 self.write_with_separate_ties(segment, flags, key_order, candidates, min_key, max_key)
@@ -140,46 +144,49 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         }
     }
 
-    /// Clears the histogram for [`write_sorted`](Self::write_sorted). All threads of the block; a barrier is
-    /// to follow.
+    /// Clears the histogram in preparation for [`write_sorted`](Self::write_sorted). All threads of the block
+    /// must call this function, and a barrier must follow.
     #[inline(always)]
     pub fn clear_histogram(&self) {
         clear_shared::<THREADS, BUCKETS>(self.histogram);
     }
 
-    /// [`write_best`](Self::write_best) for sorted output, where the caller has the `distribution` of the
-    /// candidates. Returns whether it has written the items. Ties are in the order of their indices, and the
-    /// smaller ones are selected.
+    /// Writes the best candidates to the output row in sorted order, using a `bucket_map` that the caller has
+    /// built. Equal keys are ordered by index, and ties are broken in favour of smaller indices. Returns
+    /// `false`, without writing anything, if a bucket is too full.
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best). A barrier has followed [`clear`](Self::clear). All threads
-    /// have the same `distribution`, which maps each candidate to one of the buckets.
+    /// The conditions of [`write_best`](Self::write_best) apply. In addition, a barrier must have followed
+    /// [`clear_histogram`](Self::clear_histogram). All threads must pass the same `bucket_map`, and it must
+    /// map every candidate to a bucket below `BUCKETS`.
     #[inline(always)]
     pub unsafe fn write_sorted<K: Key<Ordered = W>, S>(
         &self,
         segment: &Segment<'_, K>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        distribution: UniformBucketMap<W>,
+        bucket_map: UniformBucketMap<W>,
     ) -> bool
     where
         S: ItemSource<W>,
     {
-        // The widest limits. With these flags they only go into the outcome.
+        // The widest limits will do. With these flags, `try_write` only copies them into its outcome.
         let limits = CandidateLimits { min_key: W::BEST, max_key: W::WORST, max_preference: u32::MAX };
-        // No `key_index_row`: its addresses would make the baseline's kernels spill more registers.
+        // Do not pass the `key_index_row`: its addresses would make the block kernels spill more registers.
         let outcome =
-            self.try_write(segment, Flags::SORTED, || None, key_order, candidates, (limits, distribution));
+            self.try_write(segment, Flags::SORTED, || None, key_order, candidates, (limits, bucket_map));
         matches!(outcome, BucketSelectOutcome::Written)
     }
 
-    /// Counts, moves and writes the candidates as `flags` say. `row` gives the
-    /// [`key_index_row`](Segment::key_index_row), if that is to be used.
+    /// Makes one attempt at the count, move and write steps. `flags` decides the order of the output and the
+    /// tie-break. `row` returns the [`key_index_row`](Segment::key_index_row) to write through, or `None` to
+    /// use the general way of writing items.
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best). A barrier has followed the clearing of the histogram.
+    /// The conditions of [`write_best`](Self::write_best) apply. In addition, the histogram must have been
+    /// cleared, and a barrier must have followed.
     #[inline(always)]
     unsafe fn try_write<K, S>(
         &self,
@@ -188,7 +195,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         row: impl FnOnce() -> Option<KeyIndexRow<K>>,
         key_order: KeyOrder<K>,
         candidates: &S,
-        (CandidateLimits { min_key, max_key, max_preference }, distribution): (
+        (CandidateLimits { min_key, max_key, max_preference }, bucket_map): (
             CandidateLimits<W>,
             impl BucketMap<W>,
         ),
@@ -201,68 +208,70 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         let (preference, is_sorted) =
             (TiePreference::from_flags(flags, segment.len()), flags.contains(Flags::SORTED));
         candidates.for_each(|ordered, index| {
-            self.histogram.add(distribution.bucket(ordered, preference.for_index(index)), 1);
+            self.histogram.add(bucket_map.bucket(ordered, preference.for_index(index)), 1);
         });
-        // SAFETY: what is branched on is the same in the whole block.
+        // SAFETY: all threads of the block get here together, and have counted at least `k` candidates.
         let Some(boundary) = (unsafe { self.scan(k, is_sorted) }) else {
             return BucketSelectOutcome::Declined { min_key, max_key };
         };
         candidates.for_each(|ordered, index| {
-            let preferred = preference.for_index(index);
-            let bucket = distribution.bucket(ordered, preferred);
+            let item_preference = preference.for_index(index);
+            let bucket = bucket_map.bucket(ordered, item_preference);
             if bucket <= boundary.bucket {
-                self.list.set(self.histogram.fetch_add(bucket, 1), ordered, preferred);
+                self.list.set(self.histogram.fetch_add(bucket, 1), ordered, item_preference);
             }
         });
         block::sync();
 
         begin_stage!("write");
         let (row, first_ranked) = (row(), if is_sorted { 0 } else { boundary.start });
-        let write = |offset, at| {
-            let index = preference.index_of(self.list.index(at));
-            segment.write_item(row, (offset, index, self.list.ordered(at)), key_order);
+        let write = |offset, slot| {
+            let index = preference.index_of(self.list.index(slot));
+            segment.write_item(row, (offset, index, self.list.ordered(slot)), key_order);
         };
-        // The last threads rank the boundary, since they write the fewest other items. Without `opaque` the
-        // machine code would differ from the one that was timed.
-        for at in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
-            let ordered = self.list.ordered(at);
-            let bucket = distribution.bucket(ordered, self.list.index(at));
+        // The threads are taken in reverse order, so that the last ones rank the boundary bucket: they write
+        // the fewest items in the final loop. `opaque` is there only to keep the machine code that was timed.
+        for slot in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
+            let ordered = self.list.ordered(slot);
+            let bucket = bucket_map.bucket(ordered, self.list.index(slot));
             let start = self.bucket_start(bucket);
-            let mut offset = start + self.list.rank_within(at, start, self.bucket_end(bucket));
+            let mut offset = start + self.list.rank_within(slot, start, self.bucket_end(bucket));
             if offset >= k {
                 continue;
             }
             if flags.contains(Flags::STABLE.union(Flags::PREFER_LARGER_INDEX)) {
-                // The output has equal keys in the order of their indices, which is the reverse of the
-                // list's.
-                let buckets = (distribution.bucket(ordered, 0), distribution.bucket(ordered, max_preference));
+                // The list orders equal keys by preference, which here means by descending index. Stable
+                // output needs ascending indices, so reverse the selected items that have this key.
+                let buckets = (bucket_map.bucket(ordered, 0), bucket_map.bucket(ordered, max_preference));
                 let (start, end) = self.equal_range(ordered, buckets, boundary);
                 offset = start + (end.min(k) - 1 - offset);
             }
-            write(offset, at);
+            write(offset, slot);
         }
-        strided(thread::index(), first_ranked, THREADS).for_each(|at| write(at, at));
+        strided(thread::index(), first_ranked, THREADS).for_each(|slot| write(slot, slot));
         BucketSelectOutcome::Written
     }
 
-    /// The least and the greatest `value` of the candidates. One barrier.
+    /// Returns the minimum and the maximum of `value(ordered, index)` over the block's candidates. Executes
+    /// one block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. At byte `scratch` lie [`extremes_scratch_len`] values that nobody
-    /// else uses until the next barrier.
+    /// All threads of the block must call this function together. At byte offset `scratch_offset`, shared
+    /// memory must have space for [`extremes_scratch_len`] values of type `V`, which nothing else uses until
+    /// the next barrier after the call.
     #[inline(always)]
     unsafe fn extremes<V: OrderedKey>(
-        scratch: u32,
+        scratch_offset: u32,
         candidates: &impl ItemSource<W>,
         value: impl Fn(W, u32) -> V,
     ) -> (V, V) {
-        let (mut least, mut greatest) = (V::WORST, V::BEST);
+        let (mut min, mut max) = (V::WORST, V::BEST);
         candidates.for_each(|ordered, index| {
             let value = value(ordered, index);
-            (least, greatest) = (least.min(value), greatest.max(value));
+            (min, max) = (min.min(value), max.max(value));
         });
-        let of_warps = Shared::carve(scratch, const { extremes_scratch_len(THREADS) });
-        block_extremes::<V, THREADS>(of_warps, least, greatest)
+        let warp_extremes = Shared::carve(scratch_offset, const { extremes_scratch_len(THREADS) });
+        block_extremes::<V, THREADS>(warp_extremes, min, max)
     }
 }

@@ -1,4 +1,4 @@
-//! The second attempt of a [`BucketSelect`], for candidates of which many have the worst key.
+//! The second attempt of a [`BucketSelect`], for the case that many candidates tie at the worst key.
 
 use super::{BucketSelect, BucketSelectOutcome, CandidateLimits};
 use crate::arch::shared::Shared;
@@ -12,12 +12,14 @@ use crate::source::ItemSource;
 use cluster_topk_abi::params::Flags;
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
-    /// Writes the best candidates as `flags` say, with the buckets of [`SeparateTiesMap`]. `least` and `greatest`
-    /// are their best and their worst key.
+    /// Tries again to write the best candidates, with a [`SeparateTiesMap`], which gives half of the buckets
+    /// to the candidates whose key is `max_key`. `min_key` and `max_key` are the smallest and the largest
+    /// ordered key of the candidates. `flags` decides the order of the output and the tie-break.
     ///
     /// # Safety
     ///
-    /// As for [`write_best`](Self::write_best). The first attempt has just declined.
+    /// The conditions of [`write_best`](Self::write_best) apply. In addition, the first attempt must have
+    /// just declined.
     #[inline(always)]
     pub unsafe fn write_with_separate_ties<K: Key<Ordered = W>, S>(
         &self,
@@ -34,32 +36,36 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         if min_key == max_key {
             return BucketSelectOutcome::Declined { min_key, max_key };
         }
-        // Opaque, so that the compiler keeps nothing of the first attempt in registers.
+        // `opaque` makes the compiler recompute what depends on the length, instead of keeping the values of
+        // the first attempt in registers.
         let preference = TiePreference::from_flags(flags, opaque(segment.len()));
         self.clear_histogram();
-        let (mut last_better, mut last_tie) = (min_key, 0);
+        let (mut max_better_key, mut max_tie_preference) = (min_key, 0);
         candidates.for_each(|ordered, index| {
             if ordered == max_key {
-                last_tie = last_tie.max(preference.for_index(index));
+                max_tie_preference = max_tie_preference.max(preference.for_index(index));
             } else {
-                last_better = last_better.max(ordered);
+                max_better_key = max_better_key.max(ordered);
             }
         });
-        // SAFETY: the promise made with the memory. The first attempt has moved nothing to the list.
-        let of_warps = unsafe { Shared::carve(self.list_start, const { extremes_scratch_len(THREADS) }) };
-        // One reduction finds both maxima, the first as the minimum of its inverse.
-        let inverse = W::from_shifted(!last_tie, 0);
-        // SAFETY: the branch above is the same in the whole block.
-        let (inverse, last_better) = unsafe { block_extremes::<W, THREADS>(of_warps, inverse, last_better) };
-        let (max_preference, ties) = (preference.max_value(), (max_key, !inverse.low_u32()));
-        let map = SeparateTiesMap::<W, BUCKETS>::new(
-            (min_key, last_better),
+        // SAFETY: the caller of `carve` guarantees that the launch provides the list. It is free, because the
+        // first attempt declined before it moved any candidate there.
+        let warp_extremes =
+            unsafe { Shared::carve(self.list_start, const { extremes_scratch_len(THREADS) }) };
+        // A single min/max reduction finds both maxima: the largest preference has the smallest complement.
+        let complement = W::from_shifted(!max_tie_preference, 0);
+        // SAFETY: the early return above is uniform across the block, so all threads get here.
+        let (complement, max_better_key) =
+            unsafe { block_extremes::<W, THREADS>(warp_extremes, complement, max_better_key) };
+        let (max_preference, ties) = (preference.max_value(), (max_key, !complement.low_u32()));
+        let bucket_map = SeparateTiesMap::<W, BUCKETS>::new(
+            (min_key, max_better_key),
             key_order,
             max_preference.bit_length(),
             ties,
         );
         let limits = CandidateLimits { min_key, max_key, max_preference };
-        // SAFETY: the reduction's barrier has followed the clearing.
-        unsafe { self.try_write(segment, flags, || None, key_order, candidates, (limits, map)) }
+        // SAFETY: the barrier inside `block_extremes` has followed the clearing of the histogram.
+        unsafe { self.try_write(segment, flags, || None, key_order, candidates, (limits, bucket_map)) }
     }
 }
