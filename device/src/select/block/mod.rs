@@ -11,9 +11,10 @@
 //! 4. *Write.* Each thread stores the indices of its selected items at their offsets in shared memory. A
 //!    single loop over the offsets then writes the items to the output row.
 //!
-//! If there are very few candidates, the `write_best` modules replace steps 2 to 4. For k up to 128, the
-//! limit is 256 candidates, or 96 in the kernels for few segments. For larger k the limit is 512, and the
-//! shortcut does not apply to sorted output that prefers larger indices.
+//! If there are very few candidates, a shortcut replaces steps 2 to 4. For k up to 128, one warp selects from
+//! up to 256 candidates, or up to 96 in the kernels for few segments (see `stages::candidates`). For larger
+//! k, the whole block selects from up to 512 candidates (see `write_best`), unless the output is sorted and
+//! the call prefers larger indices.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties are broken by index. The module
 //! `write_sorted` sorts the output in shared memory. If the keys do not fit there along with the indices, a
@@ -43,40 +44,43 @@ use cluster_topk_abi::policy::BlockMemory;
 use tile::{BlockTile, PartitionedItems};
 use write_sorted::write_selected_sorted;
 
-/// The part of the candidates' capacity that delegates may take: there are some more keys within the bound
-/// than delegates. In sixteenths.
+/// The keys that pass the bound are collected in the candidate buffer only if the delegates that pass fill at
+/// most this many sixteenths of it. The rest is a margin, because somewhat more keys pass than delegates.
 const MAX_DELEGATE_SIXTEENTHS: u32 = 13;
 
-/// Selects from segment `block index`.
+/// The block kernel's entry point. Each block selects from the segment whose index equals its block index.
 ///
 /// # Safety
 ///
-/// `GROUPS` divides `ITEMS`. Launched with one block of `THREADS` threads, a power of two, per segment and
-/// [`BlockMemory::bytes`] of dynamic shared memory, or [`BlockMemory::sorted_bytes`] where the output is
-/// sorted; `params` describes live device memory, and no segment is longer than `THREADS × ITEMS` ≤ 65,535
-/// keys.
+/// * The kernel must be launched with one block of `THREADS` threads per segment. `THREADS` must be a power
+///   of two, and `GROUPS`, the number of delegates per thread, must divide `ITEMS`.
+/// * The launch must provide [`BlockMemory::bytes`] of dynamic shared memory, or
+///   [`BlockMemory::sorted_bytes`] if the output is sorted.
+/// * `params` must describe live device memory.
+/// * No segment may have more than `THREADS × ITEMS` keys, and that product must be at most 65,535.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
 ) {
-    let number = thread::block_index();
-    if number >= params.num_segments {
+    let segment_index = thread::block_index();
+    if segment_index >= params.num_segments {
         return;
     }
-    let segment = Segment::<K>::new(params, number.into());
+    let segment = Segment::<K>::new(params, segment_index.into());
     begin_stage!("load");
-    // SAFETY: the whole block is here.
+    // SAFETY: all threads of the block call `load` together.
     let load = |key_order| unsafe { segment.load_ordered_tile::<ITEMS, THREADS>(thread::index(), key_order) };
     select::<K, ITEMS, GROUPS, THREADS>(params, segment, load);
 }
 
-/// Selects from a segment, whose keys `load` gives: item `i` of thread `t` is key `THREADS × i + t`, or,
-/// beyond the last, the worst key there can be.
+/// Selects from `segment` and writes its output row. `load` returns the calling thread's ordered keys: item
+/// `i` of thread `t` is key `THREADS × i + t`. It must pad the items past the end of the segment with the
+/// worst possible key.
 ///
 /// # Safety
 ///
-/// As for [`run`]. All threads of the block call it together, and nobody uses the memory of [`BlockMemory`]
-/// any more.
+/// The conditions of [`run`] apply. All threads of the block must call this function together, and nothing
+/// else may still be using the shared memory of [`BlockMemory`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, const THREADS: u32>(
     params: &KernelParams,
@@ -89,57 +93,61 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
         return;
     }
     let memory = const { BlockMemory::new(<K::Ordered as Scalar>::BYTES, THREADS, ITEMS as u32) };
-    let selects = k < len;
-    let mut sorted = params.flags.contains(Flags::SORTED);
+    let needs_selection = k < len;
+    let mut is_sorted = params.flags.contains(Flags::SORTED);
     let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
-    let selected = Shared::<u16>::carve(memory.selected_indices, k);
-    let stored = SharedSegmentState::<K>::carve();
-    let has_list = selects || sorted;
-    if has_list {
+    let selected_indices = Shared::<u16>::carve(memory.selected_indices, k);
+    let shared_state = SharedSegmentState::<K>::carve();
+    let has_index_list = needs_selection || is_sorted;
+    if has_index_list {
         let key_order = KeyOrder::from_params(params);
-        stored.store(&segment, key_order);
+        shared_state.store(&segment, key_order);
         let tile = BlockTile::<_, ITEMS, GROUPS, THREADS> {
             ordered_keys: load(key_order),
             len,
             remaining_keys: segment.remaining_from(thread::index()),
         };
-        let items = if selects {
-            // All threads sort by key and index, so that ties with smaller indices come first.
-            let all_can = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::MAX_BLOCK_CANDIDATES > 0
-                && !(sorted && prefers_larger);
-            let by_warp = k <= BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_for_warp(all_can);
-            let candidates = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidate_buffer(by_warp);
+        let items = if needs_selection {
+            // The whole block can select from the candidates only with a sort by key and index. That puts
+            // ties with smaller indices first, so it cannot handle sorted output that prefers larger ones.
+            let block_can_select = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::MAX_BLOCK_CANDIDATES > 0
+                && !(is_sorted && prefers_larger);
+            let selects_by_warp =
+                k <= BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::max_k_for_warp(block_can_select);
+            let candidates =
+                BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::candidate_buffer(selects_by_warp);
             if thread::index() == 0 {
                 candidates.clear();
             }
             let bound = tile.find_bound(k, u32::MAX, K::ONES.zero_extended());
             let staged = tile.stage_candidates(&bound, KeyOrder::<K>::min_ordered_of_worst());
             if let Some(staged) = &staged
-                && (by_warp || all_can)
+                && (selects_by_warp || block_can_select)
                 && bound.delegate_count <= candidates.capacity * MAX_DELEGATE_SIXTEENTHS / 16
             {
                 candidates.add(staged, thread::index());
                 block::sync();
                 begin_stage!("select");
                 let mut count = candidates.count();
-                // With fewer keys in a thread this saves nothing, and costs registers. No kernel has so many,
-                // but without the code for them LLVM changes the modules of 32 keys a thread.
+                // With fewer than 64 keys per thread, this recovery saves nothing and costs registers. No
+                // kernel has that many keys per thread, but do not delete the code: without it, LLVM
+                // generates different code for the kernels with 32 keys per thread.
                 if ITEMS >= 64 && count > candidates.capacity {
                     count = complete_candidates::<K, THREADS>(
                         candidates,
                         &segment,
-                        stored,
+                        shared_state,
                         bound.interval,
                         count,
                     );
                 }
                 if count <= candidates.capacity {
-                    if by_warp && thread::warp_index() > 0 {
+                    if selects_by_warp && thread::warp_index() > 0 {
                         return;
                     }
-                    let (segment, _) = segment.load_from_shared(stored.segment);
-                    let key_order = stored.key_order();
-                    if by_warp {
+                    let (segment, _) = segment.load_from_shared(shared_state.segment);
+                    let key_order = shared_state.key_order();
+                    if selects_by_warp {
                         candidates.write_best(&segment, key_order, count, k, bound.interval.max);
                     } else {
                         let (pass, memory) =
@@ -165,49 +173,51 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 interval_output_offset: 0,
             }
         };
-        tile.scatter(items, selected);
+        tile.scatter(items, selected_indices);
         block::sync();
         let flags;
-        (segment, flags) = segment.load_from_shared(stored.segment);
-        sorted = flags.contains(Flags::SORTED);
+        (segment, flags) = segment.load_from_shared(shared_state.segment);
+        is_sorted = flags.contains(Flags::SORTED);
         k = segment.selected_count();
     }
-    if sorted && k <= memory.sorted_capacity() {
-        write_selected_sorted::<K, THREADS>(&segment, stored.key_order(), selected, memory);
+    if is_sorted && k <= memory.sorted_capacity() {
+        write_selected_sorted::<K, THREADS>(&segment, shared_state.key_order(), selected_indices, memory);
         return;
     }
-    if sorted {
-        sort_indices::<K, THREADS>(&segment, stored.key_order(), selected, k);
+    if is_sorted {
+        sort_indices::<K, THREADS>(&segment, shared_state.key_order(), selected_indices, k);
     }
-    let index = |own| if has_list { selected.load(own).into() } else { own };
+    let index_at = |offset| if has_index_list { selected_indices.load(offset).into() } else { offset };
     begin_stage!("write");
-    segment.write_from_indices(thread::index(), THREADS, k, index);
+    segment.write_from_indices(thread::index(), THREADS, k, index_at);
 }
 
-/// Sorts `k` indices by their keys with a bitonic network, which loads the keys again.
+/// Sorts the first `k` of `selected_indices` by key and then by index, with a bitonic network. Every
+/// comparison reloads its two keys from global memory.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after a barrier that follows the stores of the indices.
+/// All threads of the block must call this function together, after a barrier that follows the last store to
+/// `selected_indices`.
 #[inline(always)]
 unsafe fn sort_indices<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    selected: Shared<u16>,
+    selected_indices: Shared<u16>,
     k: u32,
 ) {
     bitonic_sort::<THREADS>(k, |low, high| {
-        let (at_low, at_high) = (selected.load(low), selected.load(high));
-        let of = |index: u16| (segment.load_ordered(index.into(), key_order), index);
-        if of(at_high) < of(at_low) {
-            selected.store(low, at_high);
-            selected.store(high, at_low);
+        let (low_index, high_index) = (selected_indices.load(low), selected_indices.load(high));
+        let sort_key = |index: u16| (segment.load_ordered(index.into(), key_order), index);
+        if sort_key(high_index) < sort_key(low_index) {
+            selected_indices.store(low, high_index);
+            selected_indices.store(high, low_index);
         }
     });
 }
 
-/// The segment and the order of keys, at the front of shared memory. There they take up no registers, which
-/// the keys need.
+/// A copy of the segment's description and of the key order at the start of shared memory. Reloading them
+/// from there after the selection frees their registers for the keys.
 #[derive(Clone, Copy)]
 struct SharedSegmentState<K> {
     segment: Shared<u64>,
@@ -215,9 +225,11 @@ struct SharedSegmentState<K> {
 }
 
 impl<K: Key> SharedSegmentState<K> {
+    /// Returns the state's location in this block's shared memory.
+    ///
     /// # Safety
     ///
-    /// The launch provides [`BlockMemory`].
+    /// The launch must provide the shared memory of [`BlockMemory`].
     #[inline(always)]
     unsafe fn carve() -> Self {
         let segment = Shared::carve(0, Segment::<K>::SHARED_WORDS);
@@ -227,7 +239,7 @@ impl<K: Key> SharedSegmentState<K> {
         }
     }
 
-    /// They can be loaded after the next barrier.
+    /// Makes thread 0 store `segment` and `key_order`. Any thread can load them after the next barrier.
     #[inline(always)]
     fn store(self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         if thread::index() == 0 {
@@ -242,21 +254,22 @@ impl<K: Key> SharedSegmentState<K> {
     }
 }
 
-/// [`CandidateBuffer::complete`] with keys that are loaded again. Those that have changed stay within the bound.
+/// Calls [`CandidateBuffer::reload_missing_keys`] with keys from global memory, and returns its result. Each
+/// key is clamped to `bound`, in case it has changed since the first load.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with the same count.
+/// All threads of the block must call this function together, with the same `count`.
 #[inline(always)]
 unsafe fn complete_candidates<K: Key, const THREADS: u32>(
     candidates: CandidateBuffer<K::Ordered>,
     segment: &Segment<'_, K>,
-    stored: SharedSegmentState<K>,
+    shared_state: SharedSegmentState<K>,
     bound: KeyInterval<K::Ordered>,
     count: u32,
 ) -> u32 {
-    let (segment, _) = segment.load_from_shared(stored.segment);
+    let (segment, _) = segment.load_from_shared(shared_state.segment);
     candidates.reload_missing_keys::<THREADS>(count, |index| {
-        segment.load_ordered(index, stored.key_order()).max(bound.min).min(bound.max)
+        segment.load_ordered(index, shared_state.key_order()).max(bound.min).min(bound.max)
     })
 }

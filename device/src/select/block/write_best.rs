@@ -1,13 +1,13 @@
-//! Writes the k best of up to 512 [candidates](crate::stages::candidates) to the output row, by all
-//! threads of a block. It serves a k so large that one warp would take longer.
+//! Uses a whole block to select the k best of up to 512 [candidates](crate::stages::candidates) and to write
+//! them to the output row. This is for values of k so large that a single warp would be slower.
 //!
-//! A histogram of the candidates finds the *boundary*: the bucket that holds the k-th. The candidates of
-//! better buckets are written at once. One warp ranks the few candidates of the boundary, and writes the best
-//! of them.
+//! For unsorted output, a histogram of the candidates finds the *boundary bucket*, which holds the k-th item.
+//! The candidates in better buckets are written immediately. One warp then ranks the few candidates in the
+//! boundary bucket, and writes the best of them.
 //!
-//! Sorted output is left to the [stage that selects and sorts](crate::stages::select). For unsorted output
-//! that stage executes more instructions than the steps here, and the keys would have to stay in registers in
-//! case it declines.
+//! Sorted output goes through the [select stage](crate::stages::select) instead. That stage is not used for
+//! unsorted output, because it executes more instructions than the steps above, and because the keys would
+//! have to stay in registers in case it declines.
 
 use super::pass::BlockRadixPass;
 use super::write_sorted::{BlockItemList, write_candidates_sorted};
@@ -24,21 +24,25 @@ use crate::stages::candidates::CandidateBuffer;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The candidates in the bucket that holds the k-th, if a warp has as many lanes.
+/// Shared memory that collects the candidates of the bucket that holds the k-th item, so that one warp can
+/// rank them. It has space for 32 candidates.
 #[derive(Clone, Copy)]
 pub(super) struct BoundaryBucket<W> {
     items: SharedItems<W>,
-    /// The number of items that have been written to the output row, and the number of those in `items`.
+    /// Word 0 counts the items that have been written directly to the output row. Word 1 counts `items`.
     counters: Shared<u32>,
 }
 
 impl<W: OrderedKey> BoundaryBucket<W> {
-    /// Bytes of shared memory, a multiple of 16.
+    /// The size in bytes of the shared memory that [`carve`](Self::carve) uses; a multiple of 16.
     pub(super) const BYTES: u32 = 16 + WARP_SIZE * 10;
 
+    /// Returns a `BoundaryBucket` at byte offset `start` of shared memory.
+    ///
     /// # Safety
     ///
-    /// The launch provides the bytes from `start` on, a multiple of 16. Nobody else uses them.
+    /// `start` must be a multiple of 16. The launch must provide [`BYTES`](Self::BYTES) bytes there, and
+    /// nothing else may use them.
     #[inline(always)]
     pub(super) unsafe fn carve(start: u32) -> Self {
         let counters = Shared::carve(start, 2);
@@ -48,14 +52,14 @@ impl<W: OrderedKey> BoundaryBucket<W> {
 }
 
 impl<W: OrderedKey> CandidateBuffer<W> {
-    /// Writes the best of the `count` candidates to the output row: `interval.k`, all of which lie within
-    /// `interval`. If the output is sorted, the call prefers smaller indices.
+    /// Writes the `interval.k` best of the buffer's `count` candidates to the output row. All candidates must
+    /// be within `interval`. If the output is sorted, the call must not prefer larger indices.
     ///
     /// # Safety
     ///
-    /// All `THREADS` threads of the block call it together with the same numbers. A barrier has followed the
-    /// last [`add`](Self::add). Nobody else uses `memory`, whose histogram is that of `pass`, and which
-    /// is laid out for `interval.k` items.
+    /// All `THREADS` threads of the block must call this function together, with the same `count` and
+    /// `interval`, after a barrier that follows the last [`add`](Self::add). `memory` must be laid out for
+    /// `interval.k` items, its histogram must be the one that `pass` uses, and nothing else may use it.
     #[inline(always)]
     pub(super) unsafe fn write_best_by_block<K: Key<Ordered = W>, const THREADS: u32>(
         self,
@@ -68,7 +72,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     ) {
         if segment.flags().contains(Flags::SORTED) {
             let candidates = BlockItemList::<_, THREADS> { items: self.items, count };
-            // SAFETY: the branch is the same in the whole block.
+            // SAFETY: the branch is uniform across the block.
             unsafe {
                 write_candidates_sorted(segment, key_order, candidates, interval.min, interval.max, memory)
             };
@@ -77,11 +81,12 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         }
     }
 
-    /// [`write_best_by_block`](Self::write_best_by_block) in no particular order.
+    /// Implements [`write_best_by_block`](Self::write_best_by_block) for unsorted output.
     ///
     /// # Safety
     ///
-    /// As for [`write_best_by_block`](Self::write_best_by_block).
+    /// The conditions of [`write_best_by_block`](Self::write_best_by_block) apply, and `boundary_offset` must
+    /// be valid for [`BoundaryBucket::carve`].
     #[inline(always)]
     unsafe fn write_unsorted_by_block<K: Key<Ordered = W>, const THREADS: u32>(
         self,
@@ -90,78 +95,81 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         count: u32,
         interval: KeyInterval<W>,
         pass: BlockRadixPass<THREADS>,
-        behind: u32,
+        boundary_offset: u32,
     ) {
-        let boundary = BoundaryBucket::carve(behind);
+        let boundary = BoundaryBucket::carve(boundary_offset);
         let flags = segment.flags();
         let preference = TiePreference::from_flags(flags, segment.len());
         let row = segment.key_index_row();
-        let own = thread::index();
-        if own < 2 {
-            boundary.counters.store(own, 0);
+        let thread_index = thread::index();
+        if thread_index < 2 {
+            boundary.counters.store(thread_index, 0);
         }
-        // SAFETY: what is branched on is the same in the whole block.
-        let (kth, mut within) =
-            unsafe { self.narrow_by_radix_passes(count, interval, &pass, |at| Some(self.items.ordered(at))) };
-        let mut of_ties = None;
-        let mut k_within = kth.k;
-        if within > WARP_SIZE && within != kth.k {
-            // As many keys are equal.
-            let tie = |at| {
-                let is_tie = self.items.ordered(at) == kth.max;
-                is_tie.then(|| preference.for_index(self.items.index(at)))
+        // SAFETY: all threads of the block are here, and at least `interval.k` candidates are in `interval`.
+        let (kth_interval, mut boundary_count) = unsafe {
+            self.narrow_by_radix_passes(count, interval, &pass, |slot| Some(self.items.ordered(slot)))
+        };
+        let mut tie_interval = None;
+        let mut boundary_k = kth_interval.k;
+        if boundary_count > WARP_SIZE && boundary_count != kth_interval.k {
+            // More than 32 candidates tie with the k-th key, so continue with passes over their preferences.
+            let preference_if_tied = |slot| {
+                let is_tie = self.items.ordered(slot) == kth_interval.max;
+                is_tie.then(|| preference.for_index(self.items.index(slot)))
             };
-            let all = KeyInterval { min: 0, max: preference.max_value(), k: kth.k };
-            let (interval, count) = self.narrow_by_radix_passes(count, all, &pass, tie);
-            (of_ties, k_within, within) = (Some(interval), interval.k, count);
+            let all_preferences = KeyInterval { min: 0, max: preference.max_value(), k: kth_interval.k };
+            let (interval, count) =
+                self.narrow_by_radix_passes(count, all_preferences, &pass, preference_if_tied);
+            (tie_interval, boundary_k, boundary_count) = (Some(interval), interval.k, count);
         }
-        let are_all = within == k_within;
-        for at in strided(own, count, THREADS) {
-            let (ordered, index) = (self.items.ordered(at), self.items.index(at));
-            if ordered > kth.max {
+        let selects_whole_boundary = boundary_count == boundary_k;
+        for slot in strided(thread_index, count, THREADS) {
+            let (ordered, index) = (self.items.ordered(slot), self.items.index(slot));
+            if ordered > kth_interval.max {
                 continue;
             }
-            let mut is_within = ordered >= kth.min;
-            if is_within && let Some(of_ties) = of_ties {
-                let tie = preference.for_index(index);
-                if tie > of_ties.max {
+            let mut is_in_boundary = ordered >= kth_interval.min;
+            if is_in_boundary && let Some(tie_interval) = tie_interval {
+                let item_preference = preference.for_index(index);
+                if item_preference > tie_interval.max {
                     continue;
                 }
-                is_within = tie >= of_ties.min;
+                is_in_boundary = item_preference >= tie_interval.min;
             }
-            let is_listed = is_within && !are_all;
-            let place = boundary.counters.fetch_add(is_listed.into(), 1);
-            if !is_listed {
-                if place < interval.k {
-                    segment.write_item(row, (place, index, ordered), key_order);
+            let needs_ranking = is_in_boundary && !selects_whole_boundary;
+            let position = boundary.counters.fetch_add(needs_ranking.into(), 1);
+            if !needs_ranking {
+                if position < interval.k {
+                    segment.write_item(row, (position, index, ordered), key_order);
                 }
-            } else if place < WARP_SIZE {
-                boundary.items.set(place, ordered, index);
+            } else if position < WARP_SIZE {
+                boundary.items.set(position, ordered, index);
             }
         }
-        if are_all {
+        if selects_whole_boundary {
             return;
         }
         block::sync();
-        let within = within.min(WARP_SIZE);
-        if own < within {
-            let place = boundary.items.rank_among_best(own, within, k_within, preference);
-            if place < k_within {
-                let offset = interval.k.wrapping_sub(k_within).wrapping_add(place);
-                let item = (offset, boundary.items.index(own), boundary.items.ordered(own));
+        let boundary_count = boundary_count.min(WARP_SIZE);
+        if thread_index < boundary_count {
+            let rank = boundary.items.rank_among_best(thread_index, boundary_count, boundary_k, preference);
+            if rank < boundary_k {
+                let offset = interval.k.wrapping_sub(boundary_k).wrapping_add(rank);
+                let item = (offset, boundary.items.index(thread_index), boundary.items.ordered(thread_index));
                 segment.write_item(row, item, key_order);
             }
         }
     }
 
-    /// Narrows an interval of the values that `value` gives for the first `count` candidates until it holds
-    /// no more of them than a warp has lanes, or all that it holds are selected, or equal; and how many
-    /// it holds.
+    /// Runs radix passes over `value(slot)` for the first `count` candidates, skipping those for which it is
+    /// `None`. Each pass narrows `interval` to the bucket of the k-th value. The passes stop when the
+    /// interval holds at most 32 values, or when its values are all selected or all equal. Returns the final
+    /// interval and the number of values in it.
     ///
     /// # Safety
     ///
-    /// As for [`write_best_by_block`](Self::write_best_by_block); at least `interval.k` values lie within the
-    /// interval.
+    /// The conditions of [`write_best_by_block`](Self::write_best_by_block) apply, and at least `interval.k`
+    /// values must be within `interval`.
     #[inline(always)]
     unsafe fn narrow_by_radix_passes<V: OrderedKey, const THREADS: u32>(
         self,
@@ -174,8 +182,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
             let shift = interval.bucket_shift(BlockMemory::BUCKETS);
             pass.clear();
             block::sync();
-            for own in strided(thread::index(), count, THREADS) {
-                if let Some(value) = value(own) {
+            for slot in strided(thread::index(), count, THREADS) {
+                if let Some(value) = value(slot) {
                     pass.count_key(value, interval, shift);
                 }
             }

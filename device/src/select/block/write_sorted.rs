@@ -1,6 +1,8 @@
-//! Writes items of a block in the order of key and index, by the [stage that selects and
-//! sorts](crate::stages::select). The stage declines if too many items share a bucket. It then tries again
-//! with separate buckets for the ties, and failing that a bitonic network sorts the items.
+//! Writes the output row of the block algorithm in sorted order, by key and then by index.
+//!
+//! The [select stage](crate::stages::select) does the sorting, but it declines if too many items fall into
+//! one bucket. [`write_selected_sorted`] then tries again with separate buckets for the ties. The last resort
+//! is a bitonic network.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -17,124 +19,134 @@ use crate::stages::select::{BucketSelect, BucketSelectOutcome};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The stage for segments of up to 65,535 keys.
+/// The select stage with 16-bit indices, which suffice for segments of up to 65,535 keys.
 type BlockBucketSelect<W, const THREADS: u32> = BucketSelect<W, THREADS, BUCKETS, u16>;
 
-/// Its source.
+/// A list of items with 16-bit indices in shared memory, which is the input of a [`BlockBucketSelect`].
 pub(super) type BlockItemList<W, const THREADS: u32> = CandidateSource<W, THREADS, u16>;
 
-/// Writes the selected items of the segment, whose indices are `selected`, in the order of key and index.
+/// Reloads the keys at `selected_indices`, and writes these items to the output row, sorted by key and then
+/// by index.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of an index,
-/// and the last use of the rest of `memory`. The segment selects at most [`BlockMemory::sorted_capacity`]
-/// items, and the launch provides [`BlockMemory::sorted_bytes`].
+/// All `THREADS` threads of the block must call this function together. A barrier must have followed the last
+/// write to `selected_indices`, and the last use of the other regions of `memory`. The segment must select at
+/// most [`BlockMemory::sorted_capacity`] items, and the launch must provide [`BlockMemory::sorted_bytes`].
 #[inline(always)]
 pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
-    selected: Shared<u16>,
+    selected_indices: Shared<u16>,
     memory: BlockMemory,
 ) {
     begin_stage!("order");
     let k = segment.selected_count();
-    // SAFETY: 64-bit ordered keys leave the indices where they are.
+    // SAFETY: the launch provides both regions. Only 64-bit keys need a separate array of indices. That array
+    // is `selected_indices` itself, in which the loop below leaves every index where it is.
     let items =
         unsafe { SharedItems::<K::Ordered>::carve(memory.sort_items_offset(k), memory.selected_indices, k) };
-    let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
-    // Opaque, so that no addresses are computed before the keys are selected, when registers are scarce.
-    for at in strided(opaque(thread::index()), k, THREADS) {
-        let index = selected.load(at).into();
+    let (mut min_key, mut max_key) = (K::Ordered::WORST, K::Ordered::BEST);
+    // `opaque` stops the compiler from computing these addresses before the selection, while registers are
+    // scarce.
+    for slot in strided(opaque(thread::index()), k, THREADS) {
+        let index = selected_indices.load(slot).into();
         let ordered = segment.load_ordered(index, key_order);
-        items.set(at, ordered, index);
-        (least, greatest) = (least.min(ordered), greatest.max(ordered));
+        items.set(slot, ordered, index);
+        (min_key, max_key) = (min_key.min(ordered), max_key.max(ordered));
     }
-    let (items, select) = (BlockItemList::<_, THREADS> { items, count: k }, memory.sort_pass_memory(k));
-    let stage = BlockBucketSelect::<_, THREADS>::carve(select, k);
+    let (items, select_memory) =
+        (BlockItemList::<_, THREADS> { items, count: k }, memory.sort_pass_memory(k));
+    let stage = BlockBucketSelect::<_, THREADS>::carve(select_memory, k);
     stage.clear_histogram();
-    let of_warps = Shared::carve(memory.warp_min_max, const { extremes_scratch_len(THREADS) });
-    let (least, greatest) = block_extremes::<K::Ordered, THREADS>(of_warps, least, greatest);
+    let warp_extremes = Shared::carve(memory.warp_min_max, const { extremes_scratch_len(THREADS) });
+    let (min_key, max_key) = block_extremes::<K::Ordered, THREADS>(warp_extremes, min_key, max_key);
     let index_bits = segment.len().wrapping_sub(1).bit_length();
-    let mut distribution = UniformBucketMap::for_key_order(least, greatest, key_order, index_bits, BUCKETS);
-    // Unless the extremes agree in some low bits, the pass over all items is not worth it.
-    if least < greatest && greatest.wrapping_sub(least).low_u32().trailing_zeros() >= 5 {
-        // SAFETY: the list is free until the items move there, and barriers lie in between.
-        let scratch = unsafe { Shared::carve(select.list, of_warps.len()) };
-        let equal_bits = count_equal_low_bits(&items, least, scratch);
-        distribution = UniformBucketMap::for_equal_low_bits(least, greatest, equal_bits, index_bits, BUCKETS)
-            .unwrap_or(distribution);
+    let mut bucket_map = UniformBucketMap::for_key_order(min_key, max_key, key_order, index_bits, BUCKETS);
+    // Finding the low bits that all keys share takes a pass over all items. It is worthwhile only if at least
+    // the two extreme keys agree in several low bits.
+    if min_key < max_key && max_key.wrapping_sub(min_key).low_u32().trailing_zeros() >= 5 {
+        // SAFETY: the stage's list is free until the stage moves items there, and barriers separate the two
+        // uses.
+        let scratch = unsafe { Shared::carve(select_memory.list, warp_extremes.len()) };
+        let equal_bits = count_equal_low_bits(&items, min_key, scratch);
+        bucket_map = UniformBucketMap::for_equal_low_bits(min_key, max_key, equal_bits, index_bits, BUCKETS)
+            .unwrap_or(bucket_map);
     }
-    if stage.write_sorted(segment, key_order, &items, distribution) {
+    if stage.write_sorted(segment, key_order, &items, bucket_map) {
         return;
     }
-    // All items are selected, so the tie-break does not matter.
-    // SAFETY: the branches are the same in all threads.
-    let outcome =
-        unsafe { stage.write_with_separate_ties(segment, Flags::SORTED, key_order, &items, least, greatest) };
+    // Every item in the list is selected, so the call's tie-break does not matter and its flag is left out.
+    // SAFETY: the early return above is uniform across the block, and the first attempt has just declined.
+    let outcome = unsafe {
+        stage.write_with_separate_ties(segment, Flags::SORTED, key_order, &items, min_key, max_key)
+    };
     if !matches!(outcome, BucketSelectOutcome::Written) {
         bitonic_sort_and_write(segment, key_order, items);
     }
 }
 
-/// The number of low bits in which the ordered keys of all items agree. One barrier.
+/// Returns the number of low bits in which the ordered keys of all items agree. Executes one block barrier.
 ///
-/// Floats that hold integers or narrower floats have many such bits. Leaving them out frees buckets for the
-/// indices, which spread equal keys.
+/// Floats that hold integers, or values of a narrower float type, have many such bits. Ignoring these bits
+/// frees buckets for the bits of the indices, which spread out equal keys.
 ///
 /// # Safety
 ///
-/// As for [`block_extremes`]. `least` is the least key, and not all are equal.
+/// The conditions of [`block_extremes`] apply, with `warp_extremes` as its scratch memory. `min_key` must be
+/// the smallest key of the items, and the keys must not all be equal.
 #[inline(always)]
 unsafe fn count_equal_low_bits<W: OrderedKey, const THREADS: u32>(
     items: &BlockItemList<W, THREADS>,
-    least: W,
-    of_warps: Shared<W>,
+    min_key: W,
+    warp_extremes: Shared<W>,
 ) -> u32 {
-    // The bits of each distance from the least key, up to the lowest one that is set.
-    let mut fewest = W::WORST;
+    // `distance ^ (distance - 1)` is a mask of the bits up to and including the lowest set bit of `distance`.
+    // The smallest such mask therefore ends at the lowest bit in which any key differs from `min_key`.
+    let mut min_mask = W::WORST;
     items.for_each(|ordered, _| {
-        let distance = ordered.wrapping_sub(least);
-        fewest = fewest.min(distance ^ distance.wrapping_sub(W::from_shifted(1, 0)));
+        let distance = ordered.wrapping_sub(min_key);
+        min_mask = min_mask.min(distance ^ distance.wrapping_sub(W::from_shifted(1, 0)));
     });
-    let (fewest, _) = block_extremes::<W, THREADS>(of_warps, fewest, W::BEST);
-    fewest.bit_length().wrapping_sub(1)
+    let (min_mask, _) = block_extremes::<W, THREADS>(warp_extremes, min_mask, W::BEST);
+    min_mask.bit_length().wrapping_sub(1)
 }
 
-/// Writes the best of the `candidates`, as many as the segment selects, in the order of key and index. Their
-/// ordered keys lie from `least` to `greatest`.
+/// Writes the best [`Segment::selected_count`] candidates to the output row, sorted by key and then by index.
+/// The candidates' ordered keys must be in `min_key..=max_key`.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; a barrier has followed the last write of a candidate,
-/// and the last use of `memory`, which is laid out for the selected items. The call does not prefer larger
-/// indices.
+/// All `THREADS` threads of the block must call this function together. A barrier must have followed the last
+/// write to `candidates`, and the last use of `memory`, which must be laid out for the number of selected
+/// items. The call must not prefer larger indices.
 #[inline(always)]
 pub(super) unsafe fn write_candidates_sorted<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
     candidates: BlockItemList<K::Ordered, THREADS>,
-    least: K::Ordered,
-    greatest: K::Ordered,
+    min_key: K::Ordered,
+    max_key: K::Ordered,
     memory: SelectMemory,
 ) {
     let stage = BlockBucketSelect::<_, THREADS>::carve(memory, segment.selected_count());
     stage.clear_histogram();
     block::sync();
-    let distribution =
-        UniformBucketMap::new(least, greatest, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
-    if !stage.write_sorted(segment, key_order, &candidates, distribution) {
-        // SAFETY: the branch is the same in all threads.
+    let bucket_map =
+        UniformBucketMap::new(min_key, max_key, segment.len().wrapping_sub(1).bit_length(), BUCKETS);
+    if !stage.write_sorted(segment, key_order, &candidates, bucket_map) {
+        // SAFETY: the branch is uniform across the block.
         unsafe { bitonic_sort_and_write(segment, key_order, candidates) };
     }
 }
 
-/// Sorts the candidates by the network, and writes the best.
+/// Sorts the candidates with a bitonic network, and writes the best [`Segment::selected_count`] of them to
+/// the output row.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the stage has declined. If the call prefers larger
-/// indices, all candidates are selected.
+/// All threads of the block must call this function together, after the select stage has declined. The sort
+/// puts smaller indices first, so if the call prefers larger indices, all candidates must be selected.
 #[inline(always)]
 unsafe fn bitonic_sort_and_write<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -143,7 +155,7 @@ unsafe fn bitonic_sort_and_write<K: Key, const THREADS: u32>(
 ) {
     let BlockItemList { items, count } = candidates;
     bitonic_sort::<THREADS>(count, |low, high| items.compare_and_swap(low, high));
-    for at in strided(opaque(thread::index()), segment.selected_count(), THREADS) {
-        segment.write_ordered(at, items.index(at), items.ordered(at), key_order);
+    for slot in strided(opaque(thread::index()), segment.selected_count(), THREADS) {
+        segment.write_ordered(slot, items.index(slot), items.ordered(slot), key_order);
     }
 }

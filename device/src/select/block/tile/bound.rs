@@ -1,4 +1,5 @@
-//! Bounds the k-th key of a tile by its delegates: the best keys of small groups.
+//! The step of the block algorithm that finds a bound on the k-th key from the tile's delegates. A *delegate*
+//! is the best key of a small group of one thread's keys.
 
 use super::BlockTile;
 use crate::arch::{begin_stage, block, thread};
@@ -8,117 +9,127 @@ use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::OrderedKey;
 use crate::select::block::pass::BUCKETS;
 
-/// The bound that the delegates give for the k-th key.
+/// A bound on the k-th key of a tile, derived from the tile's delegates.
 pub(in crate::select) struct BlockBound<W> {
-    /// The interval that holds it. It starts at the best key, unless `delegates` is `u32::MAX`.
+    /// An interval that holds the k-th key. It starts at the best key of the segment, unless
+    /// `delegate_count` is `u32::MAX`.
     pub(in crate::select) interval: KeyInterval<W>,
-    /// At least as many as there are delegates within it; `u32::MAX` if they do not bound the k-th key, or
-    /// if many of them equal it.
+    /// An upper limit on the number of delegates in the interval. It is `u32::MAX` if the delegates give no
+    /// useful bound, or if many of them equal the k-th key.
     pub(in crate::select) delegate_count: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
-    BlockTile<W, ITEMS, GROUPS, THREADS, ALONE>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
+    BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Bounds the `k`-th key by the delegates. The bucket that holds their `k`-th is divided again as long as
-    /// it leaves more than `slack` delegates too many; not if that is `u32::MAX`. No key is worse than
-    /// `worst`.
+    /// Returns a bound on the `k`-th key, from a histogram of the delegates. `worst_key` is the largest
+    /// possible ordered key.
+    ///
+    /// While more than `k + slack` delegates pass the bound, another pass subdivides the bucket of the `k`-th
+    /// delegate. A `slack` of `u32::MAX` asks for a single pass.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together with the same `k`, 0 < `k` < number of keys.
+    /// All threads of the block must call this function together, with the same arguments. `k` must be at
+    /// least 1, and less than the number of keys.
     #[inline(always)]
-    pub(in crate::select) unsafe fn find_bound(&self, k: u32, slack: u32, worst: W) -> BlockBound<W> {
+    pub(in crate::select) unsafe fn find_bound(&self, k: u32, slack: u32, worst_key: W) -> BlockBound<W> {
         begin_stage!("bound");
         let pass = Self::radix_pass();
-        let mut held_best = [W::WORST; GROUPS];
+        let mut delegates = [W::WORST; GROUPS];
         for (item, &ordered) in self.ordered_keys.iter().enumerate() {
-            if let Some(delegate) = held_best.get_mut(item % GROUPS) {
+            if let Some(delegate) = delegates.get_mut(item % GROUPS) {
                 *delegate = ordered.min(*delegate);
             }
         }
-        let (min, max) = self.delegate_range(&held_best, k);
-        let interval = KeyInterval { min, max: worst, k };
-        // Delegates bound the k-th key well if there are at least twice as many as k. A short segment has no
-        // more of them than keys.
+        let (min, max) = self.delegate_range(&delegates, k);
+        let interval = KeyInterval { min, max: worst_key, k };
+        // The delegates give a good bound only if there are at least 2k of them. A short segment cannot have
+        // more delegates than keys.
         if k > self.len.min(GROUPS as u32 * THREADS) / 2 {
             return BlockBound { interval, delegate_count: u32::MAX };
         }
-        let (mut of_delegates, mut delegate_count) = (KeyInterval { max, ..interval }, u32::MAX);
-        while of_delegates.min < of_delegates.max {
-            let shift = of_delegates.bucket_shift(BUCKETS);
+        let (mut delegate_interval, mut delegate_count) = (KeyInterval { max, ..interval }, u32::MAX);
+        while delegate_interval.min < delegate_interval.max {
+            let shift = delegate_interval.bucket_shift(BUCKETS);
             pass.clear();
-            // In the first pass no delegate is better than the interval.
-            let counts_all = Self::DISCARD_BINS > 0 && slack == u32::MAX;
-            if counts_all && thread::index() < Self::DISCARD_BINS {
+            // Branchless counting requires that no delegate is better than the interval. That holds in the
+            // first pass, so it is used only if there is no other pass.
+            let counts_branchless = Self::DISCARD_BINS > 0 && slack == u32::MAX;
+            if counts_branchless && thread::index() < Self::DISCARD_BINS {
                 pass.histogram.store(BUCKETS + thread::index(), 0);
             }
-            // SAFETY: the caller's promise, and the loop's condition is the same in all threads.
+            // SAFETY: the caller guarantees that all threads are here, and the loop is uniform across the
+            // block.
             unsafe { block::sync() };
-            for &delegate in &held_best {
-                if counts_all {
-                    pass.count_key_branchless(delegate, of_delegates.min, shift);
+            for &delegate in &delegates {
+                if counts_branchless {
+                    pass.count_key_branchless(delegate, delegate_interval.min, shift);
                 } else {
-                    pass.count_key(delegate, of_delegates, shift);
+                    pass.count_key(delegate, delegate_interval, shift);
                 }
             }
-            // SAFETY: at least as many delegates lie within the interval: those of the k best groups.
-            let bucket = unsafe { pass.find_kth_bucket(of_delegates.k) };
-            let left = of_delegates.k.wrapping_sub(bucket.count_before);
-            let (is_first, last) = (delegate_count == u32::MAX, of_delegates.max);
-            of_delegates = of_delegates.narrow_to_bucket(bucket.index, shift, left);
-            delegate_count = k.wrapping_sub(left).wrapping_add(bucket.count);
-            if is_first && of_delegates.max == last {
-                // Half of the delegates are in the last bucket. Often they equal the worst one, as under a
-                // mask.
-                let better = self.count_better(last);
-                if better < k {
-                    let interval = KeyInterval { min: last, max: last, k: k - better };
+            // SAFETY: the interval holds at least `delegate_interval.k` delegates, which have been counted.
+            let bucket = unsafe { pass.find_kth_bucket(delegate_interval.k) };
+            let k_in_bucket = delegate_interval.k.wrapping_sub(bucket.count_before);
+            let (is_first_pass, previous_max) = (delegate_count == u32::MAX, delegate_interval.max);
+            delegate_interval = delegate_interval.narrow_to_bucket(bucket.index, shift, k_in_bucket);
+            delegate_count = k.wrapping_sub(k_in_bucket).wrapping_add(bucket.count);
+            if is_first_pass && delegate_interval.max == previous_max {
+                // The k-th delegate is in the last bucket, so at least half of the delegates are in that
+                // bucket or worse. Often they all equal the end of the range, for example if most keys are
+                // masked.
+                let better_count = self.count_better(previous_max);
+                if better_count < k {
+                    let interval = KeyInterval { min: previous_max, max: previous_max, k: k - better_count };
                     return BlockBound { interval, delegate_count: u32::MAX };
                 }
-                if better - k <= slack {
-                    (of_delegates.max, delegate_count) =
-                        (last.wrapping_sub(W::from_shifted(1, 0)), delegate_count.min(better));
+                if better_count - k <= slack {
+                    (delegate_interval.max, delegate_count) =
+                        (previous_max.wrapping_sub(W::from_shifted(1, 0)), delegate_count.min(better_count));
                 }
             }
             if slack == u32::MAX || delegate_count <= k.wrapping_add(slack) {
                 break;
             }
             if bucket.index == 0 {
-                // If many keys equal the best one, this saves the passes that would narrow the bucket to it.
-                let is_best_or_later = |&delegate: &W| delegate == min || delegate > of_delegates.max;
-                if block::sync_all(held_best.iter().all(is_best_or_later)) {
-                    (of_delegates.max, delegate_count) = (min, u32::MAX);
+                // Check whether all delegates in the first bucket equal the best key. If so, the passes that
+                // would narrow the bucket down to that key can be skipped.
+                let is_best_or_outside = |&delegate: &W| delegate == min || delegate > delegate_interval.max;
+                if block::sync_all(delegates.iter().all(is_best_or_outside)) {
+                    (delegate_interval.max, delegate_count) = (min, u32::MAX);
                 }
             }
         }
-        BlockBound { interval: KeyInterval { max: of_delegates.max, ..interval }, delegate_count }
+        BlockBound { interval: KeyInterval { max: delegate_interval.max, ..interval }, delegate_count }
     }
 
-    /// The number of the block's keys that are better than `limit`. One barrier.
+    /// Returns the number of the block's keys that are better than `limit`. Executes one block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the last scan, and one follows
-    /// before the next.
+    /// All threads of the block must call this function together. Barriers must separate the call from the
+    /// previous and from the next use of the scan's scratch memory.
     #[inline(always)]
     unsafe fn count_better(&self, limit: W) -> u32 {
-        let mut own = 0;
+        let mut thread_count = 0;
         for &ordered in &self.ordered_keys {
-            own += u32::from(ordered < limit);
+            thread_count += u32::from(ordered < limit);
         }
-        block_exclusive_sum::<THREADS>(Self::radix_pass().scratch, own).1
+        block_exclusive_sum::<THREADS>(Self::radix_pass().scratch, thread_count).1
     }
 
-    /// The range of the delegates' histogram. It holds at least `k` delegates if there are `2 k` or more.
+    /// Returns the minimum and the maximum key for the histogram of the delegates. If there are at least `2k`
+    /// delegates, at least `k` of them are in this range.
     ///
-    /// A narrower range has narrower buckets and gives a tighter bound. So for small `k` it ends at the worst
-    /// of the threads' best delegates. For larger `k` each thread counts with two: the best of its even
-    /// groups and the best of its odd groups.
+    /// A narrower range has narrower buckets, and so gives a tighter bound. For small `k`, the range
+    /// therefore considers only the best delegate of each thread, and ends at the worst of these. For larger
+    /// `k` it considers two per thread: the best of the even groups and the best of the odd groups. For the
+    /// largest `k` it considers all delegates.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn delegate_range(&self, delegates: &[W; GROUPS], k: u32) -> (W, W) {
         let mut halves = [W::WORST; 2];
@@ -127,23 +138,26 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let half = if group % 2 == 0 { even } else { odd };
             *half = delegate.min(*half);
         }
-        // The first key of group `g` is item `g`. Groups without keys do not count.
+        // Groups that hold only padding are ignored. Group `g` starts with item `g`, so it holds a key if
+        // that item is valid.
         let worst_of = |delegates: &[W]| {
-            let of_key = |(group, &delegate)| if self.is_valid_item(group) { delegate } else { W::BEST };
-            delegates.iter().enumerate().map(of_key).fold(W::BEST, W::max)
+            let unless_padding =
+                |(group, &delegate)| if self.is_valid_item(group) { delegate } else { W::BEST };
+            delegates.iter().enumerate().map(unless_padding).fold(W::BEST, W::max)
         };
         let [even, odd] = halves;
-        let least = even.min(odd);
-        let greatest = if k <= self.len.min(THREADS) / 2 {
-            worst_of(&[least])
+        let thread_min = even.min(odd);
+        let thread_max = if k <= self.len.min(THREADS) / 2 {
+            worst_of(&[thread_min])
         } else if GROUPS > 2 && k <= self.len.min(2 * THREADS) / 2 {
             worst_of(&halves)
         } else {
             worst_of(delegates)
         };
-        block_extremes::<W, THREADS>(Self::min_max_scratch(), least, greatest)
+        block_extremes::<W, THREADS>(Self::min_max_scratch(), thread_min, thread_max)
     }
 
+    /// Returns whether this thread's `item` is a key of the segment, rather than padding.
     #[inline(always)]
     fn is_valid_item(&self, item: usize) -> bool {
         item as u32 * THREADS < self.remaining_keys

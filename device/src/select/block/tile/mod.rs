@@ -1,5 +1,6 @@
-//! The keys of a segment in the registers of a thread block, and its shared memory. The steps of
-//! [`block`](crate::select::block) on them are in the files `bound`, `search` and `scatter`.
+//! [`BlockTile`], which holds a segment's keys in the registers of a thread block, and the regions of shared
+//! memory that it uses. The submodules `bound`, `search` and `scatter` implement the steps of the
+//! [block algorithm](crate::select::block) on a tile.
 
 mod bound;
 mod scatter;
@@ -22,120 +23,133 @@ use crate::stages::candidates::{
 };
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// The ordered keys of a segment: item `i` of thread `t` is key `THREADS × i + t`. `ALONE` says whether the
-/// block has the shared memory of a multiprocessor to itself.
+/// One thread's share of a segment that a block holds in registers. Item `i` of thread `t` is key
+/// `THREADS × i + t`.
+///
+/// Each thread divides its `ITEMS` keys into `GROUPS` groups, whose best keys are its delegates.
+/// `HAS_WHOLE_SM` says whether the block has all the shared memory of an SM to itself.
 pub(in crate::select) struct BlockTile<
     W,
     const ITEMS: usize,
     const GROUPS: usize,
     const THREADS: u32,
-    const ALONE: bool = false,
+    const HAS_WHOLE_SM: bool = false,
 > {
+    /// This thread's ordered keys, padded with the worst possible key past the end of the segment.
     pub(in crate::select) ordered_keys: [W; ITEMS],
+    /// The number of keys in the segment.
     pub(in crate::select) len: u32,
-    /// The number of keys of the segment from this thread's first key to the end.
+    /// The number of keys from this thread's first key to the end of the segment.
     pub(in crate::select) remaining_keys: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
-    BlockTile<W, ITEMS, GROUPS, THREADS, ALONE>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
+    BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
     const fn memory_layout() -> BlockMemory {
         assert!(BlockMemory::scratch_words(THREADS) >= find_bucket_scratch_words(THREADS));
-        if ALONE {
+        if HAS_WHOLE_SM {
             BlockMemory::for_whole_sm(W::BYTES, THREADS, ITEMS as u32)
         } else {
             BlockMemory::new(W::BYTES, THREADS, ITEMS as u32)
         }
     }
 
-    /// The words behind the histogram that are free until keys are staged there: one for each lane, if there
-    /// are any.
+    /// The number of words after the histogram in which [`BlockRadixPass::count_key_branchless`] may count
+    /// the keys that it discards: one per lane. They borrow the start of the staging area before any key is
+    /// staged, so a block without a staging area has none.
     const DISCARD_BINS: u32 = if Self::memory_layout().staged_keys_per_thread > 0 { WARP_SIZE } else { 0 };
 
-    /// The shared memory of a pass.
+    /// Returns the shared memory for a radix pass over the tile.
     #[inline(always)]
     fn radix_pass() -> BlockRadixPass<THREADS> {
         Self::radix_pass_at(const { Self::memory_layout().histogram })
     }
 
-    /// [`pass`](Self::pass) with the histogram at another place.
+    /// Returns the shared memory for a radix pass whose histogram is at byte offset `histogram`.
     #[inline(always)]
     fn radix_pass_at(histogram: u32) -> BlockRadixPass<THREADS> {
         let memory = const { Self::memory_layout() };
-        // SAFETY: the launch provides it, behind what else there is.
+        // SAFETY: the launch provides the block's `BlockMemory`, and both callers pass an offset in it that
+        // has space for the histogram and the discard bins.
         let histogram = unsafe { Shared::<u32>::carve(histogram, BUCKETS + Self::DISCARD_BINS) };
-        // SAFETY: as above.
+        // SAFETY: the launch provides the scratch memory, whose size `memory_layout` checks.
         let scratch = unsafe { Shared::<u32>::carve(memory.scratch, find_bucket_scratch_words(THREADS)) };
         BlockRadixPass { histogram, scratch }
     }
 
-    /// Copies this thread's keys within `bound` to shared memory, if they are expected to fit. What is held
-    /// beyond the last key is at least `worst`, and must not be within the bound.
+    /// Copies this thread's keys that pass `bound` to the staging area in shared memory. Returns `None`, in
+    /// all threads, if the keys are not expected to fit, or if the padding past the end of the segment could
+    /// pass the bound. `min_padding` is the smallest ordered key that the padding can have.
     #[inline(always)]
     pub(in crate::select) fn stage_candidates(
         &self,
         bound: &BlockBound<W>,
-        worst: W,
+        min_padding: W,
     ) -> Option<StagedKeys<W, ITEMS, THREADS>> {
         begin_stage!("gather");
         let memory = const { Self::memory_layout() };
         if const { Self::memory_layout().staged_keys_per_thread == 0 }
-            || bound.interval.max >= worst
+            || bound.interval.max >= min_padding
             || bound.delegate_count > memory.max_delegates_for_staging()
         {
             return None;
         }
-        // SAFETY: the launch provides it. The selected items are stored to the same bytes, but after its last
-        // use.
-        let columns =
+        // SAFETY: the launch provides the staging area. The selected indices reuse its bytes, but only after
+        // the last use of the staged keys.
+        let staging_area =
             unsafe { Shared::carve(memory.selected_indices, memory.staged_keys_per_thread * THREADS) };
         Some(StagedKeys::new(
             &self.ordered_keys,
             bound.interval.max,
-            columns,
+            staging_area,
             memory.staged_keys_per_thread,
             thread::index(),
         ))
     }
 
-    /// The largest k for which one warp selects from the candidates. Beyond that it takes longer than all
-    /// threads do, if `all_can`.
-    pub(in crate::select) const fn max_k_for_warp(all_can: bool) -> u32 {
-        // With 64 keys a thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items, and
-        // 170 µs if all threads select 130.
-        if ITEMS >= 64 && all_can { 64 } else { MAX_WARP_K }
+    /// Returns the largest k for which a single warp selects from the candidates. `block_can_select` says
+    /// whether the whole block could do that instead, which is faster for large k.
+    pub(in crate::select) const fn max_k_for_warp(block_can_select: bool) -> u32 {
+        // With 64 keys per thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items,
+        // but only 170 µs if the whole block selects 130.
+        if ITEMS >= 64 && block_can_select { 64 } else { MAX_WARP_K }
     }
 
-    /// The most candidates of which one warp selects. If there are few segments, with more threads each, it
-    /// takes longer than all threads do.
+    /// The maximum number of candidates that a single warp selects from. The limit is lower in the kernels
+    /// for few segments, which have more threads per segment. There, one warp would take longer for many
+    /// candidates than the whole block does.
     const MAX_WARP_CANDIDATES: u32 =
         if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MAX_CANDIDATES } else { MAX_FEW_CANDIDATES };
 
-    /// The most candidates of which all threads select, or 0: of short segments, where the staged keys leave
-    /// no room for a second histogram, and where registers would be spilled. The candidates lie in place
-    /// of the first histogram, and the second one in place of the staged keys.
+    /// The maximum number of candidates that the whole block selects from. The candidates then overlay the
+    /// first histogram, and a second histogram overlays the staging area.
+    ///
+    /// The value is 0, which disables this path, in the kernels for short segments, in kernels whose staging
+    /// area is too small for the second histogram, and in kernels that would spill registers.
     pub(in crate::select) const MAX_BLOCK_CANDIDATES: u32 = {
         let memory = Self::memory_layout();
-        // The histogram, and the boundary or the sorted candidates.
-        let has_room = memory.candidate_pass_memory().list + memory.list_bytes(BUCKETS / 2)
+        // The staging area must hold the second histogram, followed by either the boundary bucket or the list
+        // for sorting the candidates.
+        let has_space = memory.candidate_pass_memory().list + memory.list_bytes(BUCKETS / 2)
             <= memory.bytes(0)
             && BoundaryBucket::<W>::BYTES <= memory.list_bytes(0);
         match W::BYTES {
-            4 if ITEMS >= 32 && has_room => BUCKETS * 4 / 8,
-            8 if ITEMS >= 64 && has_room => BUCKETS * 4 / 10 / WARP_SIZE * WARP_SIZE,
+            4 if ITEMS >= 32 && has_space => BUCKETS * 4 / 8,
+            8 if ITEMS >= 64 && has_space => BUCKETS * 4 / 10 / WARP_SIZE * WARP_SIZE,
             _ => 0,
         }
     };
 
-    /// The candidates of the block, for the keys within a bound if they are few, from which one warp or all
-    /// threads select. They lie where the histogram does.
+    /// Returns the buffer that collects the keys that pass the bound, if they are few. Its capacity depends
+    /// on whether one warp or the whole block will select from it. The buffer overlays the histogram.
     #[inline(always)]
-    pub(in crate::select) fn candidate_buffer(by_warp: bool) -> CandidateBuffer<W> {
+    pub(in crate::select) fn candidate_buffer(selects_by_warp: bool) -> CandidateBuffer<W> {
         let memory = const { Self::memory_layout() };
-        let capacity = if by_warp { Self::MAX_WARP_CANDIDATES } else { Self::MAX_BLOCK_CANDIDATES };
+        let capacity = if selects_by_warp { Self::MAX_WARP_CANDIDATES } else { Self::MAX_BLOCK_CANDIDATES };
         const { assert!(MAX_CANDIDATES * 8 + MAX_CANDIDATES * 2 <= BUCKETS * 4) };
-        // SAFETY: the launch provides it.
+        // SAFETY: the launch provides the histogram's memory, which is large enough for either capacity, and
+        // the word for the count.
         unsafe {
             CandidateBuffer::carve(
                 memory.histogram,
@@ -146,21 +160,22 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// The shared memory with which all threads select from the candidates, in place of the staged keys.
+    /// Returns the shared memory with which the whole block selects from the candidates. Its histogram and
+    /// its list overlay the staging area.
     #[inline(always)]
     pub(super) fn candidate_select_memory() -> (BlockRadixPass<THREADS>, SelectMemory) {
         let memory = const { Self::memory_layout().candidate_pass_memory() };
         (Self::radix_pass_at(memory.histogram), memory)
     }
 
-    /// Where the least and the greatest ordered key of each warp lie.
+    /// Returns the scratch memory for the minimum and maximum ordered key of each warp.
     #[inline(always)]
     fn min_max_scratch() -> Shared<W> {
-        // SAFETY: the launch provides it, behind the scratch.
+        // SAFETY: the launch provides this region of `BlockMemory`.
         unsafe { Shared::carve(const { Self::memory_layout().warp_min_max }, extremes_scratch_len(THREADS)) }
     }
 
-    /// This thread's keys.
+    /// Returns the set of this thread's items that are keys of the segment, rather than padding.
     #[inline(always)]
     pub(in crate::select) fn valid_items(&self) -> ItemSet {
         ItemSet::first_n::<ITEMS>(self.remaining_keys.div_ceil(THREADS))

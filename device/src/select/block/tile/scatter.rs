@@ -1,5 +1,5 @@
-//! Decides which keys of a tile are selected once the k-th is known, chooses among ties, and assigns output
-//! offsets.
+//! The steps of the block algorithm that follow the search for the k-th key: deciding which keys of the tile
+//! are selected, choosing among ties, and assigning output offsets.
 
 use super::search::BlockSearchResult;
 use super::{BlockBound, BlockTile};
@@ -15,25 +15,28 @@ use crate::select::block::pass::{BUCKETS, BlockRadixPass};
 use crate::stages::candidates::StagedKeys;
 use cluster_topk_abi::params::Flags;
 
-/// A thread's items, partitioned by the interval that holds the k-th key.
+/// A thread's items that are to be written, split by whether they are in the interval that holds the k-th key
+/// or better than that interval.
 #[derive(Clone, Copy)]
 pub(in crate::select) struct PartitionedItems {
-    /// Those that are better than the interval.
+    /// The items that are better than the interval.
     pub(in crate::select) better: ItemSet,
-    /// Those within it.
+    /// The items that are in the interval.
     pub(in crate::select) in_interval: ItemSet,
-    /// The output offset of the block's first item within it.
+    /// The output offset at which the block's items in the interval start. The better items come before it.
     pub(in crate::select) interval_output_offset: u32,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
-    BlockTile<W, ITEMS, GROUPS, THREADS, ALONE>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
+    BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Finds the `k` best of the block's keys, of which the k-th lies within `bound`.
+    /// Finds the block's `k` best keys, and returns this thread's share of them. The k-th key must be within
+    /// `bound`. If any ties will do, the result can include surplus ties, which [`scatter`](Self::scatter)
+    /// drops.
     ///
     /// # Safety
     ///
-    /// As for [`search`](Self::search).
+    /// The conditions of [`search_kth_key`](Self::search_kth_key) apply.
     #[inline(always)]
     pub(in crate::select) unsafe fn select_best(
         &self,
@@ -46,14 +49,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             self.search_kth_key(bound, staged);
         let mut items = self.partition(interval, k, staged);
         if !selects_whole_interval {
-            // SAFETY: the branch is the same in all threads.
+            // SAFETY: the branch is uniform across the block.
             items.in_interval = unsafe { Self::choose_ties(items.in_interval, interval.k, flags) };
         }
         items
     }
 
-    /// Partitions this thread's keys by the interval that holds the `k`-th. Only the `staged` keys are read,
-    /// if there are any.
+    /// Finds which of this thread's keys are better than `interval`, and which of them are in it. The
+    /// interval holds the `k`-th key. If `staged` is given, only the staged keys are read.
     #[inline(always)]
     fn partition(
         &self,
@@ -61,37 +64,38 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         k: u32,
         staged: Option<StagedKeys<W, ITEMS, THREADS>>,
     ) -> PartitionedItems {
-        let (mut better, mut within) = (ItemSet::EMPTY, ItemSet::EMPTY);
+        let (mut better, mut up_to_interval) = (ItemSet::EMPTY, ItemSet::EMPTY);
         if let Some(staged) = staged {
             staged.for_each(|item, ordered| {
                 if ordered < interval.min {
                     better.insert(item as usize);
                 }
                 if ordered <= interval.max {
-                    within.insert(item as usize);
+                    up_to_interval.insert(item as usize);
                 }
             });
         } else {
-            within = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= interval.max);
-            // If many keys equal the best one, none is better than the interval.
+            up_to_interval = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= interval.max);
+            // If all k selected keys are in the interval, none is better. That happens when many keys equal
+            // the best key.
             if interval.k < k {
                 better = ItemSet::matching(&self.ordered_keys, |ordered| ordered < interval.min);
             }
         }
         PartitionedItems {
             better,
-            in_interval: within.difference(better).intersection(self.valid_items()),
+            in_interval: up_to_interval.difference(better).intersection(self.valid_items()),
             interval_output_offset: k.wrapping_sub(interval.k),
         }
     }
 
-    /// Drops ties that the call does not select, of which it needs `k`. Returns those that are left to this
-    /// thread.
+    /// Chooses among the block's ties, of which `k` are needed, and returns the ties that this thread keeps.
+    /// If the call does not care which ties are selected, the block may keep more than `k`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with their own ties; there are at least `k` in all. Each
-    /// has passed the barrier that ends the search.
+    /// All threads of the block must call this function together, each with its own ties, after the barrier
+    /// that ends the search. The block must have at least `k` ties in total.
     #[inline(always)]
     unsafe fn choose_ties(tied: ItemSet, k: u32, flags: Flags) -> ItemSet {
         if TiePreference::matters(flags) {
@@ -101,119 +105,124 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Leaves each thread only a few of its ties, if that leaves every warp its share of `k`. Otherwise the
-    /// first threads would list all their items one after another, while the others wait.
+    /// Returns only the first few of this thread's ties, provided that every warp then still has its share of
+    /// the `k` ties that are needed. Otherwise it returns all of them.
+    ///
+    /// This balances the scatter. Without it, the first threads would store all of their ties one after
+    /// another while the other threads wait.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together with the same `k`.
+    /// All threads of the block must call this function together, with the same `k`.
     #[inline(always)]
     unsafe fn spread_ties(tied: ItemSet, k: u32) -> ItemSet {
-        // More than the mean, since some threads have fewer.
-        let kept = (k + k / 4) / THREADS + 1;
-        // SAFETY: the whole block is here, so the whole warp is.
-        let of_warp = unsafe { warp::reduce_add(warp::FULL_MASK, tied.count().min(kept)) };
-        if block::sync_all(of_warp * const { warps_per_block(THREADS) } >= k) {
-            tied.take(kept)
+        // Keep somewhat more than the average, because some threads have fewer ties.
+        let max_per_thread = (k + k / 4) / THREADS + 1;
+        // SAFETY: all threads of the block are here, so all lanes of the warp are.
+        let warp_total = unsafe { warp::reduce_add(warp::FULL_MASK, tied.count().min(max_per_thread)) };
+        if block::sync_all(warp_total * const { warps_per_block(THREADS) } >= k) {
+            tied.take(max_per_thread)
         } else {
             tied
         }
     }
 
-    /// This thread's items among the `k` of the block's `tied` ones that `preference` puts first.
+    /// Returns those of this thread's `tied` items that are among the block's `k` most preferred ties.
     ///
     /// # Safety
     ///
-    /// As for [`choose_ties`](Self::choose_ties).
+    /// The conditions of [`choose_ties`](Self::choose_ties) apply.
     #[inline(always)]
     unsafe fn preferred_ties(tied: ItemSet, k: u32, preference: TiePreference) -> ItemSet {
         const { assert!(ITEMS as u32 * warps_per_block(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
-        // The lanes of a warp hold 32 consecutive keys as their item `i`: a row. The histogram has a bucket
-        // for each row, with the number of its ties. Rows are in the order of their indices, or in
-        // reverse if larger indices are preferred.
-        let rows = const { ITEMS as u32 * warps_per_block(THREADS) };
-        let in_preference = |row: u32| if prefers_larger { rows.wrapping_sub(row + 1) } else { row };
+        // Item `i` of the 32 lanes of a warp is a *run* of 32 consecutive keys. The histogram gets one bucket
+        // per run, which holds the run's number of ties. The buckets are in index order, or in reverse order
+        // if larger indices are preferred.
+        let runs = const { ITEMS as u32 * warps_per_block(THREADS) };
+        let in_preferred_order = |run: u32| if prefers_larger { runs.wrapping_sub(run + 1) } else { run };
         let BlockRadixPass { histogram, scratch } = Self::radix_pass();
-        for unused in strided(rows + thread::index(), BUCKETS, THREADS) {
+        for unused in strided(runs + thread::index(), BUCKETS, THREADS) {
             histogram.store(unused, 0);
         }
-        // Opaque, so that the compiler does not compute places and masks in advance and keep them in
+        // `opaque` stops the compiler from computing the addresses and masks in advance and keeping them in
         // registers.
         let lane = opaque(thread::lane());
-        for first in strided(0, ITEMS as u32, WARP_SIZE) {
-            // SAFETY: the whole block is here, so the whole warp is.
-            let (item, count) = (first + lane, unsafe { tied.count_lanes_containing(first, lane) });
+        for first_item in strided(0, ITEMS as u32, WARP_SIZE) {
+            // SAFETY: all threads of the block are here, so all lanes of the warp are.
+            let (item, count) = (first_item + lane, unsafe { tied.count_lanes_containing(first_item, lane) });
             if item < ITEMS as u32 {
                 histogram.store(
-                    in_preference(item * const { warps_per_block(THREADS) } + thread::warp_index()),
+                    in_preferred_order(item * const { warps_per_block(THREADS) } + thread::warp_index()),
                     count,
                 );
             }
         }
         block::sync();
-        // SAFETY: the counts are complete.
+        // SAFETY: the barrier above completes the histogram.
         let bucket = unsafe { find_bucket::<THREADS, BUCKETS>(histogram, scratch, k) };
-        let row = in_preference(bucket.index);
-        let (item, of_warp) =
-            (row / const { warps_per_block(THREADS) }, row % const { warps_per_block(THREADS) });
-        let is_tied = of_warp == thread::warp_index() && tied.contains(item);
-        let row_ties = warp::ballot(warp::FULL_MASK, is_tied);
+        let run = in_preferred_order(bucket.index);
+        let (item, owner_warp) =
+            (run / const { warps_per_block(THREADS) }, run % const { warps_per_block(THREADS) });
+        let is_tied = owner_warp == thread::warp_index() && tied.contains(item);
+        let tied_lanes = warp::ballot(warp::FULL_MASK, is_tied);
         if is_tied
-            && (row_ties & preference.preferred_lanes()).count_ones() + 1
+            && (tied_lanes & preference.preferred_lanes()).count_ones() + 1
                 == k.wrapping_sub(bucket.count_before)
         {
-            // The counts have been read.
+            // This thread holds the last selected tie. The counts are no longer needed, so the histogram's
+            // first word can carry that tie's index to the other threads.
             histogram.store(0, item * THREADS + thread::index());
         }
         block::sync();
-        // The index of the last tie that is selected: item `i` of this thread has index `THREADS × i +
-        // thread`.
-        let last = histogram.load(0);
+        let last_tie_index = histogram.load(0);
+        // Item `i` of this thread has the index `THREADS × i + thread::index()`.
         let items_before =
             |end: u32| ItemSet::first_n::<ITEMS>(end.saturating_sub(thread::index()).div_ceil(THREADS));
         if prefers_larger {
-            tied.difference(items_before(last))
+            tied.difference(items_before(last_tie_index))
         } else {
-            tied.intersection(items_before(last + 1))
+            tied.intersection(items_before(last_tie_index + 1))
         }
     }
 
-    /// Lists the `selected` keys by their indices, each at its output offset: those better than the interval
-    /// first, then as many within it as there is room for, in the order of threads. They may be read
-    /// after a block barrier.
+    /// Stores the index of each of the `items` in `selected_indices`, at the item's output offset. The items
+    /// that are better than the interval come first. The items in the interval follow in thread order, until
+    /// the list is full. Other threads may read the list after a block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together; nobody else uses the scratch.
+    /// All threads of the block must call this function together, and nothing else may be using the scan's
+    /// scratch memory.
     #[inline(always)]
-    pub(in crate::select) unsafe fn scatter(&self, items: PartitionedItems, selected: Shared<u16>) {
+    pub(in crate::select) unsafe fn scatter(&self, items: PartitionedItems, selected_indices: Shared<u16>) {
         begin_stage!("scatter");
-        // Two counts of at most 65,535 in one word, so that one scan serves both.
+        // Both counts are at most 65,535, so they are packed into one word and share one prefix sum.
         let counts = items.better.count() + (items.in_interval.count() << 16);
-        let before = block_exclusive_sum_no_total(THREADS, Self::radix_pass().scratch, counts);
-        store_item_indices::<THREADS>(items.better, before & 0xffff, selected);
+        let starts = block_exclusive_sum_no_total(THREADS, Self::radix_pass().scratch, counts);
+        store_item_indices::<THREADS>(items.better, starts & 0xffff, selected_indices);
         store_item_indices::<THREADS>(
             items.in_interval,
-            items.interval_output_offset.wrapping_add(before >> 16),
-            selected,
+            items.interval_output_offset.wrapping_add(starts >> 16),
+            selected_indices,
         );
     }
 }
 
-/// Lists this thread's items from place `at` on, each by its number in the tile, as far as the list has room.
+/// Stores the segment indices of this thread's `items` in consecutive slots of `list`, starting at `offset`.
+/// It stops at the end of the list.
 #[inline(always)]
 pub(in crate::select) fn store_item_indices<const THREADS: u32>(
     items: ItemSet,
-    mut at: u32,
+    mut offset: u32,
     list: Shared<u16>,
 ) {
     items.for_each_while(|item| {
-        let fits = at < list.len();
+        let fits = offset < list.len();
         if fits {
-            list.store(at, (item * THREADS + thread::index()) as u16);
+            list.store(offset, (item * THREADS + thread::index()) as u16);
         }
-        at = at.wrapping_add(1);
+        offset = offset.wrapping_add(1);
         fits
     });
 }

@@ -1,4 +1,4 @@
-//! Finds the k-th key of a tile by radix passes.
+//! The step of the block algorithm that finds the k-th key of a tile with radix passes.
 
 use super::{BlockBound, BlockTile};
 use crate::arch::{begin_stage, block};
@@ -10,25 +10,26 @@ use crate::stages::candidates::StagedKeys;
 
 /// The result of a search for the k-th key.
 pub(super) struct BlockSearchResult<W, const ITEMS: usize, const THREADS: u32> {
-    /// The interval that holds the k-th key. What is better is selected.
+    /// The interval that holds the k-th key. All keys that are better than the interval are selected.
     pub(super) interval: KeyInterval<W>,
-    /// Whether all keys of the interval are selected. Otherwise it is a single value, and some of the ties
-    /// are.
+    /// Whether all keys in the interval are selected. If not, the interval is a single value, and only
+    /// `interval.k` of the keys with that value are selected.
     pub(super) selects_whole_interval: bool,
-    /// This thread's keys within the bound, if only these were read: all that are in the interval or better.
+    /// This thread's staged keys, if the search read them instead of the tile. They include all of the
+    /// thread's keys that are in the interval or better.
     pub(super) staged: Option<StagedKeys<W, ITEMS, THREADS>>,
 }
 
-impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const ALONE: bool>
-    BlockTile<W, ITEMS, GROUPS, THREADS, ALONE>
+impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
+    BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Narrows the interval that holds the `k`-th key until it decides which keys are selected. Only the
-    /// `staged` keys are read, if they fit.
+    /// Narrows the interval of `bound` until its keys are either all selected or all equal. If every thread's
+    /// keys have fitted in the staging area, the passes read only the `staged` keys.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, with the same bound and their staged keys; a barrier has
-    /// followed the last use of the histogram.
+    /// All threads of the block must call this function together, with the same `bound`, and each with its
+    /// own result of `stage_candidates`. A barrier must have followed the last use of the histogram.
     #[inline(always)]
     pub(super) unsafe fn search_kth_key(
         &self,
@@ -37,18 +38,18 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ) -> BlockSearchResult<W, ITEMS, THREADS> {
         begin_stage!("refine");
         let pass = Self::radix_pass();
-        let (mut interval, mut selects_whole_interval, mut fits, mut within) =
+        let (mut interval, mut selects_whole_interval, mut all_staged, mut keys_in_interval) =
             (bound.interval, false, false, self.len);
-        // Without ties about k delegates are within the bound, which is at most half of all. Many more are a
-        // sign of ties.
+        // Without ties, about k delegates pass the bound, and k is at most half of all delegates. If more
+        // than five eighths pass, there are probably many ties.
         let mut may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegate_count);
         while !selects_whole_interval && interval.min < interval.max {
-            // If all keys of the interval are equal, their extremes show that sooner than more passes. Blocks
-            // that are alone test for ties in `bound`.
-            if may_be_equal && !ALONE {
-                // SAFETY: the branches are the same in all threads. Barriers have followed the last use of
-                // the extremes.
+            // If all keys in the interval are equal, their minimum and maximum show that faster than more
+            // passes would. A block that has a whole SM tests for ties in `find_bound` instead.
+            if may_be_equal && !HAS_WHOLE_SM {
+                // SAFETY: the loop and the branch are uniform across the block, and barriers have followed
+                // the last use of the min/max scratch memory.
                 interval = unsafe { self.tighten_interval(interval) };
                 if interval.min == interval.max {
                     break;
@@ -57,47 +58,51 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let shift = interval.bucket_shift(BUCKETS);
             pass.clear();
             if let Some(staged) = &staged {
-                // SAFETY: the loop's condition and the branch are the same in all threads.
-                fits = unsafe { !block::sync_any(!staged.fits()) };
+                // SAFETY: the loop and the branch are uniform across the block.
+                all_staged = unsafe { !block::sync_any(!staged.fits()) };
             } else {
                 block::sync();
             }
             match &staged {
-                Some(staged) if fits => {
+                Some(staged) if all_staged => {
                     staged.for_each(|_, ordered| pass.count_key(ordered, interval, shift))
                 }
                 _ => self.ordered_keys.iter().for_each(|&ordered| pass.count_key(ordered, interval, shift)),
             }
-            // SAFETY: at least `interval.k` keys lie within the interval.
+            // SAFETY: at least `interval.k` keys are within the interval, and have been counted.
             let bucket = unsafe { pass.find_kth_bucket(interval.k) };
             interval =
                 interval.narrow_to_bucket(bucket.index, shift, interval.k.wrapping_sub(bucket.count_before));
             selects_whole_interval = bucket.count == interval.k;
-            // If the pass has separated no keys, they may be equal.
-            may_be_equal = bucket.count == within;
-            within = bucket.count;
+            // If all keys fell into the same bucket, they may be equal.
+            may_be_equal = bucket.count == keys_in_interval;
+            keys_in_interval = bucket.count;
         }
-        BlockSearchResult { interval, selects_whole_interval, staged: if fits { staged } else { None } }
+        BlockSearchResult { interval, selects_whole_interval, staged: if all_staged { staged } else { None } }
     }
 
-    /// The interval from the least to the greatest key within `interval`. One barrier.
+    /// Shrinks `interval` so that it runs from the smallest to the largest of the block's keys within it.
+    /// Executes one block barrier.
     ///
     /// # Safety
     ///
-    /// As for [`block_extremes`]. The interval holds a key.
+    /// The conditions of [`block_extremes`] apply to the block's min/max scratch memory. At least one key
+    /// must be within `interval`.
     #[inline(always)]
     unsafe fn tighten_interval(&self, interval: KeyInterval<W>) -> KeyInterval<W> {
-        // The distances of keys beyond either end wrap around, and are greater than those within.
-        let (mut above, mut below) = (W::WORST, W::WORST);
+        // Find the smallest distance of a key from each end of the interval. Keys outside the interval have
+        // larger distances than the keys inside, because the subtraction wraps around where it is negative.
+        let (mut gap_at_min, mut gap_at_max) = (W::WORST, W::WORST);
         for &ordered in &self.ordered_keys {
-            above = above.min(ordered.wrapping_sub(interval.min));
-            below = below.min(interval.max.wrapping_sub(ordered));
+            gap_at_min = gap_at_min.min(ordered.wrapping_sub(interval.min));
+            gap_at_max = gap_at_max.min(interval.max.wrapping_sub(ordered));
         }
-        let (above, inverted) =
-            block_extremes::<W, THREADS>(Self::min_max_scratch(), above, below ^ W::WORST);
+        // One min/max reduction finds both minima: the smallest value has the largest complement.
+        let (gap_at_min, complement) =
+            block_extremes::<W, THREADS>(Self::min_max_scratch(), gap_at_min, gap_at_max ^ W::WORST);
         KeyInterval {
-            min: interval.min.saturating_add(above),
-            max: interval.max.wrapping_sub(inverted ^ W::WORST),
+            min: interval.min.saturating_add(gap_at_min),
+            max: interval.max.wrapping_sub(complement ^ W::WORST),
             ..interval
         }
     }
