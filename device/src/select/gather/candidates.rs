@@ -1,6 +1,8 @@
-//! Candidates within a bound from a sample, which every block of the group takes alike. For keys in random
-//! order the bound fails in about one of a million segments: it then keeps fewer than k keys, or more than
-//! the lists hold.
+//! The step of gather in which each block finds its candidates: its keys that pass the sampled bound, which
+//! is the same in all blocks of the group.
+//!
+//! For keys in random order, the bound fails in about one segment in a million. Either fewer than k keys pass
+//! it, or more than the lists can hold.
 
 use crate::group::BlockGroup;
 use crate::primitives::items::SharedItems;
@@ -10,25 +12,26 @@ use crate::source::GlobalKeys;
 use crate::stages::cutoff::Cutoff;
 use crate::stages::filter::filter;
 
-/// Where the number of the block's candidates lies among its words.
+/// The index, among a block's broadcast words, of the word that counts the block's candidates.
 const CANDIDATE_COUNT_WORD: u32 = 2;
 
-/// What a block says of its candidates.
+/// Describes one block's list of candidates.
 #[derive(Clone, Copy)]
 pub(super) struct GatherListHeader<W> {
-    /// All items of the block within this are candidates.
-    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only the lists of a cluster hold it"))]
+    /// The cutoff that the block has filtered with. Every item of the block that it admits is a candidate.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only the cluster kernel reads it"))]
     pub(super) cutoff: Cutoff<W>,
-    /// How many it has found, which may be more than its list holds.
+    /// The number of candidates that the block has found, which may exceed the capacity of its list.
     pub(super) count: u32,
 }
 
-/// Reads the block's keys, and keeps those within `last` in `list`, a buffer in its own shared memory with
-/// its length. Returns the header.
+/// Reads the block's keys, and stores up to `capacity` of those that pass `cutoff` in `list`, which is in the
+/// block's own shared memory. Returns the header that describes the list.
 ///
 /// # Safety
 ///
-/// As for [`filter`].
+/// All threads of the block must call this function together. Nothing else may use `list`, or the block's
+/// broadcast word [`CANDIDATE_COUNT_WORD`], during the call.
 #[inline(always)]
 pub(super) unsafe fn find_candidates<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &BlockGroup<THREADS, BUCKETS>,

@@ -1,5 +1,5 @@
-//! The leader's step: it selects the k best from the candidates of all blocks, and writes them to the output
-//! row.
+//! The last step of the cluster version of gather, in which the leader selects the k best of all blocks'
+//! candidates and writes them to the output row.
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::BlockGroup;
@@ -11,35 +11,38 @@ use crate::stages::cutoff::Cutoff;
 use crate::stages::refine::{KthSearch, refine};
 use crate::stages::scatter::scatter;
 use crate::stages::select::{BucketSelect, BucketSelectOutcome};
-use crate::stages::sort::{SORT_ITEMS_PER_THREAD as SORTED, SortBuffer};
+use crate::stages::sort::{SORT_ITEMS_PER_THREAD, SortBuffer};
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, SampledClusterPolicy};
 
-/// Buckets of the histograms.
+/// The number of buckets in each histogram of the cluster kernel.
 pub(super) const BUCKETS: u32 = SampledClusterPolicy::BUCKETS;
 
-/// Selects from the candidates, which include the k best, and writes the items. If there are none, it selects
-/// from all keys instead.
+/// Selects the k best of the `candidates`, which must include the segment's k best items, and writes them to
+/// the output row. If `candidates` is `None`, it selects from all keys of the segment instead.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together, after the last write to the candidates, which all or
-/// none of them have. The launch provides the shared memory of [`SampledClusterPolicy::selection_memory`] at the
-/// front, which nobody else uses.
+/// All `THREADS` threads of the block must call this function together, after a barrier that follows the last
+/// write to the candidates. Either all threads or none must pass `None`. The launch must provide
+/// [`SampledClusterPolicy::selection_memory`] at the start of shared memory, and nothing else may use it.
 #[inline(always)]
 pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     candidates: Option<impl ItemSource<K::Ordered>>,
 ) {
-    let call = segment.params;
-    let key_order = KeyOrder::from_params(call);
-    // Opaque, so that the compiler does not keep what follows from it in registers from the start.
-    let listed = opaque(call.launch.list_capacity);
-    let memory = SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, listed);
+    let params = segment.params;
+    let key_order = KeyOrder::from_params(params);
+    // `opaque` stops the compiler from computing the memory layout at the start of the kernel and keeping it
+    // in registers.
+    let list_capacity = opaque(params.launch.list_capacity);
+    let memory =
+        SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, list_capacity);
     let mut search = KthSearch::over_full_range::<K>(segment.selected_count());
     if let Some(source) = &candidates {
-        // SAFETY: what is branched on is the same in the whole block.
-        let select = unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), listed) };
+        // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
+        let select =
+            unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), list_capacity) };
         let BucketSelectOutcome::Declined { min_key, max_key } =
             select.write_best(segment, key_order, source)
         else {
@@ -51,37 +54,39 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     let keys = GlobalKeys::<K, THREADS>::new(segment, key_order, 0, 1);
     let source = CandidatesOrKeys { candidates, keys: &keys };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
-    let bound = refine(&mut group, &source, TiePreference::from_flags(call.flags, segment.len()), search);
-    write_within_cutoff::<K, THREADS>(segment, &source, bound);
+    let cutoff = refine(&mut group, &source, TiePreference::from_flags(params.flags, segment.len()), search);
+    write_within_cutoff::<K, THREADS>(segment, &source, cutoff);
 }
 
-/// Writes the items within `cutoff`, which are the k best, to the output row.
+/// Writes the items that `cutoff` admits, which must be exactly the k best, to the output row. It sorts them
+/// first if the call asks for sorted output.
 ///
 /// # Safety
 ///
-/// As for [`select_and_write`].
+/// The conditions of [`select_and_write`] apply.
 #[inline(always)]
 unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     source: &impl ItemSource<K::Ordered>,
     cutoff: Cutoff<K::Ordered>,
 ) {
-    let (key_order, listed) =
+    let (key_order, list_capacity) =
         (KeyOrder::from_params(segment.params), opaque(segment.params.launch.list_capacity));
     let memory = GridMemory::new(
         GridPolicy { threads: THREADS, buckets: BUCKETS },
         <K::Ordered as Scalar>::BYTES,
         0,
-        listed,
+        list_capacity,
     );
-    let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
+    let sort_capacity = if segment.flags().contains(Flags::SORTED) { list_capacity } else { 0 };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
-    let sort = SortBuffer::<K::Ordered, THREADS, SORTED>::carve(memory.list_or_sort, sorted);
+    let sort =
+        SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(memory.list_or_sort, sort_capacity);
     let (scratch, preference) =
         (group.rematerialized_scratch(), TiePreference::from_flags(segment.flags(), segment.len()));
-    let store = |place, ordered, index| sort.set_or_write(segment, key_order, place, ordered, index);
+    let store = |offset, ordered, index| sort.set_or_write(segment, key_order, offset, ordered, index);
     scatter::<_, _, _, THREADS>(&mut group, source, scratch, cutoff, preference, store);
-    if sorted > 0 {
+    if sort_capacity > 0 {
         block::sync();
         sort.write_sorted(segment, key_order, segment.selected_count().min(sort.capacity));
     }

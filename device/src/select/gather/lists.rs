@@ -1,4 +1,7 @@
-//! Lists in the shared memory of a cluster's leader.
+//! The lists through which the blocks of a cluster send their candidates to the leader's shared memory.
+//!
+//! Each block first collects its candidates in its own shared memory. It then copies them to its list in the
+//! leader, and sends a header with their number to every block of the cluster.
 
 use super::candidates::GatherListHeader;
 use super::prologue::GatherMember;
@@ -14,7 +17,7 @@ use cluster_topk_abi::params::LaunchParams;
 use cluster_topk_abi::policy::ClusterLists;
 use core::marker::PhantomData;
 
-/// Words of a [`GatherListHeader`] in memory.
+/// The size of a [`GatherListHeader`] in shared memory, in 64-bit words.
 const HEADER_WORDS: u32 = ClusterLists::HEADER_WORDS;
 
 impl<W: OrderedKey> GatherListHeader<W> {
@@ -24,16 +27,16 @@ impl<W: OrderedKey> GatherListHeader<W> {
     }
 
     #[inline(always)]
-    fn from_words([ordered, rest]: [u64; HEADER_WORDS as usize]) -> Self {
+    fn from_words([ordered, preference_and_count]: [u64; HEADER_WORDS as usize]) -> Self {
         Self {
-            cutoff: Cutoff { ordered: W::truncate(ordered), preference: (rest >> 32) as u32 },
-            count: rest as u32,
+            cutoff: Cutoff { ordered: W::truncate(ordered), preference: (preference_and_count >> 32) as u32 },
+            count: preference_and_count as u32,
         }
     }
 }
 
-/// The lists of a cluster, as one of its blocks sees them. Their memory lies at the same place in every
-/// block.
+/// One block's handle to the candidate lists of its cluster. There is one list for each block, and the lists
+/// are at the same offset in every block's shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct GatherLists<'p, W> {
     launch: &'p LaunchParams,
@@ -42,18 +45,21 @@ pub(super) struct GatherLists<'p, W> {
 }
 
 impl<'p, W: OrderedKey> GatherLists<'p, W> {
+    /// Returns the handle for the block `member`.
+    ///
     /// # Safety
     ///
-    /// From [`LaunchParams::selection_smem_bytes`] on the launch provides [`ClusterLists`] of
-    /// [`LaunchParams::candidates`], which nobody else uses. The leader does not exit before all blocks
-    /// that write have arrived at [`sync`](Self::sync).
+    /// From byte offset [`LaunchParams::selection_smem_bytes`] onwards, the launch must provide
+    /// [`ClusterLists`] with [`LaunchParams::candidate_capacity`] candidates per block, and nothing else may
+    /// use that memory. A block must not exit until every block that writes to it has arrived at
+    /// [`sync`](Self::sync).
     #[inline(always)]
     pub(super) unsafe fn new(launch: &'p LaunchParams, member: GatherMember) -> Self {
         Self { launch, member, marker: PhantomData }
     }
 
-    /// Computed where it is used, from [`opaque`] values: otherwise the compiler computes it in advance and
-    /// keeps it in registers.
+    /// Returns the layout of the lists. The inputs pass through [`opaque`] so that the layout is recomputed
+    /// at each use. Otherwise the compiler would compute it in advance and keep it in registers.
     #[inline(always)]
     fn memory_layout(&self) -> ClusterLists {
         ClusterLists::at_offset(
@@ -66,60 +72,68 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
 
     #[inline(always)]
     fn headers(&self) -> Shared<u64> {
-        // SAFETY: the promise made with the lists.
+        // SAFETY: the caller of `new` guarantees that the launch provides this memory.
         unsafe { Shared::carve(self.memory_layout().headers, const { MAX_CLUSTER_WIDTH * HEADER_WORDS }) }
     }
 
-    /// This block's memory for all lists, and its length.
+    /// Returns all lists in this block's shared memory as one buffer, together with its capacity.
     #[inline(always)]
     pub(super) fn combined_buffer(&self) -> (SharedItems<W, u32>, u32) {
         let (memory, len) = (self.memory_layout(), self.list_capacity() * self.member.group_size);
-        // SAFETY: the promise made with the lists.
+        // SAFETY: the caller of `new` guarantees that the launch provides this memory.
         (unsafe { SharedItems::carve(memory.candidates, memory.indices, len) }, len)
     }
 
-    /// This block's memory for its own list, and its length.
+    /// Returns this block's own list in its own shared memory, together with its capacity.
     #[inline(always)]
     pub(super) fn block_buffer(&self) -> (SharedItems<W, u32>, u32) {
         (self.combined_buffer().0.skip(self.member.rank * self.list_capacity()), self.list_capacity())
     }
 
-    /// Says that this block has started. All blocks that go on have, once [`wait`](Self::wait) returns.
+    /// Signals to the cluster that this block has started, so that other blocks may write to its shared
+    /// memory. [`wait_until_started`](Self::wait_until_started) waits for this signal from all blocks.
     ///
     /// # Safety
     ///
-    /// All threads of the cluster that have not exited call it, once.
+    /// All threads of the cluster that have not exited must call this function, and each must call
+    /// `wait_until_started` before it uses the cluster barrier again.
     #[inline(always)]
     pub(super) unsafe fn signal_started(&self) {
         cluster::arrive_relaxed();
     }
 
-    /// Waits until all lists are sealed.
+    /// Waits until every block has delivered its candidates and its header.
     ///
     /// # Safety
     ///
-    /// As for [`start`](Self::start), after [`broadcast_header`](Self::broadcast_header).
+    /// All threads of the cluster that have not exited must call this function, after
+    /// [`wait_until_started`](Self::wait_until_started) and [`broadcast_header`](Self::broadcast_header).
     #[inline(always)]
     pub(super) unsafe fn sync(&self) {
         begin_stage!("barrier");
         cluster::arrive_relaxed();
-        // SAFETY: as above, and each thread has just arrived.
+        // SAFETY: each thread has just arrived at the barrier.
         unsafe { cluster::wait() };
     }
 
-    /// Writes the header of block `rank`. One thread, of the leader or after [`wait`](Self::wait).
+    /// Writes the header of block `rank`'s list to the leader. One thread must call this function. Unless
+    /// that thread belongs to the leader, it must have called
+    /// [`wait_until_started`](Self::wait_until_started).
     #[inline(always)]
     fn set_leader_header(&self, rank: u32, header: GatherListHeader<W>) {
         self.set_header_in_block(0, rank, header);
     }
 
-    /// Completes this block's list, and gives every block its header. All threads of the block; no block has
-    /// exited.
+    /// Writes this block's header to every block of the cluster, and releases the block's remote writes. All
+    /// threads of the block must call this function after they have sent their candidates. Every block of the
+    /// cluster must have started, and none may have exited.
     #[inline(always)]
     pub(super) fn broadcast_header(&self, header: GatherListHeader<W>) {
         if thread::index() < self.member.group_size {
             self.set_header_in_block(thread::index(), self.member.rank, header);
         }
+        // `sync` arrives without releasing anything, so each thread that has written a header or a candidate
+        // to another block needs a fence.
         if self.member.group_size > 1
             && thread::index()
                 < if self.member.rank > 0 { header.count } else { 0 }.max(self.member.group_size)
@@ -128,17 +142,19 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         }
     }
 
+    /// Writes the header of block `rank`'s list to the shared memory of the block with rank `target_rank`.
     #[inline(always)]
-    fn set_header_in_block(&self, block: u32, rank: u32, header: GatherListHeader<W>) {
-        // SAFETY: the block has started, and the promise made with the lists.
-        let headers = unsafe { self.headers().map_to_rank(block) };
-        for (nth, word) in header.to_words().iter().enumerate() {
-            headers.store(rank * HEADER_WORDS + nth as u32, *word);
+    fn set_header_in_block(&self, target_rank: u32, rank: u32, header: GatherListHeader<W>) {
+        // SAFETY: the target block has started, and the caller of `new` guarantees that it has not exited.
+        let headers = unsafe { self.headers().map_to_rank(target_rank) };
+        for (i, word) in header.to_words().iter().enumerate() {
+            headers.store(rank * HEADER_WORDS + i as u32, *word);
         }
     }
 
-    /// Writes the headers of `count` candidates that lie in the lists one after another, and include the k
-    /// best. All threads of one block.
+    /// Writes the leader's headers for `count` candidates that fill the lists contiguously, starting with the
+    /// first list. These candidates must include the k best. All threads of the leader must call this
+    /// function.
     #[inline(always)]
     pub(super) fn set_contiguous_headers(&self, count: u32) {
         let rank = thread::index();
@@ -148,56 +164,56 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         }
     }
 
-    /// The header of block `rank`. Any thread of the leader.
+    /// Returns this block's copy of the header of block `rank`'s list.
     #[inline(always)]
     pub(super) fn header(&self, rank: u32) -> GatherListHeader<W> {
         let headers = self.headers();
-        GatherListHeader::from_words(core::array::from_fn(|nth| {
-            headers.load(rank * HEADER_WORDS + nth as u32)
-        }))
+        GatherListHeader::from_words(core::array::from_fn(|i| headers.load(rank * HEADER_WORDS + i as u32)))
     }
 
-    /// This thread's part of the candidates of the first `blocks` blocks. Any thread of the leader.
+    /// Returns this thread's share of the candidates in the first `list_count` lists. Only threads of the
+    /// leader may call this function.
     #[inline(always)]
-    pub(super) fn thread_candidates<const THREADS: u32>(&self, blocks: u32) -> GatherThreadCandidates<W> {
-        // As many threads for each list.
+    pub(super) fn thread_candidates<const THREADS: u32>(&self, list_count: u32) -> GatherThreadCandidates<W> {
+        // The threads are divided equally among the lists.
         let stride = THREADS >> self.member.group_size.trailing_zeros();
-        let (rank, at) = (thread::index() >> stride.trailing_zeros(), thread::index() & (stride - 1));
-        let count = if rank < blocks { self.header(rank).count.min(self.list_capacity()) } else { 0 };
+        let (rank, first_slot) = (thread::index() >> stride.trailing_zeros(), thread::index() & (stride - 1));
+        let count = if rank < list_count { self.header(rank).count.min(self.list_capacity()) } else { 0 };
         let start = rank.wrapping_mul(self.list_capacity());
         GatherThreadCandidates {
             candidates: self.combined_buffer().0,
-            start: start + at,
+            start: start + first_slot,
             end: start + count,
             stride,
         }
     }
 
-    /// The candidates that fit the list of a block.
+    /// Returns the number of candidates that fit in one block's list.
     #[inline(always)]
     pub(super) fn list_capacity(&self) -> u32 {
         self.launch.candidate_capacity
     }
 
-    /// Waits until the lists may be written.
+    /// Waits until all blocks of the cluster have started, after which their shared memory may be written.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once after each [`start`](Self::start).
+    /// All threads of the block must call this function together, exactly once after each
+    /// [`signal_started`](Self::signal_started).
     #[inline(always)]
     pub(super) unsafe fn wait_until_started(&self) {
         cluster::wait();
     }
 
-    /// Writes candidate `at` of this block's list: an ordered key, and its index in the segment. Any thread,
-    /// after [`wait`](Self::wait).
+    /// Writes an item to `slot` of this block's list in the leader's shared memory. The calling thread must
+    /// have called [`wait_until_started`](Self::wait_until_started).
     #[inline(always)]
-    pub(super) fn send_to_leader(&self, at: u32, (ordered, index): (W, u32)) {
-        // SAFETY: the leader has started, and the promise made with the lists.
+    pub(super) fn send_to_leader(&self, slot: u32, (ordered, index): (W, u32)) {
+        // SAFETY: the leader has started, and the caller of `new` guarantees that it has not exited.
         unsafe {
             self.combined_buffer().0.set_in_block(
                 0,
-                self.member.rank * self.list_capacity() + at,
+                self.member.rank * self.list_capacity() + slot,
                 ordered,
                 index,
             )
@@ -205,7 +221,8 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     }
 }
 
-/// A thread's candidates: some of one list.
+/// The candidates that one thread of the leader reads: every `stride`-th slot of `start..end`, all of which
+/// belong to one block's list.
 pub(super) struct GatherThreadCandidates<W> {
     candidates: SharedItems<W, u32>,
     start: u32,
@@ -215,9 +232,9 @@ pub(super) struct GatherThreadCandidates<W> {
 
 impl<W: OrderedKey> ItemSource<W> for GatherThreadCandidates<W> {
     #[inline(always)]
-    fn for_each(&self, mut each: impl FnMut(W, u32)) {
-        for at in strided(self.start, self.end, self.stride) {
-            each(self.candidates.ordered(at), self.candidates.index(at));
+    fn for_each(&self, mut visit: impl FnMut(W, u32)) {
+        for slot in strided(self.start, self.end, self.stride) {
+            visit(self.candidates.ordered(slot), self.candidates.index(slot));
         }
     }
 }

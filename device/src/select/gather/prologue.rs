@@ -1,4 +1,4 @@
-//! How each block of a gather kernel starts: it finds its place in its group, and its segment.
+//! The first step of every block of a gather kernel, in which it finds its segment and its rank in the group.
 
 #[cfg(feature = "cluster")]
 use crate::arch::cluster;
@@ -7,18 +7,19 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
 
-/// A block as one of the group that works on a segment. That of rank 0 is the *leader*.
+/// Identifies a block within the group of blocks that work on one segment. The block of rank 0 is the
+/// *leader*.
 #[derive(Clone, Copy)]
 pub(super) struct GatherMember {
-    /// The number of the segment.
     pub(super) segment_index: u32,
     pub(super) rank: u32,
-    /// The blocks of the group.
+    /// The number of blocks in the group.
     pub(super) group_size: u32,
 }
 
 impl GatherMember {
-    /// This block, if groups are clusters whose width is a power of two. That saves a division.
+    /// Identifies this block in a launch whose groups are clusters. The cluster width must be a power of two,
+    /// which lets a shift replace the division.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub(super) fn for_cluster() -> Self {
@@ -30,7 +31,7 @@ impl GatherMember {
         }
     }
 
-    /// This block, if groups are `size` consecutive blocks.
+    /// Identifies this block in a launch whose groups each consist of `size` consecutive blocks.
     #[inline(always)]
     pub(super) fn for_grid(size: u32) -> Self {
         let size = size.max(1);
@@ -41,35 +42,38 @@ impl GatherMember {
         }
     }
 
-    /// Its segment. If the block `fills`, it does its part of filling the output row.
+    /// Returns the group's segment. If `fills_padding` is set, the block also writes its share of the padding
+    /// of the output row.
     ///
     /// # Safety
     ///
-    /// `params` describes live device memory. Blocks have `THREADS` threads.
+    /// `params` must describe live device memory, `segment_index` must be below the number of segments, and
+    /// each block must have `THREADS` threads.
     #[inline(always)]
     pub(super) unsafe fn segment<K: Key, const THREADS: u32>(
         self,
         params: &KernelParams,
-        fills: bool,
+        fills_padding: bool,
     ) -> Segment<'_, K> {
         let segment = Segment::new(params, self.segment_index.into());
-        if fills {
+        if fills_padding {
             segment.fill_padding(self.rank * THREADS + thread::index(), self.group_size * THREADS);
         }
         segment
     }
 }
 
-/// [`GatherMember::segment`]. Returns from the function if there is none, or if nothing is to be selected.
+/// Evaluates to [`GatherMember::segment`], but returns from the enclosing function if the block has no
+/// segment, or if the segment selects no items. `K` and `THREADS` must be in scope.
 ///
-/// An `Option` would do, but its choice between `params` and a null pointer makes the compiler copy the
-/// parameters to local memory.
+/// This is a macro rather than a function that returns an `Option`. The `Option` would choose between
+/// `params` and a null pointer, which makes the compiler copy the parameters to local memory.
 macro_rules! segment_or_return {
-    ($member:expr, $params:expr, $fills:expr) => {{
+    ($member:expr, $params:expr, $fills_padding:expr) => {{
         if $member.segment_index >= $params.num_segments {
             return;
         }
-        let segment = $member.segment::<K, THREADS>($params, $fills);
+        let segment = $member.segment::<K, THREADS>($params, $fills_padding);
         if segment.selected_count() == 0 {
             return;
         }

@@ -16,30 +16,33 @@ use crate::stages::bound::sample::estimate_bound;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::SampledClusterPolicy;
 
-/// The most keys for each thread of a block in segments that the leader selects from alone. With more, a
-/// cluster takes less time.
+/// The leader selects alone from a segment that has at most this many keys per thread of one block. For
+/// longer segments the whole cluster is faster.
 const SINGLE_BLOCK_MAX_KEYS_PER_THREAD: u32 = 4;
-/// Bytes that each block has brought to the L2 cache while it takes the sample: about as many as the memory
-/// can send meanwhile.
+/// The number of bytes that each block prefetches into the L2 cache while it takes the sample. It is roughly
+/// what the device memory can deliver in that time.
 const PREFETCH_BYTES: u32 = 64 << 10;
 
-/// Selects from segment `cluster index`.
+/// The cluster kernel's entry point. Each cluster selects from the segment whose index equals its cluster
+/// index.
 ///
 /// # Safety
 ///
-/// Launched with one cluster per segment and blocks of `THREADS` threads, at least 32; the width and
-/// `THREADS` are powers of two. The launch provides the shared memory of
-/// [`ClusterLists::for_policy`](cluster_topk_abi::policy::ClusterLists::for_policy) as `params.launch` says,
-/// for at least `THREADS` candidates in all and k selected items. `params` describes live device memory.
+/// * The kernel must be launched with one cluster per segment, and with `THREADS` threads per block. The
+///   cluster width and `THREADS` must be powers of two, and `THREADS` must be at least 32.
+/// * The launch must provide the shared memory of
+///   [`ClusterLists::for_policy`](cluster_topk_abi::policy::ClusterLists::for_policy) that `params.launch`
+///   describes, with space for k selected items and for at least `THREADS` candidates in total.
+/// * `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = GatherMember::for_cluster();
-    // SAFETY: what is branched on is the same in all blocks of the cluster.
+    // SAFETY: `params` describes live memory. The macro's early returns are uniform across the cluster.
     let segment = unsafe { segment_or_return!(member, params, true) };
     let lists = GatherLists::new(&params.launch, member);
     if segment.len() > lists.combined_buffer().1.min(const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS }) {
         gather_candidates::<K, THREADS>(&segment, member, lists, false);
-        // Computed again, since keeping it would take registers that the steps before need.
+        // Recompute the segment, because keeping it would occupy registers that the previous steps need.
         let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
         if !lists_are_complete(&segment, member, lists) {
             cluster::sync();
@@ -55,12 +58,13 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
     let candidates = lists_are_complete(&segment, member, lists)
         .then(|| lists.thread_candidates::<THREADS>(member.group_size));
-    // The filter leaves no item out that is better than one that it keeps.
-    // SAFETY: as above, and all lists are complete.
+    // The filter never drops an item that is better than one that it keeps, so complete lists include the k
+    // best items.
+    // SAFETY: all threads of the leader are here, and a barrier has followed the last write to the lists.
     unsafe { select_and_write::<K, THREADS>(&segment, candidates) };
 }
 
-/// Whether the lists hold all items within the bound, and these are enough.
+/// Returns whether no list has overflowed, and the lists together hold at least k candidates.
 #[inline(always)]
 fn lists_are_complete<K: Key>(
     segment: &Segment<'_, K>,
@@ -76,20 +80,21 @@ fn lists_are_complete<K: Key>(
     fits && total >= segment.selected_count()
 }
 
-/// Finds this block's candidates, delivers them, and waits for the others. Every block then has all headers.
+/// Finds this block's candidates, sends them to the leader, and waits for the other blocks to do the same.
+/// Afterwards every block has the headers of all lists.
 ///
-/// The sample and the turns of a second attempt take longer, and are not misled by runs or periods of the
-/// best keys.
+/// A retry samples single vectors instead of runs, and shuffles how the keys are interleaved among the
+/// blocks. That is slower, but it also works if the best keys are adjacent or recur periodically.
 ///
 /// # Safety
 ///
-/// As for [`run`]; all threads of the cluster call it together.
+/// The conditions of [`run`] apply, and all threads of the cluster must call this function together.
 #[inline(always)]
 unsafe fn gather_candidates<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: GatherMember,
     lists: GatherLists<'_, K::Ordered>,
-    is_second: bool,
+    is_retry: bool,
 ) {
     let keys = GlobalKeys::<K, THREADS>::new(
         segment,
@@ -97,43 +102,43 @@ unsafe fn gather_candidates<K: Key, const THREADS: u32>(
         member.rank,
         member.group_size,
     );
-    let keys = if is_second { keys.shuffled() } else { keys };
+    let keys = if is_retry { keys.shuffled() } else { keys };
     let preference = TiePreference::from_flags(segment.flags(), segment.len());
     lists.signal_started();
     let memory = SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = BlockGroup::<THREADS, BUCKETS>::new(&memory);
-    // The sample would leave the memory idle.
+    // Taking the sample uses little memory bandwidth, so prefetch keys for the filter in the meantime.
     let prefetch = || {
-        if thread::index() == 0 && !is_second {
+        if thread::index() == 0 && !is_retry {
             keys.prefetch(PREFETCH_BYTES);
         }
     };
-    let sampled = estimate_bound(
+    let estimate = estimate_bound(
         &mut block,
         &keys,
         segment.selected_count(),
         segment.len(),
         preference,
         lists.combined_buffer().1,
-        !is_second,
+        !is_retry,
         prefetch,
     );
-    let (own, room) = lists.block_buffer();
-    let header = find_candidates(&block, &keys, sampled.cutoff, preference, own, room);
+    let (block_list, capacity) = lists.block_buffer();
+    let header = find_candidates(&block, &keys, estimate.cutoff, preference, block_list, capacity);
     begin_stage!("gather");
     lists.wait_until_started();
     if member.rank > 0 {
-        strided(thread::index(), header.count.min(room), THREADS)
-            .for_each(|at| lists.send_to_leader(at, (own.ordered(at), own.index(at))));
+        strided(thread::index(), header.count.min(capacity), THREADS)
+            .for_each(|slot| lists.send_to_leader(slot, (block_list.ordered(slot), block_list.index(slot))));
     }
     lists.broadcast_header(header);
     lists.sync();
-    // This completes the leader's own list.
+    // The leader's own list is written without a fence, so this barrier makes it visible to all its threads.
     block::sync();
 }
 
-/// Writes all keys of a segment to the lists, one after another. All threads of the leader, if the lists have
-/// room and no other block uses them.
+/// Copies all keys of a short segment to the leader's lists, which it fills contiguously. All threads of the
+/// leader must call this function. The keys must fit in the lists, and no other block may be using them.
 #[inline(always)]
 fn copy_all_keys_to_lists<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,

@@ -1,7 +1,7 @@
-//! Writes the k-th key, and the number of better keys.
+//! The step of the grid kernel that writes the k-th key and the number of keys that are better than it.
 //!
-//! The k-th key is the worst of the selected items. Each block finds its own worst, and the last one to
-//! arrive at a barrier finds the worst of these.
+//! The k-th key is the worst key of the selected items. Each block finds the worst of its own selected items,
+//! and the last block to reach the barrier combines the results.
 
 use super::GridWorker;
 use super::steps::GatheredCandidates;
@@ -15,20 +15,22 @@ use crate::source::ItemSource;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::policy::GridMemory;
 
-/// The worst key of some items, and the items that have it.
+/// The worst key in a set of items, with a summary of the items that have this key.
 #[derive(Clone, Copy)]
 struct WorstKey<W> {
     ordered: W,
-    /// The least of their indices. Keys that tie may differ in their signs, and every engine takes this one.
+    /// The smallest index of the items with this key. Keys that tie can differ in their sign, so every
+    /// engine reports the key at this index.
     min_index: u32,
+    /// The number of items with this key.
     count: u32,
 }
 
 impl<W: OrderedKey> WorstKey<W> {
-    /// That of no items.
+    /// The value for an empty set of items.
     const NONE: Self = Self { ordered: W::BEST, min_index: u32::MAX, count: 0 };
 
-    /// Adds an item.
+    /// Updates the summary with one more item.
     #[inline(always)]
     fn add(&mut self, ordered: W, index: u32) {
         if ordered > self.ordered {
@@ -39,23 +41,29 @@ impl<W: OrderedKey> WorstKey<W> {
         }
     }
 
-    /// That of the items of all threads, in every thread.
+    /// Combines the values of all threads of the block, and returns the result in every thread.
     #[inline(always)]
     fn reduce_over_block<const THREADS: u32>(self, team: &OutputTeam<THREADS, false>) -> Self {
         let ordered = team.max(self.ordered);
-        let own = if self.ordered == ordered { self } else { Self::NONE };
-        Self { ordered, min_index: !team.max(!own.min_index), count: team.exclusive_sum(own.count).1 }
+        let contribution = if self.ordered == ordered { self } else { Self::NONE };
+        Self {
+            ordered,
+            min_index: !team.max(!contribution.min_index),
+            count: team.exclusive_sum(contribution.count).1,
+        }
     }
 }
 
 impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     GridWorker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
 {
-    /// The selected items are those that are written already, and the candidates within the `cutoff`.
+    /// Writes the segment's k-th key and its number of better keys, to the outputs that the call has for
+    /// them. The selected items consist of the candidates that `cutoff` admits, and the items that a
+    /// partition has already written.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of every block in `gathered.group` must call this function together.
     #[inline(always)]
     pub(super) unsafe fn write_kth(
         &self,
@@ -66,17 +74,17 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ) {
         begin_stage!("k-th key");
         let GatheredCandidates { group, candidates, written_tie_limit, .. } = gathered;
-        let mut own = WorstKey::NONE;
+        let mut thread_worst = WorstKey::NONE;
         if *written_tie_limit > 0 {
             self.block_keys(segment, group).for_each(|ordered, index| {
                 if ordered == cutoff.ordered && preference.for_index(index) < *written_tie_limit {
-                    own.add(ordered, index);
+                    thread_worst.add(ordered, index);
                 }
             });
         }
         candidates.for_each(|ordered, index| {
             if cutoff.admits(ordered, preference.for_index(index)) {
-                own.add(ordered, index);
+                thread_worst.add(ordered, index);
             }
         });
         const {
@@ -85,12 +93,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                     <= GridMemory::new(Self::POLICY, 4, 0, 0).candidates
             )
         };
-        // SAFETY: what is branched on is the same in the whole block. The team's scratch lies in front of the
-        // candidates, where nothing is kept between the steps.
+        // SAFETY: all threads of the block use the team together. Its scratch memory ends before the
+        // candidates, in a region that holds no data between the steps.
         let team = unsafe { OutputTeam::<THREADS, false>::new() };
-        let mut worst = own.reduce_over_block(&team);
+        let mut worst = thread_worst.reduce_over_block(&team);
         if group.size() > 1 {
-            // Each member has two records: the key with its first index, and the count.
+            // Each block publishes two records: its worst key with the smallest index, and the count.
             let (records, members, member) = (self.exchange_buffer(group), group.size(), thread::index());
             if thread::index() == 0 {
                 records.set(group.rank(), worst.ordered, worst.min_index);
@@ -99,12 +107,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             if !group.sync() {
                 return;
             }
-            own = WorstKey::NONE;
+            thread_worst = WorstKey::NONE;
             if member < members {
                 let ((ordered, min_index), (_, count)) = (records.get(member), records.get(members + member));
-                own = WorstKey { ordered, min_index, count };
+                thread_worst = WorstKey { ordered, min_index, count };
             }
-            worst = own.reduce_over_block(&team);
+            worst = thread_worst.reduce_over_block(&team);
         }
         if thread::index() == 0 {
             segment.set_kth_key(worst.min_index);
@@ -113,7 +121,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 segment.selected_count().wrapping_sub(worst.count),
             );
         }
-        // The scatter uses the scratch next.
+        // The scatter that follows reuses the scratch memory.
         block::sync();
     }
 }

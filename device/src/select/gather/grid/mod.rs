@@ -13,8 +13,9 @@
 //! 6. *Scatter.* The blocks write the selected items to the output row. If this kernel has to sort the
 //!    output, one block gathers, sorts and writes them instead.
 //!
-//! For large k, the launch can ask for a *partition* in place of the first three steps. A partition is also
-//! the fallback if the bound was wrong, or if a block has more candidates than its buffer can hold.
+//! For large k, the launch can ask for a *partition* (see the module `partition`) in place of the first three
+//! steps. A partition is also the fallback if the bound was wrong, or if a block has more candidates than its
+//! buffer can hold.
 //!
 //! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch planned.
 //! A short segment is handled by one block alone.
@@ -43,32 +44,36 @@ use cluster_topk_abi::params::{Flags, KernelParams, ValueKind};
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use core::ops::ControlFlow;
 
-/// The most keys for each thread of a block in segments that one block of a group selects from alone.
+/// A single block selects alone from a segment that has at most this many keys per thread of one block.
 const SINGLE_BLOCK_MAX_KEYS_PER_THREAD: u32 = 16;
 
-/// About the clock cycles that one block needs for a byte of keys.
+/// The approximate number of clock cycles that a single block needs per byte of keys. The roll call derives
+/// its timeout from this estimate.
 const CYCLES_PER_BYTE: f32 = 1.0 / 16.0;
 
-/// Selects from the segment of this block's group.
+/// The grid kernel's entry point. Each group of blocks selects from one segment.
 ///
-/// There is no loop over segments. With one, the compiler computes much in advance and spills it, which
-/// delays the first load by microseconds.
+/// The kernel deliberately has no loop over segments. With such a loop, the compiler computes many values in
+/// advance and spills them, which delays the first load by microseconds.
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group for each segment, of as many blocks
-/// of `THREADS` threads as [`KernelParams`] says, and the dynamic shared memory of [`GridMemory`].
-/// A group has at most `THREADS / 2` blocks. A block has room for at
-/// least `THREADS` candidates. `params` describes live device memory, and the part of the workspace that
-/// [`GridWorkspace`] names is zero.
+/// * `THREADS` and `BUCKETS` must form a valid [`GridPolicy`].
+/// * The kernel must be launched with one group per segment. Each group must have `params.launch.members`
+///   blocks of `THREADS` threads, and at most `THREADS / 2` blocks.
+/// * The launch must provide the dynamic shared memory of [`GridMemory`], with space for at least `THREADS`
+///   candidates per block.
+/// * `params` must describe live device memory, and the first [`GridWorkspace::zeroed_bytes`] of the
+///   workspace must be zero.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>(
     params: &KernelParams,
 ) {
-    // The fill goes by a block's place in the launch, since a block that is too late for the roll call does it, too.
+    // The padding of the output row is divided by each block's position in the launch, and not by its rank in
+    // the roll call, because blocks that miss the roll call write their share too.
     let launched = GatherMember::for_grid(params.launch.members);
     let segment = segment_or_return!(launched, params, true);
-    // One block alone takes less time for a short segment than a barrier between several.
+    // For a short segment, one block finishes sooner than several blocks could pass a barrier.
     let expected_blocks = if segment.len() <= const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS } {
         1
     } else {
@@ -80,7 +85,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTI
     let single_block_cycles = segment.len() as f32 * const { K::BYTES as f32 * CYCLES_PER_BYTE };
     let roll_call = RollCall { expected_blocks, single_block_cycles };
     let group_index = launched.segment_index;
-    // An `Option` of the worker would hold `params`, which the compiler would then copy to local memory.
+    // `join_group` returns only the group. An `Option` of the whole worker would contain `params`, which the
+    // compiler would then copy to local memory.
     let Some(grid) =
         GridWorker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join_group(params, group_index, roll_call)
     else {
@@ -92,18 +98,18 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTI
         group_index,
         marker: core::marker::PhantomData,
     };
-    // SAFETY: the whole group is here.
+    // SAFETY: every thread of every block that has answered the roll call gets here.
     unsafe { worker.select_as_group(&segment, segment.selected_count()) };
 }
 
-/// A block of the kernel: its parameters and its place in its group.
+/// The state of one block of the grid kernel: the kernel's parameters and the block's group.
 ///
-/// Offsets into memory are computed from [`opaque`] values where they are used. Otherwise the compiler
-/// computes them in advance and keeps them in registers.
+/// The methods recompute memory offsets at each use, from values that pass through [`opaque`]. Otherwise the
+/// compiler would compute the offsets in advance and keep them in registers.
 struct GridWorker<'p, K, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool> {
     params: &'p KernelParams,
     grid: GridGroup<THREADS, BUCKETS>,
-    /// The number of its group.
+    /// The index of the block's group, which is also the index of its segment.
     group_index: u32,
     marker: core::marker::PhantomData<K>,
 }
@@ -113,49 +119,55 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
 {
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
 
-    /// This block in the group with that number, unless it is too late for the roll call.
+    /// Answers the roll call of group `group_index`, and returns this block's handle to that group. Returns
+    /// `None` if the block is too late for the roll call.
     ///
     /// # Safety
     ///
-    /// As for [`run`].
+    /// The conditions of [`run`] apply. All threads of the block must call this function together, once.
     #[inline(always)]
     unsafe fn join_group(
         params: &KernelParams,
-        group: u32,
+        group_index: u32,
         roll_call: RollCall,
     ) -> Option<GridGroup<THREADS, BUCKETS>> {
-        // Only the offsets of the first parts are needed here. They do not depend on the sizes that are 0
-        // here.
+        // Only the offsets of the first regions are needed here. They do not depend on the two capacities,
+        // which can therefore be 0.
         let memory = GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
-        let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
-        let exchange = params.launch.workspace.wrapping_add(u64::from(group).wrapping_mul(bytes));
+        let exchange_bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
+        let exchange =
+            params.launch.workspace.wrapping_add(u64::from(group_index).wrapping_mul(exchange_bytes));
         GridGroup::join(roll_call, exchange, &memory)
     }
 
-    /// This block's shared memory, and how many selected items it has room for.
+    /// Returns the layout of this block's shared memory, and the number of selected items that its list
+    /// holds.
     #[inline(always)]
     fn memory_layout(&self) -> (GridMemory, u32) {
-        let (candidates, listed) =
+        let (candidate_capacity, list_capacity) =
             (opaque(self.params.launch.candidate_capacity), opaque(self.params.launch.list_capacity));
-        (GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidates, listed), listed)
+        (
+            GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidate_capacity, list_capacity),
+            list_capacity,
+        )
     }
 
-    /// The buffer for this block's candidates, and how many fit it.
+    /// Returns the buffer for this block's candidates, and its capacity.
     #[inline(always)]
     fn candidate_buffer(&self) -> (SharedItems<K::Ordered, u32>, u32) {
         let capacity = self.params.launch.candidate_capacity;
         let memory = GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, capacity, 0);
-        // SAFETY: the launch provides the memory.
+        // SAFETY: the launch provides the shared memory of `GridMemory` for this capacity.
         (unsafe { SharedItems::carve(memory.candidates, memory.indices, capacity) }, capacity)
     }
 
-    /// What becomes of the signs of the keys.
+    /// Returns whether keys are compared with their signs or by magnitude.
     #[inline(always)]
     fn signs(&self) -> SignMode {
         if HAS_OPTIONS { SignMode::from_params(self.params) } else { SignMode::KEEP }
     }
 
-    /// The part of a segment's keys that this block reads as a member of `group`.
+    /// Returns the part of the segment's keys that this block reads as a member of `group`.
     #[inline(always)]
     fn block_keys<'s>(
         &self,
@@ -166,43 +178,48 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
             .with_sign_mode(self.signs())
     }
 
-    /// Selects the `k` best keys of a segment, at least one.
+    /// Selects the `k` best keys of `segment`, and writes the results. `k` must be at least 1.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     unsafe fn select_as_group(&mut self, segment: &Segment<'_, K>, k: u32) {
-        let call = self.params;
+        let params = self.params;
         let (key_order, preference) =
-            (KeyOrder::from_params(call), TiePreference::from_flags(call.flags, segment.len()));
+            (KeyOrder::from_params(params), TiePreference::from_flags(params.flags, segment.len()));
         let mut filtered = None;
-        if call.launch.always_partitions == 0 {
+        if params.launch.always_partitions == 0 {
             let keys = self.block_keys(segment, &self.grid);
-            // SAFETY: what is branched on is the same in the whole group.
-            let sampled = unsafe { self.estimate_bound(&keys, k, segment.len(), preference) };
-            let (list, room) = self.candidate_buffer();
-            let own = find_candidates(&self.grid.block, &keys, sampled.cutoff, preference, list, room).count;
-            let ControlFlow::Continue(gathered) = self.gather_candidates(own, k, sampled) else { return };
+            // SAFETY: the branch is uniform across the group.
+            let estimate = unsafe { self.estimate_bound(&keys, k, segment.len(), preference) };
+            let (list, capacity) = self.candidate_buffer();
+            let block_count =
+                find_candidates(&self.grid.block, &keys, estimate.cutoff, preference, list, capacity).count;
+            let ControlFlow::Continue(gathered) = self.gather_candidates(block_count, k, estimate) else {
+                return;
+            };
             filtered = gathered;
         }
         let mut gathered = match filtered {
             Some(gathered) => gathered,
             None => self.partition(segment, k),
         };
-        let (memory, listed) = self.memory_layout();
-        // The single pass takes each key from its ordered key, and does not tell which is the k-th.
-        if !HAS_OPTIONS && gathered.group.size() == 1 && k <= listed {
-            // SAFETY: the launch provides the memory.
+        let (memory, list_capacity) = self.memory_layout();
+        // The form with options cannot use the single pass. That pass rebuilds each key from its ordered key,
+        // which loses the sign of a magnitude, and it does not report which item is the k-th.
+        if !HAS_OPTIONS && gathered.group.size() == 1 && k <= list_capacity {
+            // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
             let select =
-                unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), listed) };
-            // SAFETY: each thread reads the candidates that it has written.
+                unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), list_capacity) };
+            // SAFETY: the branch is uniform across the block, and each thread reads only the candidates that
+            // it has written itself.
             let outcome = unsafe { select.write_best(segment, key_order, &gathered.candidates) };
             let BucketSelectOutcome::Declined { min_key, max_key } = outcome else { return };
             gathered.search = KthSearch { min_key, max_key, may_have_better: false, ..gathered.search };
         }
         let cutoff = refine(&mut gathered.group, &gathered.candidates, preference, gathered.search);
-        if HAS_OPTIONS && call.options.kth_keys | call.options.better_counts != 0 {
+        if HAS_OPTIONS && params.options.kth_keys | params.options.better_counts != 0 {
             self.write_kth(segment, &mut gathered, cutoff, preference);
         }
         if self.writes_items() {
@@ -210,7 +227,8 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
         }
     }
 
-    /// Whether the call has an output for the items. One for the k-th key alone has none.
+    /// Returns whether the call has an output for the selected items. A call that asks only for the k-th key
+    /// has none.
     #[inline(always)]
     fn writes_items(&self) -> bool {
         !HAS_OPTIONS

@@ -23,25 +23,30 @@ use crate::stages::filter::load_candidate_keys;
 use crate::stages::refine::{KthSearch, refine};
 use cluster_topk_abi::hash_u32;
 
-/// The keys that a thread has in flight.
+/// The number of keys that each thread loads at a time.
 const KEYS_PER_TILE: usize = 8;
-/// A count gains at least ten bits of a key or an index, unless it tries a guess. So only keys that change
-/// meanwhile reach this limit.
+/// The limit on the number of counting passes. Every pass that does not try a guess determines at least ten
+/// more bits of the k-th item's key or index. The limit is therefore reached only if the keys change while
+/// the kernel runs.
 const MAX_COUNT_PASSES: u32 = 16;
-/// Where the block's number of candidates and its next output offset lie among its words.
+/// The index, among a block's broadcast words, of the word that counts the block's candidates.
 const CANDIDATE_COUNT_WORD: u32 = 2;
+/// The index, among a block's broadcast words, of the word that holds the block's next output offset.
 const NEXT_OFFSET_WORD: u32 = 3;
 
-/// The items between two others, as an interval of *values*. These are ordered keys, or for the ties of one
-/// key their preferences from 1 on.
+/// A *band*: a contiguous range of items, in the order of key and then preference. It is either a range of
+/// ordered keys, or a range of the items that tie at one key.
 #[derive(Clone, Copy)]
 struct KeyBand<W> {
+    /// The key that all items in the band share, if the band is a range of ties.
     tied_key: Option<W>,
+    /// A range of ordered keys. If `tied_key` is set, it is instead a range of preferences, each increased by
+    /// 1 so that the value 0 can stand for all better keys.
     values: KeyInterval<W>,
 }
 
 impl<W: OrderedKey> KeyBand<W> {
-    /// All items with these ordered keys.
+    /// Returns the band of all items whose ordered key is in `keys`, for a segment of `len` keys.
     #[inline(always)]
     fn from_key_interval(keys: KeyInterval<W>, len: u32) -> Self {
         if keys.min != keys.max {
@@ -55,12 +60,16 @@ impl<W: OrderedKey> KeyBand<W> {
 impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     GridWorker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
 {
-    /// Leaves each block candidates that fit its buffer, and writes the items that are better than these.
-    /// Items that the kernel sorts or lists stay among the candidates instead.
+    /// Partitions the segment around its `k`-th item, and returns this block's candidates, which fit in its
+    /// buffer.
+    ///
+    /// The items that are better than the final band are written directly to the output row. But if the
+    /// selected items fit in the block's list, as they do when this kernel sorts them, the better items
+    /// become candidates too.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     pub(super) unsafe fn partition(
         &mut self,
@@ -70,27 +79,29 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let keeps_better = k <= self.params.launch.list_capacity;
         let guess = self.estimate_kth_interval(segment, k);
         let mut band = KeyBand::from_key_interval(guess, segment.len());
-        let mut counts = 0;
+        let mut pass_count = 0;
         let (bucket, first_offset) = loop {
-            let (bucket, own_before, own_within) = self.count_and_narrow(segment, &mut band, k);
-            let own_kept = if keeps_better { own_before.wrapping_add(own_within) } else { own_within };
-            let first_offset = self.grid.reserve(own_before);
-            counts += 1;
-            if !self.is_true_in_any_block(own_kept > self.params.launch.candidate_capacity)
-                || counts == MAX_COUNT_PASSES
+            let (bucket, block_better, block_in_band) = self.count_and_narrow(segment, &mut band, k);
+            let block_kept =
+                if keeps_better { block_better.wrapping_add(block_in_band) } else { block_in_band };
+            let first_offset = self.grid.reserve(block_better);
+            pass_count += 1;
+            if !self.is_true_in_any_block(block_kept > self.params.launch.candidate_capacity)
+                || pass_count == MAX_COUNT_PASSES
             {
                 break (bucket, first_offset);
             }
             if band.tied_key.is_none() {
-                // A full bucket at an end of the guess mostly holds the ties of the sampled key, such as the
-                // zeros after a ReLU. To try these next saves the counts that would narrow the bucket.
-                let mut next = band.values;
-                if counts == 1 && next.min <= guess.max && guess.max <= next.max {
-                    (next.min, next.max) = (guess.max, guess.max);
-                } else if counts == 1 && next.min == guess.min {
-                    next.max = guess.min;
+                // If an overfull bucket contains an end of the guess, it usually consists of ties of that
+                // sampled key, such as the zeros after a ReLU. Trying that single key next saves the passes
+                // that would narrow the bucket down to it.
+                let mut next_keys = band.values;
+                if pass_count == 1 && next_keys.min <= guess.max && guess.max <= next_keys.max {
+                    (next_keys.min, next_keys.max) = (guess.max, guess.max);
+                } else if pass_count == 1 && next_keys.min == guess.min {
+                    next_keys.max = guess.min;
                 }
-                band = KeyBand::from_key_interval(next, segment.len());
+                band = KeyBand::from_key_interval(next_keys, segment.len());
             }
         };
         let candidates = self.partition_by_band(segment, band, keeps_better, first_offset);
@@ -104,30 +115,35 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         GatheredCandidates { group: self.grid, candidates, search, written_count, written_tie_limit }
     }
 
-    /// Ordered keys between which the `k`-th probably lies. The leader samples a key for each thread. The
-    /// others take its result, so that all take the same branches even if keys change.
+    /// Returns a range of ordered keys that probably contains the `k`-th key.
+    ///
+    /// The leader samples one key per thread. The other blocks use the leader's result, so that all blocks
+    /// take the same branches even if the keys change while the kernel runs.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     unsafe fn estimate_kth_interval(&mut self, segment: &Segment<'_, K>, k: u32) -> KeyInterval<K::Ordered> {
         begin_stage!("guess");
-        let (len, own) = (segment.len(), thread::index());
+        let (len, thread_index) = (segment.len(), thread::index());
         let mut guess = KeyInterval { min: K::Ordered::BEST, max: K::Ordered::BEST, k };
         if self.grid.rank() == 0 {
-            // A random place in this thread's part of the segment, as a fraction of 2^32.
-            let place = ((u64::from(own) << 32 | u64::from(hash_u32(own))) / u64::from(THREADS)) as u32;
-            let index = ((u64::from(place) * u64::from(len)) >> 32) as u32;
+            // A pseudorandom position in this thread's part of the segment, as a fraction of 2^32.
+            let position = ((u64::from(thread_index) << 32 | u64::from(hash_u32(thread_index)))
+                / u64::from(THREADS)) as u32;
+            let index = ((u64::from(position) * u64::from(len)) >> 32) as u32;
             let ordered = self.block_keys(segment, &self.grid).load_ordered(index);
             let sample = CandidateSource::<_, THREADS> { items: self.candidate_buffer().0, count: THREADS };
-            sample.items.set(own, ordered, own);
+            sample.items.set(thread_index, ordered, thread_index);
             let (min_key, max_key) =
                 block_extremes::<_, THREADS>(self.grid.block.extremes_scratch(), ordered, ordered);
-            let expected = (k as f32 / len as f32 * THREADS as f32) as u32;
-            // Four standard deviations of the median's rank, which are the largest.
+            let expected_rank = (k as f32 / len as f32 * THREADS as f32) as u32;
+            // The margin is four standard deviations of the median's rank, which varies more than any other.
             let margin = const { 2 * THREADS.isqrt() };
-            for rank in strided(expected, expected + 2 * margin + 1, 2 * margin) {
+            // The two iterations find the sampled keys of rank `expected_rank - margin` and
+            // `expected_rank + margin`, which become the ends of the guess.
+            for rank in strided(expected_rank, expected_rank + 2 * margin + 1, 2 * margin) {
                 let rank = rank.saturating_sub(margin).clamp(1, THREADS);
                 let search = KthSearch {
                     k: rank,
@@ -136,77 +152,84 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                     slack: rank.min(margin) / 4,
                     may_have_better: false,
                 };
-                let end = refine(
+                let cutoff = refine(
                     &mut self.grid.block,
                     &sample,
                     TiePreference::SMALLER_INDEX.with_len(THREADS),
                     search,
                 );
-                (guess.min, guess.max) = (guess.max, end.ordered);
+                (guess.min, guess.max) = (guess.max, cutoff.ordered);
             }
         }
         if self.grid.size() > 1 {
-            if self.grid.rank() == 0 && own == 0 {
+            if self.grid.rank() == 0 && thread_index == 0 {
                 self.grid.set_limits(guess.min.widen(), guess.max.widen());
             }
             self.grid.sync();
-            let (least, greatest) = self.grid.limits();
-            (guess.min, guess.max) = (Scalar::truncate(least), Scalar::truncate(greatest));
+            let (min, max) = self.grid.limits();
+            (guess.min, guess.max) = (Scalar::truncate(min), Scalar::truncate(max));
         }
         guess
     }
 
-    /// Calls `each` with this thread's keys, a tile at a time: with the index of the first, the keys, which
-    /// are [`WARP_SIZE`] apart, and their values for the `band`. Beyond the end the keys are the worst there can
-    /// be.
+    /// Calls `visit(first_index, keys, values)` for each tile of this thread's keys. The keys of a tile are
+    /// [`WARP_SIZE`] apart in the segment, starting at `first_index`, and are padded with the worst possible
+    /// key past its end. `values` holds the keys in the form that can be compared with `band.values`.
     ///
-    /// Neighbouring lanes have neighbouring keys, and not vectors, so that they write neighbouring items.
+    /// Adjacent lanes load adjacent keys, rather than adjacent vectors, so that their writes to the output
+    /// row are adjacent too.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this function together.
     #[inline(always)]
     unsafe fn for_each_tile(
         &self,
         segment: &Segment<'_, K>,
         band: KeyBand<K::Ordered>,
-        mut each: impl FnMut(u32, &[K; KEYS_PER_TILE], &[K::Ordered; KEYS_PER_TILE]),
+        mut visit: impl FnMut(u32, &[K; KEYS_PER_TILE], &[K::Ordered; KEYS_PER_TILE]),
     ) {
         let (key_order, preference) =
             (KeyOrder::from_params(self.params), TiePreference::from_flags(segment.flags(), segment.len()));
         let first_tile = thread::warp_index() * self.grid.size() + self.grid.rank();
         let step = self.grid.size() * const { THREADS * KEYS_PER_TILE as u32 };
         for start in strided(first_tile * const { WARP_SIZE * KEYS_PER_TILE as u32 }, segment.len(), step) {
-            let mut rest = *segment;
-            (rest.range.first, rest.range.len) =
+            let mut remainder = *segment;
+            (remainder.range.first, remainder.range.len) =
                 (segment.range.element(start), segment.remaining_from(start));
-            let keys = rest.load_tile::<KEYS_PER_TILE, WARP_SIZE, _>(thread::lane(), key_order, |keys| *keys);
-            let (first, signs) = (start + thread::lane(), self.signs());
+            let keys =
+                remainder.load_tile::<KEYS_PER_TILE, WARP_SIZE, _>(thread::lane(), key_order, |keys| *keys);
+            let (first_index, signs) = (start + thread::lane(), self.signs());
             let mut compared = signs.apply_to_keys(keys);
-            if signs.drops_signs && rest.len() < const { WARP_SIZE * KEYS_PER_TILE as u32 } {
-                // Without its sign the worst key may be the best.
-                let is_there = |nth: usize| first + nth as u32 * WARP_SIZE < segment.len();
-                compared = core::array::from_fn(|nth| if is_there(nth) { compared[nth] } else { keys[nth] });
+            if signs.drops_signs && remainder.len() < const { WARP_SIZE * KEYS_PER_TILE as u32 } {
+                // The padding must keep its sign, because the magnitude of the worst key may be the best.
+                let is_in_segment = |i: usize| first_index + i as u32 * WARP_SIZE < segment.len();
+                compared = core::array::from_fn(|i| if is_in_segment(i) { compared[i] } else { keys[i] });
             }
             let mut values = key_order.ordered_array(&compared);
             if let Some(key) = band.tied_key {
-                for (nth, value) in values.iter_mut().enumerate() {
-                    let of_tie = preference.for_index(first + nth as u32 * WARP_SIZE).saturating_add(1);
-                    let of_other = if *value < key { K::Ordered::BEST } else { K::Ordered::WORST };
-                    *value = if *value == key { K::Ordered::from_shifted(of_tie, 0) } else { of_other };
+                for (i, value) in values.iter_mut().enumerate() {
+                    let tie_value =
+                        preference.for_index(first_index + i as u32 * WARP_SIZE).saturating_add(1);
+                    let non_tie_value = if *value < key { K::Ordered::BEST } else { K::Ordered::WORST };
+                    *value =
+                        if *value == key { K::Ordered::from_shifted(tie_value, 0) } else { non_tie_value };
                 }
             }
-            each(first, &keys, &values);
+            visit(first_index, &keys, &values);
         }
     }
 
-    /// Counts all keys, and replaces the `band` by the bucket of the `k`-th item. The first bucket has what
-    /// is better than the band, and the last what is worse. Returns the bucket, and how many keys this
-    /// block has before it and in it.
+    /// Counts all keys in a histogram over `band`, and replaces `band` by the bucket that holds the `k`-th
+    /// item. The first bucket counts the items that are better than the band, and the last bucket counts the
+    /// items that are worse.
+    ///
+    /// Returns the `k`-th item's bucket in the whole group's histogram, the number of this block's keys
+    /// before that bucket, and the number of this block's keys in it.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together with the same band.
+    /// All threads of the group must call this function together, with the same `band` and `k`.
     #[inline(always)]
     unsafe fn count_and_narrow(
         &mut self,
@@ -223,61 +246,66 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         self.grid.clear_histogram();
         self.for_each_tile(segment, *band, |_, _, values| {
             for &value in values {
-                let within = value.wrapping_sub(min).shr(shift).low_u32().wrapping_add(1);
-                let unless_better = if value > max { BUCKETS - 1 } else { within };
-                histogram.add(if value < min { 0 } else { unless_better }, 1);
+                let bucket_in_band = value.wrapping_sub(min).shr(shift).low_u32().wrapping_add(1);
+                let bucket_if_not_better = if value > max { BUCKETS - 1 } else { bucket_in_band };
+                histogram.add(if value < min { 0 } else { bucket_if_not_better }, 1);
             }
         });
         block::sync();
-        // The sum of all blocks is about to replace this block's own counts.
+        // Save this block's counts in registers, because `find_bucket` replaces them by the group's sums.
         const { assert!(BUCKETS <= 4 * THREADS) };
-        let own = [0, 1, 2, 3].map(|nth| nth * THREADS + thread::index());
-        let own = own.map(|at| (at, if at < BUCKETS { histogram.load(at) } else { 0 }));
+        let thread_buckets = [0, 1, 2, 3].map(|i| i * THREADS + thread::index());
+        let saved_counts =
+            thread_buckets.map(|index| (index, if index < BUCKETS { histogram.load(index) } else { 0 }));
         let bucket = self.grid.find_bucket(k);
-        let own_before = |end: u32| {
-            let sum = own.iter().map(|&(at, count)| if at < end { count } else { 0 }).sum();
+        let block_count_before = |end: u32| {
+            let sum = saved_counts.iter().map(|&(index, count)| if index < end { count } else { 0 }).sum();
             let sum = block_reduce_add::<THREADS>(self.grid.block.scratch, sum);
             block::sync();
             sum
         };
-        let (before, up_to) = (own_before(bucket.index), own_before(bucket.index + 1));
+        let (count_before, count_through) =
+            (block_count_before(bucket.index), block_count_before(bucket.index + 1));
 
         let (first_key, last_key) = band.tied_key.map_or((min, max), |key| (key, key));
         let one = K::Ordered::from_shifted(1, 0);
-        // Keys that change can leave the k-th behind the worst key. The band must not be inverted even then.
+        // If the keys change while the kernel runs, the k-th item can appear to be past the worst possible
+        // key. Even then, the band's minimum must not exceed its maximum.
         let worst = K::ONES.zero_extended();
-        let keys = |min, max| KeyBand { tied_key: None, values: KeyInterval { min, max, k } };
+        let band_for_keys = |min, max| KeyBand { tied_key: None, values: KeyInterval { min, max, k } };
         *band = match bucket.index {
-            0 => keys(K::Ordered::BEST, first_key.wrapping_sub(one)),
-            index if index == BUCKETS - 1 => keys(last_key.saturating_add(one).min(worst), worst),
+            0 => band_for_keys(K::Ordered::BEST, first_key.wrapping_sub(one)),
+            index if index == BUCKETS - 1 => band_for_keys(last_key.saturating_add(one).min(worst), worst),
             index => KeyBand { values: band.values.narrow_to_bucket(index - 1, shift, k), ..*band },
         };
-        (bucket, before, up_to - before)
+        (bucket, count_before, count_through - count_before)
     }
 
-    /// Whether `holds`, which is the same in a block, is true in any block.
+    /// Returns whether `condition` is true in any block of the group. All threads of a block must pass the
+    /// same `condition`.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
-    unsafe fn is_true_in_any_block(&mut self, holds: bool) -> bool {
+    unsafe fn is_true_in_any_block(&mut self, condition: bool) -> bool {
         if self.grid.size() == 1 {
-            return holds;
+            return condition;
         }
-        if holds && thread::index() == 0 {
+        if condition && thread::index() == 0 {
             self.grid.add_to_counter(GridCounter::Overflows, 1);
         }
         self.grid.sync();
         self.grid.read_counter(GridCounter::Overflows) > 0
     }
 
-    /// Makes this block's keys of the `band` its candidates. Unless it `keeps_better` ones,
-    /// too, it writes these to the output row, from `first_offset` on.
+    /// Stores this block's items that are in `band` as its candidates, and returns them. If `keeps_better` is
+    /// set, the items that are better than the band become candidates too. Otherwise they are written to the
+    /// output row, starting at `first_offset`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn partition_by_band(
         &self,
@@ -288,39 +316,42 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ) -> CandidateSource<K::Ordered, THREADS> {
         begin_stage!("partition");
         let ((items, capacity), words) = (self.candidate_buffer(), self.grid.block.broadcast_words);
-        let least = if keeps_better { K::Ordered::BEST } else { band.values.min };
+        let min_kept = if keeps_better { K::Ordered::BEST } else { band.values.min };
         if thread::index() == 0 {
             words.store(CANDIDATE_COUNT_WORD, 0);
             words.store(NEXT_OFFSET_WORD, first_offset);
         }
         block::sync();
-        self.for_each_tile(segment, band, |first, keys, values| {
+        self.for_each_tile(segment, band, |first_index, keys, values| {
             if !keeps_better && self.writes_items() {
-                let mut of_warp = 0;
+                let mut warp_total = 0;
                 let offsets = values.map(|value| {
-                    let lanes = warp::ballot(warp::FULL_MASK, value < least);
-                    let before = of_warp + (lanes & warp::lanes_below()).count_ones();
-                    of_warp += lanes.count_ones();
-                    if value < least { before } else { segment.selected_count() }
+                    let lanes = warp::ballot(warp::FULL_MASK, value < min_kept);
+                    let offset_in_warp = warp_total + (lanes & warp::lanes_below()).count_ones();
+                    warp_total += lanes.count_ones();
+                    // `write_tile` skips an item whose offset is past the end of the output row.
+                    if value < min_kept { offset_in_warp } else { segment.selected_count() }
                 });
                 let reserved =
-                    if thread::lane() == 0 { words.fetch_add(NEXT_OFFSET_WORD, of_warp) } else { 0 };
-                // If keys have changed there may be more items than were counted. No sum wraps even then.
+                    if thread::lane() == 0 { words.fetch_add(NEXT_OFFSET_WORD, warp_total) } else { 0 };
+                // If the keys have changed, there may be more better items than were counted. The clamp keeps
+                // the sums below from wrapping around even then.
                 let reserved = warp::shuffle(warp::FULL_MASK, reserved, 0).min(segment.selected_count());
-                segment.write_tile(offsets.map(|offset| reserved + offset), first, keys);
+                segment.write_tile(offsets.map(|offset| reserved + offset), first_index, keys);
             }
-            let mut within = 0u32;
-            for (nth, &value) in values.iter().enumerate() {
-                within |= u32::from(value.wrapping_sub(least) <= band.values.max.wrapping_sub(least)) << nth;
+            let mut kept_mask = 0u32;
+            for (i, &value) in values.iter().enumerate() {
+                kept_mask |=
+                    u32::from(value.wrapping_sub(min_kept) <= band.values.max.wrapping_sub(min_kept)) << i;
             }
-            while within != 0 {
-                let index = first + within.trailing_zeros() * WARP_SIZE;
-                let at =
+            while kept_mask != 0 {
+                let index = first_index + kept_mask.trailing_zeros() * WARP_SIZE;
+                let slot =
                     if index < segment.len() { words.fetch_add(CANDIDATE_COUNT_WORD, 1) } else { capacity };
-                if at < capacity {
-                    items.set(at, K::Ordered::BEST, index);
+                if slot < capacity {
+                    items.set(slot, K::Ordered::BEST, index);
                 }
-                within &= within - 1;
+                kept_mask &= kept_mask - 1;
             }
         });
         block::sync();

@@ -1,4 +1,5 @@
-//! The steps that exchange keys through the group's buffers in global memory: sample, gather and write.
+//! The steps of the grid kernel that exchange items through the group's buffers in global memory: estimating
+//! the bound, gathering the candidates, and writing the selected items.
 
 use super::GridWorker;
 use crate::arch::{Scalar, begin_stage, block, opaque, thread};
@@ -20,28 +21,30 @@ use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::GridWorkspace;
 use core::ops::ControlFlow;
 
-/// What [`GridWorker::gather_candidates`] or [`GridWorker::partition`] leaves to select from.
+/// The candidates that remain to be selected from after [`GridWorker::gather_candidates`] or
+/// [`GridWorker::partition`].
 pub(super) struct GatheredCandidates<W, const THREADS: u32, const BUCKETS: u32> {
-    /// The blocks that go on with the segment: the whole group, or this block alone.
+    /// The blocks that continue with the segment: either the whole group, or this block alone.
     pub(super) group: GridGroup<THREADS, BUCKETS>,
     /// The candidates of this block.
     pub(super) candidates: CandidateSource<W, THREADS>,
-    /// Where the k-th item is searched for.
+    /// The rank and the key range of the last item to select from the candidates.
     pub(super) search: KthSearch<W>,
-    /// The items that are in the output row already, at its front.
+    /// The number of items that a partition has already written to the start of the output row.
     pub(super) written_count: u32,
-    /// Those that tie with the k-th have preferences below this.
+    /// An item that ties with the k-th key has already been written if its preference is below this limit.
     pub(super) written_tie_limit: u32,
 }
 
 impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     GridWorker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
 {
-    /// Bounds the `k`-th item: by a sample that the group takes together, or by one that each block takes.
+    /// Estimates a bound on the `k`-th of the segment's `len` keys. A large group takes one joint sample.
+    /// Otherwise every block takes the same sample on its own.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     pub(super) unsafe fn estimate_bound(
         &mut self,
@@ -50,70 +53,78 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         len: u32,
         preference: TiePreference,
     ) -> SampleEstimate<K::Ordered> {
-        let (buffer, room) = self.candidate_buffer();
-        let Some(of_group) = GroupSample::new(keys, k, len, self.grid.size(), room) else {
-            return estimate_bound(&mut self.grid.block, keys, k, len, preference, room, true, || ());
+        let (buffer, capacity) = self.candidate_buffer();
+        let Some(group_sample) = GroupSample::new(keys, k, len, self.grid.size(), capacity) else {
+            return estimate_bound(&mut self.grid.block, keys, k, len, preference, capacity, true, || ());
         };
         let delegates = self.exchange_buffer(&self.grid);
-        // SAFETY: as many records as candidates have room.
-        unsafe { of_group.publish_delegates(keys, self.grid.rank(), preference, delegates) };
+        // SAFETY: the exchange buffer has `capacity` records, and `GroupSample::new` has checked that the
+        // delegates fit in that many.
+        unsafe { group_sample.publish_delegates(keys, self.grid.rank(), preference, delegates) };
         begin_stage!("barrier");
         self.grid.sync();
-        of_group.find_bound(&mut self.grid.block, delegates, buffer, preference)
+        group_sample.find_bound(&mut self.grid.block, delegates, buffer, preference)
     }
 
-    /// The one of the group's two buffers that is in use between the last barrier and the next one.
+    /// Returns the group's current buffer in global memory. The group has two such buffers, and switches
+    /// between them at every barrier.
     #[inline(always)]
     pub(super) fn exchange_buffer(&self, group: &GridGroup<THREADS, BUCKETS>) -> GlobalRecords<K::Ordered> {
-        // The layout is the launch's, however many blocks have answered the roll call.
-        let (members, candidates) =
-            (self.params.launch.members, opaque(self.params.launch.candidate_capacity));
+        // The layout depends on the number of blocks that were launched, not on how many have answered the
+        // roll call.
+        let (members, capacity) = (self.params.launch.members, opaque(self.params.launch.candidate_capacity));
         let layout = GridWorkspace::new(
             Self::POLICY,
             <K::Ordered as Scalar>::BYTES,
             self.params.launch.groups,
             members,
-            candidates,
+            capacity,
         );
-        let before = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group_index)));
-        let buffers = self.params.launch.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(before);
-        // SAFETY: the launch provides the workspace, and only this group uses its part. Who reads a buffer
-        // has done so before it arrives at the next barrier, and the buffer is written again after
+        let group_offset = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group_index)));
+        let buffers =
+            self.params.launch.workspace.wrapping_add(layout.zeroed_bytes()).wrapping_add(group_offset);
+        // SAFETY: the launch provides the workspace, and only this group uses this part of it. A buffer that
+        // is written before one barrier is read before the next barrier, and is written again only after
         // that.
-        unsafe { GlobalRecords::from_workspace_half(buffers, candidates, group.buffer_parity()) }
+        unsafe { GlobalRecords::from_workspace_half(buffers, capacity, group.buffer_parity()) }
     }
 
-    /// Brings the candidates together, of which this block has `own`. Breaks if another block goes on with
-    /// the segment alone, and continues with `None` if they are too few or too many.
+    /// Gathers the candidates of all blocks, of which this block has found `block_count`. If they all fit in
+    /// one buffer, the last block to reach the barrier takes them. Otherwise each block keeps its own.
+    ///
+    /// Returns `Break` if another block has taken all candidates, so that this block is finished. Returns
+    /// `Continue(None)` if the bound has failed: there are fewer than `k` candidates, or some block's buffer
+    /// has overflowed.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     pub(super) unsafe fn gather_candidates(
         &mut self,
-        own: u32,
+        block_count: u32,
         k: u32,
-        sampled: SampleEstimate<K::Ordered>,
+        estimate: SampleEstimate<K::Ordered>,
     ) -> ControlFlow<(), Option<GatheredCandidates<K::Ordered, THREADS, BUCKETS>>> {
         begin_stage!("gather");
         let (candidates, capacity) = self.candidate_buffer();
-        let (least, greatest) = (sampled.best_key.widen(), sampled.cutoff.ordered.widen());
-        let (mut group, mut count) = (self.grid, own);
-        let (mut total, mut overflows, mut limits) = (own, u32::from(own > capacity), (least, greatest));
+        let (best_sampled, bound) = (estimate.best_key.widen(), estimate.cutoff.ordered.widen());
+        let (mut group, mut count) = (self.grid, block_count);
+        let (mut total, mut overflows, mut limits) =
+            (block_count, u32::from(block_count > capacity), (best_sampled, bound));
         if group.size() > 1 {
             if thread::index() == 0 {
                 self.grid.add_to_counter(GridCounter::Overflows, overflows);
                 if self.grid.rank() == 0 {
-                    self.grid.set_limits(least, greatest);
+                    self.grid.set_limits(best_sampled, bound);
                 }
             }
             let buffer = self.exchange_buffer(&group);
-            let first = self.grid.reserve_from_counter(GridCounter::Candidates, own);
-            for at in strided(thread::index(), own.min(capacity), THREADS) {
-                let to = first.saturating_add(at);
-                if to < capacity {
-                    buffer.set(to, candidates.ordered(at), candidates.index(at));
+            let block_start = self.grid.reserve_from_counter(GridCounter::Candidates, block_count);
+            for slot in strided(thread::index(), block_count.min(capacity), THREADS) {
+                let group_slot = block_start.saturating_add(slot);
+                if group_slot < capacity {
+                    buffer.set(group_slot, candidates.ordered(slot), candidates.index(slot));
                 }
             }
             begin_stage!("barrier");
@@ -121,8 +132,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             group = self.grid;
             (total, overflows) =
                 (group.read_counter(GridCounter::Candidates), group.read_counter(GridCounter::Overflows));
-            // All members use the first one's limits, so that they take the same branches even if keys have
-            // changed meanwhile.
+            // All blocks use the leader's limits, so that they take the same branches even if the keys have
+            // changed in the meantime.
             limits = group.limits();
             if k <= total && total <= capacity {
                 if !is_last {
@@ -132,11 +143,15 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 (group, count) = (group.single_block_group(), total);
             }
         }
-        let all = KthSearch::over_full_range::<K>(k);
+        let full_search = KthSearch::over_full_range::<K>(k);
         ControlFlow::Continue(if k <= total && overflows == 0 {
-            let (min_key, greatest) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
-            let search =
-                KthSearch { min_key, max_key: greatest.min(all.max_key), may_have_better: true, ..all };
+            let (min_key, bound) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
+            let search = KthSearch {
+                min_key,
+                max_key: bound.min(full_search.max_key),
+                may_have_better: true,
+                ..full_search
+            };
             let candidates = CandidateSource { items: candidates, count };
             Some(GatheredCandidates { group, candidates, search, written_count: 0, written_tie_limit: 0 })
         } else {
@@ -144,11 +159,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         })
     }
 
-    /// Writes the candidates within the cutoff to the segment's output row, behind the items that are there.
+    /// Writes the candidates that `cutoff` admits to the output row, after any items that a partition has
+    /// already written. For sorted output, one block collects and sorts the items first.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of every block in the candidates' group must call this function together.
     #[inline(always)]
     pub(super) unsafe fn write_selected(
         &self,
@@ -167,29 +183,34 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 key_order.key(ordered).filter(|_| !signs.drops_signs)
             });
         };
-        let ((memory, listed), capacity) = (self.memory_layout(), self.params.launch.candidate_capacity);
-        let sorted = if segment.flags().contains(Flags::SORTED) { listed } else { 0 };
+        let ((memory, list_capacity), capacity) =
+            (self.memory_layout(), self.params.launch.candidate_capacity);
+        let sort_capacity = if segment.flags().contains(Flags::SORTED) { list_capacity } else { 0 };
         let buffer = self.exchange_buffer(&group);
-        // SAFETY: the launch provides the memory for so many items.
+        // SAFETY: the launch provides the memory for sorting up to `list_capacity` items.
         let sort = unsafe {
-            SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(memory.list_or_sort, sorted)
+            SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(
+                memory.list_or_sort,
+                sort_capacity,
+            )
         };
-        let (is_sorted, is_alone, selected) = (sorted > 0, group.size() == 1, segment.selected_count());
-        let count = selected.min(sort.capacity).min(capacity);
-        // More items than selected come only if keys have changed while the kernel ran.
-        let store = |place: u32, ordered, index| {
+        let (is_sorted, is_alone, selected_count) =
+            (sort_capacity > 0, group.size() == 1, segment.selected_count());
+        let count = selected_count.min(sort.capacity).min(capacity);
+        // An offset can be out of range only if the keys have changed while the kernel ran.
+        let store = |offset: u32, ordered, index| {
             if !is_sorted {
-                if written_count.wrapping_add(place) < selected {
-                    write(written_count.wrapping_add(place), ordered, index);
+                if written_count.wrapping_add(offset) < selected_count {
+                    write(written_count.wrapping_add(offset), ordered, index);
                 }
-            } else if place < count && is_alone {
-                sort.items.set(place, ordered, index);
-            } else if place < count {
-                buffer.set(place, ordered, index);
+            } else if offset < count && is_alone {
+                sort.items.set(offset, ordered, index);
+            } else if offset < count {
+                buffer.set(offset, ordered, index);
             }
         };
         let scratch = group.block.rematerialized_scratch();
-        // SAFETY: what is branched on is the same in the whole group.
+        // SAFETY: all threads of the group are here, and nothing else is using the scratch memory.
         unsafe { scatter::<_, _, _, THREADS>(&mut group, &candidates, scratch, cutoff, preference, store) };
         if !is_sorted {
             return;
@@ -198,13 +219,13 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             if !group.sync() {
                 return;
             }
-            for at in strided(thread::index(), count, THREADS) {
-                let (ordered, index) = buffer.get(at);
-                sort.items.set(at, ordered, index);
+            for slot in strided(thread::index(), count, THREADS) {
+                let (ordered, index) = buffer.get(slot);
+                sort.items.set(slot, ordered, index);
             }
         }
         block::sync();
-        let (index, ordered) = (|at| sort.items.index(at), |at, _| sort.items.ordered(at));
-        sort.sort(count, segment.len().wrapping_sub(1), index, ordered, BitonicFallback, write);
+        let (index_at, ordered_at) = (|slot| sort.items.index(slot), |slot, _| sort.items.ordered(slot));
+        sort.sort(count, segment.len().wrapping_sub(1), index_at, ordered_at, BitonicFallback, write);
     }
 }
