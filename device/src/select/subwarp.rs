@@ -1,5 +1,5 @@
-//! Selects up to 8 of up to 256 contiguous keys with a [subwarp], so that one warp handles four or eight
-//! segments. Such shapes are typical of expert routing.
+//! Selects up to 8 of up to 256 contiguous keys with a [subwarp] of eight or four lanes, so that one warp
+//! handles four or eight segments. Such shapes are typical of expert routing.
 //!
 //! 1. *Load* the keys into registers, 16 bytes at a time if they are aligned.
 //! 2. *Find the k-th key* exactly, with a sorting network. Unlike [`warp`](super::warp), this algorithm needs
@@ -27,57 +27,62 @@ use cluster_topk_abi::policy::SubwarpPolicy;
 
 const MAX_K: u32 = SubwarpPolicy::MAX_K;
 
-/// Selects from one segment with every `LANES` threads.
+/// The subwarp kernel's entry point. Each subwarp of `LANES` threads selects from one segment.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`SubwarpPolicy::THREADS`] threads and [`SubwarpPolicy::SEGMENT_BYTES`] of dynamic shared
-/// memory for each segment; `params` describes live device memory. There is at least one segment. The keys of
-/// each are contiguous, there are at most `ITEMS × LANES`, and at most [`SubwarpPolicy::MAX_K`] are selected.
+/// * The kernel must be launched with [`SubwarpPolicy::THREADS`] threads per block, and with
+///   [`SubwarpPolicy::SEGMENT_BYTES`] of dynamic shared memory for each segment of a block.
+/// * `params` must describe live device memory, with at least one segment.
+/// * Each segment must be contiguous, have at most `ITEMS × LANES` keys, and select at most
+///   [`SubwarpPolicy::MAX_K`] items.
 #[inline(always)]
 pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
-    let in_block = thread::index() / LANES;
-    let number = thread::block_index() * (SubwarpPolicy::THREADS / LANES) + in_block;
-    // Subwarps beyond the last segment must take part in the shuffles. They read the last segment, and select
-    // nothing.
-    let exists = number < params.num_segments;
-    let segment = Segment::<K>::new(params, number.min(params.num_segments - 1).into());
-    let k = if exists { segment.selected_count() } else { 0 };
-    if exists {
+    let subwarp_index = thread::index() / LANES;
+    let segment_index = thread::block_index() * (SubwarpPolicy::THREADS / LANES) + subwarp_index;
+    // Subwarps past the last segment must still take part in the shuffles. They read the last segment, but
+    // select nothing.
+    let has_segment = segment_index < params.num_segments;
+    let segment = Segment::<K>::new(params, segment_index.min(params.num_segments - 1).into());
+    let k = if has_segment { segment.selected_count() } else { 0 };
+    if has_segment {
         segment.fill_padding(subwarp::lane::<LANES>(), LANES);
     }
-    let front = in_block * SubwarpPolicy::SEGMENT_BYTES;
-    // SAFETY: this subwarp's part of the bytes that the launch provides.
-    let selected = unsafe { Shared::carve(front + SubwarpPolicy::SELECTED_OFFSET, MAX_K) };
-    // SAFETY: the front of that part. Keys of up to 32 bits need no separate memory for their indices.
-    let sorted = unsafe { SharedItems::carve(front, front, MAX_K) };
+    let base_offset = subwarp_index * SubwarpPolicy::SEGMENT_BYTES;
+    // SAFETY: the list is within this subwarp's part of the shared memory that the launch provides.
+    let selected_indices = unsafe { Shared::carve(base_offset + SubwarpPolicy::SELECTED_OFFSET, MAX_K) };
+    // SAFETY: the items are at the start of this subwarp's part. Keys of up to 32 bits are packed together
+    // with their indices, so the second offset is unused.
+    let sort_items = unsafe { SharedItems::carve(base_offset, base_offset, MAX_K) };
 
     let key_order = KeyOrder::from_params(params);
-    // SAFETY: no lane has left, and the branches have ended.
+    // SAFETY: no lane has exited, and the warp has reconverged after the branches above.
     let tile = unsafe { SubwarpTile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
-    // SAFETY: `k` is at most the length, and at most `MAX_K` by the caller's promise.
-    unsafe { tile.store_best_indices(k, TiePreference::from_flags(params.flags, segment.len()), selected) };
+    // SAFETY: `k` is at most the segment's length, and the caller guarantees that it is at most `MAX_K`.
+    unsafe {
+        tile.store_best_indices(k, TiePreference::from_flags(params.flags, segment.len()), selected_indices)
+    };
     // SAFETY: all lanes are here.
     unsafe { warp::sync(warp::FULL_MASK) };
-    // SAFETY: all lanes are here, and the list is complete.
-    unsafe { write::<K, LANES>(&segment, key_order, k, selected, sorted) };
+    // SAFETY: all lanes are here, and the barrier above completes the list.
+    unsafe { write::<K, LANES>(&segment, key_order, k, selected_indices, sort_items) };
 }
 
-/// A lane's keys. The lanes take turns by vectors of 16 bytes, so a lane's items ascend by index.
+/// One lane's share of a segment's keys. The segment's 16-byte vectors are dealt out to the lanes of the
+/// subwarp in turn, so each lane's items are in ascending order of index.
 struct SubwarpTile<K: Key, const ITEMS: usize, const LANES: u32> {
-    /// The ordered keys, padded with that of the worst key there can be.
+    /// The lane's ordered keys, padded with the worst possible key.
     ordered_keys: [K::Ordered; ITEMS],
     /// The number of items before the padding.
     valid_count: u32,
 }
 
 impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> {
-    /// Keys per vector.
     const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
-    /// Keys from one vector of a lane to its next.
+    /// The distance, in keys, between two consecutive vectors of the same lane.
     const VECTOR_STRIDE: u32 = Self::KEYS_PER_VECTOR * LANES;
 
-    /// The index in the segment of a lane's item.
+    /// Returns the index in the segment of item `item` of lane `lane`.
     #[inline(always)]
     fn key_index(lane: u32, item: u32) -> u32 {
         lane * Self::KEYS_PER_VECTOR + item + (item & !(Self::KEYS_PER_VECTOR - 1)) * (LANES - 1)
@@ -87,28 +92,28 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this function together.
     #[inline(always)]
-    unsafe fn load(all: Global<K>, key_order: KeyOrder<K>) -> Self {
+    unsafe fn load(segment_keys: Global<K>, key_order: KeyOrder<K>) -> Self {
         const { assert!(ITEMS <= 32 && ITEMS.is_multiple_of(K::PER_VEC16)) };
-        let first = Self::key_index(subwarp::lane::<LANES>(), 0);
-        let left = (all.len() as u32).saturating_sub(first);
-        let valid_count = left / Self::VECTOR_STRIDE * Self::KEYS_PER_VECTOR
-            + (left % Self::VECTOR_STRIDE).min(Self::KEYS_PER_VECTOR);
-        let own = all.slice(first.into(), left.into());
+        let first_index = Self::key_index(subwarp::lane::<LANES>(), 0);
+        let remaining = (segment_keys.len() as u32).saturating_sub(first_index);
+        let valid_count = remaining / Self::VECTOR_STRIDE * Self::KEYS_PER_VECTOR
+            + (remaining % Self::VECTOR_STRIDE).min(Self::KEYS_PER_VECTOR);
+        let lane_keys = segment_keys.slice(first_index.into(), remaining.into());
         let position = |item: usize| u64::from(Self::key_index(0, item as u32));
 
         let worst = key_order.worst_key();
         let mut keys = [worst; ITEMS];
         let has_whole_vectors =
-            own.elements_to_align16() == 0 && valid_count.is_multiple_of(Self::KEYS_PER_VECTOR);
+            lane_keys.elements_to_align16() == 0 && valid_count.is_multiple_of(Self::KEYS_PER_VECTOR);
         if warp::all(warp::FULL_MASK, has_whole_vectors) {
             let padding = Vec16::from_fn(|_| worst);
             // All loads are issued before the first vector is unpacked, so that they are in flight together.
             let mut vectors = [padding; ITEMS];
-            for (nth, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
-                if nth as u32 * Self::KEYS_PER_VECTOR < valid_count {
-                    *vector = own.load16_once(position(nth * K::PER_VEC16));
+            for (i, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
+                if i as u32 * Self::KEYS_PER_VECTOR < valid_count {
+                    *vector = lane_keys.load16_once(position(i * K::PER_VEC16));
                 }
             }
             for (item, key) in keys.iter_mut().enumerate() {
@@ -118,48 +123,52 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
             // These loads go through the L1 cache, since several of them read the same sector.
             for (item, key) in keys.iter_mut().enumerate() {
                 if (item as u32) < valid_count {
-                    *key = own.load(position(item));
+                    *key = lane_keys.load(position(item));
                 }
             }
         }
         Self { ordered_keys: key_order.ordered_array(&keys), valid_count }
     }
 
-    /// Stores the indices of the `k` best keys of the subwarp in `list`, in any order.
+    /// Stores the indices of the subwarp's `k` best keys in `list`, in no particular order.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together. Those of a subwarp have the same `k`: at most [`MAX_K`], and at most
-    /// the number of their keys.
+    /// All 32 lanes must call this function together. The lanes of one subwarp must pass the same `k`, which
+    /// must exceed neither [`MAX_K`] nor the length of their segment.
     #[inline(always)]
     unsafe fn store_best_indices(&self, k: u32, preference: TiePreference, list: Shared<u32>) {
         let kth = subwarp::kth_smallest::<_, ITEMS, LANES>(&self.ordered_keys, k);
-        // The padding ties with the k-th key if that is the worst there can be.
-        let are_keys = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.valid_count });
-        let mut items = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= kth).low_word() & are_keys;
-        let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(items.count_ones());
+        // Exclude the padding, which would tie with the k-th key if that is the worst possible key.
+        let valid_mask = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.valid_count });
+        let mut item_mask =
+            ItemSet::matching(&self.ordered_keys, |ordered| ordered <= kth).low_word() & valid_mask;
+        let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(item_mask.count_ones());
         if !warp::all(warp::FULL_MASK, total == k) {
-            // A segment of this warp has more ties than it selects.
-            let tied = ItemSet::matching(&self.ordered_keys, |ordered| ordered == kth).low_word() & are_keys;
-            items ^= tied;
-            // SAFETY: the branch is the same in all lanes.
-            (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(items.count_ones()) };
-            // SAFETY: at most k keys are better than the k-th, and with the ties there are at least k.
+            // At least one of this warp's segments has more ties than it selects.
+            let tied =
+                ItemSet::matching(&self.ordered_keys, |ordered| ordered == kth).low_word() & valid_mask;
+            item_mask ^= tied;
+            // SAFETY: the branch is uniform across the warp.
+            (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(item_mask.count_ones()) };
+            // SAFETY: at most k keys are better than the k-th key, and together with the ties there are at
+            // least k.
             unsafe { Self::store_tie_indices(tied, preference, list.slice(total, k - total)) };
         }
-        while items != 0 {
-            let item = items.ilog2();
+        while item_mask != 0 {
+            let item = item_mask.ilog2();
             list.store(offset, Self::key_index(subwarp::lane::<LANES>(), item));
-            items ^= 1 << item;
+            item_mask ^= 1 << item;
             offset += 1;
         }
     }
 
-    /// Fills `list` with the indices of the preferred ties. `tied` is the bit mask of this lane's ties.
+    /// Fills `list` with the indices of the most preferred ties. `tied` is the bitmask of this lane's ties.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together. Those of a subwarp have the same list, and enough ties to fill it.
+    /// All 32 lanes must call this function together. The lanes of one subwarp must pass the same `list`, and
+    /// must have enough ties between them to fill it.
     #[inline(always)]
     unsafe fn store_tie_indices(tied: u32, preference: TiePreference, list: Shared<u32>) {
         // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
@@ -170,56 +179,58 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
         };
         let lane = subwarp::lane::<LANES>() ^ (mirror % LANES);
         for offset in 0..warp::reduce_max(warp::FULL_MASK, list.len()) {
-            // A lane without ties has item 32, whose index is beyond the tile.
-            let own = Self::key_index(lane, tied.trailing_zeros());
-            // SAFETY: the trip count is the same in all lanes.
-            let least = unsafe { subwarp_reduce::<_, LANES>(own, u32::min) };
-            if own == least && offset < list.len() {
-                list.store(offset, own ^ mirror);
+            // A lane without ties gets item 32, whose index is past the end of the tile, so it never wins.
+            let lane_first = Self::key_index(lane, tied.trailing_zeros());
+            // SAFETY: all lanes of the warp run the same number of iterations.
+            let subwarp_first = unsafe { subwarp_reduce::<_, LANES>(lane_first, u32::min) };
+            if lane_first == subwarp_first && offset < list.len() {
+                list.store(offset, lane_first ^ mirror);
                 tied &= tied - 1;
             }
         }
     }
 }
 
-/// Writes the `k` items whose indices are in `list`. `sorted` is scratch memory.
+/// Writes the `k` items whose indices are in `list` to the output row. `sort_items` is scratch memory for
+/// sorted output.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, after a barrier that follows the stores to the list.
+/// All 32 lanes must call this function together, after a barrier that follows the last store to `list`.
 #[inline(always)]
 unsafe fn write<K: Key, const LANES: u32>(
     segment: &Segment<'_, K>,
     key_order: KeyOrder<K>,
     k: u32,
     list: Shared<u32>,
-    sorted: SharedItems<K::Ordered>,
+    sort_items: SharedItems<K::Ordered>,
 ) {
-    let offset = |nth: usize| nth as u32 * LANES + subwarp::lane::<LANES>();
-    // Items beyond the k-th are padding, which ranks last.
+    let slot_of = |i: usize| i as u32 * LANES + subwarp::lane::<LANES>();
+    // The slots from `k` onwards hold padding, which sorts last.
     let mut items = [(u32::from(u16::MAX), key_order.worst_key()); MAX_K as usize];
     let items = &mut items[..(MAX_K / LANES) as usize];
-    for (nth, (index, key)) in items.iter_mut().enumerate() {
-        if offset(nth) < k {
-            *index = list.load(offset(nth));
+    for (i, (index, key)) in items.iter_mut().enumerate() {
+        if slot_of(i) < k {
+            *index = list.load(slot_of(i));
             *key = segment.keys().load((*index).into());
         }
     }
-    let sorts = segment.flags().contains(Flags::SORTED);
-    if sorts {
-        for (nth, &(index, key)) in items.iter().enumerate() {
-            sorted.set(offset(nth), key_order.ordered(key), index);
+    let is_sorted = segment.flags().contains(Flags::SORTED);
+    if is_sorted {
+        for (i, &(index, key)) in items.iter().enumerate() {
+            sort_items.set(slot_of(i), key_order.ordered(key), index);
         }
-        // SAFETY: the flags are the same in all lanes.
+        // SAFETY: the flags are the same for all segments, so the branch is uniform across the warp.
         unsafe { warp::sync(warp::FULL_MASK) };
     }
     let row = segment.key_index_row();
-    for (nth, &(index, key)) in items.iter().enumerate() {
-        if offset(nth) < k {
-            let to = if sorts { sorted.rank_within(offset(nth), 0, MAX_K) } else { offset(nth) };
+    for (i, &(index, key)) in items.iter().enumerate() {
+        if slot_of(i) < k {
+            let output_offset =
+                if is_sorted { sort_items.rank_within(slot_of(i), 0, MAX_K) } else { slot_of(i) };
             match row {
-                Some(row) => row.write(to, index, key),
-                None => segment.write_key(to, index, key),
+                Some(row) => row.write(output_offset, index, key),
+                None => segment.write_key(output_offset, index, key),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The shared memory of a warp.
+//! The regions of shared memory that one warp of the warp kernel uses.
 
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -7,8 +7,8 @@ use crate::primitives::ordered_key::OrderedKey;
 use crate::stages::candidates::CandidateBuffer;
 use cluster_topk_abi::policy::WarpMemory;
 
-/// The staged keys, and after their last use the selected indices or the items to be sorted, have the same
-/// place.
+/// One warp's shared memory. `staging`, `selected_indices` and `sort_items` overlay each other. After the
+/// last use of the staged keys, the region holds either the selected indices or the items to be sorted.
 #[derive(Clone, Copy)]
 pub(super) struct WarpSharedMemory<W: OrderedKey, const ITEMS: usize> {
     base_offset: u32,
@@ -20,27 +20,35 @@ pub(super) struct WarpSharedMemory<W: OrderedKey, const ITEMS: usize> {
 impl<W: OrderedKey, const ITEMS: usize> WarpSharedMemory<W, ITEMS> {
     const LAYOUT: WarpMemory = WarpMemory::new(W::BYTES, ITEMS as u32);
 
+    /// Returns the regions of the warp whose memory starts at byte `base_offset`.
+    ///
     /// # Safety
     ///
-    /// The warp has a [`WarpMemory`] to itself from byte `front` on.
+    /// The launch must provide a [`WarpMemory`] at `base_offset`, which only this warp uses.
     #[inline(always)]
     pub(super) unsafe fn carve(base_offset: u32) -> Self {
-        let (staged, len) = (base_offset + Self::LAYOUT.staging, ITEMS as u32 * WARP_SIZE);
+        let (staging_offset, len) = (base_offset + Self::LAYOUT.staging, ITEMS as u32 * WARP_SIZE);
         let (selected_indices, sort_items) = (
-            Shared::carve(staged, len),
-            SharedItems::carve(staged, base_offset + Self::LAYOUT.sorted_indices, len),
+            Shared::carve(staging_offset, len),
+            SharedItems::carve(staging_offset, base_offset + Self::LAYOUT.sorted_indices, len),
         );
-        Self { base_offset, staging: Shared::carve(staged, len), selected_indices, sort_items }
+        Self { base_offset, staging: Shared::carve(staging_offset, len), selected_indices, sort_items }
     }
 
-    /// The candidates for `k` items. They are empty after the next barrier.
+    /// Returns a candidate buffer with the capacity for selecting `k` items, and makes lane 0 clear it. The
+    /// buffer may be used after the next warp barrier.
     #[inline(always)]
     pub(super) fn init_candidates(self, k: u32) -> CandidateBuffer<W> {
-        let (words, indices) =
+        let (items_offset, indices_offset) =
             (self.base_offset + Self::LAYOUT.candidates, self.base_offset + Self::LAYOUT.indices);
-        // SAFETY: a part of the memory that `carve` was given.
+        // SAFETY: the buffer is part of the memory that the caller of `carve` has provided.
         let candidates = unsafe {
-            CandidateBuffer::carve(words, indices, Self::LAYOUT.candidate_capacity(k), self.base_offset)
+            CandidateBuffer::carve(
+                items_offset,
+                indices_offset,
+                Self::LAYOUT.candidate_capacity(k),
+                self.base_offset,
+            )
         };
         if thread::lane() == 0 {
             candidates.clear();
@@ -48,10 +56,11 @@ impl<W: OrderedKey, const ITEMS: usize> WarpSharedMemory<W, ITEMS> {
         candidates
     }
 
-    /// The index of the item at an output offset. Without a list all keys are selected.
+    /// Returns the segment index of the selected item at output offset `offset`. If there is no list of
+    /// indices, all keys are selected in their original order.
     #[inline(always)]
-    pub(super) fn selected_index(self, offset: u32, sorted: bool, has_list: bool) -> u32 {
-        match (sorted, has_list) {
+    pub(super) fn selected_index(self, offset: u32, is_sorted: bool, has_index_list: bool) -> u32 {
+        match (is_sorted, has_index_list) {
             (true, _) => self.sort_items.index(offset),
             (false, true) => self.selected_indices.load(offset),
             (false, false) => offset,

@@ -37,67 +37,78 @@ use cluster_topk_abi::policy::WarpMemory;
 use memory::WarpSharedMemory;
 use tile::select_ties;
 
-/// Selects segment `block index × WARPS + warp index`.
+/// The warp kernel's entry point. Each warp selects from segment `block index × WARPS + warp index`.
 ///
 /// # Safety
 ///
-/// Launched with blocks of `32 × WARPS` threads and [`WarpMemory`] for each warp as dynamic shared memory, of
-/// [`smem_bytes_per_warp`](cluster_topk_abi::params::LaunchParams::smem_bytes_per_warp); `params` describes live device memory,
-/// and no segment is longer than `32 × ITEMS` keys.
+/// * The kernel must be launched with `32 × WARPS` threads per block.
+/// * The launch must provide a [`WarpMemory`] for each warp as dynamic shared memory, each of
+///   [`smem_bytes_per_warp`](cluster_topk_abi::params::LaunchParams::smem_bytes_per_warp) bytes.
+/// * `params` must describe live device memory.
+/// * No segment may have more than `32 × ITEMS` keys.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelParams) {
-    let number = u64::from(thread::block_index()) * u64::from(WARPS) + u64::from(thread::warp_index());
-    if number >= u64::from(params.num_segments) {
+    let segment_index = u64::from(thread::block_index()) * u64::from(WARPS) + u64::from(thread::warp_index());
+    if segment_index >= u64::from(params.num_segments) {
         return;
     }
-    let segment = Segment::<K>::new(params, number);
-    let front = thread::warp_index() * params.launch.smem_bytes_per_warp;
+    let segment = Segment::<K>::new(params, segment_index);
+    let base_offset = thread::warp_index() * params.launch.smem_bytes_per_warp;
     let list_offset =
-        front + const { WarpMemory::new(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list_offset() };
-    // SAFETY: all lanes are here.
-    unsafe { select::<K, ITEMS>(params, Segment { list_offset, ..segment }, front) };
-    write_warp_list::<K>(params, number as u32, front, list_offset);
+        base_offset + const { WarpMemory::new(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list_offset() };
+    // SAFETY: the early return above is uniform across the warp, so all lanes are here.
+    unsafe { select::<K, ITEMS>(params, Segment { list_offset, ..segment }, base_offset) };
+    write_warp_list::<K>(params, segment_index as u32, base_offset, list_offset);
 }
 
-/// [`run`] with the warps of the planner's blocks, for a tile of `ITEMS × LANES` keys.
+/// Calls [`run`] with [`WarpMemory::WARPS_PER_BLOCK`] warps per block. Its generic parameters have the form
+/// that the table of tile sizes expects, for a tile of `ITEMS × LANES` keys. `LANES` must be 32.
 ///
 /// # Safety
 ///
-/// As for [`run`].
+/// The conditions of [`run`] apply.
 #[inline(always)]
 pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &KernelParams) {
     const { assert!(LANES == WARP_SIZE) };
     run::<K, ITEMS, { WarpMemory::WARPS_PER_BLOCK }>(params)
 }
 
-/// [`run`] by the method for the segment's length. Another launch takes segments of more than 1,024 keys.
+/// Calls [`run`] with 8 or 32 keys per lane, depending on the length of this warp's segment. It skips
+/// segments of more than 1,024 keys, which another launch handles.
 ///
 /// # Safety
 ///
-/// As for [`run`] with 32 `ITEMS`, for segments of any length.
+/// The conditions of [`run`] apply with `ITEMS` = 32, except that segments may have any length.
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
-    let number = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
-    match Segment::<K>::without_window(params, number.into()).len() {
+    let segment_index = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
+    match Segment::<K>::without_window(params, segment_index.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),
         _ => {}
     }
 }
 
+/// Selects from `segment` with one warp, and writes the selected items.
+///
 /// # Safety
 ///
-/// As for [`run`]. All lanes call it together; the warp's shared memory starts at byte `front`.
+/// The conditions of [`run`] apply. All lanes must call this function together, and the warp's shared memory
+/// must start at byte `base_offset`.
 #[inline(always)]
-unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Segment<'_, K>, front: u32) {
+unsafe fn select<K: Key, const ITEMS: usize>(
+    params: &KernelParams,
+    segment: Segment<'_, K>,
+    base_offset: u32,
+) {
     let (len, k) = (segment.len(), segment.selected_count());
     segment.fill_padding(thread::lane(), WARP_SIZE);
-    let sorted = params.flags.contains(Flags::SORTED);
+    let is_sorted = params.flags.contains(Flags::SORTED);
     let preference = TiePreference::from_flags(params.flags, len);
     let memory @ WarpSharedMemory { selected_indices, sort_items, .. } =
-        WarpSharedMemory::<K::Ordered, ITEMS>::carve(front);
-    let selects = k < len;
-    if selects || sorted {
+        WarpSharedMemory::<K::Ordered, ITEMS>::carve(base_offset);
+    let needs_selection = k < len;
+    if needs_selection || is_sorted {
         if k == 0 {
             return;
         }
@@ -105,8 +116,8 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
         let key_order = KeyOrder::from_params(params);
         let keys = segment.load_ordered_tile::<ITEMS, WARP_SIZE>(thread::lane(), key_order);
         let tile = WarpTile { keys, remaining: segment.remaining_from(thread::lane()) };
-        let (mut bound, is_best) = tile.find_bound(k, K::ONES.zero_extended());
-        // What is held beyond the last key must not be within the bound.
+        let (mut bound, bound_is_best_key) = tile.find_bound(k, K::ONES.zero_extended());
+        // The bound is usable only if the padding past the end of the segment cannot pass it.
         let is_bounded = bound < KeyOrder::<K>::min_ordered_of_worst();
         warp::sync(warp::FULL_MASK);
         let mut count = if len <= MAX_FEW_CANDIDATES { len } else { u32::MAX };
@@ -118,7 +129,7 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
                 ITEMS as u32,
                 thread::lane(),
             );
-            if is_best {
+            if bound_is_best_key {
                 return write_best_key_ties::<K, ITEMS>(
                     &segment,
                     staged.items,
@@ -140,14 +151,14 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
                 );
             }
         } else if len <= MAX_FEW_CANDIDATES {
-            tile.for_each_short_segment_key(|item, ordered| candidates.items.set(item, ordered, item));
+            tile.for_each_short_segment_key(|index, ordered| candidates.items.set(index, ordered, index));
             warp::sync(warp::FULL_MASK);
         }
         if count <= candidates.capacity {
             return candidates.write_best(&segment, key_order, count, k, bound);
         }
         let store = |offset, index, ordered| {
-            if sorted {
+            if is_sorted {
                 sort_items.set(offset, ordered, index)
             } else {
                 selected_indices.store(offset, index)
@@ -155,31 +166,32 @@ unsafe fn select<K: Key, const ITEMS: usize>(params: &KernelParams, segment: Seg
         };
         tile.select_by_bisection(bound, k, preference, store);
         warp::sync(warp::FULL_MASK);
-        if sorted {
+        if is_sorted {
             bitonic_sort::<WARP_SIZE>(k, |low, high| sort_items.compare_and_swap(low, high));
         }
     }
     segment.write_from_indices(thread::lane(), WARP_SIZE, k, |offset| {
-        memory.selected_index(offset, sorted, selects)
+        memory.selected_index(offset, is_sorted, needs_selection)
     });
 }
 
-/// Writes k of the keys that all equal the best one. `equal` are those of this lane.
+/// Handles the case that at least `k` keys equal the best key, by writing the `k` most preferred of them.
+/// `tied` is the set of this lane's items that equal the best key.
 ///
 /// # Safety
 ///
-/// All lanes call it together, with at least k keys between them. Nobody reads the staged keys any more,
-/// whose place `selected` takes.
+/// All lanes must call this function together, with at least `k` tied items in total. `selected_indices`
+/// overlays the staged keys, so these must not be read afterwards.
 #[inline(always)]
 unsafe fn write_best_key_ties<K: Key, const ITEMS: usize>(
     segment: &Segment<'_, K>,
-    equal: ItemSet,
+    tied: ItemSet,
     k: u32,
     preference: TiePreference,
-    selected: Shared<u32>,
+    selected_indices: Shared<u32>,
 ) {
     warp::sync(warp::FULL_MASK);
-    select_ties::<ITEMS>(equal, k, preference, |offset, index| selected.store(offset, index));
+    select_ties::<ITEMS>(tied, k, preference, |offset, index| selected_indices.store(offset, index));
     warp::sync(warp::FULL_MASK);
-    segment.write_from_indices(thread::lane(), WARP_SIZE, k, |offset| selected.load(offset));
+    segment.write_from_indices(thread::lane(), WARP_SIZE, k, |offset| selected_indices.load(offset));
 }

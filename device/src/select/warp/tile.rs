@@ -1,5 +1,5 @@
-//! The steps of [`warp`](crate::select_by_bisection::warp) on the keys in its registers: bounding the k-th key, thinning
-//! out the candidates, and selecting without them.
+//! The steps of the [warp algorithm](crate::select::warp) that work on the keys in registers: finding a bound
+//! on the k-th key, reducing too many candidates, and selecting without a candidate buffer.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
@@ -11,45 +11,49 @@ use crate::primitives::warp_tile::WarpTile;
 use crate::stages::candidates::{CandidateBuffer, MAX_WARP_K, StagedKeys};
 use cluster_topk_abi::policy::WarpMemory;
 
-/// The most delegates of a lane.
 const MAX_DELEGATES_PER_LANE: usize = 8;
-/// The largest k that one delegate per lane bounds well.
+/// The largest k for which one delegate per lane gives a good bound.
 const MAX_K_ONE_DELEGATE: u32 = 16;
-/// The largest k that four delegates per lane bound well.
+/// The largest k for which four delegates per lane give a good bound.
 const MAX_K_FOUR_DELEGATES: u32 = 32;
-/// The largest k that [`MAX_DELEGATES_PER_LANE`] per lane bound well, if there are more keys than delegates.
+/// The largest k for which [`MAX_DELEGATES_PER_LANE`] delegates per lane give a good bound, provided that a
+/// lane has more keys than delegates.
 const MAX_K_ALL_DELEGATES: u32 = 128;
-// The warp selects from candidates if it has a bound, or if the segment has few keys.
+// The warp selects from the candidate buffer whenever it has a bound or the segment is short. In both cases k
+// must be within the buffer's limit.
 const _: () = assert!(MAX_K_ALL_DELEGATES <= MAX_WARP_K && WarpMemory::SMALL_K_CANDIDATES <= MAX_WARP_K);
 
 impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
+    /// Returns the index in the segment of this lane's `item`.
     #[inline(always)]
     fn key_index(&self, item: usize) -> u32 {
         item as u32 * WARP_SIZE + thread::lane()
     }
 
-    /// Calls `each` with the index and the ordered key of each of this lane's keys, of which there are up to
-    /// 96 in the warp.
+    /// Calls `visit(index, ordered)` for each of this lane's keys. The segment must have at most
+    /// [`WarpMemory::SMALL_K_CANDIDATES`] keys.
     #[inline(always)]
-    pub(super) fn for_each_short_segment_key(&self, mut each: impl FnMut(u32, W)) {
+    pub(super) fn for_each_short_segment_key(&self, mut visit: impl FnMut(u32, W)) {
         for (item, &ordered) in self.keys.iter().enumerate() {
             if (item as u32) < WarpMemory::SMALL_K_CANDIDATES / WARP_SIZE && self.is_in_bounds(item) {
-                each(self.key_index(item), ordered);
+                visit(self.key_index(item), ordered);
             }
         }
     }
 
-    /// A bound that at least `k` keys reach, and probably few more, or `worst`, which no key is worse than;
-    /// and whether it is known that no key is better than the bound.
+    /// Returns a bound that at least `k` keys pass, and probably not many more. If `k` is too large for the
+    /// delegates, the bound is `worst_key`, the largest possible ordered key. The second result is true if
+    /// the bound is known to equal the best key.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together with the same `k`, which is at most the number of keys.
+    /// All 32 lanes must call this function together, with the same `k`, which must be at most the number of
+    /// keys.
     #[inline(always)]
-    pub(super) unsafe fn find_bound(&self, k: u32, worst: W) -> (W, bool) {
+    pub(super) unsafe fn find_bound(&self, k: u32, worst_key: W) -> (W, bool) {
         if k > const { if ITEMS > MAX_DELEGATES_PER_LANE { MAX_K_ALL_DELEGATES } else { WarpMemory::MAX_SMALL_K } }
         {
-            return (worst, false);
+            return (worst_key, false);
         }
         let mut delegates = [W::WORST; MAX_DELEGATES_PER_LANE];
         for (item, &ordered) in self.keys.iter().enumerate() {
@@ -58,58 +62,63 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             }
         }
         let [a, b, c, d, e, f, g, h] = delegates;
-        let (left, right) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
-        let one = left.min(right);
+        let (first_half, second_half) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
+        let lane_best = first_half.min(second_half);
         if k <= MAX_K_ONE_DELEGATE && W::HAS_NATIVE_WARP_REDUCE {
-            // SAFETY: the branches are the same in all lanes, since `k` is.
-            return unsafe { kth_distinct_bound(one, k) };
+            // SAFETY: the branches depend only on `k`, so they are uniform across the warp.
+            return unsafe { kth_distinct_bound(lane_best, k) };
         }
-        let best = one.warp_min();
-        // If many keys are equal, at least k may equal the best one.
-        let holding = warp::ballot(warp::FULL_MASK, one == best);
-        if k > MAX_K_FOUR_DELEGATES && holding == warp::FULL_MASK {
-            let equal = delegates.iter().map(|&delegate| u32::from(delegate == best)).sum();
-            if warp::reduce_add(warp::FULL_MASK, equal) >= k {
+        let best = lane_best.warp_min();
+        // If there are many ties, at least k delegates may equal the best key, which is then the bound.
+        let lanes_with_best = warp::ballot(warp::FULL_MASK, lane_best == best);
+        if k > MAX_K_FOUR_DELEGATES && lanes_with_best == warp::FULL_MASK {
+            let equal_count = delegates.iter().map(|&delegate| u32::from(delegate == best)).sum();
+            if warp::reduce_add(warp::FULL_MASK, equal_count) >= k {
                 return (best, true);
             }
-        } else if holding.count_ones() >= k {
+        } else if lanes_with_best.count_ones() >= k {
             return (best, true);
         }
-        // As many delegates of each lane reach `enough` as together make k.
-        let enough = if k <= WARP_SIZE {
-            one
+        // Each lane has at least k / 32 delegates (rounded up) that are at most its `lane_limit`. The largest
+        // of these limits is therefore a valid bound, from which the bisection starts.
+        let lane_limit = if k <= WARP_SIZE {
+            lane_best
         } else if k <= 2 * WARP_SIZE {
-            left.max(right)
+            first_half.max(second_half)
         } else {
             a.min(b).max(c.min(d)).max(e.min(f).max(g.min(h)))
         };
-        let greatest = enough.warp_max();
-        // A search would take a step for each bit to arrive at a plateau.
-        let ending = || warp::ballot(warp::FULL_MASK, enough == greatest);
-        if ITEMS > MAX_DELEGATES_PER_LANE && ending().count_ones() >= WARP_SIZE / 4 {
-            let better = delegates.iter().map(|&delegate| u32::from(delegate < greatest)).sum();
-            if warp::reduce_add(warp::FULL_MASK, better) < k {
-                return (greatest, false);
+        let max_bound = lane_limit.warp_max();
+        // If many lanes share that largest limit, the k-th delegate may be on a plateau there. Test for that
+        // directly, because the bisection would need one step per bit to reach it.
+        let lanes_at_max = || warp::ballot(warp::FULL_MASK, lane_limit == max_bound);
+        if ITEMS > MAX_DELEGATES_PER_LANE && lanes_at_max().count_ones() >= WARP_SIZE / 4 {
+            let better_count = delegates.iter().map(|&delegate| u32::from(delegate < max_bound)).sum();
+            if warp::reduce_add(warp::FULL_MASK, better_count) < k {
+                return (max_bound, false);
             }
         }
         let slack = k / 8 + 2;
         let bound = if k > MAX_K_FOUR_DELEGATES {
-            bisect_for_bound(&delegates, best, greatest, k, slack)
+            bisect_for_bound(&delegates, best, max_bound, k, slack)
         } else if k > MAX_K_ONE_DELEGATE {
-            bisect_for_bound(&[a.min(e), b.min(f), c.min(g), d.min(h)], best, greatest, k, slack)
+            bisect_for_bound(&[a.min(e), b.min(f), c.min(g), d.min(h)], best, max_bound, k, slack)
         } else {
-            bisect_for_bound(&[one], best, greatest, k, slack)
+            bisect_for_bound(&[lane_best], best, max_bound, k, slack)
         };
         (bound, false)
     }
 
-    /// Replaces candidates that are too many, since the bound is loose or many keys equal it, by some that
-    /// fit and include the `k` best. Returns their bound and their number.
+    /// Refills `candidates` after it has overflowed, because the bound was loose or many keys equal it. The
+    /// new candidates fit in the buffer and include the `k` best. Returns their bound and their number.
+    ///
+    /// The function tightens the bound until the keys that are strictly better than it fit. If these are
+    /// fewer than `k`, it adds the most preferred ties of the bound.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, with their keys within `bound`, of which there are at least `k`. So
-    /// many candidates fit.
+    /// All 32 lanes must call this function together, each with its `staged` keys that pass `bound`. There
+    /// must be at least `k` of these in total, and the capacity of `candidates` must be at least `k`.
     #[inline(always)]
     pub(super) unsafe fn shrink_candidates(
         &self,
@@ -119,19 +128,20 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         k: u32,
         preference: TiePreference,
     ) -> (W, u32) {
-        let mut within = staged.items;
+        let mut passing = staged.items;
         let count = loop {
             staged.items = ItemSet::matching(&self.keys, |ordered| ordered < bound);
-            // SAFETY: what is branched on is the same in all lanes.
+            // SAFETY: the loop's exit condition is uniform across the warp.
             let count = unsafe { warp::reduce_add(warp::FULL_MASK, staged.items.count()) };
             if count <= candidates.capacity {
                 break count;
             }
-            let least = self.keys.iter().fold(bound, |least, &ordered| least.min(ordered)).warp_min();
-            bound = bisect_for_bound(&self.keys, least, bound, k, candidates.capacity - k);
-            within = ItemSet::matching(&self.keys, |ordered| ordered <= bound);
+            let min = self.keys.iter().fold(bound, |min, &ordered| min.min(ordered)).warp_min();
+            bound = bisect_for_bound(&self.keys, min, bound, k, candidates.capacity - k);
+            passing = ItemSet::matching(&self.keys, |ordered| ordered <= bound);
         };
-        // SAFETY: all lanes have read the count.
+        // SAFETY: all lanes leave the loop together. The barrier ensures that they have all read the buffer's
+        // count before it is cleared.
         unsafe { warp::sync(warp::FULL_MASK) };
         if thread::lane() == 0 {
             candidates.clear();
@@ -139,17 +149,17 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         warp::sync(warp::FULL_MASK);
         candidates.add(&staged, thread::lane());
         let store = |offset, index| candidates.items.set(count + offset, bound, index);
-        select_ties::<ITEMS>(within.difference(staged.items), k.saturating_sub(count), preference, store);
+        select_ties::<ITEMS>(passing.difference(staged.items), k.saturating_sub(count), preference, store);
         warp::sync(warp::FULL_MASK);
         (bound, count.max(k))
     }
 
-    /// Calls `store` with the output offset, the index and the ordered key of each of this lane's keys among
-    /// the `k` best.
+    /// Finds the `k` best keys by bisection, and calls `store(offset, index, ordered)` for each of them that
+    /// this lane holds. `offset` is the key's output offset.
     ///
     /// # Safety
     ///
-    /// As [`Self::assign_offsets`].
+    /// All 32 lanes must call this function together, and at least `k` keys must pass `bound`.
     #[inline(always)]
     pub(super) unsafe fn select_by_bisection(
         &self,
@@ -167,30 +177,31 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     }
 }
 
-/// Calls `store` with the output offset and the index of each of this lane's items among the `k` that
-/// `preference` puts first of the warp's `equal` ones. They are stored in the order of their indices.
+/// Selects the `k` most preferred of the warp's `tied` items, and calls `store(offset, index)` for each of
+/// them that this lane holds. The offsets run from 0 to `k - 1`, in ascending order of index.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, each with its own of up to `ITEMS` items; there are at least `k` in all.
+/// All 32 lanes must call this function together, each with its own set of up to `ITEMS` items. There must be
+/// at least `k` items in total.
 #[inline(always)]
 pub(super) unsafe fn select_ties<const ITEMS: usize>(
-    equal: ItemSet,
+    tied: ItemSet,
     k: u32,
     preference: TiePreference,
     store: impl Fn(u32, u32),
 ) {
     let prefers_larger = preference.is_reversed();
-    let (mut count, mut row) = (0, 0);
-    while count < k && row < ITEMS as u32 {
-        let item = if prefers_larger { ITEMS as u32 - 1 - row } else { row };
-        // SAFETY: the loop's condition is the same in all lanes.
-        let lanes = unsafe { warp::ballot(warp::FULL_MASK, equal.contains(item)) };
-        let place = count + (lanes & preference.preferred_lanes()).count_ones();
-        if equal.contains(item) && place < k {
-            store(if prefers_larger { k - 1 - place } else { place }, item * WARP_SIZE + thread::lane());
+    let (mut count, mut step) = (0, 0);
+    while count < k && step < ITEMS as u32 {
+        let item = if prefers_larger { ITEMS as u32 - 1 - step } else { step };
+        // SAFETY: the loop's condition is uniform across the warp.
+        let lanes = unsafe { warp::ballot(warp::FULL_MASK, tied.contains(item)) };
+        let rank = count + (lanes & preference.preferred_lanes()).count_ones();
+        if tied.contains(item) && rank < k {
+            store(if prefers_larger { k - 1 - rank } else { rank }, item * WARP_SIZE + thread::lane());
         }
         count += lanes.count_ones();
-        row += 1;
+        step += 1;
     }
 }
