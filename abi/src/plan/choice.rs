@@ -1,4 +1,4 @@
-//! The planner's answer.
+//! [`Choice`], the result of planning a call.
 
 use crate::plan::launch::SelectionLaunch;
 use crate::plan::problem::{AuxiliaryLaunches, Problem};
@@ -6,59 +6,58 @@ use crate::plan::sort::SortLaunch;
 use crate::plan::variant::Variant;
 use crate::selector::Backend;
 
-/// All launches with which a variant serves a call, and their time.
+/// All launches with which a variant runs a call, and their estimated time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// The variant.
+    /// The variant that these launches implement.
     pub variant: Variant,
-    /// What the selecting kernel serves. It does not sort if another one does, and has either options or
-    /// launches [around](Problem::around) it.
+    /// The part of the call that the selection kernel handles. It is unsorted if a separate launch sorts the
+    /// items. It has either options or [auxiliary launches](Problem::auxiliary_launches), but never both.
     pub problem: Problem,
-    /// Its launch.
+    /// The launch of the selection kernel.
     pub launch: SelectionLaunch,
-    /// A launch of warps in front of it, which takes the short rows.
+    /// A launch of the warp kernel that runs before the selection kernel, and handles the short rows.
     pub short_row_launch: Option<SelectionLaunch>,
-    /// The launch that sorts its items.
+    /// The launch that sorts the items, if the selection kernel does not.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of all launches in nanoseconds. If lengths vary, it is a mean of full rows and
-    /// mixed lengths.
+    /// The estimated time of all launches, in nanoseconds. If the lengths vary, this is the geometric mean of
+    /// the times for full rows and for mixed lengths.
     pub time_ns: u64,
-    /// Why it was chosen.
+    /// Why the planner made this choice, in the words that a plan prints.
     pub reason: &'static str,
-    /// Bytes of a workspace with which a faster family would serve the call.
+    /// The bytes of workspace that a faster variant needs, if the call's workspace was too small for it.
     pub preferred_workspace_bytes: Option<u64>,
 }
 
-/// A `time`, and 3 % more if its clusters have over 4 blocks. Such a cluster needs more free SMs in one GPC, and so
-/// is the first to stall beside a kernel that holds most of the GPU.
-pub const fn with_width_penalty(time: u64, width: u32) -> u64 {
-    if width > 4 { time.saturating_add(time / 100 * 3) } else { time }
+/// Adds 3 % to `time` if `cluster_width` is above 4. A wide cluster needs more free SMs within one GPC, so it
+/// is the first to stall when another kernel occupies most of the GPU.
+pub const fn with_width_penalty(time: u64, cluster_width: u32) -> u64 {
+    if cluster_width > 4 { time.saturating_add(time / 100 * 3) } else { time }
 }
 
 impl Choice {
-    /// What the planner minimises: the time, [weighed](with_width_penalty) by the width of the clusters.
+    /// Returns the value that the planner minimises: the time, plus [a penalty](with_width_penalty) for wide
+    /// clusters.
     pub const fn cost(&self) -> u64 {
         with_width_penalty(self.time_ns, self.variant.width)
     }
 
-    /// Where the selecting kernel's part of the workspace starts: behind that of the sort.
+    /// Returns the byte offset of the selection kernel's part of the workspace. It follows the sort's part,
+    /// and is aligned to 16 bytes.
     pub fn selection_workspace_offset(&self) -> u64 {
         self.sort_workspace_bytes().saturating_add(15) & !15
     }
 
-    /// Bytes of workspace that the whole call needs.
+    /// Returns the bytes of workspace that the whole call needs, including any compaction.
     pub fn total_workspace_bytes(&self) -> u64 {
-        let around = if let AuxiliaryLaunches::Compaction { workspace_bytes: bytes, .. } =
-            self.problem.auxiliary_launches
-        {
-            bytes
-        } else {
-            0
+        let compaction_bytes = match self.problem.auxiliary_launches {
+            AuxiliaryLaunches::Compaction { workspace_bytes, .. } => workspace_bytes,
+            AuxiliaryLaunches::None | AuxiliaryLaunches::MapIndices => 0,
         };
-        self.select_and_sort_workspace_bytes().saturating_add(around)
+        self.select_and_sort_workspace_bytes().saturating_add(compaction_bytes)
     }
 
-    /// Bytes of workspace that selecting and sorting need.
+    /// Returns the bytes of workspace that the selection kernel and the sort need together.
     pub fn select_and_sort_workspace_bytes(&self) -> u64 {
         if self.launch.family.backend() == Backend::Grid || self.launch.workspace_bytes > 0 {
             return self.selection_workspace_offset().saturating_add(self.launch.workspace_bytes);

@@ -1,4 +1,4 @@
-//! Which variant serves a call: list the variants, drop those that cannot serve it, take the fastest.
+//! The planner's entry points: choosing the fastest variant for a call, and listing the alternatives.
 
 use crate::plan::choice::Choice;
 use crate::plan::device::DeviceLimits;
@@ -12,100 +12,111 @@ use crate::plan::variant::{LaunchStyle, Variant};
 use crate::selector::{Backend, BackendOverride};
 
 impl Planner {
-    /// Chooses the kernels of a call that has `workspace` bytes of workspace. If no launch can do with so
-    /// few, it is planned as if it had enough.
+    /// Chooses the kernels for a call that has `workspace_bytes` of workspace. If no variant fits in that
+    /// workspace, the call is planned as if it had enough.
     ///
     /// # Errors
     ///
-    /// If no kernel serves the call, or none of the backend that is forced.
+    /// Returns an error if no kernel supports the call, or if no kernel of the forced backend does.
     pub fn choose(
         &self,
-        demand: &Problem,
+        problem: &Problem,
         backend: BackendOverride,
-        workspace: u64,
+        workspace_bytes: u64,
     ) -> Result<Choice, PlanError> {
-        let call = PlanContext::new(self, demand, backend).map_err(PlanError::Unsupported)?;
-        let mut choice = fastest_choice(&call, u64::MAX).ok_or_else(|| no_plan_error(&call))?;
-        let wanted = choice.total_workspace_bytes();
-        if wanted > workspace
-            && let Some(substitute) = fastest_choice(&call, workspace)
+        let context = PlanContext::new(self, problem, backend).map_err(PlanError::Unsupported)?;
+        let mut choice = fastest_choice(&context, u64::MAX).ok_or_else(|| no_plan_error(&context))?;
+        let preferred_bytes = choice.total_workspace_bytes();
+        if preferred_bytes > workspace_bytes
+            && let Some(substitute) = fastest_choice(&context, workspace_bytes)
         {
-            choice = Choice { preferred_workspace_bytes: Some(wanted), ..substitute };
+            choice = Choice { preferred_workspace_bytes: Some(preferred_bytes), ..substitute };
         }
-        Ok(with_reason(&call, &choice))
+        Ok(with_reason(&context, &choice))
     }
 
-    /// The variants among which [`choose`](Self::choose) looks first if nothing is forced.
-    pub fn feasible_variants<'a>(&'a self, demand: &'a Problem) -> impl Iterator<Item = Choice> {
-        let call = PlanContext::new(self, demand, BackendOverride::Automatic).ok();
-        call.into_iter().flat_map(feasible_variants)
+    /// Evaluates every variant that supports the call and passes the [pruning rules](super::PruningRule). If
+    /// nothing is forced, [`choose`](Self::choose) tries these variants first.
+    pub fn feasible_variants<'a>(&'a self, problem: &'a Problem) -> impl Iterator<Item = Choice> {
+        let context = PlanContext::new(self, problem, BackendOverride::Automatic).ok();
+        context.into_iter().flat_map(feasible_variants)
     }
 
-    /// The fastest rival of a choice for this demand that has another launch. If the choice has had to do
-    /// with a small workspace, the rival needs no more than it does.
-    pub fn next_best(&self, choice: &Choice, demand: &Problem, backend: BackendOverride) -> Option<Choice> {
-        let call = PlanContext::new(self, demand, backend).ok()?;
-        let workspace = if choice.preferred_workspace_bytes.is_some() {
+    /// Returns the fastest feasible variant whose launch differs from that of `choice`. If a small workspace
+    /// restricted `choice`, only variants that need no more workspace than `choice` are considered.
+    pub fn next_best(&self, choice: &Choice, problem: &Problem, backend: BackendOverride) -> Option<Choice> {
+        let context = PlanContext::new(self, problem, backend).ok()?;
+        let workspace_bytes = if choice.preferred_workspace_bytes.is_some() {
             choice.total_workspace_bytes()
         } else {
             u64::MAX
         };
-        let is_other_launch = |rival: &Choice| {
-            Variant { style: choice.variant.style, ..rival.variant } != choice.variant
-                || (rival.variant != choice.variant && !rival.launch.is_equivalent_to(&choice.launch))
+        let has_different_launch = |other: &Choice| {
+            Variant { style: choice.variant.style, ..other.variant } != choice.variant
+                || (other.variant != choice.variant && !other.launch.is_equivalent_to(&choice.launch))
         };
-        let others = feasible_variants(call)
-            .filter(|rival| is_other_launch(rival) && rival.total_workspace_bytes() <= workspace);
-        others.min_by_key(Choice::cost)
+        let alternatives = feasible_variants(context)
+            .filter(|other| has_different_launch(other) && other.total_workspace_bytes() <= workspace_bytes);
+        alternatives.min_by_key(Choice::cost)
     }
 
-    /// Every variant that can serve a call within the caps and the backend. Of two with the same launch only
-    /// the usual one is listed.
+    /// Evaluates every variant that supports the call and is allowed by the cluster caps and the backend. A
+    /// variant is omitted if its launch equals that of the same variant in the default style.
     pub fn supported_variants<'a>(
         &'a self,
-        demand: &'a Problem,
+        problem: &'a Problem,
         backend: BackendOverride,
     ) -> impl Iterator<Item = Choice> {
-        let call = PlanContext::new(self, demand, backend).ok();
-        let choices = call.into_iter().flat_map(|call| {
-            let allowed = Variant::all().filter(move |&one| call.allows(one));
-            allowed.filter_map(move |one| Some(with_reason(&call, &evaluate_if_allowed(&call, one)?)))
+        let context = PlanContext::new(self, problem, backend).ok();
+        let choices = context.into_iter().flat_map(|context| {
+            let allowed = Variant::all().filter(move |&variant| context.allows(variant));
+            allowed.filter_map(move |variant| {
+                Some(with_reason(&context, &evaluate_if_allowed(&context, variant)?))
+            })
         });
         dedup_launches(choices)
     }
 
-    /// One of them, even if its launch is the usual one's.
+    /// Evaluates the variant `requested`, even if its launch equals that of the default style. Returns `None`
+    /// if the variant does not support the call, or if the cluster caps or the backend do not allow it.
     pub fn plan_variant(
         &self,
-        wanted: Variant,
-        demand: &Problem,
+        requested: Variant,
+        problem: &Problem,
         backend: BackendOverride,
     ) -> Option<Choice> {
-        let call = PlanContext::new(self, demand, backend).ok()?;
-        let choice = evaluate_if_allowed(&call, Variant::all().find(|&variant| variant == wanted)?)?;
-        Some(with_reason(&call, &choice))
+        let context = PlanContext::new(self, problem, backend).ok()?;
+        let choice = evaluate_if_allowed(&context, Variant::all().find(|&variant| variant == requested)?)?;
+        Some(with_reason(&context, &choice))
     }
 
-    /// Whether the prefill kernel would take a call of this shape, if no argument ruled it out.
-    pub fn would_choose_prefill(&self, demand: &Problem) -> bool {
-        let demand = Problem { supports_prefill: true, is_sorted: false, ..*demand };
-        let choice = self.choose(&demand, BackendOverride::Automatic, u64::MAX);
+    /// Returns whether the planner would choose the prefill kernel for a call of this size, if none of the
+    /// call's arguments ruled that kernel out.
+    pub fn would_choose_prefill(&self, problem: &Problem) -> bool {
+        let problem = Problem { supports_prefill: true, is_sorted: false, ..*problem };
+        let choice = self.choose(&problem, BackendOverride::Automatic, u64::MAX);
         choice.is_ok_and(|choice| choice.variant.family.is_prefill())
     }
 }
 
-/// None if the caller does not allow the variant, or if it has no launch for the call.
-fn evaluate_if_allowed(call: &PlanContext, variant: Variant) -> Option<Choice> {
-    if call.allows(variant) { call.planner.evaluate(variant, call.problem, call.lengths) } else { None }
+/// Returns `None` if the caller does not allow the variant, or if the variant does not support the call.
+fn evaluate_if_allowed(context: &PlanContext, variant: Variant) -> Option<Choice> {
+    if context.allows(variant) {
+        context.planner.evaluate(variant, context.problem, context.lengths)
+    } else {
+        None
+    }
 }
 
-fn feasible_variants(call: PlanContext) -> impl Iterator<Item = Choice> {
-    let competing = Variant::all().filter(move |&one| call.allows(one) && call.passes_pruning_rules(one));
-    competing.filter_map(move |one| evaluate_if_allowed(&call, one))
+fn feasible_variants(context: PlanContext) -> impl Iterator<Item = Choice> {
+    let competing = Variant::all()
+        .filter(move |&variant| context.allows(variant) && context.passes_pruning_rules(variant));
+    competing.filter_map(move |variant| evaluate_if_allowed(&context, variant))
 }
 
-fn with_reason(call: &PlanContext, choice: &Choice) -> Choice {
-    let reason = if call.is_backend_forced || call.is_family_forced(choice.variant.family) {
+/// Returns a copy of `choice` with [`Choice::reason`] filled in.
+fn with_reason(context: &PlanContext, choice: &Choice) -> Choice {
+    let reason = if context.is_backend_forced || context.is_family_forced(choice.variant.family) {
         "forced"
     } else if choice.preferred_workspace_bytes.is_some() {
         "the least time by estimate within the workspace"
@@ -115,66 +126,76 @@ fn with_reason(call: &PlanContext, choice: &Choice) -> Choice {
     Choice { reason, ..*choice }
 }
 
-/// Drops each style whose launch is that of its usual style, which is listed before it. The tuner would time
-/// the same launch twice.
+/// Drops each choice whose launch equals that of the same variant in the default style, so that the tuner
+/// does not time a launch twice. The default style must come before the other styles in `choices`.
 fn dedup_launches(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item = Choice> {
-    let mut latest_usual: Option<(Variant, SelectionLaunch)> = None;
+    let mut latest_default: Option<(Variant, SelectionLaunch)> = None;
     choices.filter(move |choice| {
         if choice.variant.style == LaunchStyle::Default {
-            latest_usual = Some((choice.variant, choice.launch));
+            latest_default = Some((choice.variant, choice.launch));
             return true;
         }
-        let Some((variant, launch)) = &latest_usual else { return true };
-        let is_its_usual_style = *variant == Variant { style: LaunchStyle::Default, ..choice.variant };
-        !(is_its_usual_style && launch.is_equivalent_to(&choice.launch))
+        let Some((variant, launch)) = &latest_default else { return true };
+        let differs_only_in_style = *variant == Variant { style: LaunchStyle::Default, ..choice.variant };
+        !(differs_only_in_style && launch.is_equivalent_to(&choice.launch))
     })
 }
 
-/// The variant with the least time of those for which the workspace suffices. Estimates only decide among
-/// the launches that fit, so they never decide whether there is one.
-fn fastest_choice(call: &PlanContext, workspace: u64) -> Option<Choice> {
-    // A forced family goes before all others, first with its own kernel for the options.
-    if let Some(family) = call.planner.forced_family {
-        for options_in_other_launches in [false, true] {
-            let is_forced = |one: Variant| {
-                one.uses_auxiliary_launches == options_in_other_launches
-                    && one.is_eligible_when_forcing(family)
+/// Returns the fastest variant that fits in `workspace_bytes`. If no competing variant fits, the search
+/// widens to grid kernels with one block per segment, and then to the pruned variants. The estimates
+/// therefore decide only which launch is chosen, and never whether there is one.
+fn fastest_choice(context: &PlanContext, workspace_bytes: u64) -> Option<Choice> {
+    // A forced family is tried before all others. Its variants that apply the options in the kernel come
+    // first.
+    if let Some(family) = context.planner.forced_family {
+        for with_auxiliary_launches in [false, true] {
+            let is_forced = |variant: Variant| {
+                variant.uses_auxiliary_launches == with_auxiliary_launches
+                    && variant.is_eligible_when_forcing(family)
             };
-            if Variant::all().any(|one| is_forced(one) && evaluate_if_allowed(call, one).is_some()) {
-                return fastest_among(call, is_forced, workspace);
+            if Variant::all()
+                .any(|variant| is_forced(variant) && evaluate_if_allowed(context, variant).is_some())
+            {
+                return fastest_among(context, is_forced, workspace_bytes);
             }
         }
     }
-    let among_wanted =
-        |call: &PlanContext| fastest_among(call, |one| call.passes_pruning_rules(one), workspace);
-    let among_all = |call: &PlanContext| fastest_among(call, |_| true, workspace);
-    among_wanted(call)
-        .or_else(|| with_single_block_groups(call, among_wanted))
-        .or_else(|| among_all(call))
-        .or_else(|| with_single_block_groups(call, among_all))
+    let among_competing = |context: &PlanContext| {
+        fastest_among(context, |variant| context.passes_pruning_rules(variant), workspace_bytes)
+    };
+    let among_all = |context: &PlanContext| fastest_among(context, |_| true, workspace_bytes);
+    among_competing(context)
+        .or_else(|| with_single_block_groups(context, among_competing))
+        .or_else(|| among_all(context))
+        .or_else(|| with_single_block_groups(context, among_all))
 }
 
-fn fastest_among(call: &PlanContext, compete: impl Fn(Variant) -> bool, workspace: u64) -> Option<Choice> {
-    Shortlist::new(call, |one| call.allows(one) && compete(one))
-        .fastest(workspace, |one| evaluate_if_allowed(call, one))
+fn fastest_among(
+    context: &PlanContext,
+    competes: impl Fn(Variant) -> bool,
+    workspace_bytes: u64,
+) -> Option<Choice> {
+    Shortlist::new(context, |variant| context.allows(variant) && competes(variant))
+        .fastest(workspace_bytes, |variant| evaluate_if_allowed(context, variant))
 }
 
-/// What `find` gives if a block takes each segment alone, and not with others. For few long segments that takes
-/// far longer, but the blocks exchange nothing through the workspace.
+/// Runs `find` with the grid kernels limited to one block per segment. For a few long segments that is far
+/// slower, but the blocks need no workspace to exchange results.
 fn with_single_block_groups(
-    call: &PlanContext,
+    context: &PlanContext,
     find: impl Fn(&PlanContext) -> Option<Choice>,
 ) -> Option<Choice> {
-    let limits = DeviceLimits { max_grid_kernel_blocks: Some(1), ..call.planner.limits };
-    find(&PlanContext { planner: &Planner { limits, ..*call.planner }, ..*call })
+    let limits = DeviceLimits { max_grid_kernel_blocks: Some(1), ..context.planner.limits };
+    find(&PlanContext { planner: &Planner { limits, ..*context.planner }, ..*context })
 }
 
-/// Cluster radix serves all that clusters can, so it knows what is in their way.
-fn no_plan_error(call: &PlanContext) -> PlanError {
-    if call.backend == Backend::Cluster
-        && let Err(obstacle) = call.planner.fastest_radix_launch(call.problem)
+/// Returns the error for a call that no variant supports. Cluster radix supports every call that any cluster
+/// kernel does, so its error gives the cause for the whole cluster backend.
+fn no_plan_error(context: &PlanContext) -> PlanError {
+    if context.backend == Backend::Cluster
+        && let Err(error) = context.planner.fastest_radix_launch(context.problem)
     {
-        return obstacle;
+        return error;
     }
     PlanError::NothingLaunchable
 }

@@ -1,104 +1,126 @@
-//! What a device allows.
+//! The limits of a GPU, and how many blocks and clusters it runs at once.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::arith;
 use crate::policy::ClusterShape;
 
-/// Shared memory of a multiprocessor that each block takes beyond its own, in bytes.
+/// The bytes of shared memory that the system reserves for each block, in addition to the block's own.
 pub const SMEM_RESERVED_PER_BLOCK: u32 = 1024;
 
-/// What the device allows.
+/// The driver's occupancy figures for one cluster width: the number of clusters that can run at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ActiveClusters {
+    /// The number of clusters if each block fills an SM.
+    pub one_block_per_sm: u32,
+    /// The number of clusters if two blocks fit on an SM.
+    pub two_blocks_per_sm: u32,
+}
+
+/// The properties of a GPU that the planner depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceLimits {
-    /// Most dynamic shared memory of one thread block after an opt-in, in bytes.
+    /// The maximum dynamic shared memory of a block after opting in, in bytes.
     pub smem_per_block_optin_bytes: u32,
-    /// The widest cluster that the driver runs even if each block fills a multiprocessor.
+    /// The widest cluster that the driver can run even if each block fills an SM.
     pub max_cluster_width: u32,
-    /// How many clusters of 1, 2, 4, 8 and 16 blocks the driver runs at once: if a block fills a
-    /// multiprocessor, and if two share one.
-    pub max_active_clusters: [[u32; 2]; 5],
-    /// Multiprocessors: at least 1.
+    /// The occupancy of clusters of 1, 2, 4, 8 and 16 blocks, indexed by the base-2 logarithm of the width.
+    pub max_active_clusters: [ActiveClusters; 5],
+    /// The number of SMs, which is at least 1.
     pub sm_count: u32,
-    /// The caller's limit on the blocks of a cooperative kernel, whose blocks wait for each other outside a cluster.
+    /// The caller's limit on the blocks of a grid kernel, whose blocks wait for each other without a cluster.
     pub max_grid_kernel_blocks: Option<u32>,
 }
 
 impl DeviceLimits {
-    /// The threads of 64 registers that a multiprocessor runs.
+    /// The number of threads that an SM runs at once if each has 64 registers.
     pub(super) const RESIDENT_THREADS_PER_SM: u32 = 1024;
 
-    /// The multiprocessors that clusters of a width can use. A cluster lies within one part of the device, so
-    /// wide ones leave some over.
-    pub(super) fn usable_sms(&self, width: u32) -> u32 {
-        let left_over = match width {
-            ..4 => 0,
-            4..16 => self.sm_count / 11,
-            16.. => self.sm_count / 6,
-        };
-        self.sm_count - left_over
-    }
-
-    /// Those of an H200.
+    /// The limits of an H200.
     pub const H200: Self = Self {
         smem_per_block_optin_bytes: 227 << 10,
         max_cluster_width: MAX_CLUSTER_WIDTH,
-        max_active_clusters: [[132, 264], [66, 132], [30, 62], [15, 30], [7, 14]],
+        max_active_clusters: [
+            ActiveClusters { one_block_per_sm: 132, two_blocks_per_sm: 264 },
+            ActiveClusters { one_block_per_sm: 66, two_blocks_per_sm: 132 },
+            ActiveClusters { one_block_per_sm: 30, two_blocks_per_sm: 62 },
+            ActiveClusters { one_block_per_sm: 15, two_blocks_per_sm: 30 },
+            ActiveClusters { one_block_per_sm: 7, two_blocks_per_sm: 14 },
+        ],
         sm_count: 132,
         max_grid_kernel_blocks: None,
     };
 
-    /// The multiprocessors that a cooperative kernel may take.
+    /// Estimates how many SMs clusters of `width` blocks can use. A cluster must fit within one GPC, so wide
+    /// clusters leave some SMs of each GPC unused.
+    pub(super) fn usable_sms(&self, width: u32) -> u32 {
+        let unused = match width {
+            ..4 => 0,
+            4..16 => self.sm_count / 11,
+            16.. => self.sm_count / 6,
+        };
+        self.sm_count - unused
+    }
+
+    /// Returns the number of SMs that a grid kernel may use.
     pub(super) const fn grid_kernel_sms(&self) -> u32 {
         match self.max_grid_kernel_blocks {
-            Some(most) if most < self.sm_count => most,
+            Some(limit) if limit < self.sm_count => limit,
             _ => self.sm_count,
         }
     }
 
-    /// The most blocks that can wait for each other on each of `segments` segments, with a multiprocessor for
-    /// each block: at least 1.
+    /// Returns the maximum number of blocks per segment in a grid kernel with `segments` segments, such that
+    /// each block has its own SM. The result is at least 1.
     #[must_use]
     pub const fn max_group_blocks(&self, segments: u64) -> u32 {
-        let share = self.grid_kernel_sms() as u64 / arith::max(segments, 1);
-        arith::max(share, 1) as u32
+        let sms_per_segment = self.grid_kernel_sms() as u64 / arith::max(segments, 1);
+        arith::max(sms_per_segment, 1) as u32
     }
 
-    /// How many clusters of a width run at once if a multiprocessor holds so many `blocks`: at least 1.
-    pub(super) fn concurrent_clusters(&self, width: u32, blocks: u32) -> u32 {
-        let by_multiprocessors = self.sm_count * blocks / width;
+    /// Returns how many clusters of `width` blocks run at once if `blocks_per_sm` blocks fit on an SM. The
+    /// result is at least 1.
+    pub(super) fn concurrent_clusters(&self, width: u32, blocks_per_sm: u32) -> u32 {
+        let sm_limit = self.sm_count * blocks_per_sm / width;
         if width == 1 {
-            return by_multiprocessors.max(1);
+            return sm_limit.max(1);
         }
-        by_multiprocessors.min(self.driver_cluster_limit(width, blocks)).max(1)
+        sm_limit.min(self.driver_cluster_limit(width, blocks_per_sm)).max(1)
     }
 
-    /// The same by the driver's answers, which are for one block and for two.
-    fn driver_cluster_limit(&self, width: u32, blocks: u32) -> u32 {
-        let [alone, of_two] = self.max_active_clusters[width.ilog2() as usize];
-        if blocks == 1 { alone } else { of_two * blocks / 2 }
+    /// Returns how many clusters of `width` blocks run at once according to the driver. For more than two
+    /// blocks per SM, the figure for two is scaled up.
+    fn driver_cluster_limit(&self, width: u32, blocks_per_sm: u32) -> u32 {
+        let active = self.max_active_clusters[width.ilog2() as usize];
+        if blocks_per_sm == 1 {
+            active.one_block_per_sm
+        } else {
+            active.two_blocks_per_sm * blocks_per_sm / 2
+        }
     }
 
-    /// How many clusters of the radix kernels run at once. Their registers allow two blocks on a
-    /// multiprocessor.
+    /// Returns how many clusters of the cluster radix kernels run at once, or 0 if the device cannot run this
+    /// shape. The registers of these kernels allow two blocks per SM.
     pub fn concurrent_radix_clusters(&self, shape: ClusterShape) -> u32 {
         let width = shape.cluster_width;
-        let blocks = if self.blocks_fit_in_sm(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
-        // Unlike `concurrent_clusters`, this is 0 if the driver runs none.
-        self.driver_cluster_limit(width, blocks).min(self.concurrent_clusters(width, blocks))
+        let blocks_per_sm = if self.blocks_fit_in_sm(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
+        // `concurrent_clusters` is never 0, so the driver's limit must be applied again.
+        self.driver_cluster_limit(width, blocks_per_sm).min(self.concurrent_clusters(width, blocks_per_sm))
     }
 
-    /// How many blocks with so many `bytes` of shared memory a multiprocessor runs at once, if their
-    /// registers allow the `most`: at least 1.
-    pub(super) fn resident_blocks(&self, most: u32, bytes: u32) -> u32 {
-        let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
-        (all / (bytes + SMEM_RESERVED_PER_BLOCK)).min(most).max(1)
+    /// Returns how many blocks with `smem_bytes` of dynamic shared memory run on an SM at once, given that
+    /// their registers allow at most `max_blocks`. The result is at least 1.
+    pub(super) fn resident_blocks(&self, max_blocks: u32, smem_bytes: u32) -> u32 {
+        (self.smem_per_sm_bytes() / (smem_bytes + SMEM_RESERVED_PER_BLOCK)).min(max_blocks).max(1)
     }
 
-    /// Whether a multiprocessor has shared memory for `blocks` thread blocks of `bytes` bytes of dynamic
-    /// shared memory each.
+    /// Returns whether an SM has enough shared memory for `blocks` blocks, each with `smem_bytes` of dynamic
+    /// shared memory.
     #[must_use]
-    pub const fn blocks_fit_in_sm(&self, blocks: u32, bytes: u32) -> bool {
-        let all = self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
-        blocks * (bytes + SMEM_RESERVED_PER_BLOCK) <= all
+    pub const fn blocks_fit_in_sm(&self, blocks: u32, smem_bytes: u32) -> bool {
+        blocks * (smem_bytes + SMEM_RESERVED_PER_BLOCK) <= self.smem_per_sm_bytes()
+    }
+
+    pub(super) const fn smem_per_sm_bytes(&self) -> u32 {
+        self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK
     }
 }

@@ -1,4 +1,4 @@
-//! The estimated time of all launches of a choice.
+//! Estimates the total time of all launches of a [`Choice`].
 
 use crate::params::{RowAssignment, ServingPlan};
 use crate::plan::choice::Choice;
@@ -11,39 +11,42 @@ use crate::plan::rules::AssumedLengths;
 use crate::plan::sort::{self, SortLaunch};
 use crate::policy::CollectMemory;
 
-/// Of rows with mixed lengths, one in so many is full.
+/// For mixed lengths, the cost model assumes that one row in ten has the maximum length.
 const ROWS_PER_FULL_ROW: u64 = 10;
-/// The others count as having so many keys for each item.
+/// For mixed lengths, the cost model assumes that the other rows have three keys per selected item.
 const SHORT_ROW_KEYS_PER_ITEM: u32 = 3;
 
-/// The work of all launches with which a variant serves a call.
+/// The work of all launches with which a variant runs a call. [`Costs`] converts it into a time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Estimate {
-    /// That of the selecting kernel, if all rows are as long as they may be.
+    /// The work of the selection kernel if all rows have the maximum length.
     full_row_work: LaunchWork,
-    /// The same if most rows are much shorter. None if they cannot be.
+    /// The work of the selection kernel if most rows are much shorter. `None` if they cannot be.
     mixed_length_work: Option<MixedLengthWork>,
-    /// The fill in front of a divided launch. That of a cooperative one is in its own coefficients.
+    /// The work of zeroing the counters before a divided launch. The corresponding fill before the grid
+    /// kernel is included in that kernel's coefficients.
     pub zero_fill_work: Option<LaunchWork>,
-    /// That of the warps in front of it, and of a step that only some of its launches have.
-    optional_work: [Option<LaunchWork>; 2],
-    /// That of the [`auxiliary_launch_work`].
-    auxiliary_work: [Option<LaunchWork>; 4],
+    /// The work of [`Choice::short_row_launch`].
+    short_row_work: Option<LaunchWork>,
+    /// The work of a step that only some launches of the selection kernel have.
+    optional_step_work: Option<LaunchWork>,
+    auxiliary_work: AuxiliaryWork,
 }
 
-/// Full rows and short ones in one launch.
+/// The work of one launch that has both full rows and short rows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct MixedLengthWork {
-    /// The full rows alone.
+    /// The work for the full rows alone.
     long_rows: LaunchWork,
-    /// All rows, as if they were short.
+    /// The work if every row, including the full ones, were short.
     short_rows: LaunchWork,
     is_divided: bool,
-    /// The chance that a call has no full row.
+    /// The probability that a call has no full row.
     all_short_probability: f64,
 }
 
-/// The rows that a [`MixedLengthWork`] is estimated for.
+/// The rows that the cost model assumes for a call with mixed lengths. The fields correspond to those of
+/// [`MixedLengthWork`].
 #[derive(Clone, Copy)]
 pub(super) struct MixedRows {
     pub(super) long_rows: UniformRows,
@@ -52,15 +55,16 @@ pub(super) struct MixedRows {
 }
 
 impl MixedRows {
-    /// In place of these `full` ones. None if they cannot be much shorter.
-    pub(super) fn new(demand: &Problem, lengths: AssumedLengths, full: UniformRows) -> Option<Self> {
+    /// Returns the mixed-length counterpart of the rows `full`, or `None` if the rows cannot be much shorter.
+    pub(super) fn new(problem: &Problem, lengths: AssumedLengths, full: UniformRows) -> Option<Self> {
         let short_len = SHORT_ROW_KEYS_PER_ITEM.saturating_mul(full.items);
         if lengths == AssumedLengths::Full || short_len >= full.len {
             return None;
         }
-        // Of ragged rows, the long ones may have all the keys.
-        let of_all_keys = demand.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_FULL_ROW));
-        let len = full.len.max(of_all_keys.min(demand.max_len().into()) as u32);
+        // If the mean length is known, the long rows are longest when they hold all of the keys.
+        let max_long_len =
+            problem.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_FULL_ROW));
+        let len = full.len.max(max_long_len.min(problem.max_len().into()) as u32);
         Some(Self {
             long_rows: UniformRows { count: full.count.div_ceil(ROWS_PER_FULL_ROW), len, ..full },
             short_rows: UniformRows { len: short_len, ..full },
@@ -70,75 +74,78 @@ impl MixedRows {
 }
 
 impl Estimate {
-    /// That of a choice which this planner has made.
+    /// Collects the work of `choice`, which `planner` must have planned.
     pub fn for_choice(choice: &Choice, lengths: AssumedLengths, planner: &Planner) -> Self {
         let Choice { launch, problem, .. } = choice;
         let limits = &planner.limits;
-        let all = UniformRows::new(problem, problem.num_segments, problem.typical_len());
+        let all_rows = UniformRows::new(problem, problem.num_segments, problem.typical_len());
         let work = |rows| family::work(launch, rows, problem, planner);
-        let (for_warps, for_blocks) = split_warp_and_block_rows(choice, all);
+        let RowsByKernel { warp_rows, block_rows } = RowsByKernel::new(choice, all_rows);
 
         let is_divided = launch.serving_plan.is_some_and(|plan| plan.assignment == RowAssignment::Divided);
-        let mixed_length_work = MixedRows::new(problem, lengths, for_blocks).map(|rows| MixedLengthWork {
+        let mixed_length_work = MixedRows::new(problem, lengths, block_rows).map(|rows| MixedLengthWork {
             long_rows: work(rows.long_rows),
             short_rows: work(rows.short_rows),
             is_divided,
             all_short_probability: rows.all_short_probability,
         });
-        let full_row_work = work(for_blocks);
-        // Servers spare the fill by keeping counters for their calls with lengths.
+        let full_row_work = work(block_rows);
+        // For calls with lengths, inference servers keep the counters from one call to the next, and need no
+        // fill.
         let zero_fill_work = (is_divided && !problem.has_device_lengths)
             .then(|| full_row_work.fixed_cost_launch(Model::ZeroFill));
         Self {
             full_row_work,
             mixed_length_work,
             zero_fill_work,
-            optional_work: [
-                choice
-                    .short_row_launch
-                    .as_ref()
-                    .map(|warps| family::work(warps, for_warps, problem, planner)),
-                family::optional_step_work(launch, all, problem, limits),
-            ],
-            auxiliary_work: auxiliary_launch_work(problem, choice.sort.as_ref(), all, limits),
+            short_row_work: choice
+                .short_row_launch
+                .as_ref()
+                .map(|launch| family::work(launch, warp_rows, problem, planner)),
+            optional_step_work: family::optional_step_work(launch, all_rows, problem, limits),
+            auxiliary_work: AuxiliaryWork::new(problem, choice.sort.as_ref(), all_rows, limits),
         }
     }
 
-    /// The models of all its launches, each perhaps several times.
+    /// Returns the models that the estimate depends on. A model may appear more than once.
     pub fn models(&self) -> impl Iterator<Item = Model> {
         let mixed = self.mixed_length_work.iter().flat_map(|mixed| [&mixed.long_rows, &mixed.short_rows]);
         self.extra_work().chain(mixed).chain([&self.full_row_work]).map(|work| work.model)
     }
 
-    /// Full rows and mixed lengths weigh alike: a percent of one time counts as much as one of the other.
+    /// Returns the estimated time. If the rows may be short, this is the geometric mean of the times for full
+    /// rows and for mixed lengths, so that saving 1 % counts the same in both cases.
     pub fn nanoseconds(&self, costs: &Costs) -> f64 {
-        let full = self.time_with_full_rows(costs);
+        let full_time = self.time_with_full_rows(costs);
         if self.mixed_length_work.is_none() {
-            full
+            full_time
         } else {
-            geometric_mean(full, self.time_with_mixed_lengths(costs))
+            geometric_mean(full_time, self.time_with_mixed_lengths(costs))
         }
     }
 
-    /// The same in whole nanoseconds.
+    /// Returns [`nanoseconds`](Self::nanoseconds), rounded down.
     pub fn whole_nanoseconds(&self, costs: &Costs) -> u64 {
         self.nanoseconds(costs) as u64
     }
 
-    /// In nanoseconds, if all rows are as long as they may be.
+    /// Returns the time in nanoseconds if all rows have the maximum length.
     pub fn time_with_full_rows(&self, costs: &Costs) -> f64 {
         costs.time(&self.full_row_work) + self.extra_time(costs)
     }
 
-    /// The mean of many calls with mixed lengths, likewise.
+    /// Returns the mean time in nanoseconds over many calls with mixed lengths.
     pub fn time_with_mixed_lengths(&self, costs: &Costs) -> f64 {
-        let selecting =
+        let selection_time =
             self.mixed_length_work.map_or_else(|| costs.time(&self.full_row_work), |mixed| mixed.time(costs));
-        selecting + self.extra_time(costs)
+        selection_time + self.extra_time(costs)
     }
 
+    /// Returns all work other than the selection itself. This work is the same for full rows and mixed
+    /// lengths.
     fn extra_work(&self) -> impl Iterator<Item = &LaunchWork> {
-        self.optional_work.iter().chain(&self.auxiliary_work).flatten().chain(&self.zero_fill_work)
+        let for_selection = self.short_row_work.iter().chain(&self.optional_step_work);
+        for_selection.chain(self.auxiliary_work.launches()).chain(&self.zero_fill_work)
     }
 
     fn extra_time(&self, costs: &Costs) -> f64 {
@@ -147,30 +154,37 @@ impl Estimate {
 }
 
 impl MixedLengthWork {
+    /// Returns the expected time of the launch, in nanoseconds.
     fn time(&self, costs: &Costs) -> f64 {
-        let [share, share_of_later_waves, slowdown] =
-            costs.mixed_length_factors[usize::from(self.is_divided)];
-        let (launch, of_short_rows) =
-            (costs.launch_overhead(self.long_rows.model), costs.time(&self.short_rows));
-        // Full rows may begin in a later wave, and they may share a multiprocessor. Each counts up to 1.
+        let factors = if self.is_divided { &costs.divided_factors } else { &costs.undivided_factors };
+        let overhead = costs.launch_overhead(self.long_rows.model);
+        let all_short_time = costs.time(&self.short_rows);
+
+        // A full row may start in a later wave, and may share its SM with other rows. Each of these two
+        // measures is 0 if that cannot happen, and approaches 1 as the load grows.
         let SmLoad { waves, blocks } = self.short_rows.load;
-        let (later, sharing) = (1.0 - 1.0 / waves, 1.0 - 1.0 / blocks);
-        let long = (costs.time(&self.long_rows) - launch) * (1.0 + slowdown * (later + sharing));
-        let short = of_short_rows - costs.launch_overhead(self.short_rows.model);
-        // The two kinds are served side by side, as far as the device has room for both.
-        let both = launch + long.max(short) + long.min(short) * (share + share_of_later_waves * later);
-        both + self.all_short_probability * (of_short_rows - both)
+        let (late_start, sm_sharing) = (1.0 - 1.0 / waves, 1.0 - 1.0 / blocks);
+        let slowdown = 1.0 + factors.long_row_slowdown * (late_start + sm_sharing);
+        let long_time = (costs.time(&self.long_rows) - overhead) * slowdown;
+        let short_time = all_short_time - costs.launch_overhead(self.short_rows.model);
+
+        // Long and short rows run concurrently where the device has capacity for both, so only a fraction of
+        // the smaller time is added.
+        let serial_fraction = factors.serial_fraction + factors.later_wave_serial_fraction * late_start;
+        let mixed_time = overhead + long_time.max(short_time) + long_time.min(short_time) * serial_fraction;
+        mixed_time + self.all_short_probability * (all_short_time - mixed_time)
     }
 }
 
-/// By Heron's method, since `core` has no square root. It is within 1 % if one is up to 1,000 times the
-/// other.
-fn geometric_mean(one: f64, other: f64) -> f64 {
-    (0..6).fold(one.midpoint(other), |mean, _| mean.midpoint(one * other / mean))
+/// Approximates √(a·b) by Heron's method, because `core` has no square root. The error is below 1 % if `a`
+/// and `b` differ by a factor of up to 1,000.
+fn geometric_mean(a: f64, b: f64) -> f64 {
+    (0..6).fold(a.midpoint(b), |mean, _| mean.midpoint(a * b / mean))
 }
 
+/// Returns the probability that none of `rows` rows with mixed lengths has the maximum length.
 fn no_full_row_probability(rows: u64) -> f64 {
-    /// The chance is below 1 % for so many.
+    /// From this many rows on, the probability is below 1 %, and is treated as 0.
     const MIN_ROWS_FOR_CERTAINTY: u64 = 48;
     if rows >= MIN_ROWS_FOR_CERTAINTY {
         return 0.0;
@@ -178,52 +192,94 @@ fn no_full_row_probability(rows: u64) -> f64 {
     (0..rows).map(|_| 1.0 - 1.0 / ROWS_PER_FULL_ROW as f64).product()
 }
 
-/// The rows of the warps in front of the selecting kernel, and those that they leave to it.
-fn split_warp_and_block_rows(choice: &Choice, all: UniformRows) -> (UniformRows, UniformRows) {
-    let (Some(mean), Some(_)) = (choice.problem.mean_length, &choice.short_row_launch) else {
-        return (all, all);
-    };
-    // The keys do not suffice for more long rows.
-    let long_rows = all.count.saturating_mul(mean) / u64::from(all.len.max(1));
-    let short_len = ServingPlan::MAX_WARP_ROW_LEN.min(mean as u32);
-    (UniformRows::new(&choice.problem, all.count, short_len), UniformRows { count: long_rows.max(1), ..all })
+/// The rows that the cost model assumes for [`Choice::short_row_launch`] and for the selection kernel.
+struct RowsByKernel {
+    /// The rows of the warp kernel that runs first. Unused if the choice has no such launch.
+    warp_rows: UniformRows,
+    /// The rows that are left for the selection kernel.
+    block_rows: UniformRows,
 }
 
-/// The launches that do not depend on the selecting one: they sort its items, collect keys, sort items by
-/// index, and write items.
-pub(super) fn auxiliary_launch_work(
-    demand: &Problem,
-    sort: Option<&SortLaunch>,
-    rows: UniformRows,
-    limits: &DeviceLimits,
-) -> [Option<LaunchWork>; 4] {
-    let sorting = sort.map(|sort| sort::work(sort, rows, demand, limits));
-    let work = |model, blocks: u64, block: BlockWork| {
-        let resident = (DeviceLimits::RESIDENT_THREADS_PER_SM / block.threads as u32).max(1);
-        LaunchWork::new(model, (block, SmLoad::new(blocks, 1, resident, limits)), rows, demand, limits)
-    };
-    let writing = || {
-        let blocks = rows.count.saturating_mul(rows.items.into()).div_ceil(256);
-        let block = BlockWork { threads: 256.0, items: 256.0, ..BlockWork::default() };
-        LaunchWork { keys_per_sm: 0.0, ..work(Model::WriteItems, blocks, block) }
-    };
-    match demand.auxiliary_launches {
-        AuxiliaryLaunches::None => [sorting, None, None, None],
-        AuxiliaryLaunches::MapIndices => [sorting, None, None, Some(writing())],
-        AuxiliaryLaunches::Compaction { collects_keys, sorts_by_index, .. } => {
-            let threads = CollectMemory::block_threads(rows.len.into());
-            let tile = CollectMemory::keys_per_tile(threads);
-            let block = BlockWork {
-                threads: threads.into(),
-                keys: tile.min(rows.len).into(),
-                ..BlockWork::default()
-            };
-            let blocks = rows.count.saturating_mul(rows.len.div_ceil(tile).into());
-            let collecting = collects_keys
-                .then(|| LaunchWork { items_per_sm: 0.0, ..work(Model::CollectKeys, blocks, block) });
-            let ordering =
-                sorts_by_index.then(|| sort::work(&sort::launch(demand, limits), rows, demand, limits));
-            [sorting, collecting, ordering, Some(writing())]
+impl RowsByKernel {
+    fn new(choice: &Choice, all_rows: UniformRows) -> Self {
+        let (Some(mean), Some(_)) = (choice.problem.mean_length, &choice.short_row_launch) else {
+            return Self { warp_rows: all_rows, block_rows: all_rows };
+        };
+        // The total number of keys limits how many rows can be long.
+        let max_long_rows = all_rows.count.saturating_mul(mean) / u64::from(all_rows.len.max(1));
+        let short_len = ServingPlan::MAX_WARP_ROW_LEN.min(mean as u32);
+        Self {
+            warp_rows: UniformRows::new(&choice.problem, all_rows.count, short_len),
+            block_rows: UniformRows { count: max_long_rows.max(1), ..all_rows },
         }
     }
+}
+
+/// The work of the separate sort and of the auxiliary launches. It does not depend on which selection kernel
+/// runs. A field is `None` if the call has no such launch.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct AuxiliaryWork {
+    sort_by_key: Option<LaunchWork>,
+    collect_keys: Option<LaunchWork>,
+    sort_by_index: Option<LaunchWork>,
+    write_items: Option<LaunchWork>,
+}
+
+impl AuxiliaryWork {
+    pub(super) fn new(
+        problem: &Problem,
+        sort: Option<&SortLaunch>,
+        rows: UniformRows,
+        limits: &DeviceLimits,
+    ) -> Self {
+        let (collects_keys, sorts_by_index) = match problem.auxiliary_launches {
+            AuxiliaryLaunches::Compaction { collects_keys, sorts_by_index, .. } => {
+                (collects_keys, sorts_by_index)
+            }
+            AuxiliaryLaunches::None | AuxiliaryLaunches::MapIndices => (false, false),
+        };
+        let writes_items = problem.auxiliary_launches != AuxiliaryLaunches::None;
+        let sort_work = |launch: &SortLaunch| sort::work(launch, rows, problem, limits);
+        Self {
+            sort_by_key: sort.map(sort_work),
+            collect_keys: collects_keys.then(|| collect_keys_work(rows, problem, limits)),
+            sort_by_index: sorts_by_index.then(|| sort_work(&sort::launch(problem, limits))),
+            write_items: writes_items.then(|| write_items_work(rows, problem, limits)),
+        }
+    }
+
+    /// Returns the work of each launch that the call has.
+    pub(super) fn launches(&self) -> impl Iterator<Item = &LaunchWork> {
+        self.sort_by_key.iter().chain(&self.collect_keys).chain(&self.sort_by_index).chain(&self.write_items)
+    }
+}
+
+/// Returns the work of the launch that copies the eligible keys to the workspace, with one block per tile.
+fn collect_keys_work(rows: UniformRows, problem: &Problem, limits: &DeviceLimits) -> LaunchWork {
+    let threads = CollectMemory::block_threads(rows.len.into());
+    let tile_keys = CollectMemory::keys_per_tile(threads);
+    let blocks = rows.count.saturating_mul(rows.len.div_ceil(tile_keys).into());
+    let block =
+        BlockWork { threads: threads.into(), keys: tile_keys.min(rows.len).into(), ..BlockWork::default() };
+    let load = auxiliary_sm_load(blocks, threads, limits);
+    LaunchWork {
+        items_per_sm: 0.0,
+        ..LaunchWork::new(Model::CollectKeys, block, load, rows, problem, limits)
+    }
+}
+
+/// Returns the work of the launch that translates or writes the selected items, with one thread per item.
+fn write_items_work(rows: UniformRows, problem: &Problem, limits: &DeviceLimits) -> LaunchWork {
+    const THREADS: u32 = 256;
+    let blocks = rows.count.saturating_mul(rows.items.into()).div_ceil(THREADS.into());
+    let block = BlockWork { threads: THREADS.into(), items: THREADS.into(), ..BlockWork::default() };
+    let load = auxiliary_sm_load(blocks, THREADS, limits);
+    LaunchWork { keys_per_sm: 0.0, ..LaunchWork::new(Model::WriteItems, block, load, rows, problem, limits) }
+}
+
+/// Returns the load on the busiest SM for a launch whose occupancy is limited only by its `threads` per
+/// block.
+fn auxiliary_sm_load(blocks: u64, threads: u32, limits: &DeviceLimits) -> SmLoad {
+    let blocks_per_sm = (DeviceLimits::RESIDENT_THREADS_PER_SM / threads).max(1);
+    SmLoad::new(blocks, 1, blocks_per_sm, limits)
 }

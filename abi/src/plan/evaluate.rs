@@ -1,4 +1,4 @@
-//! All launches with which a variant would serve a call, and their time.
+//! Evaluates one variant: plans all of its launches for a call, and estimates their time.
 
 use crate::plan::choice::Choice;
 use crate::plan::cost::Costs;
@@ -11,11 +11,12 @@ use crate::plan::rules::AssumedLengths;
 use crate::plan::variant::Variant;
 
 impl Planner {
-    /// How a variant serves a call, whatever the caps and the backend allow. None if it cannot. It gives no
-    /// reason.
+    /// Plans the launches with which `variant` would run `call`, or returns `None` if the variant does not
+    /// support the call. It does not check whether the caller allows the variant, and leaves
+    /// [`Choice::reason`] empty.
     pub fn evaluate(&self, variant: Variant, call: &Problem, lengths: AssumedLengths) -> Option<Choice> {
-        let duties = FusedStages::for_variant(variant, call, self)?;
-        let problem = duties.kernel_problem(call);
+        let stages = FusedStages::for_variant(variant, call, self)?;
+        let problem = stages.kernel_problem(call);
         let mut launch = variant.launch(self, &problem)?;
         let short_row_launch = split_off_short_rows(&mut launch, self, &problem);
         let mut choice = Choice {
@@ -23,7 +24,7 @@ impl Planner {
             problem,
             launch,
             short_row_launch,
-            sort: duties.separate_sort(call, &self.limits),
+            sort: stages.separate_sort(call, &self.limits),
             time_ns: 0,
             reason: "",
             preferred_workspace_bytes: None,

@@ -1,5 +1,5 @@
-//! What keeps the serving kernel from a call, apart from its rows. The planner acts on it, and a plan names
-//! it.
+//! The reasons, other than the type and layout of the rows, why a call cannot use the serving kernel. The
+//! planner acts on them, and the host's plan reports them to the user.
 
 use crate::key_order::KeyWidth;
 use crate::plan::planner::Planner;
@@ -10,18 +10,18 @@ use crate::selector::BackendOverride;
 /// Why the serving kernel does not compete for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingExclusion {
-    /// Keys of 8 and 64 bits are rare, and have no kernel that lists its items.
+    /// The keys have 8 or 64 bits. Such keys are rare, so the serving kernel is not compiled for them.
     UnsupportedKeyWidth,
-    /// A block cannot list so many items.
+    /// The selected items do not fit in a block's list in shared memory.
     TooManyItems,
-    /// A caller who chooses a backend asks for its plain kernels.
+    /// The caller forces a backend, and so asks for that backend's own kernels.
     ForcedBackend,
-    /// So does one who shapes its clusters.
+    /// The caller restricts the clusters, and so asks for the kernels that these restrictions apply to.
     ClusterCaps,
 }
 
 impl Problem {
-    /// What rules out the kernels that list their items.
+    /// Returns why the key width or k rules out the serving kernel, if either does.
     pub const fn serving_exclusion(&self) -> Option<ServingExclusion> {
         if !matches!(self.key_width, KeyWidth::W16 | KeyWidth::W32) {
             Some(ServingExclusion::UnsupportedKeyWidth)
@@ -32,16 +32,18 @@ impl Problem {
         }
     }
 
-    /// Whether the serving kernel and the forms with options take it: they list their items.
+    /// Returns whether the key width and k suit the kernels that collect their items in a list in shared
+    /// memory: the serving kernel, the prefill kernel, and the warp kernel with options.
     pub(super) const fn supports_item_list(&self) -> bool {
         self.serving_exclusion().is_none()
     }
 }
 
 impl Planner {
-    /// Which of the caller's settings keeps the serving kernel from plain calls.
-    pub fn serving_exclusion(&self, wanted: BackendOverride) -> Option<ServingExclusion> {
-        if wanted != BackendOverride::Automatic {
+    /// Returns which of the caller's settings rules out the serving kernel for calls without options or
+    /// lengths in device memory.
+    pub fn serving_exclusion(&self, backend: BackendOverride) -> Option<ServingExclusion> {
+        if backend != BackendOverride::Automatic {
             Some(ServingExclusion::ForcedBackend)
         } else if self.policy != ClusterPolicy::DEFAULT {
             Some(ServingExclusion::ClusterCaps)

@@ -1,4 +1,4 @@
-//! Which parts of a call its selecting kernel serves, and which it leaves to other launches.
+//! Divides the work of a call between the selection kernel and the other launches.
 
 use crate::plan::device::DeviceLimits;
 use crate::plan::exclusion::ServingExclusion;
@@ -9,38 +9,39 @@ use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
-/// What a variant's kernel does beside selecting.
+/// The stages of a call that are fused into the selection kernel.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FusedStages {
-    /// It serves the options, and any order.
+    /// The kernel applies the options, and sorts the items if the call asks for that.
     OptionsAndSort,
-    /// It gives the items their order, if they are sorted.
+    /// The kernel sorts the items if the call asks for that. Any options are left to auxiliary launches.
     Sort,
-    /// Another launch sorts the items.
+    /// The kernel only selects. A separate launch sorts the items, and auxiliary launches apply any options.
     None,
 }
 
 impl FusedStages {
-    /// None if the variant would have to serve an option that its kernel lacks.
+    /// Returns `None` if the variant's kernel would have to apply an option that it does not support.
     pub(super) fn for_variant(variant: Variant, call: &Problem, planner: &Planner) -> Option<Self> {
-        let sorts_apart = needs_separate_sort(variant.family, call, planner);
+        let has_separate_sort = needs_separate_sort(variant.family, call, planner);
         if call.has_options && !variant.uses_auxiliary_launches {
-            // The sort serves no options.
-            return (supports_options(variant.family, call) && !sorts_apart).then_some(Self::OptionsAndSort);
+            // The separate sort supports no options.
+            return (supports_options(variant.family, call) && !has_separate_sort)
+                .then_some(Self::OptionsAndSort);
         }
-        Some(if sorts_apart { Self::None } else { Self::Sort })
+        Some(if has_separate_sort { Self::None } else { Self::Sort })
     }
 
-    /// What is left of the call for the kernel.
+    /// Returns the part of `call` that the selection kernel handles.
     pub(super) fn kernel_problem(self, call: &Problem) -> Problem {
         if self == Self::OptionsAndSort {
             return Problem { auxiliary_launches: AuxiliaryLaunches::None, ..*call };
         }
-        let is_collected =
+        let collects_keys =
             matches!(call.auxiliary_launches, AuxiliaryLaunches::Compaction { collects_keys: true, .. });
         Problem {
             is_sorted: call.is_sorted && self == Self::Sort,
-            are_sizes_known: call.are_sizes_known && !is_collected,
+            are_sizes_known: call.are_sizes_known && !collects_keys,
             has_options: false,
             is_sorted_by_index: false,
             has_absent_keys: false,
@@ -51,13 +52,13 @@ impl FusedStages {
         }
     }
 
-    /// The launch that sorts the items, if the kernel does not.
+    /// Returns the launch that sorts the items, if the selection kernel does not sort them.
     pub(super) fn separate_sort(self, call: &Problem, limits: &DeviceLimits) -> Option<SortLaunch> {
         (self == Self::None).then(|| sort::launch(call, limits))
     }
 }
 
-/// Whether there are more items to sort than the family's kernel sorts.
+/// Returns whether the call is sorted, and the family's kernel cannot sort the items itself.
 fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> bool {
     let sizing = match family.backend() {
         _ if family.is_serving() => return false,
@@ -68,7 +69,7 @@ fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> boo
     matches!(SortedBy::for_items(call.is_sorted, call.max_items().into(), sizing), SortedBy::SortKernel)
 }
 
-/// Whether the family has a kernel with all options of the call.
+/// Returns whether the family has a kernel that supports all of the call's options.
 fn supports_options(family: Family, call: &Problem) -> bool {
     match family {
         Family::Network => call.has_only_order_options,

@@ -1,21 +1,21 @@
-//! A launch of a selecting kernel.
+//! The types that describe a launch of a selection kernel.
 
 use crate::params::{LaunchParams, ServingPlan};
 use crate::plan::report::{Waves, WidthReason};
 use crate::plan::variant::Family;
 use crate::policy::{ClusterShape, PrefillMemory};
 
-/// A kernel, by its module and its entry point.
+/// Identifies a kernel by its module and its entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KernelName {
-    /// The family and the bits of a key.
+    /// The module's name, which consists of the kernel's base name and the key width in bits.
     pub module: &'static str,
-    /// The module's name, and a suffix if it has several kernels.
+    /// The entry point's name: the module's name, plus a suffix if the module has several kernels.
     pub entry: &'static str,
 }
 
-/// The [`KernelName`] for keys of a width: `kernel_for!(width, "warp", "x8")` is `warp_32x8` of the module
-/// `warp_32` for 32 bits.
+/// Returns the [`KernelName`] for a key width. For 32-bit keys, `kernel_for!(width, "warp", "x8")` is the
+/// entry point `warp_32x8` in the module `warp_32`.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! kernel_for {
@@ -31,127 +31,131 @@ macro_rules! kernel_for {
     }};
 }
 
-/// The kernel of a family that serves a demand: with options, or plain.
+/// Like `kernel_for!`, but takes a `Problem`, and returns the kernel's form with options if the problem has
+/// options.
 macro_rules! kernel_for_problem {
-    ($demand:expr, $family:literal $(, $suffix:literal)*) => {
-        if $demand.has_options {
-            kernel_for!($demand.key_width, concat!($family, "_options") $(, $suffix)*)
+    ($problem:expr, $family:literal $(, $suffix:literal)*) => {
+        if $problem.has_options {
+            kernel_for!($problem.key_width, concat!($family, "_options") $(, $suffix)*)
         } else {
-            kernel_for!($demand.key_width, $family $(, $suffix)*)
+            kernel_for!($problem.key_width, $family $(, $suffix)*)
         }
     };
 }
 
-/// The shape of a launch along its only axis.
+/// The dimensions of a one-dimensional launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LaunchShape {
-    /// Thread blocks.
+    /// The number of blocks in the grid.
     pub blocks: u32,
-    /// Threads of a block.
+    /// The number of threads per block.
     pub threads: u32,
-    /// Dynamic shared memory of a block, in bytes.
+    /// The dynamic shared memory per block, in bytes.
     pub shared_bytes: u32,
-    /// Blocks of a cluster that the launch asks for. 1 asks for none: there are no clusters, or those that
-    /// the kernel was compiled for.
+    /// The number of blocks per cluster that the launch requests. 1 requests nothing: the kernel then runs
+    /// without clusters, or with the cluster width that it was compiled for.
     pub cluster_width: u32,
 }
 
 impl LaunchShape {
-    /// A launch without clusters.
+    /// Returns the shape of a launch without clusters.
     pub const fn new(blocks: u32, threads: u32, shared_bytes: u32) -> Self {
         Self { blocks, threads, shared_bytes, cluster_width: 1 }
     }
 }
 
-/// What the search of cluster radix has found.
+/// The planned launch of a cluster radix kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RadixPlan {
-    /// Cluster width and dynamic shared memory per block.
+    /// The cluster width, and the dynamic shared memory per block.
     pub shape: ClusterShape,
-    /// Stages of one block: at least 1.
+    /// The number of stages per block, which is at least 1. A stage is a buffer in shared memory for one
+    /// chunk.
     pub stages: u32,
-    /// Whether the streaming kernel runs: every pass over the keys copies all chunks of a block through its
-    /// stages, a ring of at most [`pipeline_stages`](crate::policy::ClusterPolicy::pipeline_stages).
-    /// [`Streaming`](crate::policy::Streaming) says when; it takes a block that owns more chunks than
-    /// stages. Otherwise a chunk that has a stage stays there, and the threads load the others from
+    /// Whether the streaming kernel runs. In every pass over the keys, that kernel copies all of a block's
+    /// chunks through a ring of at most [`pipeline_stages`](crate::policy::ClusterPolicy::pipeline_stages)
+    /// stages. Without streaming, each stage keeps its chunk, and the threads load the other chunks from
     /// global memory.
+    ///
+    /// The kernel for large k always streams. Otherwise a block streams only if it has more chunks than
+    /// stages, and [`Streaming`](crate::policy::Streaming) says when.
     pub is_streaming: bool,
-    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates: for adjacent
-    /// keys, where k is too large for delegates to bound the k-th key and the selected items do not fit
-    /// the candidate buffers. Short segments that one block takes alone are excepted.
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates. It is chosen
+    /// for adjacent keys if k is too large for delegates to bound the k-th key, and the selected items do not
+    /// fit in the candidate buffers. It is never chosen for short segments that get a single block.
     pub uses_large_k_kernel: bool,
-    /// The most chunks that a block owns of any segment.
+    /// The maximum number of chunks that one block owns of a segment.
     pub chunks_per_rank: u32,
-    /// The waves in which the segments are served; unknown under
+    /// The waves in which the segments are processed. They are unknown under
     /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable).
     pub waves: Option<Waves>,
-    /// Why this width.
+    /// Why this cluster width was chosen.
     pub reason: WidthReason,
 }
 
 impl RadixPlan {
-    /// Chunks that stay in shared memory, of the [`chunks_per_rank`](Self::chunks_per_rank).
+    /// Returns how many of a block's [chunks](Self::chunks_per_rank) stay in shared memory.
     #[must_use]
     pub const fn resident_chunks_per_rank(&self) -> u32 {
         if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
     }
 
-    /// The others of the [`chunks_per_rank`](Self::chunks_per_rank): every pass over all keys reads them from
-    /// global memory. There is one such pass if the resident chunks bound the k-th key well, and more
-    /// otherwise.
+    /// Returns how many of a block's [chunks](Self::chunks_per_rank) do not stay in shared memory. Every pass
+    /// over all keys reads these chunks from global memory. One such pass is enough if the resident chunks
+    /// give a good bound on the k-th key.
     #[must_use]
     pub const fn reread_chunks_per_rank(&self) -> u32 {
         self.chunks_per_rank.saturating_sub(self.stages)
     }
 
-    /// Whether every segment stays in shared memory once it is read.
+    /// Returns whether every segment stays in shared memory after it has been read once.
     #[must_use]
     pub const fn is_resident(&self) -> bool {
         self.reread_chunks_per_rank() == 0
     }
 }
 
-/// How a family serves a demand.
+/// A launch of a selection kernel, with everything that the planner has decided about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SelectionLaunch {
-    /// The family.
+    /// The family that the kernel belongs to.
     pub family: Family,
-    /// Its kernel.
+    /// The kernel to launch.
     pub kernel: KernelName,
     /// The shape of the launch.
     pub shape: LaunchShape,
-    /// What the kernel is told, but for the address of its workspace.
+    /// The kernel's launch parameters. The host fills in the address of the workspace.
     pub params: LaunchParams,
-    /// The keys, or candidates, that a block has room for; a warp or a subwarp, if it has a segment to
-    /// itself.
+    /// The number of keys or candidates that a block can hold. If a block works on several segments at once,
+    /// this is the capacity for one of them.
     pub key_capacity: u32,
-    /// Bytes of its workspace.
+    /// The bytes of workspace that the kernel needs.
     pub workspace_bytes: u64,
-    /// How many at the front of these must be zero when it starts.
+    /// The number of bytes at the start of the kernel's workspace that must be zero when the kernel starts.
     pub zeroed_bytes: u64,
-    /// What the search of [`Family::ClusterRadix`] has found.
+    /// The details of the launch, if the family is [`Family::ClusterRadix`].
     pub radix_plan: Option<RadixPlan>,
-    /// What the serving kernel is told.
+    /// The details of the launch, if it runs the serving kernel.
     pub serving_plan: Option<ServingPlan>,
-    /// The shared memory of a block of the prefill kernel.
+    /// The layout of a block's shared memory, if the launch runs the prefill kernel.
     pub prefill_memory: Option<PrefillMemory>,
 }
 
 impl SelectionLaunch {
-    /// One ordinary launch without a workspace.
+    /// Returns a launch that needs no workspace, and has none of the family-specific details.
     pub(super) const fn new(
         family: Family,
         kernel: KernelName,
         shape: LaunchShape,
         params: LaunchParams,
-        block_keys: u32,
+        key_capacity: u32,
     ) -> Self {
         Self {
             family,
             kernel,
             shape,
             params,
-            key_capacity: block_keys,
+            key_capacity,
             workspace_bytes: 0,
             zeroed_bytes: 0,
             radix_plan: None,
@@ -160,7 +164,7 @@ impl SelectionLaunch {
         }
     }
 
-    /// Whether another launch of the family has this shape, and tells its kernel the same.
+    /// Returns whether `other`, a launch of the same family, has the same shape and parameters.
     pub(super) fn is_equivalent_to(&self, other: &Self) -> bool {
         self.shape == other.shape && self.params == other.params && self.serving_plan == other.serving_plan
     }

@@ -1,10 +1,11 @@
-//! A lower bound of a variant's time, for which no launch is planned. Most variants lose by it already.
+//! A lower bound on a variant's time, which is computed without planning a launch. The bound alone rules out
+//! most variants.
 //!
-//! It has only the main terms of the estimate, for the least work that the family may give a block. No
-//! coefficient is negative, so it holds for any fit.
+//! The bound includes only the main terms of the estimate, and assumes the least work that the family could
+//! give a block. No coefficient is negative, so the bound holds for any fit of the cost model.
 
 use crate::plan::cost::{CostBound, Costs, UniformRows};
-use crate::plan::estimate::{MixedRows, auxiliary_launch_work};
+use crate::plan::estimate::{AuxiliaryWork, MixedRows};
 use crate::plan::family;
 use crate::plan::fused_stages::FusedStages;
 use crate::plan::planner::Planner;
@@ -12,39 +13,41 @@ use crate::plan::problem::Problem;
 use crate::plan::rules::AssumedLengths;
 use crate::plan::variant::Variant;
 
-/// What the bounds of variants with the same duties have in common.
+/// Computes the lower bounds for one call. It holds the values that are the same for all variants with the
+/// same [`FusedStages`].
 pub(super) struct TimeLowerBounds {
     planner: Planner,
-    /// What is left of the call for the selecting kernel.
+    /// The part of the call that the selection kernel handles.
     problem: Problem,
     full_rows: UniformRows,
     mixed_rows: Option<MixedRows>,
-    /// The nanoseconds of the launches that sort, and that serve options.
+    /// The time of the separate sort and of the auxiliary launches, in nanoseconds.
     auxiliary_time: f64,
 }
 
 impl Planner {
-    /// No [offer](Self::offer) of the variant takes fewer nanoseconds. None only if there is no offer.
+    /// Returns a lower bound on the time that [`evaluate`](Self::evaluate) estimates for the variant, in
+    /// nanoseconds. Returns `None` only if `evaluate` does too.
     pub fn time_lower_bound(&self, variant: Variant, call: &Problem, lengths: AssumedLengths) -> Option<u64> {
-        let duties =
+        let stages =
             FusedStages::for_variant(variant, call, self).filter(|_| variant.may_support(self, call))?;
-        Some(TimeLowerBounds::new(duties, call, lengths, self).time_lower_bound(variant))
+        Some(TimeLowerBounds::new(stages, call, lengths, self).time_lower_bound(variant))
     }
 }
 
 impl TimeLowerBounds {
     pub(super) fn new(
-        duties: FusedStages,
+        stages: FusedStages,
         call: &Problem,
         lengths: AssumedLengths,
         planner: &Planner,
     ) -> Self {
-        let problem = duties.kernel_problem(call);
+        let problem = stages.kernel_problem(call);
         let full_rows = UniformRows::new(&problem, problem.num_segments, problem.typical_len());
         let limits = &planner.limits;
-        let launches =
-            auxiliary_launch_work(&problem, duties.separate_sort(call, limits).as_ref(), full_rows, limits);
-        let auxiliary_time = launches.iter().flatten().map(|work| Costs::H200.time(work)).sum();
+        let sort = stages.separate_sort(call, limits);
+        let auxiliary_work = AuxiliaryWork::new(&problem, sort.as_ref(), full_rows, limits);
+        let auxiliary_time = auxiliary_work.launches().map(|work| Costs::H200.time(work)).sum();
         Self {
             planner: *planner,
             problem,
@@ -54,28 +57,28 @@ impl TimeLowerBounds {
         }
     }
 
-    /// In nanoseconds.
+    /// Returns the lower bound for `variant`, in nanoseconds.
     pub(super) fn time_lower_bound(&self, variant: Variant) -> u64 {
-        let of = |rows| self.auxiliary_time + self.min_selection_time(variant, rows);
-        let mut time = of(self.full_rows);
+        let time_for = |rows| self.auxiliary_time + self.min_selection_time(variant, rows);
+        let mut time = time_for(self.full_rows);
         if let Some(MixedRows { long_rows, short_rows, all_short_probability }) = self.mixed_rows
             && time > 0.0
         {
-            // Both kinds of row together take at least as long as the long ones alone.
-            let without_long =
-                if all_short_probability > 0.0 { all_short_probability * of(short_rows) } else { 0.0 };
-            let mixed = (1.0 - all_short_probability) * of(long_rows) + without_long;
-            // The harmonic mean is below the estimate's geometric one.
-            time = 2.0 * time * mixed / (time + mixed);
+            // Long and short rows together take at least as long as the long rows alone.
+            let all_short_time =
+                if all_short_probability > 0.0 { all_short_probability * time_for(short_rows) } else { 0.0 };
+            let mixed_time = (1.0 - all_short_probability) * time_for(long_rows) + all_short_time;
+            // The estimate takes the geometric mean. The harmonic mean is never larger, and needs no square
+            // root.
+            time = 2.0 * time * mixed_time / (time + mixed_time);
         }
-        // It must hold in spite of rounding.
+        // Subtracting 1 keeps the bound valid despite rounding errors.
         (time as u64).saturating_sub(1)
     }
 
     fn min_selection_time(&self, variant: Variant, rows: UniformRows) -> f64 {
         let Self { planner, problem, .. } = self;
-        let time =
-            |outline: CostBound| Costs::H200.time_lower_bound(&outline, rows, problem, &planner.limits);
+        let time = |bound: CostBound| Costs::H200.time_lower_bound(&bound, rows, problem, &planner.limits);
         family::cost_bound(variant, rows, problem, planner).map_or(0.0, time)
     }
 }

@@ -1,54 +1,65 @@
-//! The planner: which kernel serves a call, and how it is launched. Its functions are pure. The device build
-//! leaves it out, so it can change without a new build of the kernels.
+//! The planner chooses the kernels for a call, and the shapes of their launches. Its functions are pure. The
+//! device build leaves this module out, so it can change without recompiling the kernels.
 //!
-//! A [`Problem`] is a call as plain numbers. A [`Family`] is one way to select, and a [`Variant`] one of its
-//! launches, such as `sampled-cluster-w8`, which has clusters of 8 blocks. [`Planner::choose`] takes three
-//! steps:
+//! | term | meaning |
+//! | --- | --- |
+//! | [`Problem`] | a call, described by plain numbers and flags |
+//! | [`Family`] | one selection kernel, in all its key widths and sizes |
+//! | [`Variant`] | one way to launch a family, such as `sampled-cluster-w8`, which has clusters of 8 blocks |
+//! | [`Choice`] | all launches with which a variant runs a call, and their estimated time |
+//! | selection kernel | the kernel that finds the best keys, as opposed to the other kernels of a call |
+//! | options | features beyond selecting and sorting by key, such as a mask or a page table |
+//! | auxiliary launches | additional launches that apply the options, if the selection kernel does not |
+//! | cluster caps | the caller's restrictions on clusters, in [`Planner::policy`] |
+//! | wave | the blocks of a launch that run at the same time |
 //!
-//! 1. It **lists** the variants.
-//! 2. It **drops** those that the caller does not allow, or that cannot serve the call. In the order of a
-//!    lower bound of their times, the others get their launches and their time in nanoseconds, a [`Choice`],
-//!    until none of the rest can win.
-//! 3. It **takes the least time**, or if the workspace is too small for that variant, the least that fits. A
-//!    call asks for more workspace only if no launch fits.
+//! [`Planner::choose`] takes three steps:
+//!
+//! 1. It **lists** the variants that the caller allows and that may support the call, and sorts them by a
+//!    cheap lower bound on their time.
+//! 2. It **evaluates** the variants in that order, by planning their launches and estimating their time. It
+//!    stops when the lower bounds show that none of the remaining variants can win.
+//! 3. It **picks** the fastest variant. If the workspace is too small for that variant, it picks the fastest
+//!    one that fits. A call asks for more workspace only if no variant fits.
 //!
 //! | question | file |
 //! | --- | --- |
-//! | what are the three steps | `choose.rs` |
-//! | which variants are there | `variant` |
-//! | does the caller allow a variant, and does it compete | `rules.rs` |
-//! | can its kernel serve the call, and what does its time depend on | its file in `family` |
-//! | which further launches does it take | `fused_stages.rs`, `evaluate.rs`, `sort.rs` |
-//! | how long do they all take | `estimate.rs`, with the formula and the coefficients in `cost` |
-//! | which variants need no estimate | `shortlist.rs`, `lower_bound.rs` |
+//! | where are the three steps | `choose.rs` |
+//! | which variants exist | `variant` |
+//! | does the caller allow a variant, and does the variant compete | `rules.rs` |
+//! | does a kernel support the call, and what does its time depend on | the kernel's file in `family` |
+//! | which other launches does a variant need | `fused_stages.rs`, `evaluate.rs`, `sort.rs` |
+//! | how long do the launches take | `estimate.rs`, with the formula and the coefficients in `cost` |
+//! | which variants need not be evaluated | `shortlist.rs`, `lower_bound.rs` |
 //!
-//! `abi/plans.txt` shows the answers to thousands of calls, which `abi/tests/abi/map_of_plans.rs` builds.
-//! They have any workspace that they want. In a line with `ragged` the length is the mean, and the bound is
-//! the number of all keys; `Problem::typical_len` then sizes the launch.
+//! `abi/plans.txt` records the choices for thousands of calls, each with an unlimited workspace. The test
+//! `abi/tests/abi/map_of_plans.rs` writes that file. A line marked `ragged` shows the mean segment length.
+//! The maximum length of such a call is its total number of keys, so `Problem::typical_len` sizes the launch.
 //!
 //! # An example
 //!
-//! The 64 best of one row of 1,048,576 integers of 32 bits, on an H200. No warp or block holds so many in
-//! registers, so those families are dropped. `sampled-cooperative` spreads the row over 132 blocks, but these
-//! hand their candidates over through the workspace. A call without one gets a cluster, and if the grid would
-//! be faster, its plan says how much workspace that takes.
+//! This call selects the 64 best keys of one row of 1,048,576 32-bit integers on an H200. No warp or block
+//! can hold that many keys in registers, so those families are dropped. `sampled-cooperative` spreads the row
+//! over 132 blocks, which exchange their candidates through the workspace. A call without a workspace gets a
+//! cluster instead. If the grid would be faster, the choice says how much workspace the grid needs.
 //!
 //! ```
 //! use cluster_topk_abi::key_order::KeyWidth;
-//! use cluster_topk_abi::plan::{Demand, Planner};
+//! use cluster_topk_abi::plan::{Planner, Problem};
 //! use cluster_topk_abi::selector::{Backend, BackendOverride::Automatic};
 //!
-//! let call = Demand::rows(KeyWidth::W32, 1, 1 << 20, 64);
-//! let with_workspace = Planner::H200.choose(&call, Automatic, u64::MAX)?;
-//! assert!(Planner::H200.variants(&call, Automatic).all(|rival| rival.cost() >= with_workspace.cost()));
+//! let problem = Problem::for_plain_rows(KeyWidth::W32, 1, 1 << 20, 64);
+//! let with_workspace = Planner::H200.choose(&problem, Automatic, u64::MAX)?;
+//! let mut alternatives = Planner::H200.supported_variants(&problem, Automatic);
+//! assert!(alternatives.all(|choice| choice.cost() >= with_workspace.cost()));
 //!
-//! let without = Planner::H200.choose(&call, Automatic, 0)?;
+//! let without = Planner::H200.choose(&problem, Automatic, 0)?;
 //! assert_eq!(without.variant.family.backend(), Backend::Cluster);
-//! assert_eq!(without.wanted_workspace.unwrap_or(0), with_workspace.whole_workspace());
-//! # Ok::<(), cluster_topk_abi::plan::NoPlan>(())
+//! assert_eq!(without.preferred_workspace_bytes.unwrap_or(0), with_workspace.total_workspace_bytes());
+//! # Ok::<(), cluster_topk_abi::plan::PlanError>(())
 //! ```
 
-#![allow(clippy::disallowed_methods, reason = "times are no keys, and never NaN")]
+#![allow(clippy::disallowed_methods, reason = "the floats here are times and counts, which are never NaN")]
 
 #[macro_use]
 mod launch;
@@ -72,14 +83,14 @@ mod sort;
 mod variant;
 
 pub use choice::{Choice, with_width_penalty};
-pub use cost::{Costs, LaunchWork, Model, Term};
-pub use device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
+pub use cost::{Costs, LaunchWork, MixedLengthFactors, Model, Term};
+pub use device::{ActiveClusters, DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use estimate::Estimate;
 pub use exclusion::ServingExclusion;
 pub use family::{TILES, TileSpec, plan_cluster_radix};
 pub use launch::{KernelName, LaunchShape, RadixPlan, SelectionLaunch};
 pub use planner::{Planner, ServingMode};
-pub use problem::{AuxiliaryLaunches, CallFlags, LoadMethod, Problem};
+pub use problem::{AuxiliaryLaunches, CallFlags, LoadMethod, Problem, ProblemSize};
 pub use report::{PlanError, Waves, WidthReason};
 pub use rules::{AssumedLengths, PruningRule};
 pub use sort::{SortLaunch, SortTailLaunch};

@@ -1,4 +1,4 @@
-//! What a choice depends on, beside the call.
+//! [`Planner`], which holds everything that a choice depends on other than the call itself.
 
 use crate::arch::{ComputeCapability, MAX_PORTABLE_CLUSTER_WIDTH};
 use crate::plan::device::DeviceLimits;
@@ -6,39 +6,39 @@ use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
 use crate::policy::ClusterPolicy;
 
-/// How the serving kernel reads its rows. All but the first are for measurements and tests, and all but the
-/// first two leave out the fast path.
+/// How the serving kernel reads its rows. The modes other than `Default` exist for measurements and tests.
+/// Only `Default` and `LoadAfterLength` use the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingMode {
-    /// What the library does.
+    /// The library's normal behaviour.
     Default,
     /// No key is loaded before the length of its row is known.
     LoadAfterLength,
-    /// The general path as it is.
+    /// Every row takes the general path.
     GeneralPath,
-    /// A block streams more than 8,192 keys, even if it could hold them.
+    /// On the general path, a block streams more than 8,192 keys even if they would fit in shared memory.
     ForceStreaming,
-    /// The same, with a sample that misleads in every other attempt. For tests.
+    /// Like `ForceStreaming`, but the bound from the key sample is too tight about half of the time.
     UnreliableSample,
 }
 
-/// A device and the caller's settings. It [chooses](Self::choose) the kernels of a call.
+/// A device together with the caller's settings. [`choose`](Self::choose) plans a call for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planner {
     /// The device's architecture.
     pub capability: ComputeCapability,
-    /// What it allows.
+    /// The device's resources.
     pub limits: DeviceLimits,
-    /// The caller's caps.
+    /// The caller's restrictions on clusters, which are called *cluster caps*.
     pub policy: ClusterPolicy,
-    /// A family that serves every call that it can: for measurements and tests.
+    /// A family that is chosen for every call that it supports. Only measurements and tests set it.
     pub forced_family: Option<Family>,
-    /// How the serving kernel reads its rows: for measurements and tests, too.
+    /// How the serving kernel reads its rows. Only measurements and tests change it.
     pub serving_mode: ServingMode,
 }
 
 impl Planner {
-    /// That of an H200 without caps.
+    /// The planner for an H200 with default settings.
     pub const H200: Self = Self {
         capability: ComputeCapability::new(9, 0),
         limits: DeviceLimits::H200,
@@ -47,24 +47,25 @@ impl Planner {
         serving_mode: ServingMode::Default,
     };
 
-    /// The widest cluster that the device and the caller allow.
+    /// Returns the widest cluster that both the device and the caller allow.
     pub fn max_allowed_width(&self) -> u32 {
         self.policy.max_allowed_width().min(self.limits.max_cluster_width)
     }
 
-    /// The widest cluster that gathers candidates; `None` if the device, the caps or k allow none.
-    pub(super) fn max_gather_width(&self, demand: &Problem) -> Option<u32> {
+    /// Returns the widest cluster that the gather algorithm may use. Returns `None` if the device, the
+    /// cluster caps or k rule out such clusters.
+    pub(super) fn max_gather_width(&self, problem: &Problem) -> Option<u32> {
         if !self.capability.cluster_capable() {
             return None;
         }
-        let within_caps = self.policy.read_once_width(demand.max_items().into())?;
+        let within_caps = self.policy.read_once_width(problem.max_items().into())?;
         Some(within_caps.min(self.limits.max_cluster_width))
     }
 }
 
 impl ClusterPolicy {
-    /// A cluster of more than 8 blocks needs nearly a whole GPC to be free, and would stall beside a communication
-    /// kernel. So the caller must ask for it.
+    /// Returns the widest cluster that the caller allows, which is 8 blocks by default. A wider cluster needs
+    /// nearly a whole GPC to be free, and would stall while a communication kernel runs.
     pub(super) fn max_allowed_width(&self) -> u32 {
         self.max_cluster_width.or(self.forced_width).unwrap_or(MAX_PORTABLE_CLUSTER_WIDTH)
     }

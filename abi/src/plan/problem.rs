@@ -1,4 +1,4 @@
-//! What a launch is planned for.
+//! [`Problem`], the planner's description of a call.
 
 use crate::arith;
 use crate::key_order::KeyWidth;
@@ -6,35 +6,38 @@ use crate::layout::TileGeometry;
 use crate::partition::SegmentSplit;
 use crate::policy::{BucketSortLayout, ClusterPolicy, word_bytes};
 
-/// How the keys of a segment get into shared memory, which decides how many chunks they make.
+/// How a block loads the keys of a segment into shared memory. The number of chunks depends on the method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LoadMethod {
-    /// In bulk: adjacent keys, edges kept apart ([`SegmentSplit::aligned`]).
+    /// Bulk copies of adjacent keys. The unaligned keys at both ends of the segment are loaded separately
+    /// ([`SegmentSplit::aligned`]).
     Bulk,
-    /// One by one, with any stride ([`SegmentSplit::without_edges`]).
+    /// One load for each key, which works for any stride ([`SegmentSplit::without_edges`]).
     Strided,
 }
 
 impl LoadMethod {
-    /// How keys with a stride of `key_element_stride` elements are loaded.
+    /// Returns the method for keys that are `key_element_stride` elements apart.
     #[must_use]
     pub const fn for_stride(key_element_stride: u64) -> Self {
         if key_element_stride == 1 { Self::Bulk } else { Self::Strided }
     }
 }
 
-/// The launches that serve the options of a call around a plain selecting kernel.
+/// The additional launches that apply a call's options if the selection kernel does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AuxiliaryLaunches {
-    /// None are needed.
+    /// No additional launch is needed.
     None,
-    /// One behind it translates the indices.
+    /// One launch after the selection kernel translates the selected indices.
     MapIndices,
-    /// The items go through the workspace. Its selections are calls of their own.
+    /// The items pass through the workspace, and a final launch writes them to the outputs. Each selection
+    /// within a compaction is planned as a separate call.
     Compaction {
-        /// What it takes of the workspace.
+        /// The bytes of workspace that the compaction itself needs.
         workspace_bytes: u64,
-        /// Whether the eligible keys are collected there first. Only the device then knows their number.
+        /// Whether the eligible keys are first copied to the workspace. In that case only the device knows
+        /// how many keys the selection reads.
         collects_keys: bool,
         /// Whether a second selection sorts the items by index.
         sorts_by_index: bool,
@@ -42,116 +45,136 @@ pub enum AuxiliaryLaunches {
 }
 
 bitflags::bitflags! {
-    /// What a call asks for and offers, beside its shape. [`Problem::new`] derives what that means for kernels.
+    /// The properties of a call other than its size. [`Problem::new`] derives from them which kernels support
+    /// the call.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct CallFlags: u32 {
-        /// The items are sorted by their keys.
+        /// The items are sorted by key.
         const SORTED = 1;
-        /// They are sorted by index.
+        /// The items are sorted by index.
         const BY_INDEX = 1 << 1;
-        /// Only the device knows a length or k.
+        /// A segment length or k is in device memory, so the host knows only an upper bound.
         const SIZES_ON_DEVICE = 1 << 2;
-        /// Only the device knows the lengths.
+        /// The segment lengths are in device memory.
         const LENGTHS_ON_DEVICE = 1 << 3 | Self::SIZES_ON_DEVICE.bits();
-        /// The type and the layout of the keys and the outputs allow [`FastPathParams`](crate::params::FastPathParams).
+        /// The types and layouts of the keys and outputs meet the requirements of the serving kernel's fast
+        /// path ([`FastPathParams`](crate::params::FastPathParams)).
         const SUPPORTS_FAST_PATH = 1 << 4;
-        /// They allow the prefill kernel.
+        /// The types and layouts of the keys and outputs meet the requirements of the prefill kernel.
         const SUPPORTS_PREFILL = 1 << 5;
-        /// A mask leaves keys out.
+        /// A mask excludes some keys.
         const MASK = 1 << 6;
-        /// Keys of −∞ are left out.
+        /// Keys equal to −∞ are excluded.
         const SKIPS_NEG_INFINITY = 1 << 7;
-        /// The first or the last keys are always selected.
+        /// The first or last keys of each segment are always selected.
         const FORCED_KEYS = 1 << 8;
         /// Keys are ordered by their magnitudes.
         const BY_MAGNITUDE = 1 << 9;
-        /// It wants the k-th keys, or counts of keys beside them.
+        /// The call outputs each segment's k-th key, or counts the keys that are better than it or tie with
+        /// it.
         const KTH_OUTPUTS = 1 << 10;
         /// Offsets or a page table translate the indices.
         const MAPS_INDICES = 1 << 11;
-        /// It has any of an indexer's arguments, such as the starts of rows, which every plain kernel takes.
+        /// The call has at least one of the arguments of a sparse-attention indexer. Some of these arguments,
+        /// such as the row starts, are supported by kernels without options too.
         const INDEXER_ARGUMENTS = 1 << 12;
-        /// Among them are some from which the lengths are derived.
+        /// The segment lengths are derived from indexer arguments.
         const DERIVES_LENGTHS = 1 << 13;
-        /// Among them are further outputs.
+        /// The indexer arguments include additional outputs.
         const INDEXER_OUTPUTS = 1 << 14;
-        /// It has an option that no selecting kernel serves.
+        /// The call has an option that no selection kernel supports, so it always needs a compaction.
         const ALWAYS_COMPACTS = 1 << 15;
-        /// Its segments lie side by side, and are copied to rows.
+        /// The segments are columns, which are first transposed into rows.
         const TRANSPOSES = 1 << 16 | Self::ALWAYS_COMPACTS.bits();
-        /// Its keys are floats.
+        /// The keys are floats.
         const FLOAT_KEYS = 1 << 17;
     }
 }
 
 impl CallFlags {
-    /// What floats in plain rows offer.
+    /// The flags of a call with float keys in ordinary contiguous rows.
     pub const PLAIN_FLOAT_ROWS: Self =
         Self::FLOAT_KEYS.union(Self::SUPPORTS_FAST_PATH).union(Self::SUPPORTS_PREFILL);
 }
 
-/// What a launch is planned for. Other crates get one from [`Problem::new`], since its flags depend on each
-/// other.
+/// The dimensions of a call. Where a dimension is in device memory, this type holds its upper bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProblemSize {
+    /// The number of segments.
+    pub num_segments: u64,
+    /// The maximum length of a segment, in keys.
+    pub max_segment_size: u64,
+    /// The maximum number of items to select from a segment.
+    pub max_k: u64,
+}
+
+/// The planner's description of a call. The fields depend on each other, so other crates must start from
+/// [`Problem::new`].
+///
+/// [`Choice::problem`](super::Choice::problem) uses the same type for the part of a call that the selection
+/// kernel handles. There, `is_sorted` and the fields about options describe only what that kernel does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Problem {
     /// The width of a key.
     pub key_width: KeyWidth,
-    /// Whether keys are floats. Integers are mostly small, and then share their high bits, which slows some kernels.
+    /// Whether the keys are floats. Integer keys are usually small and so have the same high bits, which
+    /// slows some kernels down.
     pub has_float_keys: bool,
-    /// The longest segment that there may be, in keys: up to 2^31 − 1, and what is above counts as that.
+    /// The maximum length of a segment, in keys. Values above 2^31 − 1 are treated as 2^31 − 1.
     pub max_segment_size: u64,
-    /// Number of segments.
+    /// The number of segments.
     pub num_segments: u64,
-    /// How keys are loaded.
+    /// How the keys are loaded, which follows from their stride.
     pub load_method: LoadMethod,
-    /// The most items that a segment gives.
+    /// The maximum number of items to select from a segment.
     pub max_k: u64,
-    /// Whether they are sorted. For one family: whether its kernel sorts them.
+    /// Whether the items are sorted by key.
     pub is_sorted: bool,
-    /// Whether the host knows every length and k. Otherwise the numbers above are upper bounds.
+    /// Whether the host knows every length and k. Otherwise `max_segment_size` and `max_k` are upper bounds.
     pub are_sizes_known: bool,
-    /// Whether only the device knows the lengths.
+    /// Whether the segment lengths are in device memory.
     pub has_device_lengths: bool,
-    /// Their mean, if the host knows it all the same.
+    /// The mean segment length, if the lengths are in device memory but the host knows their sum.
     pub mean_length: Option<u64>,
-    /// Whether there are options that a selecting kernel could serve. For one family: whether its kernel
-    /// does.
+    /// Whether the call has options, all of which a selection kernel could apply. If this is false, so are
+    /// the next five fields.
     pub has_options: bool,
-    /// Whether one of these is `SortedByIndex`.
+    /// Whether the options include `SortedByIndex`.
     pub is_sorted_by_index: bool,
-    /// Whether one of these leaves keys out: a mask, or skipping −∞.
+    /// Whether the options exclude some keys, by a mask or by skipping −∞.
     pub has_absent_keys: bool,
-    /// Whether one of these is the order of magnitudes.
+    /// Whether the options include selection by magnitude.
     pub is_by_magnitude: bool,
-    /// Whether there are options, but none beside `SortedByIndex` and the order of magnitudes.
+    /// Whether the call has options, and they are limited to `SortedByIndex` and selection by magnitude.
     pub has_only_order_options: bool,
-    /// Whether there are options, but none beside those that the grid kernel serves: the order of
-    /// magnitudes, the k-th key, and the number of better keys.
+    /// Whether the call has options, and they are limited to those that the grid kernel supports: selection
+    /// by magnitude, the k-th key, and the number of better keys.
     pub has_only_grid_options: bool,
-    /// Whether the call has [`FastPathParams`](crate::params::FastPathParams): among other things, float keys, one `k`
-    /// and no mask. No later step checks this or the next again, and the kernels' bounds rest on them.
+    /// Whether the call meets the requirements of [`FastPathParams`](crate::params::FastPathParams), which
+    /// include float keys, one `k` for all rows, and no mask. No later step checks them again, and the kernel
+    /// relies on them to stay within its buffers.
     pub supports_fast_path: bool,
-    /// Whether the prefill kernel can take its rows, options and outputs: among other things, floats at any
-    /// alignment, all of which may be selected.
+    /// Whether the prefill kernel supports the call's rows, options and outputs. Among other things, the keys
+    /// must be floats (at any alignment), and all of them must be eligible. No later step checks these
+    /// requirements again, and the kernel relies on them to stay within its buffers.
     pub supports_prefill: bool,
-    /// What serves the options if the selecting kernel does not.
+    /// The launches that apply the options if the selection kernel does not.
     pub auxiliary_launches: AuxiliaryLaunches,
 }
 
 impl Problem {
-    /// That of a call with adjacent keys. A compaction takes no workspace until the caller says how much.
-    pub fn new(
-        key_width: KeyWidth,
-        [num_segments, max_segment_size, max_k]: [u64; 3],
-        flags: CallFlags,
-    ) -> Self {
+    /// Describes a call whose keys have a stride of 1. If the call needs a compaction, the caller must fill
+    /// in the compaction's `workspace_bytes`, which starts at 0.
+    pub fn new(key_width: KeyWidth, size: ProblemSize, flags: CallFlags) -> Self {
         use CallFlags as F;
+        let ProblemSize { num_segments, max_segment_size, max_k } = size;
         let (has, has_any) = (|all| flags.contains(all), |any| flags.intersects(any));
-        let of_eligible_keys = F::MASK | F::SKIPS_NEG_INFINITY | F::FORCED_KEYS;
-        // The library's `WorkspaceLayout::new` decides the same, and a debug assertion compares the two.
+        let eligibility_options = F::MASK | F::SKIPS_NEG_INFINITY | F::FORCED_KEYS;
+        // The host's `WorkspaceLayout::new` makes the same decision, and a debug assertion there compares the
+        // two.
         let collects_keys = !has(F::TRANSPOSES)
-            && has_any(of_eligible_keys | F::BY_MAGNITUDE | F::KTH_OUTPUTS | F::DERIVES_LENGTHS);
+            && has_any(eligibility_options | F::BY_MAGNITUDE | F::KTH_OUTPUTS | F::DERIVES_LENGTHS);
         let auxiliary_launches =
             if collects_keys || has_any(F::BY_INDEX | F::INDEXER_OUTPUTS | F::ALWAYS_COMPACTS) {
                 AuxiliaryLaunches::Compaction {
@@ -165,10 +188,10 @@ impl Problem {
                 AuxiliaryLaunches::None
             };
         let has_options = auxiliary_launches != AuxiliaryLaunches::None && !has(F::ALWAYS_COMPACTS);
-        // Neither the sorting network nor the grid's kernel serves these.
-        let beyond_both = of_eligible_keys | F::MAPS_INDICES | F::DERIVES_LENGTHS | F::INDEXER_OUTPUTS;
-        // The library sets neither flag of rows for such calls. The fit and the map of plans set them by the
-        // type of the keys alone.
+        // Neither the network kernel nor the grid kernel supports these options.
+        let other_options = eligibility_options | F::MAPS_INDICES | F::DERIVES_LENGTHS | F::INDEXER_OUTPUTS;
+        // The library never combines these flags with `SUPPORTS_FAST_PATH` or `SUPPORTS_PREFILL`. The fit of
+        // the cost model and the test that writes `plans.txt` can, because they look only at the key type.
         let needs_general_path = has_any(F::MASK | F::FORCED_KEYS | F::BY_MAGNITUDE | F::KTH_OUTPUTS);
         Self {
             key_width,
@@ -186,8 +209,8 @@ impl Problem {
             has_absent_keys: has_options && has_any(F::MASK | F::SKIPS_NEG_INFINITY),
             is_by_magnitude: has_options && has(F::BY_MAGNITUDE),
             has_only_order_options: has_options
-                && !has_any(beyond_both | F::KTH_OUTPUTS | F::INDEXER_ARGUMENTS),
-            has_only_grid_options: has_options && !has_any(beyond_both | F::BY_INDEX),
+                && !has_any(other_options | F::KTH_OUTPUTS | F::INDEXER_ARGUMENTS),
+            has_only_grid_options: has_options && !has_any(other_options | F::BY_INDEX),
             supports_fast_path: has(F::SUPPORTS_FAST_PATH) && !needs_general_path,
             supports_prefill: has(F::SUPPORTS_PREFILL)
                 && !needs_general_path
@@ -196,22 +219,23 @@ impl Problem {
         }
     }
 
-    /// Unsorted output of rows of adjacent keys, whose length and k the host knows.
+    /// Describes a call with unsorted output, no options, a stride of 1, and a length and k that the host
+    /// knows.
     pub fn for_plain_rows(key_width: KeyWidth, num_segments: u64, max_segment_size: u64, max_k: u64) -> Self {
-        Self::new(key_width, [num_segments, max_segment_size, max_k], CallFlags::empty())
+        Self::new(key_width, ProblemSize { num_segments, max_segment_size, max_k }, CallFlags::empty())
     }
 
-    /// The most items of a segment.
+    /// Returns the maximum number of items of a segment: the smaller of k and the segment length.
     pub const fn max_items(&self) -> u32 {
         arith::min(self.max_k, self.max_len() as u64) as u32
     }
 
-    /// As many if they are sorted, otherwise 0.
+    /// Returns [`max_items`](Self::max_items) if the output is sorted by key, and 0 otherwise.
     pub const fn max_sorted_items(&self) -> u32 {
         if self.is_sorted { self.max_items() } else { 0 }
     }
 
-    /// The most chunks that a segment has, wherever it starts.
+    /// Returns the maximum number of chunks of a segment, over all alignments of its start.
     #[must_use]
     pub const fn worst_case_chunks(&self, geometry: &TileGeometry) -> u32 {
         let len = self.max_len();
@@ -221,43 +245,50 @@ impl Problem {
         }
     }
 
-    /// Bytes of shared memory behind the stages, for sorting.
+    /// Returns the bytes of shared memory in which a cluster radix block sorts the items. They follow the
+    /// block's stages.
     #[must_use]
     pub const fn sort_smem_bytes(&self, policy: &ClusterPolicy) -> u32 {
         if !self.is_sorted {
             return 0;
         }
-        // Rounded up, so that calls that differ in k alone have few shapes between them: the driver is asked
-        // about each.
+        // Rounding up lets calls that differ only in k share a few launch shapes. Each new shape costs a
+        // driver query.
         let items = self.max_items().next_power_of_two();
         let items = arith::min(items as u64, policy.order().capacity() as u64) as u32;
         BucketSortLayout::new(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
     }
 
-    /// The length that launches are sized and estimated for, if they serve longer segments, too.
+    /// Returns the segment length that a launch is sized and estimated for, if its kernel also supports
+    /// longer segments. This is the maximum length, unless the mean is known and far smaller.
     pub(super) fn typical_len(&self) -> u32 {
+        const MULTIPLE_OF_MEAN: u64 = 4;
+        const MIN_TYPICAL_LEN: u64 = 1 << 15;
         let Some(mean) = self.mean_length else { return self.max_len() };
-        let well_above_mean = mean.saturating_mul(4).max(1 << 15);
+        let well_above_mean = mean.saturating_mul(MULTIPLE_OF_MEAN).max(MIN_TYPICAL_LEN);
         well_above_mean.min(self.max_len().into()) as u32
     }
 
-    /// Whether a large share of many rows is selected. Only for such calls has the prefill kernel been timed
-    /// with mixed lengths, and only there does its small sample seldom miss the k-th key.
+    /// Returns whether the call has many rows and selects a large fraction of each. The prefill kernel has
+    /// been timed with mixed lengths only for such calls. For other calls, its small key sample would also
+    /// miss the k-th key too often.
     pub(super) const fn is_prefill_shaped(&self) -> bool {
         self.num_segments >= 512 && self.selects_large_fraction()
     }
 
-    /// Whether at least one key in 32 is selected.
+    /// Returns whether at least one key in 32 is selected.
     pub(super) const fn selects_large_fraction(&self) -> bool {
         32 * self.max_items() as u64 >= self.max_len() as u64
     }
 
-    /// Whether all keys are selected in any order, so that a kernel only copies them.
+    /// Returns whether all keys are selected and need not be sorted by key, so that a kernel only copies
+    /// them.
     pub(super) const fn is_copy_only(&self) -> bool {
         self.max_k >= self.max_segment_size && !self.is_sorted
     }
 
-    /// The blocks of a launch that gives each segment `width` of them. None if a grid cannot have so many.
+    /// Returns the number of blocks in a launch with `width` blocks per segment, or `None` if that exceeds
+    /// the limit of a grid.
     pub(super) fn grid_blocks(&self, width: u32) -> Option<u32> {
         let blocks = self.num_segments.checked_mul(width.into())?;
         if blocks > crate::MAX_GRID_BLOCKS {
@@ -266,7 +297,7 @@ impl Problem {
         Some(blocks as u32)
     }
 
-    /// The longest segment, in keys.
+    /// Returns the maximum length of a segment, clamped to the longest that the kernels support.
     pub(super) const fn max_len(&self) -> u32 {
         arith::min(self.max_segment_size, crate::MAX_SEGMENT_SIZE) as u32
     }

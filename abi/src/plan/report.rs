@@ -1,4 +1,4 @@
-//! What a plan tells its user, and why there may be none.
+//! The parts of a plan that are reported to the user, and the errors of planning.
 
 use crate::selector::UnsupportedRequest;
 use core::fmt;
@@ -39,29 +39,29 @@ pub struct Waves {
     pub count: u64,
 }
 
-/// Why there is no plan.
+/// Why a call could not be planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// A block cannot have the shared memory of a single stage.
+    /// A block's shared memory is too small for even one stage of cluster radix.
     TooLittleSharedMemory {
-        /// What one stage needs, in bytes.
+        /// The bytes that a block needs with one stage.
         required: u64,
-        /// What a block may have, in bytes.
+        /// The bytes that a block may use.
         available: u32,
     },
-    /// More segments than a grid has room for, even with the narrowest clusters allowed.
+    /// The segments need more blocks than a grid can have, even with the narrowest allowed clusters.
     TooManySegments {
         /// The number of segments.
         given: u64,
-        /// The most that fit: [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) over the width.
+        /// The maximum number of segments: [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) divided by the width.
         limit: u64,
-        /// The narrowest width.
+        /// The narrowest allowed cluster width.
         cluster_width: u32,
     },
-    /// The occupancy query answered 0 for every width.
+    /// The device cannot run a cluster of any allowed width: the occupancy query returned 0 for all of them.
     NothingLaunchable,
-    /// No backend serves the call, or not the one that was forced.
+    /// No backend supports the call, or the forced backend does not.
     Unsupported(UnsupportedRequest),
 }
 

@@ -1,4 +1,4 @@
-//! Which variants the caller allows, by the backend, the caps and the options of a call.
+//! The rules that decide which variants the caller allows for a call, and which of those compete for it.
 
 use crate::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use crate::plan::planner::Planner;
@@ -7,32 +7,35 @@ use crate::plan::variant::{Family, LaunchStyle, Variant};
 use crate::policy::{ClusterPolicy, ClusterSizing};
 use crate::selector::{Backend, BackendOverride, UnsupportedRequest, select_backend};
 
-/// What an estimate assumes of the rows.
+/// What an estimate assumes about the lengths of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AssumedLengths {
-    /// All are as long as they may be.
+    /// All rows have the maximum length.
     Full,
-    /// They may be full, or most of them much shorter.
+    /// Either all rows have the maximum length, or most rows are much shorter. The estimate averages both
+    /// cases.
     MayBeShort,
 }
 
-/// A rule that keeps a variant which can serve a call from competing for it.
+/// A rule that keeps a variant from competing for a call, although the variant supports the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PruningRule {
-    /// A caller who chooses a backend or shapes its clusters asks for the plain kernels.
+    /// A caller who sets cluster caps or forces a backend asks for the kernels that these settings apply to.
+    /// The serving kernel then competes only for calls with options or with rows that may be short. With
+    /// cluster caps, the prefill kernel does not compete at all.
     PlainKernelsRequested,
-    /// The prefill kernel competes only for calls that are like a prefill.
+    /// The prefill kernel competes only for calls that have many rows and select a large fraction of each.
     NotPrefillShaped,
-    /// The late style is left to the tuner.
+    /// Only the tuner chooses [`LaunchStyle::LateLoads`].
     LateStyleNeedsTuning,
-    /// Options are left to the serving kernel, and not to further launches.
+    /// Options are left to the serving kernel, rather than to auxiliary launches.
     PreferServingForOptions,
-    /// So are rows that may be short.
+    /// Rows that may be much shorter than their maximum length are left to the serving kernel.
     PreferServingForShortRows,
 }
 
 impl PruningRule {
-    /// All of them.
+    /// All rules, in the order in which they are checked.
     pub const ALL: [Self; 5] = [
         Self::PlainKernelsRequested,
         Self::NotPrefillShaped,
@@ -43,40 +46,41 @@ impl PruningRule {
 }
 
 impl Planner {
-    /// The first rule that keeps a variant from being a [rival](Self::rivals). The fit tells what each costs.
-    pub fn pruning_rule(&self, variant: Variant, demand: &Problem) -> Option<PruningRule> {
-        PlanContext::new(self, demand, BackendOverride::Automatic).ok()?.pruning_rule(variant)
+    /// Returns the first rule that excludes `variant` from the [feasible variants](Self::feasible_variants).
+    /// The fit of the cost model uses it to report how much time each rule costs.
+    pub fn pruning_rule(&self, variant: Variant, problem: &Problem) -> Option<PruningRule> {
+        PlanContext::new(self, problem, BackendOverride::Automatic).ok()?.pruning_rule(variant)
     }
 }
 
-/// A demand on a device, with the facts that the rules ask for of each variant.
+/// A call and a planner, together with the derived facts that the rules need for every variant.
 #[derive(Clone, Copy)]
 pub(super) struct PlanContext<'a> {
     pub(super) planner: &'a Planner,
     pub(super) problem: &'a Problem,
-    /// The backend that the caller forces, or else the one for segments of this length on this device.
+    /// The backend that the caller forces, or else the default backend for this segment length and device.
     pub(super) backend: Backend,
     pub(super) is_backend_forced: bool,
     pub(super) has_cluster_caps: bool,
-    /// Whether the caller's caps ask for the portable launch of clusters.
+    /// Whether the caller asks for [`ClusterSizing::Portable`].
     pub(super) is_portable: bool,
     pub(super) lengths: AssumedLengths,
 }
 
 impl<'a> PlanContext<'a> {
-    /// An error if no backend serves the demand, or not the one that is forced.
+    /// Returns an error if no backend supports the call, or if the forced backend does not.
     pub(super) fn new(
         planner: &'a Planner,
         problem: &'a Problem,
-        wanted: BackendOverride,
+        requested: BackendOverride,
     ) -> Result<Self, UnsupportedRequest> {
-        let backend = select_backend(planner.capability, problem.max_segment_size, wanted)?;
-        let is_backend_forced = wanted != BackendOverride::Automatic;
+        let backend = select_backend(planner.capability, problem.max_segment_size, requested)?;
+        let is_backend_forced = requested != BackendOverride::Automatic;
         let is_portable = planner.policy.sizing == ClusterSizing::Portable;
         let is_anything_forced = is_backend_forced || is_portable || planner.forced_family.is_some();
         let may_be_short = problem.has_device_lengths && !is_anything_forced;
         let lengths = if may_be_short { AssumedLengths::MayBeShort } else { AssumedLengths::Full };
-        // To allow wider clusters than the default restricts nothing.
+        // A limit above the default cluster width restricts nothing, so it does not count as a cap.
         let max_cluster_width =
             planner.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
         let has_cluster_caps =
@@ -84,51 +88,52 @@ impl<'a> PlanContext<'a> {
         Ok(Self { planner, problem, backend, is_backend_forced, has_cluster_caps, is_portable, lengths })
     }
 
-    /// Whether a test or a measurement forces this family.
+    /// Returns whether a test or a measurement forces `family`.
     pub(super) fn is_family_forced(&self, family: Family) -> bool {
         self.planner.forced_family == Some(family)
     }
 
-    /// Whether no rule bars the variant. Its family may still have no launch for the call.
+    /// Returns whether the caller's settings allow `variant`. The variant may still not support the call.
     pub(super) fn allows(&self, variant: Variant) -> bool {
-        // Only a call that has options can leave them to other launches.
+        // Only a call with options can use auxiliary launches.
         (self.problem.has_options || !variant.uses_auxiliary_launches)
             && self.allows_backend_of(variant.family)
-            // A measurement may force the width of clusters.
+            // A measurement may force the cluster width.
             && (variant.family.backend() != Backend::Cluster || self.planner.policy.tries_width(variant.width))
-            // A divided launch takes the whole device and a workspace, which a caller who forces a backend or
-            // portable clusters has not asked for.
+            // A divided launch needs the whole device and a workspace. A caller who forces a backend or
+            // portable clusters has not asked for either.
             && (variant.style != LaunchStyle::Divided || !(self.is_backend_forced || self.is_portable))
     }
 
-    /// A forced backend bars the others, and so do portable clusters. A forced family overrules both.
+    /// Returns whether the family's backend is allowed. Forcing a backend or portable clusters excludes the
+    /// other backends, with two exceptions for calls with options. A forced family is always allowed.
     fn allows_backend_of(&self, family: Family) -> bool {
         let backend = family.backend();
         if self.is_family_forced(family) {
             return true;
         }
         if self.is_backend_forced {
-            // The grid leaves most options to other launches, and these need a workspace. A block of the
-            // serving kernel needs none.
-            let stands_in = self.backend == Backend::Grid
+            // The grid kernel leaves most options to auxiliary launches, which need a workspace. The serving
+            // kernel without clusters needs no workspace, so it may substitute for the grid kernel.
+            let is_serving_substitute = self.backend == Backend::Grid
                 && matches!(family, Family::Serving(_))
                 && self.problem.has_options
                 && !self.problem.has_only_grid_options;
-            return backend == self.backend || stands_in;
+            return backend == self.backend || is_serving_substitute;
         }
         if self.is_portable && self.backend == Backend::Cluster {
             return match backend {
                 Backend::Cluster => true,
                 Backend::Grid => false,
-                // No portable cluster serves options, and a block of the serving kernel does.
+                // No portable cluster kernel supports options, but the serving kernel without clusters does.
                 Backend::Baseline => self.problem.has_options,
             };
         }
         true
     }
 
-    /// Whether the variant competes. The others run only if none of these serves the call, or if a tuner
-    /// names them.
+    /// Returns whether `variant` competes for the call. A pruned variant runs only if no competing variant
+    /// can, or if a tuner selects it.
     pub(super) fn passes_pruning_rules(&self, variant: Variant) -> bool {
         self.pruning_rule(variant).is_none()
     }
@@ -155,23 +160,29 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// The serving kernel takes lengths and options in one launch, whose time follows each row's length.
-    /// Short rows under a bound of 131,072 take it 4.5 µs in `benches/results/h200-lengths.csv`, so one
-    /// more launch would nearly double their time. No other family has been timed with such lengths.
+    /// Returns whether `variant` is pruned in favour of the serving kernel, because the call has options or
+    /// its rows may be short.
+    ///
+    /// The serving kernel handles both in one launch, whose time depends on each row's actual length. In
+    /// `benches/results/h200-lengths.csv`, it takes 4.5 µs for short rows with a maximum length of 131,072,
+    /// so an additional launch would nearly double the time. No other family has been timed with such
+    /// lengths.
     fn prefers_serving_kernel(&self, variant: Variant) -> bool {
-        /// From this length on, a row takes far longer than a launch.
+        /// From this length on, a row takes far longer than an additional launch.
         const MIN_LONG_ROW_LEN: u32 = 1 << 21;
-        let is_around = variant.uses_auxiliary_launches;
-        if !self.problem.supports_item_list() || !(is_around || self.lengths == AssumedLengths::MayBeShort) {
+        let uses_auxiliary_launches = variant.uses_auxiliary_launches;
+        if !self.problem.supports_item_list()
+            || !(uses_auxiliary_launches || self.lengths == AssumedLengths::MayBeShort)
+        {
             return false;
         }
         match variant.family {
             Family::SampledCooperative => {
                 self.problem.typical_len() < MIN_LONG_ROW_LEN && !self.is_backend_forced
             }
-            // No warp orders by magnitude itself.
-            Family::Subwarp | Family::Warp => is_around && !self.problem.is_by_magnitude,
-            family => is_around || !(family.is_serving() || family.is_prefill()),
+            // The warp kernels cannot select by magnitude without auxiliary launches.
+            Family::Subwarp | Family::Warp => uses_auxiliary_launches && !self.problem.is_by_magnitude,
+            family => uses_auxiliary_launches || !(family.is_serving() || family.is_prefill()),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The fastest of many variants, without pricing them all. A program may have another shape in each call.
+//! Finds the fastest of many variants without evaluating them all. Planning must be fast, because a program
+//! may use a different shape in every call.
 
 use crate::plan::choice::Choice;
 use crate::plan::fused_stages::FusedStages;
@@ -6,55 +7,67 @@ use crate::plan::lower_bound::TimeLowerBounds;
 use crate::plan::rules::PlanContext;
 use crate::plan::variant::Variant;
 
-/// Variants in the order of the lower bounds of their times.
+/// The variants that compete for a call, sorted by a lower bound on their time.
 pub(super) struct Shortlist {
-    /// Each has a bound in nanoseconds, and the variant's place in [`Variant::ALL`].
-    entries: [(u32, u8); Variant::ALL.len()],
+    /// Only the first `len` entries are in use.
+    entries: [ShortlistEntry; Variant::ALL.len()],
     len: usize,
 }
 
+#[derive(Clone, Copy)]
+struct ShortlistEntry {
+    /// The lower bound on the variant's time, saturated to 32 bits.
+    min_time_ns: u32,
+    /// The variant's index in [`Variant::ALL`].
+    variant_index: u8,
+}
+
 impl Shortlist {
-    /// Of those that `compete`.
-    pub(super) fn new(call: &PlanContext, compete: impl Fn(Variant) -> bool) -> Self {
-        let PlanContext { planner, problem, lengths, .. } = *call;
-        let mut list = Self { entries: [(0, 0); _], len: 0 };
-        let mut of_duties = [None, None, None];
-        let listed = Variant::all().take_while(|one| problem.has_options || !one.uses_auxiliary_launches);
-        for (place, variant) in (0..).zip(listed) {
+    /// Lists the variants that may support the call, and for which `competes` returns true.
+    pub(super) fn new(context: &PlanContext, competes: impl Fn(Variant) -> bool) -> Self {
+        let PlanContext { planner, problem, lengths, .. } = *context;
+        let mut list = Self { entries: [ShortlistEntry { min_time_ns: 0, variant_index: 0 }; _], len: 0 };
+        // One cache entry for each value of `FusedStages`.
+        let mut bounds_by_stages = [None, None, None];
+        // The variants with auxiliary launches come last, and only a call with options can use them.
+        let variants =
+            Variant::all().take_while(|variant| problem.has_options || !variant.uses_auxiliary_launches);
+        for (variant_index, variant) in (0..).zip(variants) {
             if variant.may_support(planner, problem)
-                && compete(variant)
-                && let Some(duties) = FusedStages::for_variant(variant, problem, planner)
+                && competes(variant)
+                && let Some(stages) = FusedStages::for_variant(variant, problem, planner)
             {
-                let bounds = of_duties[duties as usize]
-                    .get_or_insert_with(|| TimeLowerBounds::new(duties, problem, lengths, planner));
-                let bound = bounds.time_lower_bound(variant).try_into().unwrap_or(u32::MAX);
-                list.entries[list.len] = (bound, place);
+                let bounds = bounds_by_stages[stages as usize]
+                    .get_or_insert_with(|| TimeLowerBounds::new(stages, problem, lengths, planner));
+                let min_time_ns = bounds.time_lower_bound(variant).try_into().unwrap_or(u32::MAX);
+                list.entries[list.len] = ShortlistEntry { min_time_ns, variant_index };
                 list.len += 1;
             }
         }
-        list.entries[..list.len].sort_unstable_by_key(|&(bound, _)| bound);
+        list.entries[..list.len].sort_unstable_by_key(|entry| entry.min_time_ns);
         list
     }
 
-    /// The offer with the least [cost](Choice::cost) of those for which the workspace suffices. Of equals the first variant
-    /// wins. It asks for offers only until none of the rest can win.
+    /// Returns the choice with the lowest [cost](Choice::cost) among those that fit in `workspace_bytes`. If
+    /// costs are equal, the variant that comes first in [`Variant::ALL`] wins. `evaluate` is called only
+    /// until none of the remaining variants can win.
     pub(super) fn fastest(
         &self,
-        workspace: u64,
-        offer: impl Fn(Variant) -> Option<Choice>,
+        workspace_bytes: u64,
+        evaluate: impl Fn(Variant) -> Option<Choice>,
     ) -> Option<Choice> {
-        let (mut fastest, mut to_beat) = (None, (u64::MAX, u8::MAX));
-        for &(bound, place) in &self.entries[..self.len] {
-            if u64::from(bound) > to_beat.0 {
+        let (mut best, mut best_cost, mut best_index) = (None, u64::MAX, u8::MAX);
+        for &ShortlistEntry { min_time_ns, variant_index } in &self.entries[..self.len] {
+            if u64::from(min_time_ns) > best_cost {
                 break;
             }
-            if let Some(rival) = &offer(Variant::ALL[usize::from(place)])
-                && rival.total_workspace_bytes() <= workspace
-                && (rival.cost(), place) < to_beat
+            if let Some(choice) = &evaluate(Variant::ALL[usize::from(variant_index)])
+                && choice.total_workspace_bytes() <= workspace_bytes
+                && (choice.cost(), variant_index) < (best_cost, best_index)
             {
-                (fastest, to_beat) = (Some(*rival), (rival.cost(), place));
+                (best, best_cost, best_index) = (Some(*choice), choice.cost(), variant_index);
             }
         }
-        fastest
+        best
     }
 }

@@ -1,4 +1,4 @@
-//! The launch that sorts more items than the selecting kernel does.
+//! Plans the separate launch that sorts the items, for calls in which the selection kernel cannot sort them.
 
 use crate::params::LaunchParams;
 use crate::plan::cost::{BlockWork, LaunchWork, Model, SmLoad, UniformRows};
@@ -9,103 +9,112 @@ use crate::policy::{
     GridPolicy, GridSortLayout, GridWorkspace, InterpolationSortLayout, SortWorkspace, word_bytes,
 };
 
-/// Items that make it worth while to have another block.
+/// A segment gets at most one block for this many items.
 const MIN_ITEMS_PER_BLOCK: u32 = 512;
 
-/// Up to this share of a block, the kernel whose threads hold few items is the faster one.
+/// Up to this many items per block, the grid sort's small kernel, whose threads hold fewer items, is faster.
 const MAX_SMALL_KERNEL_ITEMS: u32 = 3500;
 
-/// A grid has a fixed cost for its sample and its barriers. In that time one block sorts so many items.
+/// The fixed cost of the grid sort's key sample and barriers, expressed as the number of items that one block
+/// sorts in the same time.
 const GRID_OVERHEAD_IN_ITEMS: u32 = 9500;
 
-/// A further launch takes as long as a block does for so many items.
+/// The cost of an additional launch, expressed as the number of items that one block sorts in the same time.
 const LAUNCH_OVERHEAD_IN_ITEMS: u64 = 16_000;
 
-/// A launch that sorts. The selecting kernel leaves the indices of the items at the front of the workspace.
+/// A launch that sorts the selected items. It reads their indices from the start of the workspace, where the
+/// selection kernel has left them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortLaunch {
-    /// Its kernel.
+    /// The sort kernel to launch.
     pub kernel: KernelName,
-    /// Its shape.
+    /// The shape of the launch.
     pub shape: LaunchShape,
-    /// Blocks that sort a segment together.
+    /// The number of blocks that sort a segment together.
     pub members: u32,
-    /// The most items that a block sorts at a time.
+    /// The maximum number of items that a block sorts at a time.
     pub capacity: u32,
-    /// The rows of indices.
+    /// The layout of the workspace rows that hold the indices, one row per segment.
     pub index_rows: SortWorkspace,
-    /// Where the exchange of the blocks starts, behind the rows. It must be zero when the kernel starts.
+    /// The byte offset of the exchange areas, through which the blocks of a segment communicate. They follow
+    /// the index rows, and must be zero when the kernel starts.
     pub exchange_offset: u64,
-    /// Where it ends.
+    /// The bytes of workspace that the sort needs, which is also where the exchange areas end.
     pub workspace_bytes: u64,
-    /// A second launch, if this one leaves it the last segments.
+    /// A second launch for the last segments, if this launch does not sort them all.
     pub tail_launch: Option<SortTailLaunch>,
 }
 
-/// The segments that a first launch of a sort has no blocks left for. They get a second launch of the
-/// same kernel.
+/// A second launch of the same sort kernel, for the segments that the first launch has no SMs left for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortTailLaunch {
-    /// The number of the first.
+    /// The index of the first segment that this launch sorts.
     pub first_segment: u32,
-    /// The shape of their launch.
+    /// The shape of the launch.
     pub shape: LaunchShape,
-    /// Blocks that sort one of them together.
+    /// The number of blocks that sort a segment together.
     pub members: u32,
-    /// Where the exchange of these blocks starts in the workspace.
+    /// The byte offset of this launch's exchange areas in the workspace.
     pub exchange_offset: u64,
 }
 
 impl SortLaunch {
-    /// What the kernel is told.
+    /// Returns the kernel's launch parameters.
     #[must_use]
     pub const fn params(&self) -> LaunchParams {
         LaunchParams { members: self.members, ..params(self.shape, self.capacity) }
     }
 }
 
-/// What a sorting kernel is told of its blocks.
+/// Returns the launch parameters of a sort kernel whose blocks each hold up to `capacity` items.
 pub(super) const fn params(shape: LaunchShape, capacity: u32) -> LaunchParams {
     LaunchParams { threads: shape.threads, list_capacity: capacity, ..LaunchParams::NONE }
 }
 
-/// The launch in which a block holds up to `items` items of each segment, and its capacity. None if the
-/// device has no room for them.
-pub(super) fn block_per_segment_shape(
-    demand: &Problem,
-    limits: &DeviceLimits,
-    items: u32,
-) -> Option<(LaunchShape, u32)> {
-    let word = word_bytes(demand.key_width);
-    if items > InterpolationSortLayout::max_capacity(word, 0, limits.smem_per_block_optin_bytes) {
-        return None;
-    }
-    let capacity = InterpolationSortLayout::capacity_for(word, items.max(1));
-    let bytes = InterpolationSortLayout::new(word, 0, capacity).end;
-    // Threads that hold no items still help to rank and write them. So the blocks of a multiprocessor share
-    // all its threads, up to one for each item.
-    let segments = u32::try_from(demand.num_segments).unwrap_or(u32::MAX);
-    let by_memory = limits.resident_blocks(u32::MAX, bytes);
-    let blocks = segments.div_ceil(limits.sm_count).clamp(1, by_memory);
-    let share = (DeviceLimits::RESIDENT_THREADS_PER_SM / blocks / 32 * 32).min(capacity);
-    let threads = share.max(capacity / InterpolationSortLayout::items_per_thread(word));
-    Some((LaunchShape::new(segments, threads, bytes), capacity))
+/// A launch of the block sort, which gives each segment one block.
+pub(super) struct BlockSortShape {
+    pub(super) shape: LaunchShape,
+    /// The maximum number of items that a block can sort.
+    pub(super) capacity: u32,
 }
 
-/// A block for each segment if it holds the items, unless idle multiprocessors save more than a grid costs.
-/// Otherwise the segments share the multiprocessors.
-pub(super) fn launch(demand: &Problem, limits: &DeviceLimits) -> SortLaunch {
-    let items = demand.max_items();
-    // More segments than that are refused with the selecting launch.
-    let segments = demand.num_segments.min(u32::MAX.into()) as u32;
-    let share_of = |segments: u32| items / blocks_per_segment(segments, items, limits);
-    // A grid moves each item twice, and sorts it once.
-    let is_grid_faster = share_of(segments) <= MAX_SMALL_KERNEL_ITEMS
-        && GRID_OVERHEAD_IN_ITEMS + 3 * share_of(segments) < items;
-    if !is_grid_faster && let Some((shape, capacity)) = block_per_segment_shape(demand, limits, items) {
-        let kernel = kernel_for!(demand.key_width, "sort_block");
+impl BlockSortShape {
+    /// Plans a launch for up to `items` items per segment. Returns `None` if they do not fit in a block.
+    pub(super) fn new(problem: &Problem, limits: &DeviceLimits, items: u32) -> Option<Self> {
+        let word_bytes = word_bytes(problem.key_width);
+        if items > InterpolationSortLayout::max_capacity(word_bytes, 0, limits.smem_per_block_optin_bytes) {
+            return None;
+        }
+        let capacity = InterpolationSortLayout::capacity_for(word_bytes, items.max(1));
+        let shared_bytes = InterpolationSortLayout::new(word_bytes, 0, capacity).end;
+        let segments = u32::try_from(problem.num_segments).unwrap_or(u32::MAX);
+        let max_blocks_per_sm = limits.resident_blocks(u32::MAX, shared_bytes);
+        let blocks_per_sm = segments.div_ceil(limits.sm_count).clamp(1, max_blocks_per_sm);
+        // Threads that hold no items still help to rank and write them. So the blocks of an SM divide all of
+        // its threads among themselves, in whole warps and up to one thread per item.
+        let useful_threads = (DeviceLimits::RESIDENT_THREADS_PER_SM / blocks_per_sm / 32 * 32).min(capacity);
+        let threads = useful_threads.max(capacity / InterpolationSortLayout::items_per_thread(word_bytes));
+        Some(Self { shape: LaunchShape::new(segments, threads, shared_bytes), capacity })
+    }
+}
+
+/// Plans the sort. It uses the block sort if a block can hold a segment's items, unless spreading the items
+/// over idle SMs saves more than the grid sort's overhead. Otherwise it uses the grid sort, which divides the
+/// SMs among the segments.
+pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
+    let items = problem.max_items();
+    // A call with more than `u32::MAX` segments is rejected when its selection launch is planned.
+    let segments = problem.num_segments.min(u32::MAX.into()) as u32;
+    let block_items = |segments| items_per_block(segments, items, limits);
+    // The grid sort moves each item twice and sorts it once, hence the factor of 3.
+    let is_grid_faster = block_items(segments) <= MAX_SMALL_KERNEL_ITEMS
+        && GRID_OVERHEAD_IN_ITEMS + 3 * block_items(segments) < items;
+    if !is_grid_faster
+        && let Some(BlockSortShape { shape, capacity }) = BlockSortShape::new(problem, limits, items)
+    {
+        let kernel = kernel_for!(problem.key_width, "sort_block");
         let index_rows = SortWorkspace::for_indices(items);
-        let bytes = index_rows.bytes(demand.num_segments);
+        let bytes = index_rows.bytes(problem.num_segments);
         return SortLaunch {
             kernel,
             shape,
@@ -117,42 +126,49 @@ pub(super) fn launch(demand: &Problem, limits: &DeviceLimits) -> SortLaunch {
             tail_launch: None,
         };
     }
-    let (group, word) = (GridPolicy::DEFAULT, word_bytes(demand.key_width));
-    let first_segment = segments_in_first_launch(segments, items, limits);
-    let members = blocks_per_segment(first_segment, items, limits);
-    let start = GridSortLayout::new(group, word).sort_offset;
-    let (kernel, items_of_thread) = if share_of(first_segment) <= MAX_SMALL_KERNEL_ITEMS {
+    let (policy, word_bytes) = (GridPolicy::DEFAULT, word_bytes(problem.key_width));
+    // The first launch sorts `main_segments` segments, and the tail launch sorts any others.
+    let main_segments = segments_in_first_launch(segments, items, limits);
+    let members = blocks_per_segment(main_segments, items, limits);
+    let sort_offset = GridSortLayout::new(policy, word_bytes).sort_offset;
+    let (kernel, items_per_thread) = if block_items(main_segments) <= MAX_SMALL_KERNEL_ITEMS {
         (
-            kernel_for!(demand.key_width, "sort_grid", "_small"),
+            kernel_for!(problem.key_width, "sort_grid", "_small"),
             InterpolationSortLayout::SMALL_KERNEL_ITEMS_PER_THREAD,
         )
     } else {
-        (kernel_for!(demand.key_width, "sort_grid"), InterpolationSortLayout::items_per_thread(word))
+        (kernel_for!(problem.key_width, "sort_grid"), InterpolationSortLayout::items_per_thread(word_bytes))
     };
-    let held = group.threads * items_of_thread;
-    let fitting = InterpolationSortLayout::max_capacity(word, start, limits.smem_per_block_optin_bytes);
-    // If not even a warp's items fit, the driver refuses the launch.
-    let capacity = fitting.clamp(InterpolationSortLayout::capacity_for(word, 1), held);
-    let shape_of = |blocks| {
-        LaunchShape::new(blocks, group.threads, InterpolationSortLayout::new(word, start, capacity).end)
+    let register_capacity = policy.threads * items_per_thread;
+    let smem_capacity =
+        InterpolationSortLayout::max_capacity(word_bytes, sort_offset, limits.smem_per_block_optin_bytes);
+    // If not even one warp's items fit in shared memory, the driver rejects the launch.
+    let capacity =
+        smem_capacity.clamp(InterpolationSortLayout::capacity_for(word_bytes, 1), register_capacity);
+    let shape_for = |blocks| {
+        LaunchShape::new(
+            blocks,
+            policy.threads,
+            InterpolationSortLayout::new(word_bytes, sort_offset, capacity).end,
+        )
     };
-    let index_rows = SortWorkspace::double_buffered(word, items.into());
-    let exchange_offset = index_rows.bytes(demand.num_segments);
-    let behind_exchanges =
-        |count: u32| exchange_offset + u64::from(4 * GridWorkspace::exchange_words(group.buckets) * count);
-    let workspace_bytes = behind_exchanges(if members > 1 { segments } else { 0 });
-    let tail_launch = (first_segment < segments).then(|| {
-        let members = blocks_per_segment(segments - first_segment, items, limits);
+    let index_rows = SortWorkspace::double_buffered(word_bytes, items.into());
+    let exchange_offset = index_rows.bytes(problem.num_segments);
+    let offset_after_exchanges =
+        |count: u32| exchange_offset + u64::from(4 * GridWorkspace::exchange_words(policy.buckets) * count);
+    let workspace_bytes = offset_after_exchanges(if members > 1 { segments } else { 0 });
+    let tail_launch = (main_segments < segments).then(|| {
+        let members = blocks_per_segment(segments - main_segments, items, limits);
         SortTailLaunch {
-            first_segment,
-            shape: shape_of((segments - first_segment) * members),
+            first_segment: main_segments,
+            shape: shape_for((segments - main_segments) * members),
             members,
-            exchange_offset: behind_exchanges(first_segment),
+            exchange_offset: offset_after_exchanges(main_segments),
         }
     });
     SortLaunch {
         kernel,
-        shape: shape_of(first_segment * members),
+        shape: shape_for(main_segments * members),
         members,
         capacity,
         index_rows,
@@ -162,39 +178,50 @@ pub(super) fn launch(demand: &Problem, limits: &DeviceLimits) -> SortLaunch {
     }
 }
 
-/// The blocks that each of the `segments` of a launch gets, for so many `items`. Each has a few buckets.
+/// Returns the number of blocks per segment in a grid sort of `segments` segments with `items` items each.
 fn blocks_per_segment(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
-    let most = (items / MIN_ITEMS_PER_BLOCK).min(GridPolicy::DEFAULT.buckets / 4);
-    limits.max_group_blocks(segments.into()).min(most).max(1)
+    const MIN_BUCKETS_PER_BLOCK: u32 = 4;
+    let max_useful = (items / MIN_ITEMS_PER_BLOCK).min(GridPolicy::DEFAULT.buckets / MIN_BUCKETS_PER_BLOCK);
+    limits.max_group_blocks(segments.into()).min(max_useful).max(1)
 }
 
-/// Equal shares can leave nearly half of the multiprocessors idle. Then as many segments as fit get one block
-/// more, and the others share the GPU afterwards.
+/// Returns the number of items per block in a grid sort of `segments` segments with `items` items each.
+fn items_per_block(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
+    items / blocks_per_segment(segments, items, limits)
+}
+
+/// Returns how many segments the first launch of a grid sort handles.
+///
+/// Giving all segments the same number of blocks can leave nearly half of the SMs idle. If it is faster, the
+/// first launch therefore gives one more block to as many segments as fit, and a tail launch sorts the rest.
 fn segments_in_first_launch(segments: u32, items: u32, limits: &DeviceLimits) -> u32 {
-    let multiprocessors = limits.grid_kernel_sms();
-    let first = multiprocessors / (blocks_per_segment(segments, items, limits) + 1);
-    if first == 0 || first >= segments || segments > multiprocessors {
+    let sms = limits.grid_kernel_sms();
+    let fitting_segments = sms / (blocks_per_segment(segments, items, limits) + 1);
+    if fitting_segments == 0 || fitting_segments >= segments || segments > sms {
         return segments;
     }
-    let items_of_block = |segments| u64::from(items / blocks_per_segment(segments, items, limits));
-    let in_two_launches = items_of_block(first) + items_of_block(segments - first) + LAUNCH_OVERHEAD_IN_ITEMS;
-    if in_two_launches < items_of_block(segments) { first } else { segments }
+    // The time of a launch is proportional to the items per block.
+    let cost = |segments| u64::from(items_per_block(segments, items, limits));
+    let two_launch_cost =
+        cost(fitting_segments) + cost(segments - fitting_segments) + LAUNCH_OVERHEAD_IN_ITEMS;
+    if two_launch_cost < cost(segments) { fitting_segments } else { segments }
 }
 
-/// What the time of a launch depends on.
+/// Returns the quantities that the time of the sort depends on, including the time of its tail launch.
 pub(super) fn work(
     sort: &SortLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    let share_of = |members: u32| f64::from(rows.items) / f64::from(members);
-    let share = share_of(sort.members) + sort.tail_launch.map_or(0.0, |rest| share_of(rest.members));
+    let items_per_member = |members: u32| f64::from(rows.items) / f64::from(members);
+    let block_items =
+        items_per_member(sort.members) + sort.tail_launch.map_or(0.0, |tail| items_per_member(tail.members));
     let block = BlockWork {
         threads: sort.shape.threads.into(),
         row_peers: (sort.members - 1).into(),
         key_slots: sort.capacity.into(),
-        items: share,
+        items: block_items,
         ..BlockWork::default()
     };
     let model = match sort.index_rows.row_capacity <= sort.capacity {
@@ -205,12 +232,12 @@ pub(super) fn work(
         false => Model::GridSort,
     };
     let load = sm_load(sort.shape, sort.shape.blocks.into(), limits);
-    LaunchWork::new(model, (block, load), UniformRows { len: rows.items, ..rows }, demand, limits)
+    LaunchWork::new(model, block, load, UniformRows { len: rows.items, ..rows }, problem, limits)
 }
 
-/// How so many `blocks` of a sorting kernel follow each other.
+/// Returns the load on the busiest SM when a sort kernel runs `blocks` blocks of this shape.
 pub(super) fn sm_load(shape: LaunchShape, blocks: u64, limits: &DeviceLimits) -> SmLoad {
-    let resident =
+    let blocks_per_sm =
         limits.resident_blocks(DeviceLimits::RESIDENT_THREADS_PER_SM / shape.threads, shape.shared_bytes);
-    SmLoad::new(blocks, 1, resident, limits)
+    SmLoad::new(blocks, 1, blocks_per_sm, limits)
 }

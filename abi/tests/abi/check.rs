@@ -1,4 +1,4 @@
-//! The rough sums by which a draw checks the leader of its race.
+//! Tests the approximate sums with which the sampler checks that the winning token passes the filters.
 
 use cluster_topk_abi::sampling::{ApproximateSums, CheckOutcome, SamplingRule, SurvivalCheck};
 
@@ -8,7 +8,7 @@ fn check(rule: SamplingRule) -> SurvivalCheck {
     SurvivalCheck::new(rule, [1000, 1000], false).unwrap()
 }
 
-/// The margin of a verdict rests on this bound.
+/// The safety margin of the check depends on this error bound.
 #[test]
 fn a_rough_weight_is_within_256_roundings_of_the_rules() {
     let ways: [fn(f32, f32, f32) -> f32; 2] = [f32::mul_add, |a, b, c| a * b + c];
@@ -72,7 +72,7 @@ fn sums_near_the_limit_get_no_verdict() {
     let verdict = |weight_before, additions| {
         check.outcome(ApproximateSums { total_weight: 2.0, weight_before, tokens_before: 0 }, additions)
     };
-    // Two sums that are each off by 256 roundings and those of the additions.
+    // The largest error of two sums, each of which is off by 256 roundings plus one for each addition.
     let off = |additions: f32| 2.0 * (256.0 + additions) / (1 << 24) as f32;
     for additions in [0, 1000, 1 << 21] {
         for before in [1.0 - off(additions as f32), 1.0, 1.0 + off(additions as f32)] {

@@ -1,31 +1,37 @@
-//! The GPUs and the calls that several tests give the planner.
+//! Builds the planners and the problems that several tests share.
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, DeviceLimits, LoadMethod, Planner, Problem};
+use cluster_topk_abi::plan::{CallFlags, DeviceLimits, LoadMethod, Planner, Problem, ProblemSize};
 
-/// That of a GPU with the limits of its architecture, as the host finds them.
-pub(crate) fn planner_of(capability: ComputeCapability, sm_count: u32) -> Planner {
-    let table = capability.limits().unwrap();
+/// Returns the planner for a GPU with `sm_count` SMs, and with the shared memory and the cluster width of its
+/// architecture. The occupancy figures are those of an H200.
+pub(crate) fn planner_for(capability: ComputeCapability, sm_count: u32) -> Planner {
+    let arch_limits = capability.limits().unwrap();
     let limits = DeviceLimits {
         sm_count,
-        smem_per_block_optin_bytes: table.smem_per_block_optin_bytes,
-        max_cluster_width: table.max_cluster_width,
+        smem_per_block_optin_bytes: arch_limits.smem_per_block_optin_bytes,
+        max_cluster_width: arch_limits.max_cluster_width,
         ..DeviceLimits::H200
     };
     Planner { capability, limits, ..Planner::H200 }
 }
 
-/// [`Problem::new`] for keys that may have a stride. The shape is the segments, their length and `k`.
-pub(crate) fn call(key_width: KeyWidth, shape: [u64; 3], loads: LoadMethod, flags: CallFlags) -> Problem {
-    let mut demand = Problem::new(key_width, shape, flags);
-    demand.load_method = loads;
-    demand
+/// Like [`Problem::new`], but for keys that may have a stride.
+pub(crate) fn problem_with_loads(
+    key_width: KeyWidth,
+    size: ProblemSize,
+    load_method: LoadMethod,
+    flags: CallFlags,
+) -> Problem {
+    let mut problem = Problem::new(key_width, size, flags);
+    problem.load_method = load_method;
+    problem
 }
 
-/// The same call with ragged segments, whose mean length is that of its rows.
-pub(crate) fn ragged(mut rows: Problem) -> Problem {
-    rows.mean_length = Some(rows.max_segment_size);
-    rows.max_segment_size = (rows.num_segments * rows.max_segment_size).min(1 << 30);
-    rows
+/// Turns a problem with rows of equal length into one with ragged segments of that mean length.
+pub(crate) fn ragged(mut problem: Problem) -> Problem {
+    problem.mean_length = Some(problem.max_segment_size);
+    problem.max_segment_size = (problem.num_segments * problem.max_segment_size).min(1 << 30);
+    problem
 }

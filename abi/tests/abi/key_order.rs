@@ -1,4 +1,4 @@
-//! Key order against oracles that compare keys as their own types.
+//! Compares the key order with oracles that compare keys as values of their own types.
 
 use std::cmp::Ordering;
 
@@ -6,8 +6,8 @@ use cluster_topk_abi::key_order::{Direction, KeyBits, KeyMasks, KeyType, KeyWidt
 use half::{bf16, f16};
 use proptest::prelude::*;
 
-/// Compares two keys as values of their type: the oracle. Floats by `total_cmp`, with zeros merged
-/// beforehand.
+/// The oracle: compares two keys as values of their type. Floats are compared by `total_cmp`, after −0 has
+/// been replaced by +0.
 fn compare(key_type: KeyType, a: u64, b: u64) -> Ordering {
     match key_type {
         KeyType::U8 => (a as u8).cmp(&(b as u8)),
@@ -19,32 +19,32 @@ fn compare(key_type: KeyType, a: u64, b: u64) -> Ordering {
         KeyType::U64 => a.cmp(&b),
         KeyType::I64 => (a as i64).cmp(&(b as i64)),
         KeyType::F16 => {
-            let merge = |bits: u64| {
+            let merge_zeros = |bits: u64| {
                 let value = f16::from_bits(bits as u16);
                 if value == f16::ZERO { f16::ZERO } else { value }
             };
-            merge(a).total_cmp(&merge(b))
+            merge_zeros(a).total_cmp(&merge_zeros(b))
         }
         KeyType::BF16 => {
-            let merge = |bits: u64| {
+            let merge_zeros = |bits: u64| {
                 let value = bf16::from_bits(bits as u16);
                 if value == bf16::ZERO { bf16::ZERO } else { value }
             };
-            merge(a).total_cmp(&merge(b))
+            merge_zeros(a).total_cmp(&merge_zeros(b))
         }
         KeyType::F32 => {
-            let merge = |bits: u64| {
+            let merge_zeros = |bits: u64| {
                 let value = f32::from_bits(bits as u32);
                 if value == 0.0 { 0.0 } else { value }
             };
-            merge(a).total_cmp(&merge(b))
+            merge_zeros(a).total_cmp(&merge_zeros(b))
         }
         KeyType::F64 => {
-            let merge = |bits: u64| {
+            let merge_zeros = |bits: u64| {
                 let value = f64::from_bits(bits);
                 if value == 0.0 { 0.0 } else { value }
             };
-            merge(a).total_cmp(&merge(b))
+            merge_zeros(a).total_cmp(&merge_zeros(b))
         }
     }
 }
@@ -54,7 +54,7 @@ fn ordered_as<K: KeyBits>(key_type: KeyType, bits: u64) -> u64 {
     K::from_u64(bits).to_ordered(masks).to_u64()
 }
 
-/// The map under test, at the width of the type.
+/// Applies the mapping under test, from a key's bits to its ordered key, at the width of `key_type`.
 fn ordered(key_type: KeyType, bits: u64) -> u64 {
     match key_type.width() {
         KeyWidth::W8 => ordered_as::<u8>(key_type, bits),
@@ -68,6 +68,7 @@ fn restored_as<K: KeyBits>(key_type: KeyType, ordered: u64) -> u64 {
     K::from_ordered(K::from_u64(ordered), K::narrow_masks(key_type.masks())).to_u64()
 }
 
+/// Applies the inverse mapping, from an ordered key to the key's bits.
 fn restored(key_type: KeyType, ordered: u64) -> u64 {
     match key_type.width() {
         KeyWidth::W8 => restored_as::<u8>(key_type, ordered),
@@ -91,7 +92,7 @@ fn check_inverse(key_type: KeyType, bits: u64) {
     assert_eq!(restored(key_type, ordered(key_type, bits)), expected, "{key_type} {bits:#x}");
 }
 
-/// Sorting every pattern by the map must give what sorting by the oracle gives, ties included.
+/// Sorting all bit patterns by their ordered keys must agree with the oracle, including on ties.
 #[test]
 fn eight_and_sixteen_bits_exhaustively() {
     for key_type in KeyType::ALL {
@@ -100,7 +101,7 @@ fn eight_and_sixteen_bits_exhaustively() {
         }
         let mut patterns: Vec<u64> = (0..=key_type.width().mask()).collect();
         patterns.sort_by(|&a, &b| compare(key_type, a, b));
-        // A total order is pinned by its adjacent pairs.
+        // Checking adjacent pairs is enough for a total order.
         for pair in patterns.windows(2) {
             check_pair(key_type, pair[0], pair[1]);
         }
@@ -110,8 +111,7 @@ fn eight_and_sixteen_bits_exhaustively() {
     }
 }
 
-/// Bit patterns in which something changes: zeros, extremes, infinities, NaNs of both signs, subnormals,
-/// neighbours.
+/// Returns the edge cases: zeros, extremes, infinities, NaNs of both signs, subnormals, and their neighbours.
 fn special_patterns(key_type: KeyType) -> Vec<u64> {
     let (mask, sign) = (key_type.width().mask(), key_type.width().sign_bit());
     let infinity: u64 = match key_type {
@@ -176,7 +176,7 @@ fn names_and_widths() {
     }
 }
 
-/// The constant form must be usable where it is promised to be.
+/// Checks that the `const` form of the mapping can be evaluated at compile time.
 const ONE: u32 = KeyMasks::<u32>::narrowed(KeyType::F32.masks()).ordered(1.0f32.to_bits());
 const _: () = assert!(ONE == 0xBF80_0000);
 
@@ -190,7 +190,7 @@ proptest! {
     #[test]
     fn random_pairs(key_type in any_key_type(), a: u64, b: u64, same_top in 0u32..64) {
         let mask = key_type.width().mask();
-        // Keys that share their top bits differ where a random pair never does.
+        // Two independent random keys almost never share their top bits, so such a pair is constructed too.
         let near = a ^ (b >> same_top);
         for other in [b & mask, near & mask] {
             check_pair(key_type, a & mask, other);

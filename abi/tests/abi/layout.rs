@@ -1,4 +1,5 @@
-//! The shared-memory layout against an oracle that places chunks one by one, at every base and every start.
+//! Tests the shared memory layout of cluster radix. The oracle places chunks one by one, for every base
+//! address of shared memory and every alignment of the segment.
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::key_order::KeyWidth;
@@ -9,7 +10,7 @@ use proptest::prelude::*;
 const BUDGETS_KIB: [u64; 6] = [48, 96, 99, 160, 163, 227];
 const CLUSTER_WIDTHS: [u64; 2] = [8, 16];
 
-/// Chunk size and load alignment, in bytes.
+/// Pairs of a chunk size and a load alignment, in bytes.
 const CHUNKS: [(u32, u32); 7] =
     [(16 << 10, 128), (16 << 10, 16), (8 << 10, 128), (4 << 10, 64), (32 << 10, 128), (48, 16), (384, 128)];
 
@@ -23,48 +24,49 @@ fn geometries() -> Vec<TileGeometry> {
     let mut geometries = Vec::new();
     for (chunk_bytes, load_align_bytes) in CHUNKS {
         for width in KeyWidth::ALL {
-            let of_policy = TileGeometry::of(&policy(chunk_bytes, load_align_bytes), width, 0);
-            geometries.push(of_policy);
-            // A fixed region that is no multiple of anything, and an over-aligned key.
-            geometries.push(TileGeometry { fixed_bytes: 1001, ..of_policy });
-            geometries.push(TileGeometry { key_align_bytes: 256, ..of_policy });
+            let geometry = TileGeometry::of(&policy(chunk_bytes, load_align_bytes), width, 0);
+            geometries.push(geometry);
+            // A fixed region of an odd size, and an over-aligned key type.
+            geometries.push(TileGeometry { fixed_bytes: 1001, ..geometry });
+            geometries.push(TileGeometry { key_align_bytes: 256, ..geometry });
         }
     }
     geometries
 }
 
-/// Stages that fit a budget at one base, counted by placing them.
+/// Counts the stages that fit in `budget` bytes from the address `base`, by placing them one by one.
 fn placed_stages(geometry: TileGeometry, base: u64, budget: u64) -> u64 {
     let align = geometry.load_align_bytes.max(geometry.key_align_bytes);
-    let mut at = base + geometry.fixed_bytes;
-    while !at.is_multiple_of(align) {
-        at += 1;
+    let mut offset = base + geometry.fixed_bytes;
+    while !offset.is_multiple_of(align) {
+        offset += 1;
     }
     let mut stages = 0;
-    while at + (stages + 1) * geometry.chunk_bytes <= base + budget {
+    while offset + (stages + 1) * geometry.chunk_bytes <= base + budget {
         stages += 1;
     }
     stages
 }
 
-/// Chunks of a segment that starts `start` bytes past a line, found by walking over its lines.
+/// Counts the chunks of a segment that starts `start` bytes after an aligned line, by walking over its lines.
 fn walked_chunks(geometry: TileGeometry, start: u64, len: u64) -> u64 {
     let (align, end) = (geometry.load_align_bytes, start + len * geometry.key_bytes);
     let first_line = start.next_multiple_of(align);
-    let (mut chunks, mut at) = (0, first_line);
-    while at + align <= end {
+    let (mut chunks, mut offset) = (0, first_line);
+    while offset + align <= end {
         chunks += 1;
-        // As many whole lines as a chunk holds.
+        // Take as many whole lines as a chunk holds.
         let mut taken = 0;
-        while taken < geometry.chunk_bytes && at + align <= end {
+        while taken < geometry.chunk_bytes && offset + align <= end {
             taken += align;
-            at += align;
+            offset += align;
         }
     }
     chunks
 }
 
-/// Whether a segment is resident at every start: no rank of the cluster gets more chunks than it has stages.
+/// Returns whether a segment of `len` keys is resident at every alignment, which means that no block of the
+/// cluster gets more chunks than it has stages.
 fn fits_everywhere(geometry: TileGeometry, stages: u64, width: u64, len: u64) -> bool {
     (0..geometry.load_align_bytes / geometry.key_bytes).all(|keys| {
         let chunks = walked_chunks(geometry, keys * geometry.key_bytes, len);
@@ -72,7 +74,8 @@ fn fits_everywhere(geometry: TileGeometry, stages: u64, width: u64, len: u64) ->
     })
 }
 
-/// What a block shares with itself, a word for each of 16 blocks, and four that describe the segment.
+/// The state consists of the block's own 64 bytes, a word for each of 16 blocks, and four words that describe
+/// the segment.
 #[test]
 fn the_state_has_room_for_the_widest_cluster() {
     assert_eq!(FixedRegion::STATE_BYTES, 64 + 16 * 8 + 4 * 8);
@@ -84,7 +87,7 @@ fn stages_are_those_of_the_worst_base() {
         for kib in BUDGETS_KIB {
             let budget = kib << 10;
             let layout = smem_block_tile_layout(budget, geometry);
-            // Bases of every residue that a multiple of 16 can have.
+            // Try base addresses with every residue that a multiple of 16 can have.
             let placed = (0..32).map(|step| placed_stages(geometry, 4096 + 16 * step, budget)).min().unwrap();
             assert_eq!(layout.stages, placed, "{geometry:?} {kib}");
             for step in 0..32 {
@@ -110,7 +113,8 @@ fn the_full_capacity_fits_and_one_key_more_overflows() {
             let least = geometry.worst_case_stages_offset() + geometry.chunk_bytes;
             assert_eq!(layout.stages > 0, kib << 10 >= least, "{geometry:?} {kib}");
             if layout.stages == 0 {
-                // A chunk of 16 KiB, but none of 32, fits what every GPU gives without being asked.
+                // A chunk of 16 KiB fits in the shared memory that every GPU grants without an opt-in. One of
+                // 32 KiB does not.
                 assert!(kib == 48 && geometry.chunk_bytes > 16 << 10);
                 continue;
             }
@@ -123,7 +127,7 @@ fn the_full_capacity_fits_and_one_key_more_overflows() {
                 let by_rank = |len| geometry.worst_case_chunks(len).div_ceil(width);
                 assert!(by_rank(capacity) <= layout.stages, "{geometry:?} {kib} {width}");
                 assert!(by_rank(capacity + 1) > layout.stages, "{geometry:?} {kib} {width}");
-                // The same by walking, where walking is affordable.
+                // Check the same by walking over the lines, where that is fast enough.
                 if geometry.chunk_bytes >= 8 << 10
                     && geometry.load_align_bytes == 128
                     && geometry.key_bytes >= 4
@@ -144,8 +148,8 @@ fn the_full_capacity_fits_and_one_key_more_overflows() {
 
 #[test]
 fn known_capacities_of_the_default_policy() {
-    // 4-byte keys in chunks of 4,096: the fixed region takes less than 24 KiB, so the budget less that, in 16
-    // KiB steps.
+    // With 4-byte keys, a chunk has 4,096 keys. The fixed region takes less than 24 KiB, and the rest of the
+    // budget is used in steps of 16 KiB.
     let geometry = TileGeometry::of(&ClusterPolicy::DEFAULT, KeyWidth::W32, 0);
     for (kib, stages) in [(48, 1), (96, 4), (99, 4), (160, 8), (163, 8), (227, 12)] {
         let layout = smem_block_tile_layout(kib << 10, geometry);
@@ -190,7 +194,7 @@ fn too_small_a_budget_has_no_stage() {
             let layout = smem_block_tile_layout(budget, geometry);
             assert_eq!((layout.stages, layout.block_tile_capacity()), (0, 0));
         }
-        // What fits without any stage: less than a line.
+        // Without any stage, only a segment shorter than a line fits.
         assert_eq!(
             smem_block_tile_layout(0, geometry).resident_capacity(8),
             geometry.load_align_bytes / geometry.key_bytes - 1
@@ -202,7 +206,7 @@ fn too_small_a_budget_has_no_stage() {
 fn the_longest_segment_overflows_nothing() {
     for geometry in geometries() {
         for width in [1, 8, 16] {
-            // In 128 bits, from the definition.
+            // The definition, computed in 128 bits.
             let lines = u128::from(MAX_SEGMENT_SIZE) * u128::from(geometry.key_bytes)
                 / u128::from(geometry.load_align_bytes);
             let per_chunk = u128::from(geometry.chunk_bytes / geometry.load_align_bytes);
@@ -255,7 +259,7 @@ fn parts_of_the_fixed_region_are_disjoint_and_large_enough() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// The worst case over all starts is the worst case: never exceeded, and reached.
+    /// The computed worst case equals the maximum over all alignments of the segment.
     #[test]
     fn worst_case_chunks_by_walking(
         (chunk_bytes, align) in proptest::sample::select(CHUNKS.to_vec()),
@@ -270,7 +274,7 @@ proptest! {
         prop_assert_eq!(geometry.worst_case_chunks(len), walked);
     }
 
-    /// Whatever the numbers, nothing panics and nothing wraps into something plausible.
+    /// For any inputs, nothing panics, and no result wraps around to a plausible value.
     #[test]
     fn garbage_saturates(budget: u64, fixed: u64, chunk: u64, align: u64, key: u64, len: u64, stages: u64, width: u64) {
         let geometry = TileGeometry {

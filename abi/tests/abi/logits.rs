@@ -1,4 +1,4 @@
-//! The arithmetic on logits against that of the standard library, in `f64`.
+//! Compares the arithmetic on logits with the standard library's `f64` functions.
 
 use cluster_topk_abi::logits::{
     exp, from_descending_key, ln, logit_from_bits, sigmoid, softmax_term, sqrt_softplus, to_descending_key,

@@ -1,4 +1,4 @@
-//! The tests of this crate. They are one program, since each program takes its time to link.
+//! The tests of this crate. They form a single program, because each additional program takes time to link.
 
 mod check;
 mod inputs;

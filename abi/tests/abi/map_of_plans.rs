@@ -1,28 +1,51 @@
-//! `plans.txt` shows what the planner chooses, so that any change of it shows as a diff. `BLESS=1 cargo test
-//! --package cluster-topk-abi map_of_plans` writes the file. The test also checks the shared memory of each
-//! serving plan.
+//! Compares the planner's choices with `plans.txt`, so that any change in a choice shows up as a diff. To
+//! update the file, run `BLESS=1 cargo test --package cluster-topk-abi map_of_plans`. The test also checks
+//! the shared memory layout of each launch of the serving kernel.
 
-use crate::inputs::{planner_of, ragged};
+use crate::inputs::{planner_for, ragged};
 use crate::serving_memory;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, LaunchStyle, Planner, Problem, SelectionLaunch};
+use cluster_topk_abi::plan::{CallFlags, LaunchStyle, Planner, Problem, ProblemSize, SelectionLaunch};
 use cluster_topk_abi::selector::BackendOverride;
 use std::fmt::Write;
 
-/// Segments, lengths and k.
-type Shapes = [&'static [u64]; 3];
+/// The values of each dimension. The test plans their combinations.
+struct SizeGrid {
+    segments: &'static [u64],
+    lengths: &'static [u64],
+    ks: &'static [u64],
+}
 
-const MANY: Shapes = [
-    &[1, 4, 16, 32, 64, 128, 256, 1024, 65_536],
-    &[16, 128, 256, 1024, 4096, 8192, 16_384, 32_768, 131_072, 262_144, 1 << 19, 1 << 20, 1 << 22, 1 << 24],
-    &[8, 64, 1024, 2048, 4096, 8192, 65_536],
-];
-const FEW: Shapes =
-    [&[1, 32, 512, 65_536], &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24], &[8, 2048, 8192]];
+const FINE_GRID: SizeGrid = SizeGrid {
+    segments: &[1, 4, 16, 32, 64, 128, 256, 1024, 65_536],
+    lengths: &[
+        16,
+        128,
+        256,
+        1024,
+        4096,
+        8192,
+        16_384,
+        32_768,
+        131_072,
+        262_144,
+        1 << 19,
+        1 << 20,
+        1 << 22,
+        1 << 24,
+    ],
+    ks: &[8, 64, 1024, 2048, 4096, 8192, 65_536],
+};
+const COARSE_GRID: SizeGrid = SizeGrid {
+    segments: &[1, 32, 512, 65_536],
+    lengths: &[256, 4096, 16_384, 131_072, 1 << 20, 1 << 24],
+    ks: &[8, 2048, 8192],
+};
 
-/// Further calls on an H200 with keys of 32 bits: prefills, samplers, and rows where two families are close.
-const FURTHER: [(u64, u64, u64); 16] = [
+/// Additional calls with 32-bit keys on an H200, as `(segments, length, k)`. They are typical of prefill or
+/// of sampling, or have two families with similar times.
+const EXTRA_CALLS: [(u64, u64, u64); 16] = [
     (8192, 2048, 512),
     (8192, 8192, 2048),
     (2048, 16_384, 2048),
@@ -41,14 +64,14 @@ const FURTHER: [(u64, u64, u64); 16] = [
     (10_000, 16_384, 8192),
 ];
 
-/// The kernels, and of the one that selects its blocks, threads, blocks of a cluster and shared memory; then
-/// the workspace.
-fn launch(planner: &Planner, demand: &Problem) -> String {
-    let choice = planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap();
-    serving_memory::check(&choice.launch, demand);
+/// Plans `problem`, checks the launch, and returns its description for `plans.txt`. The header of that file
+/// explains the format.
+fn describe_choice(planner: &Planner, problem: &Problem) -> String {
+    let choice = planner.choose(problem, BackendOverride::Automatic, u64::MAX).unwrap();
+    serving_memory::check(&choice.launch, problem);
     let SelectionLaunch { kernel, shape, .. } = choice.launch;
-    let widest = planner.capability.limits().unwrap().max_cluster_width;
-    assert!(shape.cluster_width <= widest);
+    let max_width = planner.capability.limits().unwrap().max_cluster_width;
+    assert!(shape.cluster_width <= max_width);
     let sort = choice.sort.map_or(String::new(), |sort| format!("+{}", sort.kernel.entry));
     let warps = choice.short_row_launch.map_or(String::new(), |warps| format!("{}+", warps.kernel.entry));
     let divided = if choice.variant.style == LaunchStyle::Divided { " divided" } else { "" };
@@ -61,38 +84,50 @@ fn launch(planner: &Planner, demand: &Problem) -> String {
     )
 }
 
-/// The calls of a shape beside its plain `rows`: a name, the call, and the one that it mostly agrees with.
-fn kinds_of_call(rows: Problem) -> [(&'static str, Problem, Problem); 11] {
+/// A variation of a call with unsorted integer keys and no options.
+struct CallKind {
+    name: &'static str,
+    problem: Problem,
+    /// A similar call that usually gets the same launch. If it does, this kind gets no line in `plans.txt`.
+    baseline: Problem,
+}
+
+/// Returns the other kinds of call that have the size and key width of `plain`.
+fn call_kinds(plain: Problem) -> [CallKind; 11] {
     use CallFlags as F;
-    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = rows;
-    let of = |flags| Problem::new(key_width, [num_segments, max_segment_size, max_k], flags);
+    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = plain;
+    let with = |flags| Problem::new(key_width, ProblemSize { num_segments, max_segment_size, max_k }, flags);
     let (floats, options) = (F::PLAIN_FLOAT_ROWS, F::PLAIN_FLOAT_ROWS | F::MAPS_INDICES);
+    let kind = |name, problem, baseline| CallKind { name, problem, baseline };
     [
-        ("floats", of(floats), rows),
-        ("sorted", of(F::SORTED), rows),
-        ("sorted floats", of(floats | F::SORTED), of(F::SORTED)),
-        ("lengths", of(floats | F::LENGTHS_ON_DEVICE), rows),
-        ("sorted lengths", of(floats | F::LENGTHS_ON_DEVICE | F::SORTED), of(F::SORTED)),
-        ("options", of(options), rows),
-        ("options lengths", of(options | F::LENGTHS_ON_DEVICE), of(floats | F::LENGTHS_ON_DEVICE)),
-        ("ragged", ragged(of(F::LENGTHS_ON_DEVICE)), rows),
-        ("mask", of(F::MASK), of(options)),
-        ("magnitudes", of(F::BY_MAGNITUDE), of(options)),
-        ("ascending", of(floats | F::BY_INDEX), of(options)),
+        kind("floats", with(floats), plain),
+        kind("sorted", with(F::SORTED), plain),
+        kind("sorted floats", with(floats | F::SORTED), with(F::SORTED)),
+        kind("lengths", with(floats | F::LENGTHS_ON_DEVICE), plain),
+        kind("sorted lengths", with(floats | F::LENGTHS_ON_DEVICE | F::SORTED), with(F::SORTED)),
+        kind("options", with(options), plain),
+        kind("options lengths", with(options | F::LENGTHS_ON_DEVICE), with(floats | F::LENGTHS_ON_DEVICE)),
+        kind("ragged", ragged(with(F::LENGTHS_ON_DEVICE)), plain),
+        kind("mask", with(F::MASK), with(options)),
+        kind("magnitudes", with(F::BY_MAGNITUDE), with(options)),
+        kind("ascending", with(floats | F::BY_INDEX), with(options)),
     ]
 }
 
-fn add_lines(map: &mut String, arch: u8, planner: &Planner, rows: Problem) {
-    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = rows;
+/// Appends a line for `plain` to `map`, and one for each kind of call whose launch differs from its
+/// baseline's.
+fn add_lines(map: &mut String, arch: u8, planner: &Planner, plain: Problem) {
+    let Problem { key_width, num_segments, max_segment_size, max_k, .. } = plain;
     let shape = format!("sm_{arch} {} {num_segments}x{max_segment_size} {max_k}", key_width.bits());
-    let mut launches = vec![(rows, launch(planner, &rows))];
-    writeln!(map, "{shape}: {}", launches[0].1).unwrap();
-    for (name, demand, usual) in kinds_of_call(rows) {
-        let own = launch(planner, &demand);
-        if !launches.contains(&(usual, own.clone())) {
-            writeln!(map, "{shape} {name}: {own}").unwrap();
+    let description = describe_choice(planner, &plain);
+    writeln!(map, "{shape}: {description}").unwrap();
+    let mut described = vec![(plain, description)];
+    for CallKind { name, problem, baseline } in call_kinds(plain) {
+        let description = describe_choice(planner, &problem);
+        if !described.contains(&(baseline, description.clone())) {
+            writeln!(map, "{shape} {name}: {description}").unwrap();
         }
-        launches.push((demand, own));
+        described.push((problem, description));
     }
 }
 
@@ -104,12 +139,12 @@ fn map_of_plans() {
          # with options or with both, or for ragged segments of this mean length. Where they differ from the line for options:\n\
          # with a mask, by magnitudes, or in ascending order. `around` means that other launches serve the options.\n",
     );
-    for (arch, multiprocessors) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
-        let planner = planner_of(ComputeCapability::new(arch / 10, arch % 10), multiprocessors);
+    for (arch, sm_count) in [(80, 108), (86, 84), (90, 132), (120, 170)] {
+        let planner = planner_for(ComputeCapability::new(arch / 10, arch % 10), sm_count);
         for key_width in KeyWidth::ALL {
-            let [segments, lengths, ks] = match (arch, key_width) {
-                (90, KeyWidth::W16 | KeyWidth::W32) => MANY,
-                (90, _) | (_, KeyWidth::W32) => FEW,
+            let SizeGrid { segments, lengths, ks } = match (arch, key_width) {
+                (90, KeyWidth::W16 | KeyWidth::W32) => FINE_GRID,
+                (90, _) | (_, KeyWidth::W32) => COARSE_GRID,
                 _ => continue,
             };
             let shapes = segments
@@ -120,7 +155,7 @@ fn map_of_plans() {
             }
         }
     }
-    for (count, length, k) in FURTHER {
+    for (count, length, k) in EXTRA_CALLS {
         add_lines(&mut map, 90, &Planner::H200, Problem::for_plain_rows(KeyWidth::W32, count, length, k));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/plans.txt");

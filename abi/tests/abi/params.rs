@@ -1,11 +1,11 @@
-//! The two launches of a sorted call.
+//! Tests the parameters of the two launches of a sorted call: the selection, and the separate sort.
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_abi::params::{Flags, KernelParams, ScalarSource, SortParams, ValueKind};
 use cluster_topk_abi::policy::SortWorkspace;
 use cluster_topk_abi::requirement::Contract;
 
-/// A call that uses every field that the first launch changes.
+/// Returns a call that sets every field that the selection launch overrides.
 fn call() -> KernelParams {
     let mut call = KernelParams {
         keys_in: 0x1000,
@@ -26,8 +26,8 @@ fn call() -> KernelParams {
     call
 }
 
-/// The first writes the indices of the selected items, in any order, to the workspace; nothing else of the
-/// call changes.
+/// The selection launch writes the indices of the selected items to the workspace, in any order. The rest of
+/// the call is unchanged.
 #[test]
 fn the_first_launch_selects_into_the_workspace() {
     let call = call();
@@ -39,7 +39,7 @@ fn the_first_launch_selects_into_the_workspace() {
         output_pitch: 3008,
         payload_bytes: 0,
         value_kind: ValueKind::IndexU32,
-        // Which items are selected stays: the direction, and that ties go by index.
+        // The flags that decide which items are selected are kept: the direction, and breaking ties by index.
         flags: Flags::LARGEST | Flags::DETERMINISTIC | Flags::HOST_CHECKED,
         ..call
     };

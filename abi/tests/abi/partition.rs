@@ -1,4 +1,5 @@
-//! The schedule against an oracle that looks at each key's address.
+//! Tests how a segment is divided into chunks and among the blocks of a cluster. The oracle looks at the
+//! address of each key.
 
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
@@ -10,7 +11,7 @@ use cluster_topk_abi::policy::ClusterPolicy;
 use cluster_topk_abi::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use proptest::prelude::*;
 
-const LONGEST: u32 = (1 << 31) - 1;
+const MAX_LEN: u32 = (1 << 31) - 1;
 
 fn geometry(chunk_bytes: u32, load_align_bytes: u32, width: KeyWidth) -> TileGeometry {
     let policy = ClusterPolicy { chunk_bytes, load_align_bytes, ..ClusterPolicy::DEFAULT };
@@ -28,7 +29,7 @@ fn any_order() -> impl Strategy<Value = ScanOrder> {
     proptest::sample::select(vec![ScanOrder::Ascending, ScanOrder::Descending])
 }
 
-/// Where a key belongs.
+/// The part of a segment that a key belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Head,
@@ -36,8 +37,8 @@ enum Part {
     Tail,
 }
 
-/// Where each key belongs, from the address of its line: a key is in a chunk exactly if its whole line is in
-/// the segment.
+/// The oracle: derives each key's part from the address of its aligned line. A key is in a chunk exactly if
+/// its whole line is inside the segment.
 fn parts_by_address(geometry: &TileGeometry, start: u64, len: u64) -> Vec<Part> {
     let (align, key) = (geometry.load_align_bytes, geometry.key_bytes);
     let end = start + len * key;
@@ -57,8 +58,7 @@ fn parts_by_address(geometry: &TileGeometry, start: u64, len: u64) -> Vec<Part> 
         .collect()
 }
 
-/// Where each key belongs, from the ranges that the split hands out; checks that they cover the keys in
-/// order.
+/// Derives each key's part from the ranges of `split`, and checks that these ranges cover the keys in order.
 fn parts_by_split(split: &SegmentSplit, len: u64) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut add = |first: u32, len: u32, part| {
@@ -97,19 +97,19 @@ fn the_longest_segment() {
     for width in KeyWidth::ALL {
         let geometry = geometry(16 << 10, 128, width);
         for start_key in 0..geometry.line_keys() {
-            let split = SegmentSplit::aligned(&geometry, start_key * geometry.key_bytes, LONGEST);
+            let split = SegmentSplit::aligned(&geometry, start_key * geometry.key_bytes, MAX_LEN);
             let sum = u64::from(split.head_keys) + u64::from(split.bulk_keys) + u64::from(split.tail_keys);
-            assert_eq!(sum, u64::from(LONGEST));
+            assert_eq!(sum, u64::from(MAX_LEN));
             let last = split.chunk(split.chunks - 1);
             assert_eq!(last.end(), split.tail().first);
-            assert_eq!(split.tail().end(), LONGEST);
+            assert_eq!(split.tail().end(), MAX_LEN);
             assert_eq!(split.chunk(split.chunks).len, 0);
             assert_eq!(split.chunk(u32::MAX).len, 0);
             let partition = ClusterPartition::new(&split, 16, 1, ScanOrder::Ascending);
             let RankChunks { first_chunk, chunks, .. } = partition.chunks_of(15);
             assert_eq!(first_chunk + chunks, split.chunks);
         }
-        assert_eq!(SegmentSplit::without_edges(&geometry, LONGEST).bulk_keys, LONGEST);
+        assert_eq!(SegmentSplit::without_edges(&geometry, MAX_LEN).bulk_keys, MAX_LEN);
     }
 }
 
@@ -134,7 +134,8 @@ fn the_effective_width_by_search() {
         for cluster_width in 1..=16 {
             for min_chunks in 1..=5 {
                 let width = effective_width(chunks, cluster_width, min_chunks);
-                // The most ranks that all get enough, when dealt out one by one.
+                // The largest number of blocks that all get enough chunks if the chunks are dealt out one by
+                // one.
                 let searched = (1..=cluster_width)
                     .filter(|&ranks| {
                         let mut dealt = vec![0; ranks as usize];
@@ -188,7 +189,7 @@ fn single_block_eligibility_at_both_limits() {
     assert!(fits_single_block(&geometry, 35, 2, 35));
     assert!(!fits_single_block(&geometry, 35, 2, 34));
     assert!(fits_single_block(&geometry, 0, 0, 0));
-    assert!(!fits_single_block(&geometry, LONGEST, 13, LONGEST));
+    assert!(!fits_single_block(&geometry, MAX_LEN, 13, MAX_LEN));
 }
 
 proptest! {
@@ -200,7 +201,7 @@ proptest! {
         let split = SegmentSplit::aligned(&geometry, start, len);
         let by_address = parts_by_address(&geometry, start, u64::from(len));
         prop_assert_eq!(parts_by_split(&split, u64::from(len)), by_address);
-        // A number congruent to the address serves as well.
+        // Only the address modulo the alignment matters.
         prop_assert_eq!(SegmentSplit::aligned(&geometry, start % geometry.load_align_bytes, len), split);
         prop_assert!(u64::from(split.chunks) <= geometry.worst_case_chunks(u64::from(len)));
         prop_assert!(u64::from(split.head_keys) < geometry.line_keys());
@@ -244,7 +245,7 @@ proptest! {
         prop_assert_eq!(shares.iter().max().copied(), Some(partition.max_rank_chunks()));
         prop_assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 1, "even");
 
-        // The leader works, and is the one rank without a successor.
+        // The leader is not idle, and it is the only rank without a successor.
         let leader = partition.leader();
         prop_assert!(!partition.is_idle(leader));
         for &rank in &working {
@@ -262,7 +263,7 @@ proptest! {
     #[test]
     fn eligibility_does_not_depend_on_the_start(geometry in any_geometry(), start_key in 0u64..300, len in 0u32..3000, stages in 0u32..9) {
         let split = SegmentSplit::aligned(&geometry, start_key * geometry.key_bytes, len);
-        if fits_single_block(&geometry, len, stages, LONGEST) {
+        if fits_single_block(&geometry, len, stages, MAX_LEN) {
             prop_assert!(split.chunks <= stages);
         }
     }

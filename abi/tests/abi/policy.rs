@@ -1,4 +1,4 @@
-//! The validity check of a policy: either side of every limit.
+//! Tests the validation of a cluster policy, with values on both sides of every limit.
 
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, PolicyError, Streaming};
 
@@ -51,6 +51,8 @@ fn a_tiny_policy_for_tests_is_valid() {
     assert_eq!(tiny.validate(), Ok(()));
 }
 
+/// Defines one test per field, which checks that the `good` values are accepted and that the `bad` values
+/// give the named error.
 macro_rules! limits {
     ($($test:ident: $field:ident, good $good:tt, bad $bad:tt => $error:ident;)*) => {$(
         #[test]

@@ -1,8 +1,9 @@
-//! The variates of the race, the bounds of its scores, and the logit at which min-p cuts.
+//! Tests the random variates of the exponential race, the bounds on its scores, and the min-p cutoff.
 
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, ScoreBounds};
 
-/// Pearson's statistic of cells that are equally likely, in standard deviations from its mean.
+/// Returns how many standard deviations Pearson's chi-squared statistic is from its mean. `cells` holds the
+/// counts of equally likely outcomes.
 fn deviations(cells: &[u32]) -> f64 {
     let expected = f64::from(cells.iter().sum::<u32>()) / cells.len() as f64;
     let squares: f64 = cells.iter().map(|&found| (f64::from(found) - expected).powi(2) / expected).sum();
@@ -10,16 +11,16 @@ fn deviations(cells: &[u32]) -> f64 {
     (squares - freedom) / (2.0 * freedom).sqrt()
 }
 
-/// Which of so many equally likely cells has a variate.
+/// Maps an exponential variate to one of `cells` equally likely cells.
 fn cell(variate: f32, cells: usize) -> usize {
     ((-(-f64::from(variate)).exp_m1() * cells as f64) as usize).min(cells - 1)
 }
 
-/// The same for the pairs of variates that `pair` makes of the numbers from 0 on.
+/// Runs a chi-squared test on the pairs of variates that `pair` returns for the inputs 0, 1, 2 and so on.
 fn assert_independent(name: &str, pair: impl Fn(u64) -> [f32; 2]) {
     let mut cells = [0; 256];
-    for [one, other] in (0..40_000).map(pair) {
-        cells[16 * cell(one, 16) + cell(other, 16)] += 1;
+    for [first, second] in (0..40_000).map(pair) {
+        cells[16 * cell(first, 16) + cell(second, 16)] += 1;
     }
     assert!(deviations(&cells).abs() < 4.5, "{name}: {}", deviations(&cells));
 }
@@ -38,7 +39,7 @@ fn tokens_that_differ_by_a_power_of_two_are_independent() {
     }
 }
 
-/// Only the least variates win.
+/// Small variates are tested separately, because only they can win.
 #[test]
 fn a_small_variate_says_nothing_about_that_of_another_token() {
     for bit in 0..18 {
@@ -76,16 +77,17 @@ fn neighbouring_seeds_positions_and_rows_are_independent() {
     });
 }
 
-/// The key that differs from this one in its third word, and gives a token the least of all 2^32 words. That
-/// word is added last, so it turns the variate once around its range.
-fn with_least_word(race: ExponentialRace, token: u32) -> ExponentialRace {
+/// Returns `race` with the third word of its key changed, such that `token` gets the smallest of all 2^32
+/// random words. The third word is added last, so over its range the variate wraps around exactly once. A
+/// bisection finds that point.
+fn with_smallest_word(race: ExponentialRace, token: u32) -> ExponentialRace {
     let variate = |word: u32| with_third_word(race, word).random_variate(token);
-    let (mut before, mut behind) = (0, 1u64 << 32);
-    while behind - before > 1 {
-        let middle = before.midpoint(behind);
-        *(if variate(middle as u32) < variate(0) / 2.0 { &mut behind } else { &mut before }) = middle;
+    let (mut low, mut high) = (0, 1u64 << 32);
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        *(if variate(middle as u32) < variate(0) / 2.0 { &mut high } else { &mut low }) = middle;
     }
-    with_third_word(race, behind as u32)
+    with_third_word(race, high as u32)
 }
 
 fn with_third_word(mut race: ExponentialRace, word: u32) -> ExponentialRace {
@@ -93,17 +95,17 @@ fn with_third_word(mut race: ExponentialRace, word: u32) -> ExponentialRace {
     race
 }
 
-/// A token whose probability is 2^−40 wins only with such a variate.
+/// A token with a probability of 2^−40 can win only with a variate this small.
 #[test]
 fn variates_below_the_least_word_are_spread_evenly() {
     let mut cells = [0; 512];
     for seed in 0..50_000 {
         let key = race(seed, 0);
-        // The search needs a start from which the variate falls only once.
+        // The bisection needs a starting point from which the variate drops only once.
         if !(0.3..3.0).contains(&with_third_word(key, 0).random_variate(9)) {
             continue;
         }
-        let scaled = f64::from(with_least_word(key, 9).random_variate(9)) * 2f64.powi(31);
+        let scaled = f64::from(with_smallest_word(key, 9).random_variate(9)) * 2f64.powi(31);
         if scaled < 1.0 {
             cells[(scaled * 512.0) as usize] += 1;
         }
@@ -111,7 +113,8 @@ fn variates_below_the_least_word_are_spread_evenly() {
     assert!(cells.iter().sum::<u32>() > 10_000 && deviations(&cells).abs() < 4.5, "{}", deviations(&cells));
 }
 
-/// Each token gets the highest logit with which its ceiling is still below the floor of the best.
+/// Each token gets the highest logit for which the upper bound on its score is still below the lower bound on
+/// the best token's score.
 #[test]
 fn a_token_below_the_bar_loses() {
     let mut close = 0;
@@ -119,7 +122,7 @@ fn a_token_below_the_bar_loses() {
     for (seed, best) in (0..80_000).zip(bests.into_iter().cycle()) {
         let temperature = [1.0, 0.7, 1e-3, 40.0, 1e-12, 1e30, 1e-36][seed as usize % 7];
         let (race, rule) = (race(seed, 2), SamplingRule { temperature, ..SamplingRule::plain_softmax(best) });
-        // Few of many tokens have the small variates for which the bounds are tight.
+        // The bounds are tight only for small variates, which few tokens have.
         let least = |first: u32| {
             (first..first + 64).min_by_key(|&token| race.random_variate(token).to_bits()).unwrap()
         };
@@ -144,7 +147,7 @@ fn a_token_below_the_bar_loses() {
     assert!(close > 100, "only {close} cases have tried the slack");
 }
 
-/// A row of padding has only such logits.
+/// A row that is only padding consists of such logits.
 #[test]
 fn few_equal_logits_contend_however_far_they_are_from_zero() {
     for best in [0.0, -16_000.0, 17_000.0, -1e9, f32::MIN] {
@@ -170,7 +173,8 @@ fn a_token_has_the_numbers_of_its_id() {
     }
 }
 
-/// Around the cut the rounded weights may rise by their last bit. Only there may a weight say otherwise.
+/// Near the cutoff, rounding can make the weights non-monotonic in their last bit. Only there may a token's
+/// weight disagree with the cutoff.
 #[test]
 fn min_p_cuts_at_the_logit_whose_weight_reaches_it() {
     let spread = (f32::MIN_POSITIVE.to_bits()..1f32.to_bits()).step_by(50_021).map(f32::from_bits);

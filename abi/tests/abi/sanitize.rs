@@ -1,4 +1,5 @@
-//! Clamps under random garbage, and flags and scalars of the parameter block.
+//! Tests that arbitrary values from device memory are clamped to safe ranges. Also tests the flags and
+//! scalars of the kernel parameters.
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_abi::params::{Flags, KernelParams, ScalarForm, ScalarSource, ScalarType, SegmentForm};
@@ -23,8 +24,8 @@ fn params(keys_len: u64, segment_stride: u64, stride: u64, form: SegmentForm, ma
     }
 }
 
-/// The elements of a segment by the definition, in 128 bits: those of its nominal keys that exist, up to the
-/// first that does not.
+/// The oracle: computes the buffer offsets of a segment's keys in 128-bit arithmetic, and stops at the first
+/// offset that is outside the buffer.
 fn nominal(first: u128, stride: u128, len: u128, keys_len: u64) -> Vec<u64> {
     (0..len)
         .map(|index| first + index * stride)
@@ -37,7 +38,7 @@ fn elements(range: SegmentRange) -> Vec<u64> {
     (0..range.len).map(|index| range.element(index)).collect()
 }
 
-/// Numbers around everything that a comparison could get wrong.
+/// Generates arbitrary numbers, many of them near the limits at which a comparison could go wrong.
 fn garbage() -> impl Strategy<Value = i64> {
     prop_oneof![
         any::<i64>(),
@@ -72,9 +73,9 @@ fn documented_table() {
         assert_eq!(strided_segment(&strided, segment, size, 0), expected, "{segment} {size}");
         assert_eq!(segment_range(&strided, segment, size, -7, 9), expected);
     }
-    // A start moves the row, which then ends with the buffer.
+    // A start offset shifts the row, which is then cut off at the end of the buffer.
     assert_eq!(segment_range(&strided, 2, 25, 7, 9), SegmentRange { first: 87, stride: 1, len: 13 });
-    // A product of 2^64 is beyond the buffer, not at its begin.
+    // A product of 2^64 is past the end of the buffer, and must not wrap around to its start.
     let huge_stride = params(100, 1 << 32, 1, SegmentForm::Strided, 30);
     assert_eq!(strided_segment(&huge_stride, 1 << 32, 10, 0), SegmentRange::EMPTY);
     let ragged = params(100, 0, 1, SegmentForm::Offsets, 30);
@@ -121,7 +122,7 @@ fn beyond_two_to_the_thirty_two_elements() {
     let ragged = params(5 << 32, 0, 1, SegmentForm::Offsets, MAX);
     let range = offset_segment(&ragged, 4 << 32, i64::MAX);
     assert_eq!((range.first, range.len), (4 << 32, MAX as u32));
-    // Offset and stride have 32 bits, their product has not.
+    // The offset and the stride fit in 32 bits, but their product does not.
     let ragged = params(5 << 32, 0, 3, SegmentForm::Offsets, MAX);
     let range = offset_segment(&ragged, 3 << 30, (3 << 30) + 7);
     assert_eq!((range.first, range.stride, range.len), (9 << 30, 3, 7));
@@ -145,7 +146,7 @@ fn scalars_are_widened_as_their_type() {
         assert_eq!(scalar.bytes() * 8, name[1..].parse::<u32>().unwrap(), "{scalar}");
         assert_eq!(scalar.is_signed(), name.starts_with('i'), "{scalar}");
     }
-    // What is above the largest `i64` counts as that.
+    // Values above `i64::MAX` saturate.
     for (bits, value) in [(5, 5), (i64::MAX as u64, i64::MAX), (1 << 63, i64::MAX), (u64::MAX, i64::MAX)] {
         assert_eq!(ScalarType::U64.value_from_bits(bits), value);
     }
@@ -204,7 +205,7 @@ proptest! {
         prop_assert_eq!(cut, value.clamp(0, max));
     }
 
-    /// A bound that no host lets through still gives a legal number.
+    /// Even a bound that the host would reject gives a valid result.
     #[test]
     fn absurd_bounds_give_a_legal_number(value in garbage(), max in garbage()) {
         let cut = clamp_to_bound(&ScalarSource::deferred(0, ScalarType::I64, max), value);
@@ -228,14 +229,15 @@ proptest! {
         keys_len in 0u64..300, stride in 1u64..5, begin in garbage(), end in garbage(), max in 0i64..80,
     ) {
         let call = params(keys_len, 0, stride, SegmentForm::Offsets, max);
-        // From 0 where the begin is negative; never more than `max` keys.
+        // A negative begin counts as 0, and a segment never has more than `max` keys.
         let from = begin.max(0);
         let len = (i128::from(end) - i128::from(from)).clamp(0, i128::from(max)) as u128;
         let expected = nominal(from as u128 * u128::from(stride), stride.into(), len, keys_len);
         prop_assert_eq!(elements(offset_segment(&call, begin, end)), expected);
     }
 
-    /// Whatever is in memory and in the block, a segment starts where the numbers say, and its last key lies inside the buffer.
+    /// For any values in memory and in the parameters, a segment starts at the specified offset, and its last
+    /// key is inside the buffer.
     #[test]
     fn never_outside(
         keys_len in garbage_u64(), segment_stride in garbage_u64(), stride in garbage_u64(), segment in garbage_u64(),

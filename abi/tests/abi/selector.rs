@@ -1,4 +1,4 @@
-//! The selector either side of every threshold, written out as a table.
+//! Tests the choice of a backend on both sides of every threshold.
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::selector::BackendOverride::{self, Automatic, ForceBaseline, ForceCluster, ForceGrid};
@@ -11,7 +11,8 @@ const CC_100: ComputeCapability = ComputeCapability::new(10, 0);
 const CC_120: ComputeCapability = ComputeCapability::new(12, 0);
 const ALL: [ComputeCapability; 5] = [CC_80, CC_89, CC_90, CC_100, CC_120];
 
-/// One letter per compute capability of `ALL`: b(aseline), c(luster), g(rid), - (unsupported).
+/// Returns one letter for each compute capability in `ALL`: `b` for baseline, `c` for cluster, `g` for grid,
+/// and `-` for unsupported.
 fn row(max_segment_size: u64, backend: BackendOverride) -> String {
     ALL.iter()
         .map(|&cc| match select_backend(cc, max_segment_size, backend) {
@@ -86,7 +87,7 @@ fn a_list_is_served_only_as_a_whole() {
     let reason = UnsupportedRequest::ForcedClusterNeedsClusters { cc: CC_89 };
     assert_eq!(check_all_supported(&[CC_90, CC_89, CC_80], 16_385, ForceCluster), Err(reason));
     assert_eq!(check_all_supported(&ALL[2..], 16_385, ForceCluster), Ok(()));
-    // Whatever the list, a segment has its limit.
+    // The limit on the segment length applies to any list of architectures.
     assert_eq!(check_all_supported(&[], (1 << 31) - 1, Automatic), Ok(()));
     assert_eq!(
         check_all_supported(&[], 1 << 31, Automatic),
@@ -102,7 +103,7 @@ fn backends_have_names() {
     );
 }
 
-/// The use that everything is `const` for.
+/// Checks that the selector can be evaluated at compile time, which is why its functions are `const`.
 const _: () = {
     assert!(check_all_supported(&[CC_90, CC_100, CC_120], 1 << 20, ForceCluster).is_ok());
     assert!(check_all_supported(&[CC_89, CC_90], 1 << 20, ForceCluster).is_err());

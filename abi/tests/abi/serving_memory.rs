@@ -1,5 +1,6 @@
-//! The regions of a serving kernel's shared memory that are in use together lie apart, and within the memory
-//! of the launch. The `memory` modules of the kernel say which these are.
+//! Checks the shared memory layout of the serving kernel. Regions that are in use at the same time must not
+//! overlap, and must be inside the launch's shared memory. The kernel's `memory` modules say which regions
+//! each step uses.
 
 use cluster_topk_abi::key_order::{Direction, KeyType};
 use cluster_topk_abi::params::{
@@ -16,69 +17,73 @@ type Bytes = Range<u32>;
 /// The name of a step, and the regions that it uses.
 type Step = (&'static str, Vec<Bytes>);
 
-/// The bytes of a span, which must have at least `needed` elements.
+/// Returns the byte range of `span`, and asserts that the span has at least `needed` elements.
 #[track_caller]
-fn holding<T>(span: SmemSpan<T>, needed: u32) -> Bytes {
+fn bytes_with_capacity<T>(span: SmemSpan<T>, needed: u32) -> Bytes {
     assert!(needed <= span.len, "{needed} elements do not fit {}", span.len);
     bytes(span)
 }
 
 #[track_caller]
 fn bytes<T>(span: SmemSpan<T>) -> Bytes {
-    assert!(span.offset.is_multiple_of(16), "no vector begins at byte {}", span.offset);
+    assert!(span.offset.is_multiple_of(16), "byte {} is not aligned to a vector", span.offset);
     span.offset..span.offset + span.len * size_of::<T>() as u32
 }
 
-/// The bytes in which a block sorts up to so many `items` by key.
+/// Returns the bytes that a block needs to sort up to `items` items by key.
 fn sort_bytes(threads: u32, items: u32) -> u32 {
     BucketSortLayout::new(BucketSortPolicy { threads, items_per_thread: 4 }, 4, items).bytes
 }
 
-/// The words in which a block puts the selected items in order, unless the fast path sorts them.
-fn ordering_words(demand: &Problem, threads: u32) -> u32 {
-    if demand.is_sorted_by_index {
-        ServingMemory::ascending_bytes(threads, demand.max_items()) / 4
-    } else if demand.is_sorted {
-        sort_bytes(threads, demand.max_items()) / 4
+/// Returns the words of scratch memory in which a block sorts the selected items, by index or by key. The
+/// fast path's sort by key uses other memory.
+fn sort_scratch_words(problem: &Problem, threads: u32) -> u32 {
+    if problem.is_sorted_by_index {
+        ServingMemory::ascending_bytes(threads, problem.max_items()) / 4
+    } else if problem.is_sorted {
+        sort_bytes(threads, problem.max_items()) / 4
     } else {
         0
     }
 }
 
-fn general_steps(plan: &ServingPlan, demand: &Problem, threads: u32) -> Vec<Step> {
+fn general_steps(plan: &ServingPlan, problem: &Problem, threads: u32) -> Vec<Step> {
     let spans = GeneralPathSpans::new(plan);
     let histogram = bytes(spans.histogram);
-    let list = holding(spans.list, demand.max_items());
-    let slots = holding(spans.slots, plan.max_resident_keys + ServingMemory::PADDING_SLOTS);
-    let ordering = holding(spans.sort_scratch, ordering_words(demand, threads));
+    let list = bytes_with_capacity(spans.list, problem.max_items());
+    let slots = bytes_with_capacity(spans.slots, plan.max_resident_keys + ServingMemory::PADDING_SLOTS);
+    let sort_scratch = bytes_with_capacity(spans.sort_scratch, sort_scratch_words(problem, threads));
     let mut steps = vec![
         ("search", vec![histogram.clone(), list.clone(), slots]),
-        ("order", vec![list.clone(), ordering]),
+        ("order", vec![list.clone(), sort_scratch]),
     ];
     if plan.assignment == RowAssignment::Divided {
-        steps.push(("rescue", vec![histogram, list, holding(spans.recovery_items, demand.max_items() + 1)]));
+        steps.push((
+            "recovery",
+            vec![histogram, list, bytes_with_capacity(spans.recovery_items, problem.max_items() + 1)],
+        ));
     }
     steps
 }
 
-fn fast_steps(plan: &ServingPlan, demand: &Problem, threads: u32) -> Vec<Step> {
+fn fast_steps(plan: &ServingPlan, problem: &Problem, threads: u32) -> Vec<Step> {
     let call = KernelParams {
-        k: ScalarSource::immediate(demand.max_items().into()),
-        output_pitch: demand.max_items().into(),
+        k: ScalarSource::immediate(problem.max_items().into()),
+        output_pitch: problem.max_items().into(),
         ..KernelParams::empty(KeyType::F32, Direction::Largest, Contract::DEFAULT)
     };
     let rows = FastPathParams::new(&call, plan);
-    assert_eq!(rows.k, demand.max_items());
+    assert_eq!(rows.k, problem.max_items());
     let histogram =
         || ServingMemory::HISTOGRAM_OFFSET..ServingMemory::HISTOGRAM_OFFSET + 4 * FastPathParams::BUCKETS;
-    let list_of = |list, gathered| if demand.is_sorted { bytes(gathered) } else { bytes(list) };
+    let active_list = |list, gathered| if problem.is_sorted { bytes(gathered) } else { bytes(list) };
 
     let short = ShortRowSpans::new(&rows, threads);
     let mut steps = vec![(
         "short row",
-        vec![histogram(), list_of(short.list, short.sort_list), bytes(short.page_entries)],
+        vec![histogram(), active_list(short.list, short.sort_list), bytes(short.page_entries)],
     )];
-    if demand.is_sorted {
+    if problem.is_sorted {
         let gathered = SmemSpan::for_sort_list(&rows);
         let buffer = rows.slots_offset..rows.slots_offset + sort_bytes(threads, gathered.len);
         steps.push(("sort", vec![bytes(gathered), buffer]));
@@ -88,39 +93,45 @@ fn fast_steps(plan: &ServingPlan, demand: &Problem, threads: u32) -> Vec<Step> {
     }
 
     let long = LongRowSpans::new(&rows, plan);
-    let list = || list_of(long.list, long.sort_list);
-    let within_room =
+    let list = || active_list(long.list, long.sort_list);
+    let streamed_candidates =
         || long.candidates.offset..long.candidates.offset + 8 * rows.long_rows.candidate_capacity;
-    steps.push(("stream", vec![histogram(), list(), within_room(), bytes(long.rings)]));
-    steps.push(("all candidates", vec![histogram(), list(), holding(long.candidates, plan.slab_capacity)]));
-    if demand.is_sorted_by_index {
-        steps.push(("set bits", vec![histogram(), list(), within_room(), bytes(long.bitmap)]));
+    steps.push(("stream", vec![histogram(), list(), streamed_candidates(), bytes(long.rings)]));
+    steps.push((
+        "all candidates",
+        vec![histogram(), list(), bytes_with_capacity(long.candidates, plan.slab_capacity)],
+    ));
+    if problem.is_sorted_by_index {
+        steps.push(("set bits", vec![histogram(), list(), streamed_candidates(), bytes(long.bitmap)]));
         steps.push(("count bits", vec![list(), bytes(long.word_prefix_sums), bytes(long.bitmap)]));
-        steps.push(("no bitmap", vec![list(), holding(long.sort_scratch, ordering_words(demand, threads))]));
+        steps.push((
+            "no bitmap",
+            vec![list(), bytes_with_capacity(long.sort_scratch, sort_scratch_words(problem, threads))],
+        ));
     }
     steps
 }
 
-/// Checks a launch, if it is of the serving kernel.
-pub(crate) fn check(launch: &SelectionLaunch, demand: &Problem) {
+/// Checks the layout of `launch`. Does nothing if the launch is not of the serving kernel.
+pub(crate) fn check(launch: &SelectionLaunch, problem: &Problem) {
     let Some(plan) = &launch.serving_plan else { return };
     let threads = launch.shape.threads;
-    let surveyed = match plan.assignment {
+    let scanned_rows = match plan.assignment {
         RowAssignment::ByBlockIndex => 0,
         RowAssignment::ByLength => plan.rows_per_scan,
-        RowAssignment::Divided => demand.num_segments as u32,
+        RowAssignment::Divided => problem.num_segments as u32,
     };
-    let mut steps = vec![("survey", vec![bytes(SmemSpan::for_row_extents(plan, surveyed))])];
-    steps.extend(general_steps(plan, demand, threads));
+    let mut steps = vec![("survey", vec![bytes(SmemSpan::for_row_extents(plan, scanned_rows))])];
+    steps.extend(general_steps(plan, problem, threads));
     if plan.start_mode != StartMode::GeneralPath {
-        steps.extend(fast_steps(plan, demand, threads));
+        steps.extend(fast_steps(plan, problem, threads));
     }
     for (step, mut regions) in steps {
-        // The regions of a fixed size are in use throughout.
+        // The fixed-size regions are in use during every step.
         regions.push(0..ServingMemory::HISTOGRAM_OFFSET);
         regions.sort_by_key(|region| (region.start, region.end));
-        let lie_apart = regions.windows(2).all(|pair| pair[0].end <= pair[1].start);
+        let are_disjoint = regions.windows(2).all(|pair| pair[0].end <= pair[1].start);
         let fit = regions.iter().all(|region| region.end <= launch.shape.shared_bytes);
-        assert!(lie_apart && fit, "{step}: {regions:?} of {plan:?} for {demand:?}");
+        assert!(are_disjoint && fit, "{step}: {regions:?} of {plan:?} for {problem:?}");
     }
 }

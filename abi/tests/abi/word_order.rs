@@ -1,4 +1,4 @@
-//! The serving kernel's order of keys against that of the other kernels, for every key of 16 bits.
+//! Compares the serving kernel's key order with that of the other kernels, exhaustively for 16-bit keys.
 
 use cluster_topk_abi::key_order::{Direction, KeyMasks, KeyType, NanOrder};
 use cluster_topk_abi::params::{KernelParams, WordKeyOrder};
@@ -36,7 +36,7 @@ fn the_quick_test_admits_the_keys_within_a_bound() {
     }
 }
 
-/// The filter asks for such a bound when it drops the ties with the best bit pattern.
+/// The filter asks for a bound before the best possible key when it drops the ties with that key.
 #[test]
 fn no_key_lies_before_the_best() {
     for key_type in [KeyType::F16, KeyType::BF16, KeyType::F32] {
@@ -53,7 +53,7 @@ fn no_key_lies_before_the_best() {
     }
 }
 
-/// The NaNs next to an infinity are the last to wrap around.
+/// The NaNs that are adjacent to an infinity are the edge case, because they are the last to wrap around.
 #[test]
 fn all_nans_of_a_sign_move_to_the_other_end() {
     for (key_type, infinity) in

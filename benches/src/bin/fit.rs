@@ -55,7 +55,7 @@ fn in_words(case: &Case) -> String {
     format!("{:?}, {bits} bits, {rows} × {length}, {k}, {}", case.kind(), case.lengths.name())
 }
 
-/// The limits do not see these losses, which only a change of `abi/src/plan/allowed.rs` can mend.
+/// The limits do not see these losses, which only a change of `abi/src/plan/rules.rs` can mend.
 fn print_rules(all: &[&Case], costs: &Costs) {
     eprintln!("\nWhat each rule costs: the chosen launch over the fastest one that the rule bars.");
     for rule in PruningRule::ALL {

@@ -8,7 +8,8 @@ use crate::shape::Shape;
 use clap::ValueEnum;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
-    AssumedLengths, CallFlags, Choice, Costs, Estimate, Planner, Problem, Variant, with_width_penalty,
+    AssumedLengths, CallFlags, Choice, Costs, Estimate, Planner, Problem, ProblemSize, Variant,
+    with_width_penalty,
 };
 use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
@@ -19,7 +20,7 @@ const HOPELESS_NANOSECONDS: u64 = 20_000_000;
 const HOPELESS_RATIO: u64 = 30;
 
 /// The variant in a row's name, such as `ours-pairs-nondet-warp` or
-/// `ours-index-nondet-cluster-radix-w4-half+zero_fill_work`.
+/// `ours-index-nondet-cluster-radix-w4-half+fill`.
 #[must_use]
 pub fn variant_of(name: &str) -> Option<Variant> {
     let Name { outputs, contract, .. } = Name::parse(name)?;
@@ -145,7 +146,9 @@ impl Case {
             (CallFlags::MAPS_INDICES, options.has(Extra::Pages)),
         ];
         let flags = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
-        let demand = Problem::new(key_width, [segments, length, k].map(|number| number as u64), flags);
+        let size =
+            ProblemSize { num_segments: segments as u64, max_segment_size: length as u64, max_k: k as u64 };
+        let demand = Problem::new(key_width, size, flags);
         // Random calls are made as from Python, whose engine has counters only for calls with lengths.
         let has_counters = demand.has_device_lengths || !contract.pins_the_set();
         Self { demand, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }

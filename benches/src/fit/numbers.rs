@@ -1,12 +1,13 @@
 //! [`Costs`] as one list of numbers, which the solver changes.
 
-use cluster_topk_abi::plan::{Costs, Estimate, Model, Term};
+use cluster_topk_abi::plan::{Costs, Estimate, MixedLengthFactors, Model, Term};
 use cluster_topk_least_squares::Error;
 
 const TERMS: usize = Term::ALL.len();
-/// Where [`Costs::mixed_length_factors`] begins among all numbers.
+/// The index of the first of the [`MixedLengthFactors`], which follow the coefficients of all models.
 pub(super) const MIXING: usize = Model::ALL.len() * TERMS;
-pub(super) const NUMBERS: usize = MIXING + 6;
+pub(super) const NUMBERS: usize = MIXING + 2 * FACTORS_PER_LAUNCH_KIND;
+const FACTORS_PER_LAUNCH_KIND: usize = 3;
 
 pub(super) fn is_factor(place: usize) -> bool {
     place < MIXING && Term::ALL[place % TERMS].is_factor()
@@ -17,9 +18,17 @@ pub(super) fn without_effect(place: usize) -> f64 {
 }
 
 pub(super) fn number(costs: &mut Costs, place: usize) -> &mut f64 {
-    match place.checked_sub(MIXING) {
-        Some(nth) => &mut costs.mixed_length_factors.as_flattened_mut()[nth],
-        None => &mut costs.models.as_flattened_mut()[place],
+    let Some(index) = place.checked_sub(MIXING) else { return &mut costs.models.as_flattened_mut()[place] };
+    let MixedLengthFactors { serial_fraction, later_wave_serial_fraction, long_row_slowdown } =
+        if index < FACTORS_PER_LAUNCH_KIND {
+            &mut costs.undivided_factors
+        } else {
+            &mut costs.divided_factors
+        };
+    match index % FACTORS_PER_LAUNCH_KIND {
+        0 => serial_fraction,
+        1 => later_wave_serial_fraction,
+        _ => long_row_slowdown,
     }
 }
 

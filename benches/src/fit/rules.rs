@@ -1,4 +1,4 @@
-//! What the rules of `abi/src/plan/allowed.rs` cost. No coefficients could choose a launch that one of them
+//! What the rules of `abi/src/plan/rules.rs` cost. No coefficients could choose a launch that one of them
 //! bars, so the limits of the fit do not see these losses.
 
 use super::Case;

@@ -9,7 +9,8 @@ use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
 use cluster_topk_abi::params::FastPathParams;
 use cluster_topk_abi::plan::{
-    CallFlags, Family, KernelName, LaunchStyle, Planner, Problem, SelectionLaunch, ServingMode, Variant,
+    CallFlags, Family, KernelName, LaunchStyle, Planner, Problem, ProblemSize, SelectionLaunch, ServingMode,
+    Variant,
 };
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_device::{KERNELS, Kernel};
@@ -202,7 +203,8 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
             KernelForm::Ascending => CallFlags::BY_INDEX,
         };
         flags.set(CallFlags::PLAIN_FLOAT_ROWS, K::TYPE.kind() == KeyKind::Float);
-        let demand = Problem::new(width_of::<K>(), [1, row as u64, k as u64], flags);
+        let size = ProblemSize { num_segments: 1, max_segment_size: row as u64, max_k: k as u64 };
+        let demand = Problem::new(width_of::<K>(), size, flags);
         Some(Reached { launch: family.launch_if_forced(&Planner::H200, &demand)?, row, k })
     };
     let mut all = Vec::from_iter(rows.into_iter().filter_map(of_row));

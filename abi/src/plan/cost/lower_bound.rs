@@ -1,82 +1,112 @@
-//! The main terms of [`Costs::time`], for a launch of which only an outline is known.
+//! A lower bound on [`Costs::time`], for a launch that has not been planned yet.
 
-use super::{Costs, Model, Term, UniformRows};
+use super::{Costs, KeyWidthFactors, Model, Term, UniformRows};
 use crate::plan::device::DeviceLimits;
 use crate::plan::problem::Problem;
 
-/// What is known of a variant's launch before it is planned.
+/// A set of [`Model`]s, with one bit for each.
+#[derive(Clone, Copy)]
+pub(in crate::plan) struct ModelSet(u64);
+
+const _: () = assert!(Model::ALL.len() <= u64::BITS as usize);
+
+impl ModelSet {
+    /// Returns the set that contains only `model`.
+    pub(in crate::plan) const fn new(model: Model) -> Self {
+        Self(1 << model as u32)
+    }
+
+    /// Adds `model` to the set if `condition` is true.
+    pub(in crate::plan) const fn with_if(self, condition: bool, model: Model) -> Self {
+        Self(self.0 | (condition as u64) << model as u32)
+    }
+
+    fn iter(mut self) -> impl Iterator<Item = Model> {
+        core::iter::from_fn(move || {
+            // An empty set has 64 trailing zeros, which is past the last model.
+            let model = *Model::ALL.get(self.0.trailing_zeros() as usize)?;
+            self.0 &= self.0 - 1;
+            Some(model)
+        })
+    }
+}
+
+/// Limits on the work of a variant's launch, which are known without planning the launch.
 pub(in crate::plan) struct CostBound {
-    /// It has one of these.
-    pub possible_models: [Option<Model>; 5],
-    /// The threads of a block.
+    /// The launch will use one of these models.
+    pub possible_models: ModelSet,
+    /// The number of threads per block.
     pub threads: u32,
-    /// The blocks of a cluster.
+    /// The number of blocks per cluster.
     pub cluster_width: u32,
-    /// The most blocks that share a multiprocessor.
     pub max_blocks_per_sm: u32,
-    /// The fewest other blocks of its cluster that work on a block's row.
+    /// The minimum number of other blocks in a cluster that work on the same row.
     pub min_peers: u32,
-    /// The fewest keys that a block reads.
+    /// The minimum number of keys that a block reads.
     pub min_keys: u32,
-    /// The fewest items that it writes.
+    /// The minimum number of items that a block writes.
     pub min_items: u32,
-    /// The most bytes that a thread has in flight: at least a vector.
+    /// The maximum number of bytes that one thread has in flight. It must be at least one vector.
     pub max_bytes_in_flight: u32,
 }
 
 impl Costs {
-    /// No launch with this outline takes less time for these `rows` of a demand.
+    /// Returns a time in nanoseconds that no launch within `bound` can beat for `rows`. It repeats the main
+    /// terms of [`time`](Self::time).
     #[inline]
     pub(in crate::plan) fn time_lower_bound(
         &self,
-        outline: &CostBound,
+        bound: &CostBound,
         rows: UniformRows,
-        demand: &Problem,
+        problem: &Problem,
         limits: &DeviceLimits,
     ) -> f64 {
         use Term::*;
-        let all_blocks = rows.count.saturating_mul(outline.cluster_width.min(limits.sm_count).into());
-        let blocks = all_blocks.div_ceil(limits.sm_count.into());
-        let (waves, blocks) = (blocks.div_ceil(outline.max_blocks_per_sm.into()) as f64, blocks as f64);
-        let [threads, peers, keys] = [outline.threads, outline.min_peers, outline.min_keys].map(f64::from);
-        let sorted = f64::from(demand.max_sorted_items().min(rows.items));
+        let total_blocks = rows.count.saturating_mul(bound.cluster_width.min(limits.sm_count).into());
+        let blocks = total_blocks.div_ceil(limits.sm_count.into());
+        let (waves, blocks) = (blocks.div_ceil(bound.max_blocks_per_sm.into()) as f64, blocks as f64);
+        let [threads, peers, keys] = [bound.threads, bound.min_peers, bound.min_keys].map(f64::from);
+        let sorted_items = f64::from(problem.max_sorted_items().min(rows.items));
         let [has_cluster, has_peers, sorts] =
-            [outline.cluster_width > 1, peers > 0.0, sorted > 1.0].map(f64::from);
-        let items = f64::from(outline.min_items);
+            [bound.cluster_width > 1, peers > 0.0, sorted_items > 1.0].map(f64::from);
+        let items = f64::from(bound.min_items);
         let per_thread = 1.0 / threads;
-        let [keys_of_thread, sorted_of_thread, items_of_thread] =
-            [keys, sorted, items].map(|all| all * per_thread);
-        let key_bytes = f64::from(demand.key_width.bytes());
-        let loads = keys_of_thread * key_bytes / f64::from(outline.max_bytes_in_flight);
-        let mean_rows = rows.count as f64 / f64::from(limits.sm_count);
-        let (mean_bytes, mean_items) =
-            (mean_rows * f64::from(rows.len) * key_bytes, mean_rows * f64::from(rows.items));
+        let [keys_per_thread, sorted_items_per_thread, items_per_thread] =
+            [keys, sorted_items, items].map(|count| count * per_thread);
+        let key_bytes = f64::from(problem.key_width.bytes());
+        let load_rounds = keys_per_thread * key_bytes / f64::from(bound.max_bytes_in_flight);
+        let rows_per_sm = rows.count as f64 / f64::from(limits.sm_count);
+        let bytes_per_sm = rows_per_sm * f64::from(rows.len) * key_bytes;
+        let items_per_sm = rows_per_sm * f64::from(rows.items);
 
-        let mut least = f64::INFINITY;
-        for &model in outline.possible_models.iter().flatten() {
-            let of = |term: Term| self.models[model as usize][term as usize];
-            if of(Launch) >= least {
+        let mut min_time = f64::INFINITY;
+        for model in bound.possible_models.iter() {
+            let cost = |term: Term| self.models[model as usize][term as usize];
+            if cost(Launch) >= min_time {
                 continue;
             }
-            let (for_keys, for_others) = self.key_width_factors(model, demand.key_width);
-            let of_exchanges =
-                of(WaveCluster) * has_cluster + of(WaveSharedRow) * has_peers + of(WavePeer) * peers;
-            let of_wave = of(Wave)
-                + of_exchanges
-                + of(WaveSortSetup) * sorts
-                + of(WaveSortedItem) * sorted_of_thread
-                + of(WaveItem) * items_of_thread;
-            let of_block = (of(BlockThread) + of(BlockPeer) * peers) * threads
-                + of(BlockItem) * items
-                + of(BlockSortedItem) * sorted;
-            let waiting = of(WaitLoad) * loads
-                + for_keys * of(WaitKey) * keys_of_thread
-                + for_others * (of(Wait) + of(WaitItem) * items_of_thread);
-            let issuing = for_keys * of(IssueKey) * keys + for_others * of(IssueThread) * threads;
-            let memory = of(MemoryByte) * mean_bytes + of(MemoryItem) * mean_items;
-            let longest = (waves * waiting).max(blocks * issuing).max(memory);
-            least = least.min(of(Launch) + for_others * (waves * of_wave + blocks * of_block) + longest);
+            let KeyWidthFactors { key_factor, non_key_factor } =
+                self.key_width_factors(model, problem.key_width);
+            let exchange_time =
+                cost(WaveCluster) * has_cluster + cost(WaveSharedRow) * has_peers + cost(WavePeer) * peers;
+            let wave_time = cost(Wave)
+                + exchange_time
+                + cost(WaveSortSetup) * sorts
+                + cost(WaveSortedItem) * sorted_items_per_thread
+                + cost(WaveItem) * items_per_thread;
+            let block_time = (cost(BlockThread) + cost(BlockPeer) * peers) * threads
+                + cost(BlockItem) * items
+                + cost(BlockSortedItem) * sorted_items;
+            let serial_time = non_key_factor * (waves * wave_time + blocks * block_time);
+            let wait_time = cost(WaitLoad) * load_rounds
+                + key_factor * cost(WaitKey) * keys_per_thread
+                + non_key_factor * (cost(Wait) + cost(WaitItem) * items_per_thread);
+            let issue_time =
+                key_factor * cost(IssueKey) * keys + non_key_factor * cost(IssueThread) * threads;
+            let memory_time = cost(MemoryByte) * bytes_per_sm + cost(MemoryItem) * items_per_sm;
+            let concurrent_time = (waves * wait_time).max(blocks * issue_time).max(memory_time);
+            min_time = min_time.min(cost(Launch) + serial_time + concurrent_time);
         }
-        least
+        min_time
     }
 }

@@ -1,25 +1,27 @@
-//! From the [`LaunchWork`] of a launch to its time in nanoseconds: one formula, with coefficients for each
-//! [`Model`].
+//! The cost model, which converts the [`LaunchWork`] of a launch into a time in nanoseconds. There is one
+//! formula, and each [`Model`] has its own coefficients for it.
 //!
-//! The busiest multiprocessor sets the time. Some steps follow each other. In the others its blocks wait for
-//! memory, it issues their instructions, and the memory delivers, all side by side. `cargo xtask plan fit`
-//! fits every coefficient to the timings in `benches/fit`, and leaves out those that explain nothing.
+//! The busiest SM determines the time. Some steps of a block run one after another, so their times add up.
+//! The rest is limited by three resources that work concurrently: the blocks wait for loads, the SM issues
+//! instructions, and the memory system transfers data.
 //!
-//! **The coefficients are fitted, and not physical.** A term's name says what its coefficient multiplies, not
-//! what the hardware spends there. Where two quantities grow together in all timings, the fit may give the
-//! time of both to either. So only a model's whole sum means something, and a `Launch` of 0 does not say that
-//! a launch is free.
+//! `cargo xtask plan fit` fits the coefficients to the timings in `benches/fit`, and omits the terms that
+//! have no effect.
+//!
+//! **The coefficients are fitted, not physical.** A term's name says what its coefficient multiplies, and not
+//! how much time the hardware spends on it. If two quantities grow together in all timings, the fit may
+//! assign the time of both to either one. Only a model's total is therefore meaningful. For example, a
+//! `Launch` coefficient of 0 does not mean that a launch is free.
 
-/// An enum with the list of its variants.
+/// Defines an enum, and a constant `ALL` that lists its variants.
 macro_rules! enum_with_all {
-    ($(#[$doc:meta])* $name:ident: $($variant:ident,)*) => {
+    ($(#[$doc:meta])* pub enum $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "the enum's own text explains them")]
-        pub enum $name { $($variant,)* }
+        pub enum $name { $($(#[$variant_doc])* $variant,)* }
 
         impl $name {
-            /// All of them.
+            /// All variants, in the order of their discriminants.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
         }
     };
@@ -29,144 +31,241 @@ mod h200;
 mod lower_bound;
 mod work;
 
-pub(super) use lower_bound::CostBound;
-pub(super) use work::{BlockWork, SmLoad, UniformRows};
+pub(super) use lower_bound::{CostBound, ModelSet};
+pub(super) use work::{BlockWork, SmLoad, UniformRows, bitonic_comparisons};
 pub use work::{LaunchWork, Model};
 
 use crate::key_order::KeyWidth;
 
+/// The size of a vector, which is the widest load of a thread.
+pub(super) const VECTOR_BYTES: u32 = 16;
+
 enum_with_all! {
-    /// A coefficient of a model. Most are the nanoseconds of one thing:
+    /// A term of the cost formula. Except for the four factors at the end, its coefficient is a time in
+    /// nanoseconds. The prefix of a name says how often that time is counted:
     ///
-    /// | name | for |
-    /// | --- | --- |
-    /// | `Wave…` | each wave, in turn. Of slots, items and the like it counts those of one thread |
-    /// | `Block…` | each block, in turn |
-    /// | `Wait…`, `Issue…` | the same two, where waiting and issuing overlap |
-    /// | `Memory…` | a multiprocessor's share of the traffic |
-    ///
-    /// `Keys…` are the factors of slots and keys that have not 32 bits, and `NonKeyFactor64` is that of all else in a
-    /// block if they have 64.
-    Term:
-    Launch,
-    Wave, WaveCluster, WaveSharedRow, WavePeer, WaveSlot, WaveSampledKey, WaveCandidate, WaveItem, WaveSortSetup, WaveSortedItem,
-    WaveComparison,
-    BlockThread, BlockPeer, BlockSlot, BlockItem, BlockWrittenKey, BlockSortedItem, BlockComparison,
-    Wait, WaitLoad, WaitKey, WaitItem,
-    IssueThread, IssueKey, IssueReread, IssueCandidate,
-    MemoryByte, MemoryItem, MemoryWrittenKey,
-    KeyFactor8, KeyFactor16, KeyFactor64, NonKeyFactor64,
+    /// | prefix | counted | overlap |
+    /// | --- | --- | --- |
+    /// | `Wave` | for each wave | none |
+    /// | `Block` | for each block on the busiest SM | none |
+    /// | `Wait` | for each wave | with `Issue` and `Memory` |
+    /// | `Issue` | for each block on the busiest SM | with `Wait` and `Memory` |
+    /// | `Memory` | for one SM's part of the memory traffic | with `Wait` and `Issue` |
+    pub enum Term {
+        /// The fixed time of a launch.
+        Launch,
+        /// The fixed time of a wave.
+        Wave,
+        /// The additional time if the blocks form clusters.
+        WaveCluster,
+        /// The additional time if several blocks work on a row.
+        WaveSharedRow,
+        /// The time per other block that works on the same row.
+        WavePeer,
+        /// The time per key slot of one thread.
+        WaveSlot,
+        /// The time per sampled key of one thread.
+        WaveSampledKey,
+        /// The time per candidate of one thread.
+        WaveCandidate,
+        /// The time per item that one thread writes.
+        WaveItem,
+        /// The additional time if a block sorts more than one item.
+        WaveSortSetup,
+        /// The time per item that one thread sorts.
+        WaveSortedItem,
+        /// The time per comparison of one thread.
+        WaveComparison,
+        /// The time per thread.
+        BlockThread,
+        /// The time per thread, for each other block of the cluster that works on the same row.
+        BlockPeer,
+        /// The time per key slot.
+        BlockSlot,
+        /// The time per written item.
+        BlockItem,
+        /// The additional time per item if the call outputs keys.
+        BlockWrittenKey,
+        /// The time per sorted item.
+        BlockSortedItem,
+        /// The time per comparison.
+        BlockComparison,
+        /// The fixed waiting time of a wave.
+        Wait,
+        /// The waiting time per round of loads that are in flight together.
+        WaitLoad,
+        /// The waiting time per key that one thread reads.
+        WaitKey,
+        /// The waiting time per item that one thread writes.
+        WaitItem,
+        /// The issue time per thread.
+        IssueThread,
+        /// The issue time per key.
+        IssueKey,
+        /// The issue time per key that is read again.
+        IssueReread,
+        /// The issue time per candidate.
+        IssueCandidate,
+        /// The transfer time per byte of keys.
+        MemoryByte,
+        /// The transfer time per item.
+        MemoryItem,
+        /// The additional transfer time per item if the call outputs keys.
+        MemoryWrittenKey,
+        /// For 8-bit keys, the factor on `WaveSlot`, `BlockSlot`, `WaitKey`, `IssueKey` and `IssueReread`.
+        KeyFactor8,
+        /// Like `KeyFactor8`, but for 16-bit keys.
+        KeyFactor16,
+        /// Like `KeyFactor8`, but for 64-bit keys.
+        KeyFactor64,
+        /// For 64-bit keys, the factor on the other times, except `Launch`, `WaitLoad` and the `Memory`
+        /// terms.
+        NonKeyFactor64,
+    }
 }
 
 impl Term {
-    /// Whether it multiplies other terms. The rest are times.
+    /// Returns whether the coefficient is a factor on other terms, rather than a time.
     pub const fn is_factor(self) -> bool {
         matches!(self, Self::KeyFactor8 | Self::KeyFactor16 | Self::KeyFactor64 | Self::NonKeyFactor64)
     }
 
-    /// The coefficient with which it changes no time.
+    /// Returns the coefficient with which this term has no effect.
     pub const fn neutral_coefficient(self) -> f64 {
         if self.is_factor() { 1.0 } else { 0.0 }
     }
 }
 
-/// The coefficients for a class of devices.
+/// The coefficients of the cost model for one class of devices.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Costs {
-    /// Those of each model, in the order of [`Model::ALL`] and [`Term::ALL`].
+    /// The coefficient of each term in each model, indexed by `[model as usize][term as usize]`.
     pub models: [[f64; Term::ALL.len()]; Model::ALL.len()],
-    /// How the times of full rows and short ones add up in one launch, if it is undivided and if it is
-    /// divided: the share of the quicker kind's time that adds to the other's, what many waves add to that
-    /// share, and how much other rows slow down the full ones.
-    pub mixed_length_factors: [[f64; 3]; 2],
+    /// How the times of long and short rows combine in a launch that is not divided.
+    pub undivided_factors: MixedLengthFactors,
+    /// How the times of long and short rows combine in a divided launch.
+    pub divided_factors: MixedLengthFactors,
+}
+
+/// How the time for the long rows and the time for the short rows of one launch combine. The larger of the
+/// two times counts in full, and the smaller one only in part.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct MixedLengthFactors {
+    /// The fraction of the smaller time that does not overlap with the larger time, in a launch of one wave.
+    pub serial_fraction: f64,
+    /// The amount by which `serial_fraction` grows in a launch of very many waves.
+    pub later_wave_serial_fraction: f64,
+    /// How much the long rows are slowed down by starting in a later wave, and again by sharing their SMs. It
+    /// is a fraction of their time.
+    pub long_row_slowdown: f64,
+}
+
+/// The factors by which a model's times for one key width differ from its times for 32-bit keys.
+struct KeyWidthFactors {
+    /// The factor on the terms that count keys or key slots.
+    key_factor: f64,
+    /// The factor on the other work of a block.
+    non_key_factor: f64,
 }
 
 impl Costs {
-    /// Fitted to an H200. They are taken for all devices: no other was measured.
+    /// The coefficients that were fitted to an H200. No other GPU has been measured, so they are used for
+    /// all.
     pub const H200: &Self = &h200::COSTS;
 
-    /// From the terms of each model that have an effect.
-    const fn from_terms(models: &[(Model, &[(Term, f64)])], mixing: [[f64; 3]; 2]) -> Self {
-        let mut without_effect = [0.0; Term::ALL.len()];
-        let mut nth = 0;
-        while nth < Term::ALL.len() {
-            without_effect[nth] = Term::ALL[nth].neutral_coefficient();
-            nth += 1;
+    /// Expands a list of each model's terms into the table for [`Costs::models`]. A term that is not listed
+    /// gets its neutral coefficient.
+    const fn table_from_terms(
+        mut models: &[(Model, &[(Term, f64)])],
+    ) -> [[f64; Term::ALL.len()]; Model::ALL.len()] {
+        let mut neutral = [0.0; Term::ALL.len()];
+        let mut i = 0;
+        while i < Term::ALL.len() {
+            neutral[i] = Term::ALL[i].neutral_coefficient();
+            i += 1;
         }
-        let mut costs = Self { models: [without_effect; Model::ALL.len()], mixed_length_factors: mixing };
-        let mut models = models;
-        while let [(model, terms), further_models @ ..] = models {
+        let mut table = [neutral; Model::ALL.len()];
+        while let [(model, terms), remaining_models @ ..] = models {
             let mut terms = *terms;
-            while let [(term, coefficient), further_terms @ ..] = terms {
-                costs.models[*model as usize][*term as usize] = *coefficient;
-                terms = further_terms;
+            while let [(term, coefficient), remaining_terms @ ..] = terms {
+                table[*model as usize][*term as usize] = *coefficient;
+                terms = remaining_terms;
             }
-            models = further_models;
+            models = remaining_models;
         }
-        costs
+        table
     }
 
-    /// The part of a launch's time that does not depend on its work.
+    /// Returns the part of a launch's time that does not depend on its work.
     pub(super) const fn launch_overhead(&self, model: Model) -> f64 {
         self.models[model as usize][Term::Launch as usize]
     }
 
-    /// The factors of a model's slots and keys, and of all else in a block.
-    const fn key_width_factors(&self, model: Model, key_width: KeyWidth) -> (f64, f64) {
-        let of = &self.models[model as usize];
-        match key_width {
-            KeyWidth::W8 => (of[Term::KeyFactor8 as usize], 1.0),
-            KeyWidth::W16 => (of[Term::KeyFactor16 as usize], 1.0),
+    const fn key_width_factors(&self, model: Model, key_width: KeyWidth) -> KeyWidthFactors {
+        let coefficients = &self.models[model as usize];
+        let (key_factor, non_key_factor) = match key_width {
+            KeyWidth::W8 => (coefficients[Term::KeyFactor8 as usize], 1.0),
+            KeyWidth::W16 => (coefficients[Term::KeyFactor16 as usize], 1.0),
             KeyWidth::W32 => (1.0, 1.0),
-            KeyWidth::W64 => (of[Term::KeyFactor64 as usize], of[Term::NonKeyFactor64 as usize]),
-        }
+            KeyWidth::W64 => {
+                (coefficients[Term::KeyFactor64 as usize], coefficients[Term::NonKeyFactor64 as usize])
+            }
+        };
+        KeyWidthFactors { key_factor, non_key_factor }
     }
 
-    /// The time of a launch. [`time_lower_bound`](Self::time_lower_bound) repeats its main terms.
+    /// Returns the time of a launch in nanoseconds. [`time_lower_bound`](Self::time_lower_bound) repeats the
+    /// main terms of this formula, so the two must be changed together.
     pub(super) fn time(&self, work: &LaunchWork) -> f64 {
         use Term::*;
         let LaunchWork { block, load: SmLoad { waves, blocks }, .. } = work;
         let coefficients = &self.models[work.model as usize];
-        let of = |term: Term| coefficients[term as usize];
-        let of_any = |term: Term, count: f64| if count > 0.0 { of(term) } else { 0.0 };
-        let (for_keys, for_others) = self.key_width_factors(work.model, work.key_width);
-        let (key_bytes, written) = (f64::from(work.key_width.bytes()), f64::from(u8::from(work.writes_keys)));
+        let cost = |term: Term| coefficients[term as usize];
+        let cost_if = |term: Term, applies: bool| if applies { cost(term) } else { 0.0 };
+        let KeyWidthFactors { key_factor, non_key_factor } =
+            self.key_width_factors(work.model, work.key_width);
+        let (key_bytes, writes_keys) = (f64::from(work.key_width.bytes()), f64::from(work.writes_keys));
         let per_thread = 1.0 / block.threads;
 
-        let of_threads = of(WaveSampledKey) * block.sampled_keys
-            + of(WaveCandidate) * block.candidates
-            + of(WaveItem) * block.items
-            + of(WaveSortedItem) * block.sorted_items
-            + of(WaveComparison) * block.comparisons;
-        let of_exchanges = of_any(WaveCluster, block.cluster_neighbors)
-            + of_any(WaveSharedRow, block.row_peers)
-            + of(WavePeer) * block.row_peers;
-        let of_wave = of(Wave)
-            + of_exchanges
-            + of_any(WaveSortSetup, block.sorted_items - 1.0)
-            + of_threads * per_thread;
-        let of_block = (of(BlockThread) + of(BlockPeer) * block.row_peers.min(block.cluster_neighbors))
+        // The steps that run one after another.
+        let time_of_all_threads = cost(WaveSampledKey) * block.sampled_keys
+            + cost(WaveCandidate) * block.candidates
+            + cost(WaveItem) * block.items
+            + cost(WaveSortedItem) * block.sorted_items
+            + cost(WaveComparison) * block.comparisons;
+        let exchange_time = cost_if(WaveCluster, block.cluster_neighbors > 0.0)
+            + cost_if(WaveSharedRow, block.row_peers > 0.0)
+            + cost(WavePeer) * block.row_peers;
+        let wave_time = cost(Wave)
+            + exchange_time
+            + cost_if(WaveSortSetup, block.sorted_items > 1.0)
+            + time_of_all_threads * per_thread;
+        let block_time = (cost(BlockThread) + cost(BlockPeer) * block.row_peers.min(block.cluster_neighbors))
             * block.threads
-            + (of(BlockItem) + of(BlockWrittenKey) * written) * block.items
-            + of(BlockSortedItem) * block.sorted_items
-            + of(BlockComparison) * block.comparisons;
-        let of_slots = (waves * of(WaveSlot) * per_thread + blocks * of(BlockSlot)) * block.key_slots;
-        let in_turn = for_others * (waves * of_wave + blocks * of_block) + for_keys * of_slots;
+            + (cost(BlockItem) + cost(BlockWrittenKey) * writes_keys) * block.items
+            + cost(BlockSortedItem) * block.sorted_items
+            + cost(BlockComparison) * block.comparisons;
+        let slot_time = (waves * cost(WaveSlot) * per_thread + blocks * cost(BlockSlot)) * block.key_slots;
+        let serial_time = non_key_factor * (waves * wave_time + blocks * block_time) + key_factor * slot_time;
 
-        let loads = block.keys * key_bytes / block.bytes_in_flight.max(16.0 * block.threads);
-        let waiting = of(WaitLoad) * loads
-            + for_keys * of(WaitKey) * block.keys * per_thread
-            + for_others * (of(Wait) + of(WaitItem) * block.items * per_thread);
-        let issuing = for_keys * (of(IssueKey) * block.keys + of(IssueReread) * block.reread_keys)
-            + for_others * (of(IssueThread) * block.threads + of(IssueCandidate) * block.candidates);
-        let memory = of(MemoryByte) * work.keys_per_sm * key_bytes
-            + (of(MemoryItem) + of(MemoryWrittenKey) * written) * work.items_per_sm;
-        of(Launch) + in_turn + overlapped_time(overlapped_time(waves * waiting, blocks * issuing), memory)
+        // The three resources that work concurrently.
+        let bytes_in_flight = block.bytes_in_flight.max(f64::from(VECTOR_BYTES) * block.threads);
+        let load_rounds = block.keys * key_bytes / bytes_in_flight;
+        let wait_time = cost(WaitLoad) * load_rounds
+            + key_factor * cost(WaitKey) * block.keys * per_thread
+            + non_key_factor * (cost(Wait) + cost(WaitItem) * block.items * per_thread);
+        let issue_time = key_factor * (cost(IssueKey) * block.keys + cost(IssueReread) * block.reread_keys)
+            + non_key_factor * (cost(IssueThread) * block.threads + cost(IssueCandidate) * block.candidates);
+        let memory_time = cost(MemoryByte) * work.keys_per_sm * key_bytes
+            + (cost(MemoryItem) + cost(MemoryWrittenKey) * writes_keys) * work.items_per_sm;
+        let sm_time = overlapped_time(waves * wait_time, blocks * issue_time);
+        cost(Launch) + serial_time + overlapped_time(sm_time, memory_time)
     }
 }
 
-/// The time of work that two resources bound. The less busy one delays it, too, the more the busier it is.
-fn overlapped_time(one: f64, other: f64) -> f64 {
-    let (shorter, longer) = (one.min(other), one.max(other));
+/// Returns the time of work that keeps two concurrent resources busy for the times `a` and `b`. This is the
+/// longer time, plus a delay that grows to a third of it as the shorter time approaches the longer one.
+fn overlapped_time(a: f64, b: f64) -> f64 {
+    let (shorter, longer) = (a.min(b), a.max(b));
     if longer > 0.0 { longer + shorter * shorter / (3.0 * longer) } else { 0.0 }
 }

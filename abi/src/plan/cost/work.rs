@@ -5,120 +5,209 @@ use crate::plan::device::DeviceLimits;
 use crate::plan::problem::Problem;
 
 enum_with_all! {
-    /// Code whose time has coefficients of its own: a kernel, or one of its paths. The file of each family
-    /// says which of its launches has which.
-    Model:
-    Network, Subwarp, WarpTinyK, WarpSmallK, WarpMediumK, WarpLargeK, BlockSmallK, BlockMediumK, BlockLargeK, Copy,
-    SegmentSort, ItemSort, GridSort, SmallGridSort, SampledCluster, GridFilterSingleBlock, GridFilter, GridFilterLargeK, GridPartition,
-    GridMagnitudes, GridKthKey,
-    Radix, RadixEveryPass, RadixLargeK, PrefillSmallBlock, Prefill128, Prefill256, PrefillSmallFraction,
-    FastResident, FastStreamed, FastSplit, GeneralResident, GeneralStreamed, GeneralMasked, GeneralSplit, RowAssignment,
-    ZeroFill, CollectKeys, WriteItems,
+    /// A kernel, or a path through a kernel, that has its own coefficients in the cost model. Each family's
+    /// file decides which model applies to a launch.
+    pub enum Model {
+        /// The network kernel.
+        Network,
+        /// The subwarp kernel.
+        Subwarp,
+        /// The warp kernel with up to 16 items.
+        WarpTinyK,
+        /// The warp kernel with 17 to 32 items.
+        WarpSmallK,
+        /// The warp kernel with more items, as long as it finds a bound.
+        WarpMediumK,
+        /// The warp kernel without a useful bound.
+        WarpLargeK,
+        /// The block kernel with up to 128 items.
+        BlockSmallK,
+        /// The block kernel with 129 to 350 items.
+        BlockMediumK,
+        /// The block kernel with more than 350 items.
+        BlockLargeK,
+        /// A selection kernel that only copies its rows, because all keys are selected.
+        Copy,
+        /// The block sort, when it selects by sorting a whole segment.
+        SegmentSort,
+        /// The separate sort, when one block can hold a segment's items.
+        ItemSort,
+        /// The grid sort.
+        GridSort,
+        /// The grid sort's kernel for few items per block.
+        SmallGridSort,
+        /// The gather kernel with clusters.
+        SampledCluster,
+        /// The grid kernel, when one block filters each segment.
+        GridFilterSingleBlock,
+        /// The grid kernel, when several blocks filter a segment and one block selects from their candidates.
+        GridFilter,
+        /// The grid kernel, when one block cannot hold all candidates or list all items.
+        GridFilterLargeK,
+        /// The grid kernel, when it partitions each segment.
+        GridPartition,
+        /// The additional time of the grid kernel when it filters by magnitude.
+        GridMagnitudes,
+        /// The additional time of the grid kernel in any other call with options.
+        GridKthKey,
+        /// Cluster radix, when it reads the keys once or twice.
+        Radix,
+        /// Cluster radix, when it reads the keys in several radix passes.
+        RadixEveryPass,
+        /// The cluster radix kernel for large k.
+        RadixLargeK,
+        /// The prefill kernel with 32 or 64 threads.
+        PrefillSmallBlock,
+        /// The prefill kernel with 128 threads.
+        Prefill128,
+        /// The prefill kernel with 256 threads.
+        Prefill256,
+        /// The prefill kernel with any block size, when it selects less than one key in 32.
+        PrefillSmallFraction,
+        /// The serving kernel's fast path, for a row that fits in registers.
+        FastResident,
+        /// The serving kernel's fast path, for a streamed row.
+        FastStreamed,
+        /// The serving kernel's fast path, for a row that a divided launch splits among several blocks.
+        FastSplit,
+        /// The serving kernel's general path, for a row that fits in shared memory.
+        GeneralResident,
+        /// The serving kernel's general path, for a streamed row.
+        GeneralStreamed,
+        /// The serving kernel's general path, for a streamed row in which some keys are excluded.
+        GeneralMasked,
+        /// The serving kernel's general path, for a row that a divided launch splits among several blocks.
+        GeneralSplit,
+        /// The first step of a divided launch, which assigns the rows to the blocks.
+        RowAssignment,
+        /// The fill that zeroes the counters of a divided launch.
+        ZeroFill,
+        /// The auxiliary launch that copies the eligible keys to the workspace.
+        CollectKeys,
+        /// The auxiliary launch that translates or writes the selected items.
+        WriteItems,
+    }
 }
 
-/// Rows of one length.
+/// A batch of rows that all have the same length.
 #[derive(Clone, Copy)]
 pub(in crate::plan) struct UniformRows {
     pub count: u64,
+    /// The number of keys per row.
     pub len: u32,
-    /// The items of each.
+    /// The number of selected items per row.
     pub items: u32,
 }
 
 impl UniformRows {
-    /// So many of a demand's rows, if they have `len` keys.
-    pub(in crate::plan) fn new(demand: &Problem, count: u64, len: u32) -> Self {
-        Self { count: count.max(1), len, items: demand.max_items().min(len) }
+    /// Returns `count` rows (but at least one) of `len` keys each, with the k of `problem`.
+    pub(in crate::plan) fn new(problem: &Problem, count: u64, len: u32) -> Self {
+        Self { count: count.max(1), len, items: problem.max_items().min(len) }
     }
 }
 
-/// What one block does. Each number is 0 if the kernel has no such thing.
+/// The work of one block. A field is 0 if it does not apply to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::plan) struct BlockWork {
     pub threads: f64,
-    /// The other blocks of its cluster.
+    /// The number of other blocks in the block's cluster.
     pub cluster_neighbors: f64,
-    /// The other blocks that work on its row.
+    /// The number of other blocks that work on the same row.
     pub row_peers: f64,
-    /// The keys that it works on in registers or shared memory, whether or not a row fills them.
+    /// The slots for keys in registers or shared memory that the block processes, even if a row does not fill
+    /// them.
     pub key_slots: f64,
-    /// The keys that it reads.
+    /// The keys that the block reads.
     pub keys: f64,
-    /// Those that it reads again.
+    /// The keys that the block reads more than once.
     pub reread_keys: f64,
-    /// How many bytes of them it has in flight. It counts as at least a vector for each thread.
+    /// The bytes of keys that the block has in flight at a time. The formula assumes at least one vector per
+    /// thread.
     pub bytes_in_flight: f64,
-    /// The keys of its sample.
+    /// The size of the block's key sample.
     pub sampled_keys: f64,
-    /// The keys that it keeps of a stream.
+    /// The keys that pass the bound, and that the block selects from.
     pub candidates: f64,
-    /// The items that it writes.
+    /// The items that the block writes.
     pub items: f64,
-    /// Those that it sorts.
+    /// The items that the block sorts.
     pub sorted_items: f64,
-    /// The comparisons that ranking or sorting takes, where these grow faster than the items.
+    /// The comparisons for ranking or sorting, if their number grows faster than the number of items.
     pub comparisons: f64,
 }
 
-/// How the blocks of a launch follow each other on the busiest multiprocessor.
+/// Returns the number of comparisons with which a bitonic network sorts `slots` slots into runs of
+/// 2^`run_len_log2` slots each.
+pub(in crate::plan) const fn bitonic_comparisons(slots: u32, run_len_log2: u32) -> u32 {
+    slots * run_len_log2 * (run_len_log2 + 1) / 4
+}
+
+/// The part of a launch that the busiest SM runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::plan) struct SmLoad {
-    /// The rounds of blocks that run at once.
+    /// The number of waves.
     pub waves: f64,
-    /// The blocks of all rounds.
+    /// The number of blocks that the SM runs, in all waves together.
     pub blocks: f64,
 }
 
 impl SmLoad {
-    /// For so many `clusters` of `width` blocks, of which a multiprocessor runs `resident` at once.
-    pub(in crate::plan) fn new(clusters: u64, width: u32, resident: u32, limits: &DeviceLimits) -> Self {
-        let at_once = |blocks| u64::from(limits.concurrent_clusters(width, blocks));
-        let whole_waves = clusters.saturating_sub(1) / at_once(resident);
-        let rest = clusters - whole_waves * at_once(resident);
-        let fewest = (rest * u64::from(width)).div_ceil(limits.sm_count.into()) as u32;
-        let in_last_wave = (fewest.max(1)..resident).find(|&blocks| at_once(blocks) >= rest);
-        let blocks = whole_waves as f64 * f64::from(resident) + f64::from(in_last_wave.unwrap_or(resident));
-        Self { waves: whole_waves as f64 + 1.0, blocks }
+    /// Returns the load for a launch of `clusters` clusters of `width` blocks, if `blocks_per_sm` blocks fit
+    /// on an SM. Without clusters, `width` is 1.
+    pub(in crate::plan) fn new(clusters: u64, width: u32, blocks_per_sm: u32, limits: &DeviceLimits) -> Self {
+        let clusters_per_wave = |blocks_per_sm| u64::from(limits.concurrent_clusters(width, blocks_per_sm));
+        let full_waves = clusters.saturating_sub(1) / clusters_per_wave(blocks_per_sm);
+        // The last wave may be partial. It needs only as many blocks per SM as let all of its clusters run.
+        let last_clusters = clusters - full_waves * clusters_per_wave(blocks_per_sm);
+        let min_last_blocks = (last_clusters * u64::from(width)).div_ceil(limits.sm_count.into()) as u32;
+        let last_blocks = (min_last_blocks.max(1)..blocks_per_sm)
+            .find(|&blocks| clusters_per_wave(blocks) >= last_clusters)
+            .unwrap_or(blocks_per_sm);
+        let blocks = full_waves as f64 * f64::from(blocks_per_sm) + f64::from(last_blocks);
+        Self { waves: full_waves as f64 + 1.0, blocks }
     }
 }
 
-/// One launch, as its time sees it.
+/// Everything that the cost model needs to know about one launch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LaunchWork {
     pub(in crate::plan) model: Model,
     pub(in crate::plan) key_width: KeyWidth,
     pub(in crate::plan) block: BlockWork,
     pub(in crate::plan) load: SmLoad,
-    /// A multiprocessor's share of all keys. The memory's bandwidth is taken to grow with their number.
+    /// The total number of keys, divided by the number of SMs. This assumes that a GPU's memory bandwidth is
+    /// proportional to its number of SMs.
     pub(in crate::plan) keys_per_sm: f64,
-    /// Its share of all items.
+    /// The total number of items, divided by the number of SMs.
     pub(in crate::plan) items_per_sm: f64,
-    /// The planner does not know the outputs. A call mostly wants keys, too, unless it has lengths.
+    /// Whether the call is assumed to output keys. The planner does not know the outputs, but most calls want
+    /// keys, except those whose sizes are in device memory.
     pub(in crate::plan) writes_keys: bool,
 }
 
 impl LaunchWork {
-    /// That of a launch for `rows` of a demand.
+    /// Returns the work of a launch that processes `rows`.
     pub(in crate::plan) fn new(
         model: Model,
-        (block, load): (BlockWork, SmLoad),
+        block: BlockWork,
+        load: SmLoad,
         rows: UniformRows,
-        demand: &Problem,
+        problem: &Problem,
         limits: &DeviceLimits,
     ) -> Self {
-        let mean_rows = rows.count as f64 / f64::from(limits.sm_count);
+        let rows_per_sm = rows.count as f64 / f64::from(limits.sm_count);
         Self {
             model,
-            key_width: demand.key_width,
+            key_width: problem.key_width,
             block,
             load,
-            keys_per_sm: mean_rows * f64::from(rows.len),
-            items_per_sm: mean_rows * f64::from(rows.items),
-            writes_keys: demand.are_sizes_known,
+            keys_per_sm: rows_per_sm * f64::from(rows.len),
+            items_per_sm: rows_per_sm * f64::from(rows.items),
+            writes_keys: problem.are_sizes_known,
         }
     }
 
-    /// A launch that takes the same time for every call.
+    /// Returns the work of a launch whose time is only the `Launch` term of `model`.
     pub(in crate::plan) fn fixed_cost_launch(self, model: Model) -> Self {
         let block = BlockWork { threads: 1.0, ..BlockWork::default() };
         Self {

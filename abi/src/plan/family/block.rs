@@ -1,52 +1,59 @@
-//! A thread block for each segment of up to 16,384 keys. With few threads many segments share a
-//! multiprocessor, and some load while others select. More threads finish a segment sooner.
+//! Plans the block kernel, which gives each segment of up to 16,384 keys one thread block.
+//!
+//! With few threads per block, many segments share an SM, so that some load while others select. With more
+//! threads, each segment finishes sooner.
 
-use super::tiles::TileSpec;
+use super::tiles::{FittingTile, TileSpec};
 use crate::params::LaunchParams;
-use crate::plan::cost::{LaunchWork, Model, UniformRows};
+use crate::plan::cost::{LaunchWork, Model, UniformRows, bitonic_comparisons};
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::{LaunchShape, SelectionLaunch};
 use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
 use crate::policy::{BlockMemory, word_bytes};
 
-pub(super) fn launch(family: Family, demand: &Problem) -> Option<SelectionLaunch> {
-    let (tile, kernel) = TileSpec::smallest_fitting(family, demand, demand.max_segment_size)?;
-    let memory = block_memory(demand, tile.threads, tile.capacity());
-    let items = demand.max_items().min(tile.capacity());
-    let shared_bytes = if demand.is_sorted { memory.sorted_bytes(items) } else { memory.bytes(items) };
-    let shape = LaunchShape::new(u32::try_from(demand.num_segments).ok()?, tile.threads, shared_bytes);
+pub(super) fn launch(family: Family, problem: &Problem) -> Option<SelectionLaunch> {
+    let FittingTile { tile, kernel } = TileSpec::smallest_fitting(family, problem, problem.max_segment_size)?;
+    let memory = block_memory(problem, tile.threads, tile.capacity());
+    let items = problem.max_items().min(tile.capacity());
+    let shared_bytes = if problem.is_sorted { memory.sorted_bytes(items) } else { memory.bytes(items) };
+    let shape = LaunchShape::new(u32::try_from(problem.num_segments).ok()?, tile.threads, shared_bytes);
     Some(SelectionLaunch::new(family, kernel.name, shape, LaunchParams::NONE, tile.capacity()))
 }
 
-const fn block_memory(demand: &Problem, threads: u32, capacity: u32) -> BlockMemory {
-    BlockMemory::new(word_bytes(demand.key_width), threads, capacity / threads)
+const fn block_memory(problem: &Problem, threads: u32, capacity: u32) -> BlockMemory {
+    BlockMemory::new(word_bytes(problem.key_width), threads, capacity / threads)
 }
 
 pub(super) fn work(
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    let (mut block, load) = TileSpec::work(launch, rows, demand, limits);
-    // Items that do not fit the bucket sort take a bitonic one.
-    let by_buckets = block_memory(demand, launch.shape.threads, launch.key_capacity).sorted_capacity();
-    // So do over a thousand keys of 16 bits from both sides of zero, which crowd into a few buckets.
-    let are_crowded = demand.key_width.bytes() == 2 && rows.items > 1024 && 2 * rows.items >= rows.len;
-    if demand.is_sorted && demand.max_len() > 1024 && (rows.items > by_buckets || are_crowded) {
-        let places = rows.items.next_power_of_two();
-        block.comparisons = (places * places.ilog2() * (places.ilog2() + 1) / 4).into();
-    }
-    // The bound mostly leaves so few candidates that no radix pass is needed: up to 256 for 128 items, and up to 512
-    // for somewhat more.
+    // The bound usually leaves so few candidates that they are ranked without a radix pass. The kernel ranks
+    // up to 256 candidates for up to 128 items, and up to 512 candidates for more items.
     let model = match rows.items {
         ..=128 => Model::BlockSmallK,
         129..=350 => Model::BlockMediumK,
         _ => Model::BlockLargeK,
     };
+    let mut work = TileSpec::work(model, launch, rows, problem, limits);
     if model != Model::BlockLargeK {
-        block.comparisons = block.items * block.items;
+        work.block.comparisons = work.block.items * work.block.items;
+    } else if uses_bitonic_sort(launch, rows, problem) {
+        let slots = rows.items.next_power_of_two();
+        work.block.comparisons = bitonic_comparisons(slots, slots.ilog2()).into();
     }
-    LaunchWork::new(model, (block, load), rows, demand, limits)
+    work
+}
+
+/// Returns whether the kernel is expected to fall back from the bucket sort to the bitonic sort.
+fn uses_bitonic_sort(launch: &SelectionLaunch, rows: UniformRows, problem: &Problem) -> bool {
+    let bucket_sort_capacity =
+        block_memory(problem, launch.shape.threads, launch.key_capacity).sorted_capacity();
+    // If half of a row is selected, the items include keys of both signs. Many such 16-bit keys overfill a
+    // few buckets.
+    let overfills_buckets = problem.key_width.bytes() == 2 && rows.items > 1024 && 2 * rows.items >= rows.len;
+    problem.is_sorted && problem.max_len() > 1024 && (rows.items > bucket_sort_capacity || overfills_buckets)
 }

@@ -1,5 +1,10 @@
-//! The file of each family says whether a variant can serve a call, with which launch, and what the time of
-//! that launch depends on.
+//! Dispatches to the planning code of each kernel family. A family's module provides these functions:
+//!
+//! | function | result |
+//! | --- | --- |
+//! | `launch` | the launch for a problem, or `None` if the variant does not support the problem |
+//! | `work` | the quantities that the launch's time depends on, and the [`Model`] that applies |
+//! | `cost_bound` (optional) | limits on that work, from which a lower bound on the time is computed |
 
 mod block;
 mod cluster_radix;
@@ -27,18 +32,19 @@ use crate::plan::variant::{Family, Variant};
 use crate::selector::Backend;
 
 impl Family {
-    /// The launch that it would be chosen with for full rows if it were forced, if it can serve the demand.
-    pub fn launch_if_forced(self, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
-        let rows = UniformRows::new(demand, demand.num_segments, demand.typical_len());
+    /// Returns the family's fastest launch for full rows, among the variants that are eligible when the
+    /// family is forced. Returns `None` if none of them supports the problem.
+    pub fn launch_if_forced(self, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
+        let rows = UniformRows::new(problem, problem.num_segments, problem.typical_len());
         let launches = Variant::for_family(self)
-            .filter(|one| one.is_eligible_when_forcing(self))
-            .filter_map(|variant| variant.launch(planner, demand));
-        launches.min_by_key(|launch| Costs::H200.time(&work(launch, rows, demand, planner)) as u64)
+            .filter(|variant| variant.is_eligible_when_forcing(self))
+            .filter_map(|variant| variant.launch(planner, problem));
+        launches.min_by_key(|launch| Costs::H200.time(&work(launch, rows, problem, planner)) as u64)
     }
 }
 
 impl Variant {
-    /// Whether it may have a [launch](Self::launch) for the call, by tests that take next to no time.
+    /// A quick test that returns false only if the variant has no [launch](Self::launch) for the call.
     pub(super) fn may_support(self, planner: &Planner, call: &Problem) -> bool {
         match self.family {
             family if family.backend() == Backend::Cluster && !planner.capability.cluster_capable() => false,
@@ -51,46 +57,47 @@ impl Variant {
         }
     }
 
-    /// Its launch, if it can serve the demand.
-    pub(super) fn launch(self, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
+    /// Plans the launch of the variant's selection kernel. Returns `None` if the kernel does not support the
+    /// problem.
+    pub(super) fn launch(self, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
         match self.family {
-            Family::Network => network::launch(demand),
-            Family::Subwarp => subwarp::launch(demand),
-            Family::Warp => warp::launch(demand),
-            Family::Block | Family::BlockOfMoreThreads => block::launch(self.family, demand),
-            Family::Sort => segment_sort::launch(planner, demand),
-            Family::SampledCluster => sampled_cluster::launch(self.width, planner, demand),
-            Family::SampledCooperative => Some(sampled_grid::launch(self.style, demand, &planner.limits)),
-            Family::ClusterRadix => cluster_radix::launch(self, planner, demand),
+            Family::Network => network::launch(problem),
+            Family::Subwarp => subwarp::launch(problem),
+            Family::Warp => warp::launch(problem),
+            Family::Block | Family::BlockOfMoreThreads => block::launch(self.family, problem),
+            Family::Sort => segment_sort::launch(planner, problem),
+            Family::SampledCluster => sampled_cluster::launch(self.width, planner, problem),
+            Family::SampledCooperative => Some(sampled_grid::launch(self.style, problem, &planner.limits)),
+            Family::ClusterRadix => cluster_radix::launch(self, planner, problem),
             Family::Serving(size) | Family::ServingCluster(size) => {
-                serving::launch(self, size, planner, demand)
+                serving::launch(self, size, planner, problem)
             }
-            Family::Prefill(size) => prefill::launch(size, planner, demand),
+            Family::Prefill(size) => prefill::launch(size, planner, problem),
         }
     }
 }
 
-/// What the time of a launch depends on, if it serves these `rows` of the demand.
+/// Returns the quantities that the time of `launch` depends on, if it processes `rows`.
 pub(super) fn work(
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     planner: &Planner,
 ) -> LaunchWork {
     let limits = &planner.limits;
     let mut work = match (launch.family, &launch.serving_plan, &launch.radix_plan) {
-        (_, Some(plan), _) => serving::work((launch.shape, plan), rows, demand, limits),
-        (_, _, Some(plan)) => cluster_radix::work(plan, &planner.policy, rows, demand, limits),
-        (Family::Network, ..) => return network::work(launch, rows, demand, limits),
-        (Family::Sort, ..) => return segment_sort::work(launch, rows, demand, limits),
-        (Family::Subwarp, ..) => return subwarp::work(launch, rows, demand, limits),
-        (Family::Warp, ..) => warp::work(launch, rows, demand, limits),
-        (Family::SampledCluster, ..) => sampled_cluster::work(launch, rows, demand, limits),
-        (Family::SampledCooperative, ..) => sampled_grid::work(launch, rows, demand, limits),
-        (Family::Prefill(size), ..) => prefill::work(size, launch, rows, demand, limits),
-        _ => block::work(launch, rows, demand, limits),
+        (_, Some(plan), _) => serving::work(launch.shape, plan, rows, problem, limits),
+        (_, _, Some(plan)) => cluster_radix::work(plan, &planner.policy, rows, problem, limits),
+        (Family::Network, ..) => return network::work(launch, rows, problem, limits),
+        (Family::Sort, ..) => return segment_sort::work(launch, rows, problem, limits),
+        (Family::Subwarp, ..) => return subwarp::work(launch, rows, problem, limits),
+        (Family::Warp, ..) => warp::work(launch, rows, problem, limits),
+        (Family::SampledCluster, ..) => sampled_cluster::work(launch, rows, problem, limits),
+        (Family::SampledCooperative, ..) => sampled_grid::work(launch, rows, problem, limits),
+        (Family::Prefill(size), ..) => prefill::work(size, launch, rows, problem, limits),
+        _ => block::work(launch, rows, problem, limits),
     };
-    if is_copy_only(launch.family, rows, demand) {
+    if is_copy_only(launch.family, rows, problem) {
         let LaunchParams { members, .. } = launch.params;
         let BlockWork { threads, cluster_neighbors, keys, .. } = work.block;
         work.model = Model::Copy;
@@ -105,52 +112,56 @@ pub(super) fn work(
     work
 }
 
-/// What is known of that [`work`] without the launch. None for the families that take only short rows: they
-/// are priced in any case.
+/// Returns limits on a variant's [`work`] without planning its launch. Returns `None` if no limits are known,
+/// as for the families that support only short rows. Such a variant's selection time has a lower bound of 0.
 pub(super) fn cost_bound(
     variant: Variant,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     planner: &Planner,
 ) -> Option<CostBound> {
     match variant.family {
-        family if is_copy_only(family, rows, demand) => None,
+        family if is_copy_only(family, rows, problem) => None,
         Family::SampledCluster => Some(sampled_cluster::cost_bound(variant.width, rows)),
         Family::SampledCooperative => {
-            Some(sampled_grid::cost_bound(variant.style, rows, demand, &planner.limits))
+            Some(sampled_grid::cost_bound(variant.style, rows, problem, &planner.limits))
         }
-        Family::ClusterRadix => Some(cluster_radix::cost_bound(variant.width, &planner.policy, rows, demand)),
+        Family::ClusterRadix => {
+            Some(cluster_radix::cost_bound(variant.width, &planner.policy, rows, problem))
+        }
         Family::Serving(size) | Family::ServingCluster(size) => {
-            serving::cost_bound(variant, size, rows, demand, planner)
+            serving::cost_bound(variant, size, rows, problem, planner)
         }
         _ => None,
     }
 }
 
-/// Whether the family's kernel only copies these rows. Those that filter by a sample have no such shortcut: they
-/// take all their steps, with every key as a candidate.
-const fn is_copy_only(family: Family, rows: UniformRows, demand: &Problem) -> bool {
+/// Returns whether the family's kernel only copies `rows`, because all keys are selected. The gather kernels
+/// have no such shortcut: they run all of their steps, with every key as a candidate.
+const fn is_copy_only(family: Family, rows: UniformRows, problem: &Problem) -> bool {
     let has_shortcut = !matches!(family, Family::SampledCluster | Family::SampledCooperative);
-    has_shortcut && rows.items == rows.len && !demand.is_sorted && !demand.has_absent_keys
+    has_shortcut && rows.items == rows.len && !problem.is_sorted && !problem.has_absent_keys
 }
 
-/// A step that only some launches of a kernel have.
+/// Returns the work of a step that only some launches of a kernel have: assigning the rows in a divided
+/// launch, or applying options in the grid kernel.
 pub(super) fn optional_step_work(
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> Option<LaunchWork> {
     if launch.serving_plan.is_some_and(|plan| plan.assignment == RowAssignment::Divided) {
-        return Some(serving::row_assignment_work(launch, demand, limits));
+        return Some(serving::row_assignment_work(launch, problem, limits));
     }
-    if launch.family != Family::SampledCooperative || !demand.has_options {
+    if launch.family != Family::SampledCooperative || !problem.has_options {
         return None;
     }
-    // The grid's kernel for options lacks the plain one's single pass over the candidates, and may find the k-th key.
-    // A partition has no such pass to lose, so magnitudes cost it no more than the k-th key does.
-    let work = sampled_grid::work(launch, rows, demand, limits);
-    let loses_single_pass = demand.has_only_order_options && work.model != Model::GridPartition;
+    // The grid kernel's form with options lacks the shortcut that selects from the candidates in a single
+    // pass, and it may have to find the k-th key. A partition never takes that shortcut, so selecting by
+    // magnitude costs it no more than finding the k-th key does.
+    let work = sampled_grid::work(launch, rows, problem, limits);
+    let loses_single_pass = problem.has_only_order_options && work.model != Model::GridPartition;
     Some(LaunchWork {
         model: if loses_single_pass { Model::GridMagnitudes } else { Model::GridKthKey },
         ..work

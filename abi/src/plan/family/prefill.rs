@@ -1,8 +1,9 @@
-//! The prefill kernel: a small block for each of many rows, of which a large share is selected.
+//! Plans the prefill kernel, which gives each row a small block. It suits calls that have many rows and
+//! select a large fraction of each.
 
 use crate::key_order::KeyWidth;
 use crate::params::LaunchParams;
-use crate::plan::cost::{BlockWork, LaunchWork, Model, SmLoad, UniformRows};
+use crate::plan::cost::{BlockWork, LaunchWork, Model, SmLoad, UniformRows, VECTOR_BYTES};
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::{KernelName, LaunchShape, SelectionLaunch};
 use crate::plan::planner::Planner;
@@ -10,21 +11,21 @@ use crate::plan::problem::Problem;
 use crate::plan::variant::{Family, PrefillBlockSize};
 use crate::policy::PrefillMemory;
 
-/// What `device/src/kernels.rs` says of the kernel of a size.
+/// The properties of the prefill kernel for one block size. They must match `device/src/kernels.rs`.
 struct PrefillBlockShape {
     threads: u32,
-    /// The vectors that a thread has in flight.
+    /// The number of vector loads that a thread has in flight at a time.
     vectors_in_flight: u32,
-    /// The blocks that the registers of a multiprocessor hold.
+    /// The number of blocks that fit in the registers of an SM.
     max_blocks_per_sm: u32,
 }
 
 impl PrefillBlockSize {
-    /// All of them.
+    /// All block sizes, in ascending order.
     pub const ALL: [Self; 4] = [Self::T32, Self::T64, Self::T128, Self::T256];
 
     const fn block_shape(self, width: KeyWidth) -> PrefillBlockShape {
-        // A vector of narrow keys takes more registers to unpack.
+        // Unpacking a vector of 16-bit keys takes more registers.
         let is_narrow = matches!(width, KeyWidth::W16);
         match self {
             Self::T32 => PrefillBlockShape { threads: 32, vectors_in_flight: 8, max_blocks_per_sm: 32 },
@@ -42,33 +43,37 @@ impl PrefillBlockSize {
         }
     }
 
-    const fn kernel(self, demand: &Problem) -> KernelName {
+    const fn kernel(self, problem: &Problem) -> KernelName {
         match self {
-            Self::T32 => kernel_for!(demand.key_width, "prefill", "_t32"),
-            Self::T64 => kernel_for!(demand.key_width, "prefill", "_t64"),
-            Self::T128 => kernel_for!(demand.key_width, "prefill", "_t128"),
-            Self::T256 => kernel_for!(demand.key_width, "prefill", "_t256"),
+            Self::T32 => kernel_for!(problem.key_width, "prefill", "_t32"),
+            Self::T64 => kernel_for!(problem.key_width, "prefill", "_t64"),
+            Self::T128 => kernel_for!(problem.key_width, "prefill", "_t128"),
+            Self::T256 => kernel_for!(problem.key_width, "prefill", "_t256"),
         }
     }
 }
 
-pub(super) fn launch(size: PrefillBlockSize, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
-    let can_serve = demand.supports_prefill && !demand.is_sorted && demand.supports_item_list();
-    if !can_serve || demand.max_len() > PrefillMemory::MAX_LEN {
+pub(super) fn launch(
+    size: PrefillBlockSize,
+    planner: &Planner,
+    problem: &Problem,
+) -> Option<SelectionLaunch> {
+    let is_supported = problem.supports_prefill && !problem.is_sorted && problem.supports_item_list();
+    if !is_supported || problem.max_len() > PrefillMemory::MAX_LEN {
         return None;
     }
-    let block = size.block_shape(demand.key_width);
-    let memory = PrefillMemory::new(block.threads, demand.max_len(), demand.max_items());
+    let block = size.block_shape(problem.key_width);
+    let memory = PrefillMemory::new(block.threads, problem.max_len(), problem.max_items());
     if memory.bytes > planner.limits.smem_per_block_optin_bytes {
         return None;
     }
-    let shape = LaunchShape::new(demand.grid_blocks(1)?, block.threads, memory.bytes);
+    let shape = LaunchShape::new(problem.grid_blocks(1)?, block.threads, memory.bytes);
     let launch = SelectionLaunch::new(
         Family::Prefill(size),
-        size.kernel(demand),
+        size.kernel(problem),
         shape,
         LaunchParams::NONE,
-        demand.max_len(),
+        problem.max_len(),
     );
     Some(SelectionLaunch { prefill_memory: Some(memory), ..launch })
 }
@@ -77,27 +82,28 @@ pub(super) fn work(
     size: PrefillBlockSize,
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
     let PrefillBlockShape { threads, vectors_in_flight, max_blocks_per_sm } =
-        size.block_shape(demand.key_width);
+        size.block_shape(problem.key_width);
     let block = BlockWork {
         threads: threads.into(),
         key_slots: rows.len.into(),
         keys: rows.len.into(),
-        // To write the selected keys, it reads them a second time.
-        reread_keys: if demand.are_sizes_known { rows.items.into() } else { 0.0 },
-        bytes_in_flight: (16 * vectors_in_flight * threads).into(),
+        // To output the selected keys, the kernel reads them a second time. As in `LaunchWork::writes_keys`,
+        // a call is assumed to output keys if its sizes are known.
+        reread_keys: if problem.are_sizes_known { rows.items.into() } else { 0.0 },
+        bytes_in_flight: (VECTOR_BYTES * vectors_in_flight * threads).into(),
         items: rows.items.into(),
         ..BlockWork::default()
     };
     let model = match size {
-        _ if !demand.selects_large_fraction() => Model::PrefillSmallFraction,
+        _ if !problem.selects_large_fraction() => Model::PrefillSmallFraction,
         PrefillBlockSize::T32 | PrefillBlockSize::T64 => Model::PrefillSmallBlock,
         PrefillBlockSize::T128 => Model::Prefill128,
         PrefillBlockSize::T256 => Model::Prefill256,
     };
-    let resident = limits.resident_blocks(max_blocks_per_sm, launch.shape.shared_bytes);
-    LaunchWork::new(model, (block, SmLoad::new(rows.count, 1, resident, limits)), rows, demand, limits)
+    let blocks_per_sm = limits.resident_blocks(max_blocks_per_sm, launch.shape.shared_bytes);
+    LaunchWork::new(model, block, SmLoad::new(rows.count, 1, blocks_per_sm, limits), rows, problem, limits)
 }

@@ -1,7 +1,10 @@
-//! A cluster for each segment, whose blocks read the keys once, and keep those within a bound from a sample.
+//! Plans the gather kernel with one cluster per segment. Its blocks read the keys once, and keep those that
+//! pass a bound estimated from a key sample.
 
 use crate::params::LaunchParams;
-use crate::plan::cost::{BlockWork, CostBound, LaunchWork, Model, SmLoad, UniformRows};
+use crate::plan::cost::{
+    BlockWork, CostBound, LaunchWork, Model, ModelSet, SmLoad, UniformRows, VECTOR_BYTES,
+};
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::{LaunchShape, SelectionLaunch};
 use crate::plan::planner::Planner;
@@ -9,23 +12,23 @@ use crate::plan::problem::Problem;
 use crate::plan::variant::Family;
 use crate::policy::{ClusterLists, SampledClusterPolicy};
 
-/// The blocks that the registers of a multiprocessor allow.
+/// The number of blocks that fit in the registers of an SM.
 const MAX_BLOCKS_PER_SM: u32 = 2;
 
-/// With clusters of `width` blocks. None if a block cannot sort so many items, or if its shared memory is too
-/// small.
-pub(super) fn launch(width: u32, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
+/// Plans a launch with clusters of `width` blocks. Returns `None` if that width is not allowed, if a block
+/// cannot sort that many items, or if a block would need too much shared memory.
+pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
     let limits = &planner.limits;
-    if width > planner.max_gather_width(demand)?
-        || demand.max_sorted_items() > SampledClusterPolicy::MAX_SORTED_ITEMS
+    if width > planner.max_gather_width(problem)?
+        || problem.max_sorted_items() > SampledClusterPolicy::MAX_SORTED_ITEMS
     {
         return None;
     }
-    let k = demand.max_items();
-    let len = demand.typical_len().max(k);
-    let candidate_capacity = SampledClusterPolicy::candidates_per_block(demand.key_width, k, len, width);
+    let k = problem.max_items();
+    let len = problem.typical_len().max(k);
+    let candidate_capacity = SampledClusterPolicy::candidates_per_block(problem.key_width, k, len, width);
     let lists = ClusterLists::for_policy(
-        SampledClusterPolicy::for_key_width(demand.key_width),
+        SampledClusterPolicy::for_key_width(problem.key_width),
         width,
         candidate_capacity,
         k,
@@ -34,9 +37,9 @@ pub(super) fn launch(width: u32, planner: &Planner, demand: &Problem) -> Option<
         return None;
     }
 
-    let kernel = kernel_for!(demand.key_width, "sampled_cluster");
+    let kernel = kernel_for!(problem.key_width, "sampled_cluster");
     let shape = LaunchShape {
-        blocks: demand.grid_blocks(width)?,
+        blocks: problem.grid_blocks(width)?,
         threads: SampledClusterPolicy::THREADS,
         shared_bytes: lists.bytes,
         cluster_width: width,
@@ -51,11 +54,11 @@ pub(super) fn launch(width: u32, planner: &Planner, demand: &Problem) -> Option<
     Some(SelectionLaunch::new(Family::SampledCluster, kernel, shape, params, len.div_ceil(width)))
 }
 
-/// The first block of a cluster selects from the candidates of all.
+/// Returns the work of a cluster's leader, which selects from the candidates of all blocks.
 pub(super) fn work(
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
     let LaunchShape { threads, cluster_width: width, shared_bytes, .. } = launch.shape;
@@ -64,28 +67,28 @@ pub(super) fn work(
         cluster_neighbors: (width - 1).into(),
         row_peers: (width - 1).into(),
         keys: rows.len.div_ceil(width).into(),
-        candidates: SampledClusterPolicy::candidates_per_block(demand.key_width, rows.items, rows.len, 1)
+        candidates: SampledClusterPolicy::candidates_per_block(problem.key_width, rows.items, rows.len, 1)
             .min(rows.len)
             .into(),
         items: rows.items.into(),
-        sorted_items: demand.max_sorted_items().min(rows.items).into(),
+        sorted_items: problem.max_sorted_items().min(rows.items).into(),
         ..BlockWork::default()
     };
     let load =
         SmLoad::new(rows.count, width, limits.resident_blocks(MAX_BLOCKS_PER_SM, shared_bytes), limits);
-    LaunchWork::new(Model::SampledCluster, (block, load), rows, demand, limits)
+    LaunchWork::new(Model::SampledCluster, block, load, rows, problem, limits)
 }
 
 pub(super) const fn cost_bound(cluster_width: u32, rows: UniformRows) -> CostBound {
     CostBound {
-        possible_models: [Some(Model::SampledCluster), None, None, None, None],
+        possible_models: ModelSet::new(Model::SampledCluster),
         threads: SampledClusterPolicy::THREADS,
         cluster_width,
         max_blocks_per_sm: MAX_BLOCKS_PER_SM,
         min_peers: cluster_width - 1,
         min_keys: rows.len / cluster_width,
         min_items: rows.items,
-        max_bytes_in_flight: 16,
+        max_bytes_in_flight: VECTOR_BYTES,
     }
 }
 

@@ -1,24 +1,26 @@
-//! A thread block for each segment, which selects by sorting all its keys.
+//! Plans the block sort as a selection kernel. Each segment gets one block, which sorts all of its keys.
 
 use crate::plan::cost::{BlockWork, LaunchWork, Model, UniformRows};
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::SelectionLaunch;
 use crate::plan::planner::Planner;
 use crate::plan::problem::Problem;
-use crate::plan::sort;
+use crate::plan::sort::{self, BlockSortShape};
 use crate::plan::variant::Family;
 
-pub(super) fn launch(planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
-    demand.grid_blocks(1)?;
-    let (shape, capacity) = sort::block_per_segment_shape(demand, &planner.limits, demand.max_len())?;
-    let kernel = kernel_for!(demand.key_width, "sort_block", "_segment");
+pub(super) fn launch(planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
+    // Reject calls with more segments than a grid has blocks.
+    problem.grid_blocks(1)?;
+    let BlockSortShape { shape, capacity } =
+        BlockSortShape::new(problem, &planner.limits, problem.max_len())?;
+    let kernel = kernel_for!(problem.key_width, "sort_block", "_segment");
     Some(SelectionLaunch::new(Family::Sort, kernel, shape, sort::params(shape, capacity), capacity))
 }
 
 pub(super) fn work(
     launch: &SelectionLaunch,
     rows: UniformRows,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
     let block = BlockWork {
@@ -28,11 +30,6 @@ pub(super) fn work(
         items: rows.items.into(),
         ..BlockWork::default()
     };
-    LaunchWork::new(
-        Model::SegmentSort,
-        (block, sort::sm_load(launch.shape, rows.count, limits)),
-        rows,
-        demand,
-        limits,
-    )
+    let load = sort::sm_load(launch.shape, rows.count, limits);
+    LaunchWork::new(Model::SegmentSort, block, load, rows, problem, limits)
 }

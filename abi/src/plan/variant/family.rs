@@ -1,12 +1,12 @@
-//! The families, and what is known of each without a call.
+//! The kernel families, and their properties that do not depend on a call.
 
 use super::LaunchStyle;
 use crate::selector::Backend;
 
-/// The widths that cluster radix tries, widest first.
+/// The cluster widths that cluster radix tries, widest first.
 pub const CLUSTER_WIDTHS: [u32; 5] = [16, 8, 4, 2, 1];
 
-/// The threads of a block of the serving kernel.
+/// The block sizes that the serving kernel is compiled for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ServingBlockSize {
     /// 256 threads.
@@ -18,7 +18,7 @@ pub enum ServingBlockSize {
 }
 
 impl ServingBlockSize {
-    /// Their number.
+    /// Returns the number of threads per block.
     pub const fn threads(self) -> u32 {
         match self {
             Self::T256 => 256,
@@ -28,7 +28,7 @@ impl ServingBlockSize {
     }
 }
 
-/// The threads of a block of the prefill kernel.
+/// The block sizes that the prefill kernel is compiled for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PrefillBlockSize {
     /// 32 threads.
@@ -41,37 +41,39 @@ pub enum PrefillBlockSize {
     T256,
 }
 
-/// What a family is called.
+/// How plans, measurements and tuning tables describe a family.
 #[derive(Clone, Copy, Debug)]
 pub struct FamilyDescription {
-    /// Its name in measurements and in saved tables.
+    /// The family's name in measurements and in saved tuning tables.
     pub name: &'static str,
     /// The backend that a plan reports.
     pub backend: Backend,
-    /// Who works on a segment, in a plan's words.
+    /// Which threads work on a segment, in the words that a plan prints.
     pub worker: &'static str,
 }
 
-/// A way to select: kernels that differ only in the width of their keys, or in how many they hold.
+/// A set of selection kernels that differ only in their key width, or in how many keys they hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Family {
-    /// Several short rows in a warp, each of which is sorted whole.
+    /// Each warp fully sorts several short rows with a sorting network.
     Network,
-    /// Several short segments in a warp, of which few keys are selected.
+    /// Each warp selects a few keys from each of several short segments.
     Subwarp,
-    /// A warp for each segment.
+    /// One warp holds each segment in registers.
     Warp,
-    /// A block of few threads for each segment.
+    /// One block with few threads holds each segment in registers.
     Block,
-    /// The same with more threads, for few segments.
+    /// Like `Block`, but with more threads per block, which is faster if there are few segments.
     BlockOfMoreThreads,
-    /// A block sorts all keys of a segment.
+    /// One block sorts all keys of each segment.
     Sort,
-    /// A cluster keeps the keys within a bound from a sample.
+    /// The gather algorithm with a cluster per segment. The blocks keep only the keys that pass a bound,
+    /// which they estimate from a key sample.
     SampledCluster,
-    /// One block does that, or several that cooperate.
+    /// The gather algorithm without clusters, also called the *grid kernel*. Each segment gets one block, or
+    /// a group of blocks that exchange results through the workspace.
     SampledCooperative,
-    /// A cluster selects by radix passes. It takes any k.
+    /// A cluster selects from each segment by radix passes. It supports any k.
     ClusterRadix,
     /// The serving kernel, with blocks of this size and no clusters.
     Serving(ServingBlockSize),
@@ -82,7 +84,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// All of them, with every block size. Of two variants with equal estimates the earlier one is chosen.
+    /// All families, with every block size. If two variants have equal estimates, the earlier one is chosen.
     pub const ALL: &[Self] = &[
         Self::Network,
         Self::Subwarp,
@@ -105,22 +107,22 @@ impl Family {
         Self::Prefill(PrefillBlockSize::T256),
     ];
 
-    /// Whether it launches the serving kernel.
+    /// Returns whether the family runs the serving kernel.
     pub const fn is_serving(self) -> bool {
         matches!(self, Self::Serving(_) | Self::ServingCluster(_))
     }
 
-    /// Whether it launches the prefill kernel.
+    /// Returns whether the family runs the prefill kernel.
     pub const fn is_prefill(self) -> bool {
         matches!(self, Self::Prefill(_))
     }
 
-    /// Whether it has kernels that serve masks and translate indices, among other options.
+    /// Returns whether the family has kernels that apply general options, such as masks or index translation.
     pub const fn has_options_form(self) -> bool {
         matches!(self, Self::Warp) || self.is_serving() || self.is_prefill()
     }
 
-    /// The backend that it belongs to.
+    /// Returns the backend that the family belongs to.
     pub const fn backend(self) -> Backend {
         match self {
             Self::SampledCluster | Self::ClusterRadix | Self::ServingCluster(_) => Backend::Cluster,
@@ -129,7 +131,7 @@ impl Family {
         }
     }
 
-    /// The widths of its clusters.
+    /// Returns the cluster widths of the family's variants.
     pub(super) const fn widths(self) -> &'static [u32] {
         match self {
             Self::SampledCluster => &[1, 2, 4, 8],
@@ -139,7 +141,7 @@ impl Family {
         }
     }
 
-    /// The styles of each width.
+    /// Returns the launch styles that the family has at each cluster width.
     pub(super) const fn styles(self) -> &'static [LaunchStyle] {
         match self {
             Self::ClusterRadix => &[LaunchStyle::Default, LaunchStyle::HalfSharedMemory],
@@ -152,7 +154,7 @@ impl Family {
         }
     }
 
-    /// What it is called.
+    /// Returns the family's name, and how a plan describes it.
     pub const fn description(self) -> FamilyDescription {
         let worker = match (self, self.backend()) {
             (Self::Network, _) => "a sorting network for several rows in a warp",
@@ -165,7 +167,7 @@ impl Family {
         FamilyDescription { name: self.name(), backend: self.backend(), worker }
     }
 
-    /// Saved tables hold these names, so they must not change.
+    /// Returns the family's name. Saved tuning tables contain these names, so they must not change.
     const fn name(self) -> &'static str {
         match self {
             Self::Network => "network",

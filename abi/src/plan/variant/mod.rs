@@ -1,4 +1,4 @@
-//! The launches that the planner and the tuner choose between.
+//! [`Variant`]: the launches that the planner and the tuner choose between.
 
 mod family;
 
@@ -7,81 +7,86 @@ pub use family::{CLUSTER_WIDTHS, Family, FamilyDescription, PrefillBlockSize, Se
 use crate::selector::Backend;
 use core::fmt::{self, Write};
 
-/// A way to launch a family. It is printed as its name, such as `serving-cluster-t512-w4`. Saved tables hold
-/// these names, so they must not change.
+/// One way to launch a [`Family`]. `Display` prints its name, such as `serving-cluster-t512-w4`. Saved tuning
+/// tables contain these names, so the names must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Variant {
-    /// The family.
+    /// The kernel family.
     pub family: Family,
-    /// The blocks of a cluster; 1 without clusters.
+    /// The number of blocks per cluster, or 1 without clusters.
     pub width: u32,
-    /// How it differs from the usual launch of that width.
+    /// How the launch differs from the family's default launch at this width.
     pub style: LaunchStyle,
-    /// Whether the call has options, and [launches around](super::AuxiliaryLaunches) a plain kernel serve them. Its
-    /// name then ends in `-around`.
+    /// Whether [auxiliary launches](super::AuxiliaryLaunches) apply the call's options, rather than the
+    /// selection kernel. The name of such a variant ends in `-around`.
     pub uses_auxiliary_launches: bool,
 }
 
-/// Which of a family's launches of one width.
+/// Distinguishes the launches of a family that have the same cluster width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LaunchStyle {
-    /// The one that every family has.
+    /// The style that every family has.
     Default,
-    /// Cluster radix with half of a multiprocessor's shared memory, so that two blocks share one.
+    /// Each cluster radix block uses at most half of an SM's shared memory, so that two blocks fit on an SM.
     HalfSharedMemory,
-    /// The serving kernel loads no key before it knows the length of the row. Its estimate is that of the
-    /// usual style, so only a tuner chooses it.
+    /// The serving kernel loads no key before it knows the length of the row. The estimate is the same as for
+    /// the default style, so only a tuner chooses this style.
     LateLoads,
-    /// One wave of the serving kernel's blocks divides the rows by their lengths. It needs a workspace.
+    /// The serving kernel runs one wave of blocks, which divide the rows among themselves by length. It needs
+    /// a workspace.
     Divided,
-    /// The grid's blocks partition each segment at once, without trying a filter.
+    /// The grid kernel partitions each segment immediately, without first trying to filter it by a bound.
     Partition,
 }
 
-/// How many variants there are for a call without options.
+/// The number of variants without auxiliary launches.
 const PLAIN_VARIANT_COUNT: usize = 44;
 
-/// Those, and then the same with their options in other launches.
+/// All variants without auxiliary launches, followed by the same variants with auxiliary launches.
 const ALL: [Variant; 2 * PLAIN_VARIANT_COUNT] = {
-    let unset = Variant {
+    let placeholder = Variant {
         family: Family::Network,
         width: 0,
         style: LaunchStyle::Default,
         uses_auxiliary_launches: false,
     };
-    let (mut all, mut count, mut families) = ([unset; 2 * PLAIN_VARIANT_COUNT], 0, Family::ALL);
-    while let &[family, ref further @ ..] = families {
+    let (mut all, mut count, mut families) = ([placeholder; 2 * PLAIN_VARIANT_COUNT], 0, Family::ALL);
+    while let &[family, ref remaining @ ..] = families {
         let (widths, styles) = (family.widths(), family.styles());
-        let mut nth = 0;
-        while nth < widths.len() * styles.len() {
+        let mut i = 0;
+        while i < widths.len() * styles.len() {
             all[count] = Variant {
                 family,
-                width: widths[nth / styles.len()],
-                style: styles[nth % styles.len()],
-                ..unset
+                width: widths[i / styles.len()],
+                style: styles[i % styles.len()],
+                ..placeholder
             };
             all[PLAIN_VARIANT_COUNT + count] = Variant { uses_auxiliary_launches: true, ..all[count] };
-            (count, nth) = (count + 1, nth + 1);
+            (count, i) = (count + 1, i + 1);
         }
-        families = further;
+        families = remaining;
     }
-    assert!(count == PLAIN_VARIANT_COUNT, "`PLAIN` must be the number of variants");
+    assert!(
+        count == PLAIN_VARIANT_COUNT,
+        "`PLAIN_VARIANT_COUNT` must match the widths and styles of the families"
+    );
     all
 };
 
 impl Variant {
-    /// All that have a name. The usual style of a width comes before its others, and those with their options
-    /// in other launches come last.
+    /// All variants. The default style of each width comes before its other styles, and the variants with
+    /// auxiliary launches come last.
     pub(super) const ALL: &[Self] = &ALL;
 
-    /// All that have a name.
+    /// Returns an iterator over all variants.
     pub fn all() -> impl Iterator<Item = Self> {
         Self::ALL.iter().copied()
     }
 
-    /// The one that is printed as `name`.
+    /// Returns the variant that is printed as `name`.
     pub fn from_name(name: &str) -> Option<Self> {
-        /// What is left of a name, if it begins with all that has been written.
+        /// Compares formatted text with a name without allocating. It holds the part of the name that has not
+        /// been matched yet, and a write fails at the first mismatch.
         struct PrefixMatcher<'a>(&'a str);
         impl Write for PrefixMatcher<'_> {
             fn write_str(&mut self, part: &str) -> fmt::Result {
@@ -90,18 +95,18 @@ impl Variant {
             }
         }
         Self::all().find(|variant| {
-            let mut rest = PrefixMatcher(name);
-            write!(rest, "{variant}").is_ok() && rest.0.is_empty()
+            let mut unmatched = PrefixMatcher(name);
+            write!(unmatched, "{variant}").is_ok() && unmatched.0.is_empty()
         })
     }
 
-    /// Those of a family whose kernel serves all options.
+    /// Returns the variants of `family` that have no auxiliary launches.
     pub fn for_family(family: Family) -> impl Iterator<Item = Self> {
         Self::all().take(PLAIN_VARIANT_COUNT).filter(move |variant| variant.family == family)
     }
 
-    /// Whether this family chooses among it if it is forced. A test that forces one gets an undivided launch
-    /// in the mode that it has set, whatever the rows.
+    /// Returns whether this variant may be chosen when `family` is forced. Divided launches and late loads
+    /// are excluded, so that a test always gets an undivided launch in the `ServingMode` that it has set.
     pub(super) fn is_eligible_when_forcing(self, family: Family) -> bool {
         self.family == family && !matches!(self.style, LaunchStyle::Divided | LaunchStyle::LateLoads)
     }

@@ -1,103 +1,110 @@
-//! The search for a cluster width against a brute force over widths and stages, on models of devices.
+//! Compares the cluster radix search with a brute-force oracle, on models of several GPUs.
 
 mod brute_force;
 mod device;
 
-use crate::inputs::call;
-use brute_force::{Expected, MANY, brute_force, order_bytes, passes};
+use crate::inputs::problem_with_loads;
+use brute_force::{AllowedPlan, EVERY_PASS, brute_force, read_count, sort_smem_bytes};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::layout::TileGeometry;
 use cluster_topk_abi::plan::{
-    CallFlags, DeviceLimits, Family, LoadMethod, PlanError, Planner, Problem, RadixPlan, Waves, WidthReason,
-    plan_cluster_radix,
+    CallFlags, DeviceLimits, Family, LoadMethod, PlanError, Planner, Problem, ProblemSize, RadixPlan, Waves,
+    WidthReason, plan_cluster_radix,
 };
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterShape, Streaming};
 use cluster_topk_abi::selector::BackendOverride;
 use device::{DEVICES, Device};
 use proptest::prelude::*;
 
-const LONGEST: u64 = (1 << 31) - 1;
+const MAX_LEN: u64 = (1 << 31) - 1;
 const SORTED: CallFlags = CallFlags::SORTED;
-const ANY_ORDER: CallFlags = CallFlags::empty();
+const UNSORTED: CallFlags = CallFlags::empty();
 
-fn plan(device: &Device, policy: &ClusterPolicy, demand: &Problem) -> Result<RadixPlan, PlanError> {
-    let mut asked = Vec::new();
-    let plan = plan_cluster_radix(policy, demand, &device.limits(), |shape| {
-        asked.push(shape);
+/// Runs the search on a device model, and checks that its occupancy queries are few and within the device's
+/// limits.
+fn plan(device: &Device, policy: &ClusterPolicy, problem: &Problem) -> Result<RadixPlan, PlanError> {
+    let mut queries = Vec::new();
+    let plan = plan_cluster_radix(policy, problem, &device.limits(), |shape| {
+        queries.push(shape);
         let ClusterShape { cluster_width, dynamic_smem_bytes } = shape;
         assert!(dynamic_smem_bytes <= device.limits().smem_per_block_optin_bytes);
         assert!(cluster_width <= device.limits().max_cluster_width);
-        device.active(policy.threads_per_block, cluster_width, dynamic_smem_bytes.into())
+        device.active_clusters(policy.threads_per_block, cluster_width, dynamic_smem_bytes.into())
     });
-    assert!(asked.len() <= 21, "{asked:?}");
+    assert!(queries.len() <= 21, "{queries:?}");
     plan
 }
 
 #[track_caller]
-fn agrees(device: &Device, policy: &ClusterPolicy, demand: &Problem) {
+fn assert_matches_oracle(device: &Device, policy: &ClusterPolicy, problem: &Problem) {
     assert_eq!(policy.validate(), Ok(()));
-    let context = || format!("{} {demand:?} {policy:?}", device.name);
-    let (plan, expected) = (plan(device, policy, demand), brute_force(device, policy, demand));
-    let (plan, expected) = match (plan, expected) {
-        (Ok(plan), Some(expected)) => (plan, expected),
-        (plan, expected) => {
-            assert_eq!((plan.ok(), expected), (None, None), "{}", context());
+    let context = || format!("{} {problem:?} {policy:?}", device.name);
+    let (plan, allowed_plans) = (plan(device, policy, problem), brute_force(device, policy, problem));
+    let (plan, allowed_plans) = match (plan, allowed_plans) {
+        (Ok(plan), Some(allowed_plans)) => (plan, allowed_plans),
+        (plan, allowed_plans) => {
+            assert_eq!((plan.ok(), allowed_plans), (None, None), "{}", context());
             return;
         }
     };
-    let is_planned = |one: &&Expected| {
-        (one.width, one.stages, one.large_k)
+    let is_planned = |allowed: &&AllowedPlan| {
+        (allowed.width, allowed.stages, allowed.large_k)
             == (plan.shape.cluster_width, plan.stages.into(), plan.uses_large_k_kernel)
     };
-    // Two sizes of shared memory may come to the same stages, if only one of them streams.
-    let found = expected.iter().filter(is_planned).min_by_key(|one| one.may_stream != plan.is_streaming);
-    let &Expected { width, stages, share, large_k, may_stream, reason } =
-        found.unwrap_or_else(|| panic!("{plan:?} is none of {expected:?}: {}", context()));
-    let geometry = TileGeometry::of(policy, demand.key_width, 0);
+    // Both sizes of shared memory can give the same number of stages, if only one of the two plans streams.
+    let found =
+        allowed_plans.iter().filter(is_planned).min_by_key(|allowed| allowed.may_stream != plan.is_streaming);
+    let &AllowedPlan { width, stages, chunks_per_block, large_k, may_stream, reason } =
+        found.unwrap_or_else(|| panic!("{plan:?} is none of {allowed_plans:?}: {}", context()));
+    let geometry = TileGeometry::of(policy, problem.key_width, 0);
     assert_eq!(plan.reason, reason, "{}", context());
-    let bytes = geometry.bytes_for_stages(stages) + u64::from(order_bytes(policy, demand));
+    let bytes = geometry.bytes_for_stages(stages) + u64::from(sort_smem_bytes(policy, problem));
     assert_eq!(u64::from(plan.shape.dynamic_smem_bytes), bytes, "{}", context());
-    assert_eq!(u128::from(plan.chunks_per_rank), share, "{}", context());
-    let clusters = device.active(policy.threads_per_block, width, bytes);
-    let waves = Waves { clusters, count: demand.num_segments.div_ceil(clusters.into()) };
+    assert_eq!(u128::from(plan.chunks_per_rank), chunks_per_block, "{}", context());
+    let clusters = device.active_clusters(policy.threads_per_block, width, bytes);
+    let waves = Waves { clusters, count: problem.num_segments.div_ceil(clusters.into()) };
     assert_eq!(plan.waves, Some(waves), "{}", context());
-    let at_once = u128::from(demand.num_segments).min(clusters.into()) * u128::from(width);
-    let pays = match policy.streaming {
+    let concurrent_blocks = u128::from(problem.num_segments).min(clusters.into()) * u128::from(width);
+    let is_streaming_worthwhile = match policy.streaming {
         Streaming::Estimated => {
-            at_once > device.key_groups.iter().sum::<u64>().into()
-                || passes(policy, demand, width, stages) >= MANY
+            concurrent_blocks > device.gpc_sizes.iter().sum::<u64>().into()
+                || read_count(policy, problem, width, stages) >= EVERY_PASS
         }
         Streaming::Always | Streaming::Never => true,
     };
-    let streams = large_k || may_stream && pays;
+    let streams = large_k || may_stream && is_streaming_worthwhile;
     assert_eq!(plan.is_streaming, streams, "{}", context());
-    let resident = share.min(stages.into());
+    let resident = chunks_per_block.min(stages.into());
     assert_eq!(u128::from(plan.resident_chunks_per_rank()), resident, "{}", context());
-    assert_eq!(u128::from(plan.reread_chunks_per_rank()), share - resident, "{}", context());
-    assert_eq!(plan.is_resident(), share <= stages.into(), "{}", context());
+    assert_eq!(u128::from(plan.reread_chunks_per_rank()), chunks_per_block - resident, "{}", context());
+    assert_eq!(plan.is_resident(), chunks_per_block <= stages.into(), "{}", context());
 }
 
 #[test]
 fn the_default_policy_on_every_device() {
     let around = |n: u64| [n - 1, n, n + 1];
     let mut sizes: Vec<u64> = (1..31).flat_map(|exponent| around(1 << exponent)).collect();
-    sizes.extend([0, 3000, 8191, 8193, 100_000, LONGEST - 1, LONGEST]);
+    sizes.extend([0, 3000, 8191, 8193, 100_000, MAX_LEN - 1, MAX_LEN]);
     for device in &DEVICES {
         for key_width in KeyWidth::ALL {
             for &max_segment_size in sizes.iter().filter(|&&size| size < 1 << 24 || size % 4 == 3) {
-                for num_segments in [0, 1, 2, 8, 33, 64, 132, 133, 1000, 65_536, LONGEST / 16, LONGEST] {
+                for num_segments in [0, 1, 2, 8, 33, 64, 132, 133, 1000, 65_536, MAX_LEN / 16, MAX_LEN] {
                     for loads in [LoadMethod::Bulk, LoadMethod::Strided] {
                         for (max_k, flags) in [
-                            (1, ANY_ORDER),
+                            (1, UNSORTED),
                             (100, SORTED),
                             (2048, SORTED),
-                            (2048, ANY_ORDER),
-                            (1 << 20, ANY_ORDER),
+                            (2048, UNSORTED),
+                            (1 << 20, UNSORTED),
                         ] {
-                            let demand =
-                                call(key_width, [num_segments, max_segment_size, max_k], loads, flags);
-                            agrees(device, &ClusterPolicy::DEFAULT, &demand);
+                            let problem = problem_with_loads(
+                                key_width,
+                                ProblemSize { num_segments, max_segment_size, max_k },
+                                loads,
+                                flags,
+                            );
+                            assert_matches_oracle(device, &ClusterPolicy::DEFAULT, &problem);
                         }
                     }
                 }
@@ -109,8 +116,8 @@ fn the_default_policy_on_every_device() {
 fn any_policy() -> impl Strategy<Value = ClusterPolicy> {
     let chunk =
         proptest::sample::select(vec![(64u32, 16u32), (48, 16), (128, 128), (384, 128), (16 << 10, 128)]);
-    let cap = |most: u32| proptest::option::of(1..=most);
-    let short = prop_oneof![Just(0u32), 0u32..4000, Just(LONGEST as u32)];
+    let cap = |max: u32| proptest::option::of(1..=max);
+    let single_block_size = prop_oneof![Just(0u32), 0u32..4000, Just(MAX_LEN as u32)];
     let streaming = proptest::sample::select(vec![Streaming::Estimated, Streaming::Always, Streaming::Never]);
     (
         chunk,
@@ -118,7 +125,7 @@ fn any_policy() -> impl Strategy<Value = ClusterPolicy> {
         cap(20),
         1u32..=32,
         1u32..6,
-        short,
+        single_block_size,
         proptest::sample::select(vec![32u32, 64, 512]),
         streaming,
     )
@@ -126,10 +133,10 @@ fn any_policy() -> impl Strategy<Value = ClusterPolicy> {
             |(
                 (chunk_bytes, load_align_bytes),
                 width,
-                most_resident,
+                max_resident,
                 stages,
                 min_chunks,
-                short,
+                single_block_size,
                 threads,
                 streaming,
             )| {
@@ -137,11 +144,11 @@ fn any_policy() -> impl Strategy<Value = ClusterPolicy> {
                     chunk_bytes,
                     load_align_bytes,
                     max_cluster_width: width,
-                    max_resident_chunks: most_resident,
+                    max_resident_chunks: max_resident,
                     pipeline_stages: stages,
                     streaming,
                     min_chunks_per_block: min_chunks,
-                    single_block_max_seg_size: short,
+                    single_block_max_seg_size: single_block_size,
                     threads_per_block: threads,
                     ..ClusterPolicy::DEFAULT
                 }
@@ -158,63 +165,66 @@ proptest! {
         device in proptest::sample::select(DEVICES.to_vec()),
         key_width in proptest::sample::select(KeyWidth::ALL.to_vec()),
         max_segment_size in prop_oneof![0u64..200, 0u64..100_000],
-        num_segments in prop_oneof![0u64..400, 0..=LONGEST],
+        num_segments in prop_oneof![0u64..400, 0..=MAX_LEN],
         loads in proptest::sample::select(vec![LoadMethod::Bulk, LoadMethod::Strided]),
-        max_k in prop_oneof![0u64..300, 0..=LONGEST],
+        max_k in prop_oneof![0u64..300, 0..=MAX_LEN],
         sorts in proptest::bool::ANY,
     ) {
-        let flags = if sorts && max_k <= 128 { SORTED } else { ANY_ORDER };
-        agrees(&device, &policy, &call(key_width, [num_segments, max_segment_size, max_k], loads, flags));
+        let flags = if sorts && max_k <= 128 { SORTED } else { UNSORTED };
+        let size = ProblemSize { num_segments, max_segment_size, max_k };
+        assert_matches_oracle(&device, &policy, &problem_with_loads(key_width, size, loads, flags));
     }
 }
 
-/// A block owns five chunks of the longest segment and has the memory for six, but it owns all seven chunks
-/// of a shorter segment.
+/// A block owns five chunks of the longest segment and has memory for six. But it owns all seven chunks of a
+/// shorter segment, which gets fewer blocks.
 #[test]
 fn the_longest_segment_fits_but_a_shorter_one_does_not() {
     let policy = ClusterPolicy { threads_per_block: 32, pipeline_stages: 1, ..ClusterPolicy::DEFAULT };
     let policy = ClusterPolicy { min_chunks_per_block: 4, ..policy };
-    let demand = Problem::for_plain_rows(KeyWidth::W32, 67, 53_280, 0);
-    agrees(&DEVICES[0], &policy, &demand);
+    let problem = Problem::for_plain_rows(KeyWidth::W32, 67, 53_280, 0);
+    assert_matches_oracle(&DEVICES[0], &policy, &problem);
 }
 
-/// Width, stages, waves and clusters per wave of `segments` segments of 32-bit keys.
-fn of_f32(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u32, u32, u64, u32) {
-    let demand = Problem::for_plain_rows(KeyWidth::W32, segments, size, 64);
-    let plan = plan(&DEVICES[device], policy, &demand).unwrap();
+/// Plans `segments` segments of `size` 32-bit keys on `DEVICES[device]`. Returns the cluster width, the
+/// stages, the number of waves, and the clusters per wave.
+fn summarize(device: usize, policy: &ClusterPolicy, segments: u64, size: u64) -> (u32, u32, u64, u32) {
+    let problem = Problem::for_plain_rows(KeyWidth::W32, segments, size, 64);
+    let plan = plan(&DEVICES[device], policy, &problem).unwrap();
     let waves = plan.waves.unwrap();
     (plan.shape.cluster_width, plan.stages, waves.count, waves.clusters)
 }
 
-/// Answers worked out by hand, so that oracle and search cannot be wrong together.
+/// These answers were worked out by hand, in case the oracle and the search have the same bug.
 #[test]
 fn known_answers() {
     let default = ClusterPolicy::DEFAULT;
     let capped = |width| ClusterPolicy { max_cluster_width: Some(width), ..default };
-    // 24,224 bytes before the first stage; 12 stages of 16 KiB behind them in 227 KiB, 4 in 99 KiB, 5 in 113
-    // KiB.
-    assert_eq!(of_f32(0, &capped(16), 1, 1 << 20), (16, 12, 1, 8));
-    assert_eq!(of_f32(0, &default, 1, 1 << 20).0, 8);
-    // Two chunks are a short segment's; one key more is a cluster's.
-    assert_eq!(of_f32(0, &default, 1000, 8192), (1, 2, 2, 528));
-    assert_eq!(of_f32(0, &default, 1, 8193), (2, 1, 1, 264));
-    // 32 chunks for each of 8 segments: one wave even of the widest clusters, with two chunks to a block.
+    // The first stage starts at byte 24,224. After that offset, 12 stages of 16 KiB fit in 227 KiB, 4 in
+    // 99 KiB, and 5 in 113 KiB.
+    assert_eq!(summarize(0, &capped(16), 1, 1 << 20), (16, 12, 1, 8));
+    assert_eq!(summarize(0, &default, 1, 1 << 20).0, 8);
+    // A segment of two chunks gets a single block. With one more key, it gets a cluster.
+    assert_eq!(summarize(0, &default, 1000, 8192), (1, 2, 2, 528));
+    assert_eq!(summarize(0, &default, 1, 8193), (2, 1, 1, 264));
+    // Eight segments of 32 chunks fit in one wave even with the widest clusters, whose blocks own two chunks
+    // each.
     let widest = ClusterPolicy { forced_width: Some(16), ..default };
-    assert_eq!(of_f32(0, &widest, 8, 131_072), (16, 2, 1, 32));
-    // 64 segments run at once with two blocks each, which have all the shared memory.
-    assert_eq!(of_f32(0, &default, 64, 131_072), (2, 12, 1, 66));
-    // 256 segments run at once, two blocks to a multiprocessor; with more shared memory they would not.
-    assert_eq!(of_f32(0, &default, 256, 131_072), (1, 5, 1, 264));
-    assert_eq!(of_f32(0, &capped(1), 64, 131_072), (1, 12, 1, 132));
-    // A cap that is no power of two counts as the one below.
-    assert_eq!(of_f32(0, &capped(15), 8, 131_072), (8, 4, 1, 32));
-    // Width 16 refused.
-    assert_eq!(of_f32(3, &capped(16), 8, 131_072).0, 8);
-    // Five chunks take eight blocks, four take four.
-    assert_eq!(of_f32(0, &default, 1, 5 * 4096).0, 8);
-    assert_eq!(of_f32(0, &default, 1, 4 * 4096).0, 4);
-    // No segments, no waves.
-    assert_eq!(of_f32(0, &default, 0, 131_072).2, 0);
+    assert_eq!(summarize(0, &widest, 8, 131_072), (16, 2, 1, 32));
+    // 64 segments run at once with two blocks each, and each block has all shared memory of its SM.
+    assert_eq!(summarize(0, &default, 64, 131_072), (2, 12, 1, 66));
+    // 256 segments run at once with two blocks per SM. With more shared memory per block, they would not.
+    assert_eq!(summarize(0, &default, 256, 131_072), (1, 5, 1, 264));
+    assert_eq!(summarize(0, &capped(1), 64, 131_072), (1, 12, 1, 132));
+    // A cap that is not a power of two is rounded down to one.
+    assert_eq!(summarize(0, &capped(15), 8, 131_072), (8, 4, 1, 32));
+    // This device rejects clusters of 16 blocks.
+    assert_eq!(summarize(3, &capped(16), 8, 131_072).0, 8);
+    // Five chunks get eight blocks, and four chunks get four.
+    assert_eq!(summarize(0, &default, 1, 5 * 4096).0, 8);
+    assert_eq!(summarize(0, &default, 1, 4 * 4096).0, 4);
+    // Without segments there are no waves.
+    assert_eq!(summarize(0, &default, 0, 131_072).2, 0);
 }
 
 #[test]
@@ -222,22 +232,22 @@ fn the_search_takes_the_least_time_of_all_widths() {
     for (segments, size, k) in
         [(1, 1 << 20, 1024), (16, 1 << 20, 65_536), (64, 1 << 17, 8192), (512, 1 << 16, 64)]
     {
-        let demand = Problem::for_plain_rows(KeyWidth::W32, segments, size, k);
-        let all = Planner::H200.supported_variants(&demand, BackendOverride::Automatic);
+        let problem = Problem::for_plain_rows(KeyWidth::W32, segments, size, k);
+        let all = Planner::H200.supported_variants(&problem, BackendOverride::Automatic);
         let fastest =
             all.filter(|one| one.variant.family == Family::ClusterRadix).min_by_key(|one| one.time_ns);
-        assert_eq!(Planner::H200.fastest_radix_launch(&demand).ok(), fastest.map(|one| one.launch));
+        assert_eq!(Planner::H200.fastest_radix_launch(&problem).ok(), fastest.map(|one| one.launch));
     }
 }
 
 #[test]
 fn grids_have_an_end() {
-    let demand = |num_segments| Problem::for_plain_rows(KeyWidth::W8, num_segments, LONGEST, 64);
-    // A device that launches one width only.
+    let problem = |num_segments| Problem::for_plain_rows(KeyWidth::W8, num_segments, MAX_LEN, 64);
+    // A device that can launch only one width.
     let plan = |num_segments, width| {
         let only = |shape: ClusterShape| u32::from(shape.cluster_width == width);
         let any_width = ClusterPolicy { max_cluster_width: Some(16), ..ClusterPolicy::DEFAULT };
-        plan_cluster_radix(&any_width, &demand(num_segments), &DEVICES[0].limits(), only)
+        plan_cluster_radix(&any_width, &problem(num_segments), &DEVICES[0].limits(), only)
     };
     for width in [16, 8, 4, 2] {
         let limit = MAX_GRID_BLOCKS / u64::from(width);
@@ -255,23 +265,28 @@ fn grids_have_an_end() {
     );
 }
 
-/// Without a workspace the planner also tries one block for each segment, whose share is all its items.
+/// Without a workspace, the planner also tries one block per segment. That block gets all items of its
+/// segment.
 #[test]
 fn the_most_items_overflow_no_sum_of_a_sort() {
     let flags = CallFlags::SORTED
         | CallFlags::LENGTHS_ON_DEVICE
         | CallFlags::PLAIN_FLOAT_ROWS
         | CallFlags::TRANSPOSES;
-    let mut demand = Problem::new(KeyWidth::W64, [127, (1 << 31) - 1, 1 << 31], flags);
-    demand.mean_length = Some(26_395_597);
-    let choose = |workspace| Planner::H200.choose(&demand, BackendOverride::Automatic, workspace).unwrap();
+    let size = ProblemSize { num_segments: 127, max_segment_size: (1 << 31) - 1, max_k: 1 << 31 };
+    let mut problem = Problem::new(KeyWidth::W64, size, flags);
+    problem.mean_length = Some(26_395_597);
+    let choose = |workspace| Planner::H200.choose(&problem, BackendOverride::Automatic, workspace).unwrap();
     assert_eq!(choose(0), choose(u64::MAX));
 }
 
 #[test]
 fn no_plan() {
-    let of_length = |length| call(KeyWidth::W64, [1, length, 5], LoadMethod::Strided, ANY_ORDER);
-    let demand = of_length(9);
+    let of_length = |max_segment_size| {
+        let size = ProblemSize { num_segments: 1, max_segment_size, max_k: 5 };
+        problem_with_loads(KeyWidth::W64, size, LoadMethod::Strided, UNSORTED)
+    };
+    let problem = of_length(9);
     let policy = ClusterPolicy::DEFAULT;
     let limits = DeviceLimits {
         smem_per_block_optin_bytes: 20_000,
@@ -281,12 +296,12 @@ fn no_plan() {
     };
     let required = TileGeometry::of(&policy, KeyWidth::W64, 0).bytes_for_stages(1);
     assert_eq!(
-        plan_cluster_radix(&policy, &demand, &limits, |_| unreachable!("nothing fits")),
+        plan_cluster_radix(&policy, &problem, &limits, |_| unreachable!("nothing fits")),
         Err(PlanError::TooLittleSharedMemory { required, available: 20_000 })
     );
     let limits = DEVICES[0].limits();
-    assert_eq!(plan_cluster_radix(&policy, &demand, &limits, |_| 0), Err(PlanError::NothingLaunchable));
-    // A device that holds a segment at no width that it runs still takes the launch that it runs.
+    assert_eq!(plan_cluster_radix(&policy, &problem, &limits, |_| 0), Err(PlanError::NothingLaunchable));
+    // Even if the segment is not resident at the only width that the device can run, that width is used.
     let long = of_length(1 << 20);
     let narrow = |shape: ClusterShape| u32::from(shape.cluster_width == 2);
     let plan = plan_cluster_radix(&policy, &long, &limits, narrow).unwrap();

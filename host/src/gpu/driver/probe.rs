@@ -6,7 +6,9 @@ use super::modules::Modules;
 use crate::error::Error;
 use crate::gpu::driver::{self, Function, failed};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
-use cluster_topk_abi::plan::{CLUSTER_WIDTHS, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK};
+use cluster_topk_abi::plan::{
+    ActiveClusters, CLUSTER_WIDTHS, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK,
+};
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
@@ -47,10 +49,7 @@ pub(in crate::gpu) fn limits(
 
     let max_active_clusters = clusters_at_once(&empty, capability, shared_bytes)?;
     // Blocks that fill a multiprocessor are the worst case.
-    let is_launched = |&width: &u32| {
-        let [alone, _] = max_active_clusters[width.ilog2() as usize];
-        alone > 0
-    };
+    let is_launched = |&width: &u32| max_active_clusters[width.ilog2() as usize].one_block_per_sm > 0;
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
         max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launched).max().unwrap_or(1),
@@ -60,14 +59,14 @@ pub(in crate::gpu) fn limits(
     })
 }
 
-/// The driver's answers for [`DeviceLimits::clusters`], if a block may have `shared_bytes`. GPUs of one
+/// The driver's answers for [`DeviceLimits::max_active_clusters`], if a block may have `shared_bytes`. GPUs of one
 /// architecture differ in the clusters that they run, and so do their MIG slices.
 fn clusters_at_once(
     empty: &Function,
     capability: ComputeCapability,
     shared_bytes: u32,
-) -> Result<[[u32; 2]; 5], Error> {
-    let mut clusters = [[0; 2]; 5];
+) -> Result<[ActiveClusters; 5], Error> {
+    let mut clusters = [ActiveClusters::default(); 5];
     if !capability.cluster_capable() {
         return Ok(clusters);
     }
@@ -76,8 +75,10 @@ fn clusters_at_once(
     for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest) {
         let alone = LaunchShape { blocks: width, threads: 1024, shared_bytes, cluster_width: width };
         let sharing = LaunchShape { threads: 512, shared_bytes: half_bytes, ..alone };
-        clusters[width.ilog2() as usize] =
-            [empty.max_active_clusters(alone)?, empty.max_active_clusters(sharing)?];
+        clusters[width.ilog2() as usize] = ActiveClusters {
+            one_block_per_sm: empty.max_active_clusters(alone)?,
+            two_blocks_per_sm: empty.max_active_clusters(sharing)?,
+        };
     }
     Ok(clusters)
 }

@@ -13,7 +13,8 @@ use crate::memory::HostMemory;
 use crate::validate::HostShape;
 use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::plan::{
-    AuxiliaryLaunches, CallFlags, Choice, KernelName, LoadMethod, PlanError, Planner, Problem, Variant,
+    AuxiliaryLaunches, CallFlags, Choice, KernelName, LoadMethod, PlanError, Planner, Problem, ProblemSize,
+    Variant,
 };
 use cluster_topk_abi::selector::{BackendOverride, UnsupportedRequest};
 
@@ -213,8 +214,12 @@ impl Gpu {
 }
 
 fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Problem {
-    let numbers = [shape.num_segments, shape.max_size, shape.max_k];
-    let mut demand = Problem::new(call.key_type.width(), numbers, flags_of(call, shape, layout));
+    let size = ProblemSize {
+        num_segments: shape.num_segments,
+        max_segment_size: shape.max_size,
+        max_k: shape.max_k,
+    };
+    let mut demand = Problem::new(call.key_type.width(), size, flags_of(call, shape, layout));
     demand.load_method = LoadMethod::for_stride(call.element_stride as u64);
     demand.mean_length = mean_length(call, shape);
     match (&mut demand.auxiliary_launches, layout) {

@@ -188,7 +188,7 @@ fn clusters_at_once(limits: &DeviceLimits, width: u32) -> u32 {
     let mut clusters = 0;
     let mut wider = 0;
     for room in CLUSTER_WIDTHS {
-        let [alone, _] = limits.max_active_clusters[room.ilog2() as usize];
+        let alone = limits.max_active_clusters[room.ilog2() as usize].one_block_per_sm;
         clusters += alone.saturating_sub(2 * wider) * (room / width);
         wider = alone;
     }

@@ -8,7 +8,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{
     self as abi, Flags, IndexMap, KernelParams, ScalarForm, ScalarSource, SegmentForm,
 };
-use cluster_topk_abi::plan::{CallFlags, Family, Planner, Problem, ServingBlockSize};
+use cluster_topk_abi::plan::{CallFlags, Family, Planner, Problem, ProblemSize, ServingBlockSize};
 use std::assert_matches;
 
 /// Addresses far apart, aligned to 256 bytes.
@@ -436,7 +436,11 @@ fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
         let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::of(&call).unwrap()).is_none();
         let flags = if has_fast_rows { CallFlags::SUPPORTS_FAST_PATH } else { CallFlags::empty() };
-        let demand = Problem::new(KeyWidth::W32, [3, 64, 2], flags);
+        let demand = Problem::new(
+            KeyWidth::W32,
+            ProblemSize { num_segments: 3, max_segment_size: 64, max_k: 2 },
+            flags,
+        );
         let plan = Family::Serving(ServingBlockSize::T256)
             .launch_if_forced(&Planner::H200, &demand)
             .unwrap()

@@ -186,12 +186,12 @@ impl fmt::Display for Size {
 mod tests {
     use super::*;
     use cluster_topk_abi::key_order::KeyWidth;
-    use cluster_topk_abi::plan::CallFlags;
+    use cluster_topk_abi::plan::{CallFlags, ProblemSize};
 
     fn indexer(rows: u64, bound: u64, k: u64) -> Problem {
         Problem::new(
             KeyWidth::W32,
-            [rows, bound, k],
+            ProblemSize { num_segments: rows, max_segment_size: bound, max_k: k },
             CallFlags::LENGTHS_ON_DEVICE | CallFlags::SUPPORTS_FAST_PATH,
         )
     }
@@ -203,7 +203,8 @@ mod tests {
     #[test]
     fn calls_on_different_paths_share_no_class() {
         let fast = indexer(64, 131_072, 2048);
-        let general = Problem::new(KeyWidth::W32, [64, 131_072, 2048], CallFlags::LENGTHS_ON_DEVICE);
+        let size = ProblemSize { num_segments: 64, max_segment_size: 131_072, max_k: 2048 };
+        let general = Problem::new(KeyWidth::W32, size, CallFlags::LENGTHS_ON_DEVICE);
         assert!(Class::of(&fast).contains(&fast) && Class::of(&general).contains(&general));
         assert!(!Class::of(&fast).contains(&general) && !Class::of(&general).contains(&fast));
     }

@@ -2,7 +2,9 @@
 
 use super::{AMPERE, PLAIN, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, DeviceLimits, Family, PlanError, Planner, Problem, SelectionLaunch};
+use cluster_topk_abi::plan::{
+    ActiveClusters, CallFlags, DeviceLimits, Family, PlanError, Planner, Problem, SelectionLaunch,
+};
 use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::Backend;
 use cluster_topk_abi::selector::BackendOverride::{Automatic, ForceBaseline, ForceCluster, ForceGrid};
@@ -129,7 +131,8 @@ fn a_portable_launch_is_an_ordinary_one() {
         "radix_resident_32_portable"
     );
     let slice = DeviceLimits {
-        max_active_clusters: [[16, 32], [8, 16], [4, 8], [0; 2], [0; 2]],
+        max_active_clusters: [16, 8, 4, 0, 0]
+            .map(|clusters| ActiveClusters { one_block_per_sm: clusters, two_blocks_per_sm: 2 * clusters }),
         ..DeviceLimits::H200
     };
     let refused = Planner { policy, limits: slice, ..Planner::H200 }.choose(
@@ -158,7 +161,8 @@ fn a_search_becomes_a_launch() {
         policy: ClusterPolicy { min_chunks_per_block: 2, forced_width: Some(16), ..ClusterPolicy::DEFAULT },
         ..Planner::H200
     };
-    let max_active_clusters = [1, 2, 4, 8, 16].map(|width| [width * width; 2]);
+    let max_active_clusters = [1, 2, 4, 8, 16]
+        .map(|width| ActiveClusters { one_block_per_sm: width * width, two_blocks_per_sm: width * width });
     let planner =
         Planner { limits: DeviceLimits { max_active_clusters, sm_count: 4096, ..planner.limits }, ..planner };
     let of = |demand: &Problem| planner.fastest_radix_launch(demand).unwrap();

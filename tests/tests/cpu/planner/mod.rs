@@ -14,7 +14,7 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::RowAssignment;
 use cluster_topk_abi::plan::{
     AssumedLengths, AuxiliaryLaunches, CallFlags, Choice, DeviceLimits, Family, KernelName, LaunchStyle,
-    Planner, Problem, SelectionLaunch, Variant,
+    Planner, Problem, ProblemSize, SelectionLaunch, Variant,
 };
 use cluster_topk_abi::policy::{InterpolationSortLayout, word_bytes};
 use cluster_topk_abi::selector::{Backend, BackendOverride};
@@ -33,7 +33,8 @@ const INDEXER: CallFlags = CallFlags::PLAIN_FLOAT_ROWS
 /// A call as the library plans it, where a compaction takes a workspace. The shape is the segments, their
 /// length and `k`.
 fn call(key_width: KeyWidth, shape: [u64; 3], flags: CallFlags) -> Problem {
-    let mut demand = Problem::new(key_width, shape, flags);
+    let [num_segments, max_segment_size, max_k] = shape;
+    let mut demand = Problem::new(key_width, ProblemSize { num_segments, max_segment_size, max_k }, flags);
     if let AuxiliaryLaunches::Compaction { workspace_bytes, .. } = &mut demand.auxiliary_launches {
         *workspace_bytes = 1 << 20;
     }

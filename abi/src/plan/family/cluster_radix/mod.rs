@@ -1,30 +1,35 @@
-//! Cluster radix: how wide the clusters are, and how much shared memory their blocks take.
+//! Plans the cluster radix kernels: the width of the clusters, and the shared memory of their blocks.
 //!
-//! A wide cluster puts more multiprocessors on one segment; narrow ones let more segments run at once, and
-//! fewer blocks wait for one another. [`plan_cluster_radix`] tries each width of [`CLUSTER_WIDTHS`] with two sizes
-//! of shared memory, looks up how many such clusters the driver runs at once, hence in how many *waves* all
-//! segments are served, and takes the least time by estimate. Among equals the widest
-//! wins, and of two sizes the larger.
+//! A segment is divided into *chunks*, and each block of the cluster owns some of them. A *stage* is a buffer
+//! for one chunk in a block's shared memory.
+//!
+//! A wide cluster puts more SMs to work on one segment. Narrow clusters let more segments run at once, and
+//! fewer blocks wait for each other. [`plan_cluster_radix`] tries each width in [`CLUSTER_WIDTHS`] with two
+//! sizes of shared memory. For each combination it looks up how many clusters the driver runs at once, and it
+//! picks the combination with the lowest estimated time. If times are equal, the wider cluster wins, and then
+//! the larger shared memory.
 //!
 //! # The variants
 //!
-//! Widths are powers of two. The slowest block sets the pace, and it owns ceil(chunks / width) chunks:
-//! segments whose length is a power of two, as most are, gain nothing from 9 to 15 blocks over 8. No width is
-//! taken beyond the blocks that the longest segment can occupy, rounded up to a power of two: with five
-//! chunks, eight blocks own one chunk each and three of them none, which is faster than four blocks of up to
-//! two chunks; sixteen blocks would add idle ones alone.
+//! Widths are powers of two. The slowest block determines the time, and it owns ceil(chunks / width) chunks.
+//! The length of most segments is a power of two, so they gain nothing from 9 to 15 blocks compared with 8.
 //!
-//! A block gets the shared memory that its chunks of the longest segment need, but at most a
-//! multiprocessor's, or half of that. With half, two blocks share a multiprocessor, and one loads while the
-//! other computes.
+//! The width is limited to the number of blocks that the longest segment can keep busy, rounded up to a power
+//! of two. For example, five chunks get up to eight blocks, of which three are idle. That is faster than four
+//! blocks with up to two chunks each, whereas sixteen blocks would only add idle ones.
 //!
-//! A width is dropped if the driver's occupancy query returns 0. (Non-portable widths depend on which
-//! multiprocessors a product has.)
+//! A block gets as much shared memory as its chunks of the longest segment need, up to either all or half of
+//! an SM's shared memory. With half, two blocks share an SM, so that one can load while the other computes.
+//!
+//! A width is dropped if the driver's occupancy query returns 0 for it. Whether a non-portable width can run
+//! depends on which SMs are enabled in a particular GPU.
 //!
 //! # Without a search
 //!
-//! [`ClusterSizing::Portable`] takes 8 blocks with as much of 48 KiB each as the longest segment fills, which
-//! every whole GPU with clusters launches. No widths are compared, and the plan has no waves.
+//! [`ClusterSizing::Portable`] always uses 8 blocks, each with up to 48 KiB of shared memory. Every GPU with
+//! clusters can launch that, except for a small MIG slice. No widths are compared, and the plan has no waves.
+//!
+//! [`CLUSTER_WIDTHS`]: crate::plan::CLUSTER_WIDTHS
 
 mod search;
 mod work;
@@ -42,61 +47,62 @@ use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing};
 use search::RadixPlanSearch;
 
-/// Plans a launch under a valid policy.
+/// Plans a cluster radix launch. `policy` must be valid.
 ///
-/// `max_active_clusters` answers how many clusters of a shape the device runs at once, 0 for a shape that it
-/// cannot launch; it is asked at most twice for each width, and once more for a single block. Under
-/// [`ClusterSizing::Portable`] it is not asked, and `limits` do not count.
+/// `max_active_clusters` returns how many clusters of a shape the device runs at once, or 0 if the device
+/// cannot launch that shape. It is called at most twice per width, and once more for a single block. Under
+/// [`ClusterSizing::Portable`] it is never called, and `limits` is ignored.
 ///
-/// A width at which the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks is
-/// dropped.
+/// A width is dropped if the grid would have more than [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) blocks.
 ///
 /// # Errors
 ///
-/// [`PlanError`], which no device with clusters gives under [`ClusterPolicy::DEFAULT`] for up to 2^31 − 1
-/// segments.
+/// Returns a [`PlanError`] if no width can be launched. Under [`ClusterPolicy::DEFAULT`], that never happens
+/// for up to 2^31 − 1 segments on a device with clusters.
 pub fn plan_cluster_radix(
     policy: &ClusterPolicy,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
     max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<RadixPlan, PlanError> {
-    search_plan(policy, demand, limits, None, max_active_clusters)
+    search_plan(policy, problem, limits, None, max_active_clusters)
 }
 
-/// Among all launches, or for `only` one.
+/// Searches all widths and styles, or only those of `only_variant` if it is given.
 fn search_plan(
     policy: &ClusterPolicy,
-    demand: &Problem,
+    problem: &Problem,
     limits: &DeviceLimits,
-    only: Option<Variant>,
+    only_variant: Option<Variant>,
     mut max_active_clusters: impl FnMut(ClusterShape) -> u32,
 ) -> Result<RadixPlan, PlanError> {
     if policy.sizing == ClusterSizing::Portable {
-        let search = RadixPlanSearch::new(policy, demand, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
+        let search = RadixPlanSearch::new(policy, problem, ClusterShape::PORTABLE.dynamic_smem_bytes)?;
         return search.portable_plan();
     }
-    let search = RadixPlanSearch::new(policy, demand, limits.smem_per_block_optin_bytes)?;
+    let search = RadixPlanSearch::new(policy, problem, limits.smem_per_block_optin_bytes)?;
     match search.single_block_plan(limits, &mut max_active_clusters) {
         Some(single_block) => Ok(single_block),
-        None => search.fastest_plan(limits, only, &mut max_active_clusters),
+        None => search.fastest_plan(limits, only_variant, &mut max_active_clusters),
     }
 }
 
-/// No search takes more blocks than the longest segment has chunks, rounded up to a power of two.
-pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, demand: &Problem) -> bool {
-    // A segment may begin within a chunk.
-    let most_chunks =
-        u64::from(demand.max_len()) * u64::from(demand.key_width.bytes()) / u64::from(policy.chunk_bytes) + 2;
-    policy.sizing == ClusterSizing::Portable || u64::from(width) <= most_chunks.next_power_of_two()
+/// A quick test that returns false only if the search would skip `width`. The search never uses more blocks
+/// than the longest segment has chunks, rounded up to a power of two.
+pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, problem: &Problem) -> bool {
+    // Two chunks are added because the division rounds down, and a segment may start inside a chunk.
+    let max_chunks = u64::from(problem.max_len()) * u64::from(problem.key_width.bytes())
+        / u64::from(policy.chunk_bytes)
+        + 2;
+    policy.sizing == ClusterSizing::Portable || u64::from(width) <= max_chunks.next_power_of_two()
 }
 
-pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Problem) -> Option<SelectionLaunch> {
+pub(super) fn launch(variant: Variant, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
     if !planner.capability.cluster_capable() {
         return None;
     }
-    let launch = planner.radix_launch(demand, Some(variant)).ok()?;
-    // A single block for short segments, and a portable launch, have their width whatever is searched for.
+    let launch = planner.radix_launch(problem, Some(variant)).ok()?;
+    // The plan for short segments and the portable plan have a fixed width, which may not be the variant's.
     if launch.params.members != variant.width {
         return None;
     }
@@ -104,19 +110,25 @@ pub(super) fn launch(variant: Variant, planner: &Planner, demand: &Problem) -> O
 }
 
 impl Planner {
-    /// The fastest launch of [`Family::ClusterRadix`].
+    /// Returns the fastest launch of [`Family::ClusterRadix`].
     ///
     /// # Errors
     ///
-    /// As for [`plan_cluster_radix`].
-    pub fn fastest_radix_launch(&self, demand: &Problem) -> Result<SelectionLaunch, PlanError> {
-        self.radix_launch(demand, None)
+    /// Returns the errors of [`plan_cluster_radix`], or [`PlanError::NothingLaunchable`] if the device is too
+    /// small for a portable cluster.
+    pub fn fastest_radix_launch(&self, problem: &Problem) -> Result<SelectionLaunch, PlanError> {
+        self.radix_launch(problem, None)
     }
 
-    fn radix_launch(&self, demand: &Problem, only: Option<Variant>) -> Result<SelectionLaunch, PlanError> {
+    fn radix_launch(
+        &self,
+        problem: &Problem,
+        only_variant: Option<Variant>,
+    ) -> Result<SelectionLaunch, PlanError> {
         let Self { policy, limits, .. } = self;
-        let plan =
-            search_plan(policy, demand, limits, only, |shape| limits.concurrent_radix_clusters(shape))?;
+        let plan = search_plan(policy, problem, limits, only_variant, |shape| {
+            limits.concurrent_radix_clusters(shape)
+        })?;
         let width = plan.shape.cluster_width;
         let is_portable = policy.sizing == ClusterSizing::Portable;
         // A MIG slice may be too small for the portable width.
@@ -124,29 +136,30 @@ impl Planner {
             return Err(PlanError::NothingLaunchable);
         }
         let kernel = match plan {
-            _ if is_portable => kernel_for!(demand.key_width, "radix_resident", "_portable"),
-            RadixPlan { uses_large_k_kernel: true, .. } => kernel_for!(demand.key_width, "radix_large_k"),
-            RadixPlan { is_streaming: true, .. } => kernel_for!(demand.key_width, "radix_ring"),
-            _ => kernel_for!(demand.key_width, "radix_resident"),
+            _ if is_portable => kernel_for!(problem.key_width, "radix_resident", "_portable"),
+            RadixPlan { uses_large_k_kernel: true, .. } => kernel_for!(problem.key_width, "radix_large_k"),
+            RadixPlan { is_streaming: true, .. } => kernel_for!(problem.key_width, "radix_ring"),
+            _ => kernel_for!(problem.key_width, "radix_resident"),
         };
         let shape = LaunchShape {
-            // The search has checked that they fit 32 bits.
-            blocks: demand.num_segments as u32 * width,
+            // The search has checked that this product fits in 32 bits.
+            blocks: problem.num_segments as u32 * width,
             threads: policy.threads_per_block,
             shared_bytes: plan.shape.dynamic_smem_bytes,
-            // A portable kernel has its width compiled in.
+            // The portable kernel is compiled for its cluster width, so the launch does not request one.
             cluster_width: if is_portable { 1 } else { width },
         };
         let params = LaunchParams {
             members: width,
-            list_capacity: demand.max_sorted_items(),
+            list_capacity: problem.max_sorted_items(),
             stages: plan.stages,
             single_block_max_seg_size: policy.single_block_max_seg_size,
             min_chunks_per_block: policy.min_chunks_per_block,
             ..LaunchParams::NONE
         };
-        let block_keys = u64::from(plan.stages) * TileGeometry::of(policy, demand.key_width, 0).chunk_keys();
-        let launch = SelectionLaunch::new(Family::ClusterRadix, kernel, shape, params, block_keys as u32);
+        let key_capacity =
+            u64::from(plan.stages) * TileGeometry::of(policy, problem.key_width, 0).chunk_keys();
+        let launch = SelectionLaunch::new(Family::ClusterRadix, kernel, shape, params, key_capacity as u32);
         Ok(SelectionLaunch { radix_plan: Some(plan), ..launch })
     }
 }

@@ -1,4 +1,4 @@
-//! The search for a launch, step by step.
+//! The steps of the search for a cluster radix launch.
 
 use super::work::{ReadPattern, work};
 use crate::MAX_GRID_BLOCKS;
@@ -13,23 +13,24 @@ use crate::plan::report::{PlanError, Waves, WidthReason};
 use crate::plan::variant::{CLUSTER_WIDTHS, LaunchStyle, Variant};
 use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
 
-/// What all variants for one demand have in common.
+/// The values that are the same for all cluster radix variants of one problem.
 pub(super) struct RadixPlanSearch<'a> {
     policy: &'a ClusterPolicy,
     problem: &'a Problem,
     geometry: TileGeometry,
-    /// Most dynamic shared memory of a block, in bytes.
+    /// The maximum dynamic shared memory of a block, in bytes.
     max_smem_bytes: u32,
-    /// The part of it that sorting takes, behind the stages.
+    /// The bytes of that shared memory that are needed for sorting. They follow the stages.
     sort_smem_bytes: u32,
-    /// The stages in the rest: at least 1.
+    /// The number of stages that fit in the remaining shared memory. It is at least 1.
     max_stages: u32,
-    /// Chunks of the longest segment.
+    /// The number of chunks of the longest segment.
     max_chunks: u32,
 }
 
 impl<'a> RadixPlanSearch<'a> {
-    /// A search for launches of blocks that may have `available` bytes of dynamic shared memory.
+    /// Prepares a search for blocks with up to `max_smem_bytes` of dynamic shared memory. Returns an error if
+    /// not even one stage fits.
     pub(super) fn new(
         policy: &'a ClusterPolicy,
         problem: &'a Problem,
@@ -37,8 +38,8 @@ impl<'a> RadixPlanSearch<'a> {
     ) -> Result<Self, PlanError> {
         let geometry = TileGeometry::of(policy, problem.key_width, 0);
         let sort_smem_bytes = problem.sort_smem_bytes(policy);
-        let for_stages = max_smem_bytes.saturating_sub(sort_smem_bytes);
-        let max_stages = smem_block_tile_layout(for_stages.into(), geometry)
+        let stage_bytes = max_smem_bytes.saturating_sub(sort_smem_bytes);
+        let max_stages = smem_block_tile_layout(stage_bytes.into(), geometry)
             .capped(policy.max_resident_chunks)
             .stages as u32;
         if max_stages == 0 {
@@ -49,7 +50,7 @@ impl<'a> RadixPlanSearch<'a> {
         Ok(Self { policy, problem, geometry, max_smem_bytes, sort_smem_bytes, max_stages, max_chunks })
     }
 
-    /// The launch that every device with clusters takes.
+    /// Returns the plan for [`ClusterSizing::Portable`], which does not depend on the device.
     pub(super) fn portable_plan(&self) -> Result<RadixPlan, PlanError> {
         let width = ClusterShape::PORTABLE.cluster_width;
         if self.fits_in_grid(width) {
@@ -60,14 +61,14 @@ impl<'a> RadixPlanSearch<'a> {
         Err(PlanError::TooManySegments { given, limit, cluster_width: width })
     }
 
-    /// One block for each segment, if the longest one is short and fits it.
+    /// Returns a plan with one block per segment, if the longest segment is short and fits in one block.
     pub(super) fn single_block_plan(
         &self,
         limits: &DeviceLimits,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Option<RadixPlan> {
-        let short = self.policy.single_block_max_seg_size;
-        if !fits_single_block(&self.geometry, self.problem.max_len(), self.max_stages, short)
+        let max_single_block_len = self.policy.single_block_max_seg_size;
+        if !fits_single_block(&self.geometry, self.problem.max_len(), self.max_stages, max_single_block_len)
             || !self.fits_in_grid(1)
         {
             return None;
@@ -76,12 +77,13 @@ impl<'a> RadixPlanSearch<'a> {
         self.with_occupancy(plan, limits, max_active_clusters)
     }
 
-    /// The launch of least time by estimate, of all widths with all the shared memory that they need and with
-    /// half of it.
+    /// Returns the plan with the lowest estimated time. It tries each width twice: with up to all of an SM's
+    /// shared memory per block, and with up to half. If `only_variant` is given, only that width and style
+    /// are tried.
     pub(super) fn fastest_plan(
         &self,
         limits: &DeviceLimits,
-        only: Option<Variant>,
+        only_variant: Option<Variant>,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Result<RadixPlan, PlanError> {
         let sizes = [
@@ -95,23 +97,25 @@ impl<'a> RadixPlanSearch<'a> {
             }
             let mut previous = None;
             for (style, stages) in sizes {
-                if only.is_some_and(|only| only.width != width || only.style != style) {
+                if only_variant
+                    .is_some_and(|only_variant| only_variant.width != width || only_variant.style != style)
+                {
                     continue;
                 }
                 let plan = self.plan_for_width(width, stages, WidthReason::LeastTime);
-                // Half of the shared memory may be all that the plan takes anyway.
+                // The two styles give the same plan if it needs at most half of the shared memory.
                 if previous == Some(plan) {
                     continue;
                 }
                 previous = Some(plan);
                 let Some(plan) = self.with_occupancy(plan, limits, max_active_clusters) else { continue };
-                if only.is_some() {
+                if only_variant.is_some() {
                     return Ok(plan);
                 }
                 let rows =
                     UniformRows::new(self.problem, self.problem.num_segments, self.problem.typical_len());
                 let time = Costs::H200.time(&work(&plan, self.policy, rows, self.problem, limits)) as u64;
-                if best.is_none_or(|(_, least)| time < least) {
+                if best.is_none_or(|(_, best_time)| time < best_time) {
                     best = Some((plan, time));
                 }
             }
@@ -126,20 +130,21 @@ impl<'a> RadixPlanSearch<'a> {
         }
     }
 
-    /// Whether a cluster of `width` blocks for each segment makes a legal grid.
+    /// Returns whether a cluster of `width` blocks per segment stays within the size limit of a grid.
     fn fits_in_grid(&self, width: u32) -> bool {
         self.problem.num_segments <= MAX_GRID_BLOCKS / u64::from(width)
     }
 
-    /// Whether the caps, the device, the grid and the longest segment have room for so many blocks.
+    /// Returns whether the cluster caps, the device and the grid allow `width` blocks per cluster, and the
+    /// longest segment has work for more than half of them.
     fn is_worth_trying(&self, width: u32, limits: &DeviceLimits) -> bool {
-        let widest = limits.max_cluster_width.min(self.policy.max_allowed_width());
-        let occupied = effective_width(self.max_chunks, u32::MAX, self.policy.min_chunks_per_block);
-        // `occupied` is below 2^31, since a chunk holds at least two keys.
-        width <= widest && width <= occupied.next_power_of_two() && self.fits_in_grid(width)
+        let max_width = limits.max_cluster_width.min(self.policy.max_allowed_width());
+        let busy_blocks = effective_width(self.max_chunks, u32::MAX, self.policy.min_chunks_per_block);
+        // A chunk holds at least two keys, so `busy_blocks` is below 2^31 and rounding it up cannot overflow.
+        width <= max_width && width <= busy_blocks.next_power_of_two() && self.fits_in_grid(width)
     }
 
-    /// As many stages as let two blocks share a multiprocessor: at least 1.
+    /// Returns the maximum number of stages with which two blocks fit on an SM, but at least 1.
     fn stages_for_two_blocks(&self) -> u32 {
         let half = (self.max_smem_bytes.saturating_add(SMEM_RESERVED_PER_BLOCK) / 2)
             .saturating_sub(SMEM_RESERVED_PER_BLOCK)
@@ -147,15 +152,16 @@ impl<'a> RadixPlanSearch<'a> {
         (smem_block_tile_layout(half.into(), self.geometry).stages as u32).clamp(1, self.max_stages)
     }
 
-    /// A launch of this width with up to `max_stages` stages, before the driver is asked about it.
-    fn plan_for_width(&self, width: u32, most_stages: u32, reason: WidthReason) -> RadixPlan {
+    /// Returns the plan for `width` blocks with up to `max_stages` stages each. The plan has no waves yet,
+    /// and [`with_occupancy`](Self::with_occupancy) may still turn its streaming off.
+    fn plan_for_width(&self, width: u32, max_stages: u32, reason: WidthReason) -> RadixPlan {
         let chunks_per_rank = max_chunks_per_rank(self.max_chunks, width, self.policy.min_chunks_per_block);
-        let stages = chunks_per_rank.clamp(1, most_stages);
+        let stages = chunks_per_rank.clamp(1, max_stages);
         let uses_large_k_kernel = self.uses_large_k_kernel(width, stages, reason);
         let is_streaming =
             uses_large_k_kernel || (chunks_per_rank > stages && self.may_stream(width, stages));
         let stages = if is_streaming { stages.min(self.policy.pipeline_stages) } else { stages };
-        // At most `available`, where `max_stages` comes from.
+        // This is at most `max_smem_bytes`, from which `max_stages` was derived.
         let dynamic_smem_bytes = self.geometry.bytes_for_stages(stages.into()) as u32 + self.sort_smem_bytes;
         RadixPlan {
             shape: ClusterShape { cluster_width: width, dynamic_smem_bytes },
@@ -168,7 +174,8 @@ impl<'a> RadixPlanSearch<'a> {
         }
     }
 
-    /// Whether bulk copies bring the keys: adjacent ones, and not in a portable launch.
+    /// Returns whether the keys are loaded by bulk copies. That needs adjacent keys, and a launch that is not
+    /// portable.
     const fn loads_in_bulk(&self) -> bool {
         matches!(self.problem.load_method, LoadMethod::Bulk)
             && matches!(self.policy.sizing, ClusterSizing::Searched)
@@ -181,8 +188,8 @@ impl<'a> RadixPlanSearch<'a> {
             && self.read_pattern(width, stages) == ReadPattern::LargeK
     }
 
-    /// Whether chunks beyond the stages may pass through them; [`with_occupancy`](Self::with_occupancy) decides when it
-    /// is known how many blocks run at once.
+    /// Returns whether a block with more chunks than stages may stream them. The final decision is made by
+    /// [`with_occupancy`](Self::with_occupancy), which knows how many blocks run at once.
     fn may_stream(&self, width: u32, stages: u32) -> bool {
         self.loads_in_bulk()
             && match self.policy.streaming {
@@ -196,7 +203,8 @@ impl<'a> RadixPlanSearch<'a> {
         ReadPattern::for_launch(self.policy, self.problem, &self.geometry, width, stages)
     }
 
-    /// The plan with its waves; nothing if the device does not run it.
+    /// Completes `plan` with its waves and the final decision on streaming. Returns `None` if the device
+    /// cannot run the plan.
     fn with_occupancy(
         &self,
         plan: RadixPlan,
@@ -209,10 +217,10 @@ impl<'a> RadixPlanSearch<'a> {
             return None;
         }
         let segments = self.problem.num_segments;
-        let share_multiprocessors = segments.min(clusters.into()) > (limits.sm_count / cluster_width).into();
+        let blocks_share_sms = segments.min(clusters.into()) > (limits.sm_count / cluster_width).into();
         let is_streaming = plan.is_streaming
             && (plan.uses_large_k_kernel
-                || share_multiprocessors
+                || blocks_share_sms
                 || matches!(self.policy.streaming, Streaming::Always)
                 || self.read_pattern(cluster_width, plan.stages) == ReadPattern::EveryPass);
         let waves = Waves { clusters, count: arith::div_ceil(segments, clusters.into()) };

@@ -1,9 +1,12 @@
-//! The shared memory of a block, and what the kernel is told about it.
+//! Lays out the shared memory of a serving kernel's block, and fills in the [`ServingPlan`].
 //!
-//! Most of it is *slots*. Unless its share of a row fits its registers, a block either *holds* it there, or
-//! *streams* the row and keeps only the candidates that a sample leaves.
+//! Most of that memory consists of 8-byte *slots*. If a block's part of a row does not fit in registers, the
+//! block uses the slots in one of two ways. Either the keys are *resident*, which means that the slots hold
+//! all of them. Or the block *streams* the row, and keeps only the candidates that pass a bound from a key
+//! sample. Each streaming warp reads through a *ring* buffer, which also takes up slots.
 
 use super::resident_blocks;
+use super::sample::SamplePlans;
 use crate::params::{FastPathParams, RowAssignment, ServingPlan, StartMode};
 use crate::plan::device::{DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 use crate::plan::launch::LaunchShape;
@@ -11,34 +14,39 @@ use crate::plan::planner::ServingMode;
 use crate::plan::problem::{LoadMethod, Problem};
 use crate::policy::{ServingMemory, ServingOutputOrder};
 
-/// Up to so many keys for each thread, one block that holds them takes less time than a stream or a cluster.
+/// Up to this many keys per thread, one block with resident keys is faster than streaming or using a cluster.
 pub(super) const MAX_RESIDENT_KEYS_PER_THREAD: u32 = 24;
-/// So many keys are held even in the modes that are to stream.
+/// Up to this many keys stay resident even in the [`ServingMode`]s that force streaming.
 const ALWAYS_RESIDENT_KEYS: u32 = 8192;
-/// The most items for each thread that a block sorts.
+/// The maximum number of items per thread that a block can sort.
 const MAX_SORTED_ITEMS_PER_THREAD: u32 = 4;
-/// The step of the sample that a block must have room for.
+/// A streaming block gets enough slots for the candidates that remain if one key in this many is sampled.
 const SAMPLE_STEP_FOR_SIZING: u32 = 12;
-/// The buckets of a block that streams.
+/// The number of histogram buckets of a block that streams.
 const STREAMING_BUCKETS: u32 = 1024;
-/// Fewer blocks share a multiprocessor if fewer of its warps would stream. Each has 4 KiB in flight.
+/// The number of blocks per SM is reduced until at least this many of the SM's warps can stream. Each
+/// streaming warp has 4 KiB in flight.
 const MIN_STREAMING_WARPS_PER_SM: u32 = 24;
-/// If the keys of sorted items leave a block room for fewer warps that stream, it takes the general path.
+/// For sorted output, the fast path also stores the keys of the selected items. If that leaves space for
+/// fewer streaming warps than this, the launch uses the general path instead.
 const MIN_STREAMING_WARPS_IF_SORTED: u32 = 4;
-/// A block of a split row that has more candidates than its room in the slab reads its keys again. So that
-/// room suffices if all of them lie in one run of up to so many keys.
+/// If a block of a split row has more candidates than fit in its part of the slab, it must read its keys
+/// again. That part is therefore large enough for all candidates of the row to be in one run of up to this
+/// many keys.
 const MAX_CANDIDATE_RUN: u32 = 2048;
-/// The slots of a turn, which is what a warp reads at a time.
-const SLOTS_PER_ROUND: u32 = ServingPlan::BYTES_PER_CHUNK / 4;
-/// The capacity is a multiple of this, so that the rings at the end of both halves of the slots are aligned.
+const SLOT_BYTES: u32 = 8;
+/// The number of slots that the ring of one streaming warp takes up.
+const SLOTS_PER_RING: u32 = ServingPlan::RING_BYTES / SLOT_BYTES;
+/// The number of slots is a multiple of this. The general path splits the slots' memory into two arrays of
+/// 4-byte words, and the rings at the end of each array must be aligned.
 const CAPACITY_ALIGN: u32 = ServingMemory::SLOTS_ALIGN / 4;
 
-/// What a layout depends on.
+/// The inputs from which [`plan`](Self::plan) lays out a launch of the serving kernel.
 #[derive(Clone, Copy)]
 pub(super) struct ServingLayoutPlanner<'a> {
-    /// The threads of a block.
+    /// The number of threads per block.
     pub(super) threads: u32,
-    /// The blocks of a cluster.
+    /// The number of blocks per cluster.
     pub(super) cluster_width: u32,
     pub(super) is_divided: bool,
     pub(super) mode: ServingMode,
@@ -46,29 +54,46 @@ pub(super) struct ServingLayoutPlanner<'a> {
     pub(super) limits: &'a DeviceLimits,
 }
 
-/// How a block uses its shared memory. [`ServingPlan`] has these fields, too.
-struct SlotAllocation {
+/// A planned launch of the serving kernel.
+pub(super) struct ServingLayout {
+    pub(super) shape: LaunchShape,
+    pub(super) plan: ServingPlan,
+}
+
+/// How a block uses its shared memory. The fields are copied to those of the same name in [`ServingPlan`].
+pub(super) struct SlotAllocation {
     buckets: u32,
-    capacity: u32,
+    pub(super) slot_capacity: u32,
     streaming_warps: u32,
 }
 
+impl SlotAllocation {
+    /// Returns the number of slots that the rings leave for candidates.
+    pub(super) const fn candidate_capacity(&self) -> u32 {
+        self.slot_capacity - self.streaming_warps * SLOTS_PER_RING
+    }
+}
+
 impl ServingLayoutPlanner<'_> {
-    /// A launch with a block or a cluster for each segment, or a divided one. None if a block cannot list or
-    /// sort so many items.
-    pub(super) fn plan(&self) -> Option<(LaunchShape, ServingPlan)> {
-        let planned = self.plan_in_mode();
+    /// Plans the launch. Returns `None` if a block cannot list or sort that many items, if it would need too
+    /// much shared memory, or if the grid would have too many blocks.
+    pub(super) fn plan(&self) -> Option<ServingLayout> {
+        let layout = self.plan_in_mode();
         if !self.problem.is_sorted || !self.tries_fast_path() {
-            return planned;
+            return layout;
         }
-        // To sort, the fast path needs more shared memory than the general one.
-        let is_held = self.keys_per_block() <= self.keys_in_registers();
-        planned
-            .filter(|(_, plan)| is_held || plan.streaming_warps >= MIN_STREAMING_WARPS_IF_SORTED)
+        // For sorted output, the fast path needs more shared memory than the general path. Fall back to the
+        // general path if too little is left for streaming.
+        let fits_in_registers = self.keys_per_block() <= self.keys_in_registers();
+        layout
+            .filter(|layout| {
+                fits_in_registers || layout.plan.streaming_warps >= MIN_STREAMING_WARPS_IF_SORTED
+            })
             .or_else(|| Self { mode: ServingMode::GeneralPath, ..*self }.plan_in_mode())
     }
 
-    fn plan_in_mode(&self) -> Option<(LaunchShape, ServingPlan)> {
+    /// Plans the launch for `self.mode`, without the fallback to the general path.
+    fn plan_in_mode(&self) -> Option<ServingLayout> {
         let Self { threads, cluster_width, is_divided, problem, limits, .. } = *self;
         let sorts_too_many = problem.is_sorted && problem.max_items() > MAX_SORTED_ITEMS_PER_THREAD * threads;
         if !problem.supports_item_list() || sorts_too_many {
@@ -76,26 +101,23 @@ impl ServingLayoutPlanner<'_> {
         }
         let blocks = problem.grid_blocks(cluster_width)?;
 
-        let SlotAllocation { buckets, capacity: slot_capacity, streaming_warps } =
-            self.allocate_slots(blocks);
+        let slots = self.allocate_slots(blocks);
+        let SlotAllocation { buckets, slot_capacity, streaming_warps } = slots;
         let memory = self.memory(buckets, slot_capacity);
         if memory.bytes > limits.smem_per_block_optin_bytes {
             return None;
         }
-        let candidates = slot_capacity - streaming_warps * SLOTS_PER_ROUND;
         let max_resident_keys =
             self.max_resident_keys().min(2 * slot_capacity - ServingMemory::PADDING_SLOTS);
-        let max_single_block_len =
-            if self.are_keys_adjacent() { max_resident_keys } else { max_resident_keys.min(candidates) };
+        let max_single_block_len = if self.are_indices_implicit() {
+            max_resident_keys
+        } else {
+            max_resident_keys.min(slots.candidate_capacity())
+        };
+        let SamplePlans { single_block: sample, multi_block: multi_block_sample } =
+            self.sparsest_samples(&slots);
 
-        let [sample, multi_block_sample] = self.sparsest_samples(|all| {
-            let fit_each_block = self.candidates_per_member(all, cluster_width.max(2)) <= candidates;
-            // The last block of a split row takes the candidates of all.
-            [all <= candidates, fit_each_block && (!is_divided || all <= slot_capacity)]
-        });
-
-        let mut shape =
-            LaunchShape { blocks, threads, shared_bytes: memory.bytes, cluster_width: cluster_width };
+        let mut shape = LaunchShape { blocks, threads, shared_bytes: memory.bytes, cluster_width };
         let mut plan = ServingPlan {
             assignment: RowAssignment::ByBlockIndex,
             start_mode: self.start_mode(shape, max_single_block_len),
@@ -113,90 +135,98 @@ impl ServingLayoutPlanner<'_> {
             memory,
         };
         if is_divided {
-            let one_wave = limits.sm_count * resident_blocks(shape, limits);
-            shape.blocks = one_wave.min(ServingPlan::MAX_DIVIDED_BLOCKS);
+            let blocks_per_wave = limits.sm_count * resident_blocks(shape, limits);
+            shape.blocks = blocks_per_wave.min(ServingPlan::MAX_DIVIDED_BLOCKS);
             plan.assignment = RowAssignment::Divided;
             let candidates = self.candidates_for_step(multi_block_sample.step);
             plan.slab_capacity = (2 * candidates).next_multiple_of(4).min(slot_capacity);
             plan.slab_capacity_per_part = candidates.min(MAX_CANDIDATE_RUN).max(problem.max_items());
         }
-        Some((shape, plan))
+        Some(ServingLayout { shape, plan })
     }
 
-    /// The slots of a launch that would have so many `blocks` if it were not divided.
+    /// Allocates the slots for resident keys if possible, and for streaming otherwise. `blocks` is the size
+    /// that the grid would have if the launch were not divided.
     fn allocate_slots(&self, blocks: u32) -> SlotAllocation {
-        let sharing = self.max_blocks_per_sm(blocks);
-        let slots =
-            self.allocate_for_resident_keys(sharing).unwrap_or_else(|| self.allocate_for_streaming(sharing));
-        // A row in registers has a page entry there for each thread. Before that, each row that is assigned
-        // by its length has a slot.
-        let least = (self.threads / 2).max(ServingMemory::MAX_ROWS);
-        let capacity = slots.capacity.max(least).next_multiple_of(CAPACITY_ALIGN);
-        SlotAllocation { capacity, ..slots }
+        let blocks_per_sm = self.max_blocks_per_sm(blocks);
+        let slots = self
+            .allocate_for_resident_keys(blocks_per_sm)
+            .unwrap_or_else(|| self.allocate_for_streaming(blocks_per_sm));
+        // The slots have two other uses. For a row in registers, they hold one 4-byte page table entry per
+        // thread. Before that, if rows are assigned by length, each of the block's rows takes one slot.
+        let min_slots = (self.threads / 2).max(ServingMemory::MAX_ROWS);
+        let slot_capacity = slots.slot_capacity.max(min_slots).next_multiple_of(CAPACITY_ALIGN);
+        SlotAllocation { slot_capacity, ..slots }
     }
 
-    /// The most blocks that may have to share a multiprocessor.
+    /// Returns how many blocks should fit on an SM: enough to run all `blocks` in one wave, as far as an SM's
+    /// threads allow. A divided launch always fills the SMs.
     fn max_blocks_per_sm(&self, blocks: u32) -> u32 {
-        let by_threads = DeviceLimits::RESIDENT_THREADS_PER_SM / self.threads;
+        let thread_limit = DeviceLimits::RESIDENT_THREADS_PER_SM / self.threads;
         if self.is_divided {
-            return by_threads;
+            return thread_limit;
         }
-        blocks.div_ceil(self.limits.usable_sms(self.cluster_width)).clamp(1, by_threads)
+        blocks.div_ceil(self.limits.usable_sms(self.cluster_width)).clamp(1, thread_limit)
     }
 
-    /// None if a block cannot hold its share of the longest row, even with a multiprocessor to itself.
-    fn allocate_for_resident_keys(&self, sharing: u32) -> Option<SlotAllocation> {
-        // The fast path streams what the registers do not hold, and needs rings for that.
-        let most = if self.tries_fast_path() { self.keys_in_registers() } else { self.max_resident_keys() };
-        if !self.are_keys_adjacent() || self.is_divided || self.keys_per_block() > most {
+    /// Allocates the slots for a block that does not stream. Returns `None` if the block cannot hold its part
+    /// of the longest row, even with an SM to itself.
+    fn allocate_for_resident_keys(&self, blocks_per_sm: u32) -> Option<SlotAllocation> {
+        // The fast path streams any row that does not fit in registers, and then needs rings.
+        let max_keys =
+            if self.tries_fast_path() { self.keys_in_registers() } else { self.max_resident_keys() };
+        if !self.are_indices_implicit() || self.is_divided || self.keys_per_block() > max_keys {
             return None;
         }
-        let most_buckets = (8 * self.threads).min(4096);
-        let buckets = (self.problem.typical_len() / 4).next_power_of_two().clamp(1024, most_buckets);
-        let needed = slots_for_resident_keys(self.keys_per_block());
-        if needed > self.max_slots(buckets, 1) {
+        let max_buckets = (8 * self.threads).min(4096);
+        let buckets = (self.problem.typical_len() / 4).next_power_of_two().clamp(1024, max_buckets);
+        let min_slots = slots_for_resident_keys(self.keys_per_block());
+        if min_slots > self.max_slots(buckets, 1) {
             return None;
         }
-        let capacity = self.slots_for_single_block_row().min(self.max_slots(buckets, sharing)).max(needed);
-        Some(SlotAllocation { buckets, capacity, streaming_warps: 0 })
+        let slot_capacity =
+            self.slots_for_single_block_row().min(self.max_slots(buckets, blocks_per_sm)).max(min_slots);
+        Some(SlotAllocation { buckets, slot_capacity, streaming_warps: 0 })
     }
 
-    /// Up to `max_blocks_per_sm` blocks share a multiprocessor, as long as each has room for its candidates and
-    /// for enough warps that stream.
-    fn allocate_for_streaming(&self, most_sharing: u32) -> SlotAllocation {
+    /// Allocates the slots for a block that streams. It fits as many blocks on an SM as it can, up to
+    /// `max_blocks_per_sm`, such that each block has space for its candidates and for enough streaming warps.
+    fn allocate_for_streaming(&self, max_blocks_per_sm: u32) -> SlotAllocation {
         let len = self.problem.max_len();
-        let most_readers = match self.problem.load_method {
-            LoadMethod::Bulk => (self.threads / 32).min(len.div_ceil(self.keys_per_round())),
+        let max_warps = match self.problem.load_method {
+            LoadMethod::Bulk => (self.threads / 32).min(len.div_ceil(self.keys_per_chunk())),
             LoadMethod::Strided => 0,
         };
-        let needed =
+        let min_slots =
             self.candidates_per_member(self.candidates_for_step(SAMPLE_STEP_FOR_SIZING), self.cluster_width);
-        let readers_in = |room: u32| most_readers.min(room.saturating_sub(needed) / SLOTS_PER_ROUND);
+        let streaming_warps_for =
+            |slots: u32| max_warps.min(slots.saturating_sub(min_slots) / SLOTS_PER_RING);
 
-        let mut room = 0;
-        for sharing in (1..=most_sharing).rev() {
-            room = self.max_slots(STREAMING_BUCKETS, sharing);
-            if room >= needed && readers_in(room) >= most_readers.min(MIN_STREAMING_WARPS_PER_SM / sharing) {
+        let mut available_slots = 0;
+        for blocks_per_sm in (1..=max_blocks_per_sm).rev() {
+            available_slots = self.max_slots(STREAMING_BUCKETS, blocks_per_sm);
+            let min_warps = max_warps.min(MIN_STREAMING_WARPS_PER_SM / blocks_per_sm);
+            if available_slots >= min_slots && streaming_warps_for(available_slots) >= min_warps {
                 break;
             }
         }
-        let streaming_warps = readers_in(room);
+        let streaming_warps = streaming_warps_for(available_slots);
         let useful_candidates = (4096 + 6 * self.problem.max_items()).min(len);
-        let useful =
-            (useful_candidates + streaming_warps * SLOTS_PER_ROUND).max(self.slots_for_single_block_row());
-        SlotAllocation { buckets: STREAMING_BUCKETS, capacity: useful.min(room).max(needed), streaming_warps }
+        let useful_slots =
+            (useful_candidates + streaming_warps * SLOTS_PER_RING).max(self.slots_for_single_block_row());
+        let slot_capacity = useful_slots.min(available_slots).max(min_slots);
+        SlotAllocation { buckets: STREAMING_BUCKETS, slot_capacity, streaming_warps }
     }
 
-    /// The most slots of a block if `sharing` blocks share a multiprocessor.
-    fn max_slots(&self, buckets: u32, sharing: u32) -> u32 {
-        const SLOT_BYTES: u32 = 8;
-        let of_multiprocessor = self.limits.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK;
-        let of_block = (of_multiprocessor / sharing).saturating_sub(SMEM_RESERVED_PER_BLOCK);
-        let before_slots = self.memory(buckets, 0).slots;
-        of_block.saturating_sub(before_slots) / (CAPACITY_ALIGN * SLOT_BYTES) * CAPACITY_ALIGN
+    /// Returns the maximum number of slots per block with which `blocks_per_sm` blocks fit on an SM.
+    fn max_slots(&self, buckets: u32, blocks_per_sm: u32) -> u32 {
+        let block_bytes =
+            (self.limits.smem_per_sm_bytes() / blocks_per_sm).saturating_sub(SMEM_RESERVED_PER_BLOCK);
+        let slots_offset = self.memory(buckets, 0).slots;
+        block_bytes.saturating_sub(slots_offset) / (CAPACITY_ALIGN * SLOT_BYTES) * CAPACITY_ALIGN
     }
 
-    fn memory(&self, buckets: u32, capacity: u32) -> ServingMemory {
+    fn memory(&self, buckets: u32, slot_capacity: u32) -> ServingMemory {
         let order = if self.problem.is_sorted_by_index {
             ServingOutputOrder::Ascending(self.threads)
         } else if self.problem.is_sorted && self.tries_fast_path() {
@@ -206,16 +236,17 @@ impl ServingLayoutPlanner<'_> {
         } else {
             ServingOutputOrder::Unsorted
         };
-        ServingMemory::new(buckets, self.problem.max_items(), capacity, order)
+        ServingMemory::new(buckets, self.problem.max_items(), slot_capacity, order)
     }
 
-    /// Whether the kernel tries the fast path, and when it loads the keys for its registers.
-    fn start_mode(&self, shape: LaunchShape, alone_len: u32) -> StartMode {
-        // The peers of a row that one block has in its registers leave at once, so the general path must not
-        // need them either.
-        let peers_may_leave =
-            self.cluster_width == 1 || alone_len >= self.keys_in_registers().min(self.problem.max_len());
-        if !self.tries_fast_path() || !peers_may_leave {
+    /// Decides whether the kernel tries the fast path, and if so, whether it loads keys before it knows the
+    /// length.
+    fn start_mode(&self, shape: LaunchShape, max_single_block_len: u32) -> StartMode {
+        // On the fast path, if a row fits in one block's registers, the other blocks of the cluster exit
+        // immediately. The general path must therefore be able to handle such a row with one block, too.
+        let peers_may_exit = self.cluster_width == 1
+            || max_single_block_len >= self.keys_in_registers().min(self.problem.max_len());
+        if !self.tries_fast_path() || !peers_may_exit {
             StartMode::GeneralPath
         } else if self.mode == ServingMode::Default && self.are_early_loads_worthwhile(shape) {
             StartMode::LoadEarly
@@ -230,26 +261,26 @@ impl ServingLayoutPlanner<'_> {
             && self.problem.load_method == LoadMethod::Bulk
     }
 
-    /// Early loads are in vain for a row that is streamed, and in a later wave they delay those of other
-    /// rows.
+    /// Returns whether a block should load keys before it knows the length of its row. Such loads are wasted
+    /// on a streamed row. In a launch of several waves, they also delay the loads of other rows.
     fn are_early_loads_worthwhile(&self, shape: LaunchShape) -> bool {
         let rows = shape.blocks / self.cluster_width;
-        let rows_at_once =
+        let rows_per_wave =
             self.limits.concurrent_clusters(self.cluster_width, resident_blocks(shape, self.limits));
-        !self.is_divided && self.keys_per_block() <= self.keys_in_registers() && rows <= rows_at_once
+        !self.is_divided && self.keys_per_block() <= self.keys_in_registers() && rows <= rows_per_wave
     }
 
-    /// The keys of the longest row that fall to a block.
+    /// Returns the number of keys in one block's part of the longest row.
     const fn keys_per_block(&self) -> u32 {
         self.problem.max_len().div_ceil(self.cluster_width)
     }
 
-    /// The keys that the registers of a block hold.
+    /// Returns the number of keys that the fast path can hold in a block's registers.
     const fn keys_in_registers(&self) -> u32 {
         self.threads * FastPathParams::KEYS_PER_THREAD
     }
 
-    /// The most keys that a block is to hold, if it has room for them.
+    /// Returns the maximum number of keys that a block should keep resident, if it has enough slots.
     const fn max_resident_keys(&self) -> u32 {
         match self.mode {
             ServingMode::ForceStreaming | ServingMode::UnreliableSample => ALWAYS_RESIDENT_KEYS,
@@ -257,24 +288,27 @@ impl ServingLayoutPlanner<'_> {
         }
     }
 
-    /// The slots with which a block holds every row that it is to serve alone.
+    /// Returns the number of slots that holds the longest row that one block should process alone.
     fn slots_for_single_block_row(&self) -> u32 {
         slots_for_resident_keys(self.problem.max_len().min(self.max_resident_keys()))
     }
 
-    pub(super) const fn keys_per_round(&self) -> u32 {
+    /// Returns the number of keys that a streaming warp reads at a time.
+    pub(super) const fn keys_per_chunk(&self) -> u32 {
         ServingPlan::BYTES_PER_CHUNK / self.problem.key_width.bytes()
     }
 
-    /// Whether the place of a key tells its index: there is no stride, and no key is left out. The fast
-    /// path leaves out only the worst keys, which it holds like any other.
-    fn are_keys_adjacent(&self) -> bool {
+    /// Returns whether a resident key's position implies its index, so that no index needs to be stored. This
+    /// requires that the keys have no stride, and that none is excluded. The fast path excludes only keys of
+    /// −∞, and stores them like any other key.
+    fn are_indices_implicit(&self) -> bool {
         self.problem.load_method == LoadMethod::Bulk
             && (!self.problem.has_absent_keys || self.tries_fast_path())
     }
 }
 
-/// Held keys need no index, and take half a slot.
+/// Returns the number of slots for `keys` resident keys. A resident key needs no index, so it takes half a
+/// slot.
 const fn slots_for_resident_keys(keys: u32) -> u32 {
     (keys + ServingMemory::PADDING_SLOTS).div_ceil(2)
 }

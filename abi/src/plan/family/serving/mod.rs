@@ -1,5 +1,9 @@
-//! The serving kernel: a block or a cluster for each segment, or a divided launch. It serves ordinary calls
-//! of floats, and those with lengths on the device or options.
+//! Plans the serving kernel, which handles ordinary calls with float keys, and calls with options or with
+//! lengths in device memory.
+//!
+//! Each row gets a block or a cluster, except in a *divided* launch. There, one wave of blocks divides the
+//! rows by length, and *splits* each long row into *parts*, one per block. The blocks of a split row pass
+//! their candidates through a *slab* of the workspace, and the last block to finish selects from them.
 
 mod layout;
 mod sample;
@@ -15,71 +19,75 @@ use crate::plan::planner::{Planner, ServingMode};
 use crate::plan::problem::Problem;
 use crate::plan::variant::{LaunchStyle, ServingBlockSize, Variant};
 use crate::policy::ServingMemory;
-use layout::ServingLayoutPlanner;
+use layout::{ServingLayout, ServingLayoutPlanner};
 
-/// Up to this mean length each segment is offered to a warp first. With a greater mean many segments are too
-/// long for a warp.
+/// Up to this mean row length, the warp kernel runs first and handles the short rows. With a greater mean,
+/// many rows would be too long for a warp.
 const MAX_MEAN_LEN_FOR_WARPS: u64 = ServingPlan::MAX_WARP_ROW_LEN as u64 / 2;
-/// The segments for each multiprocessor from which on that is worth a launch.
+/// With fewer rows per SM, running the warp kernel first is not worth the additional launch.
 const MIN_ROWS_PER_SM_FOR_WARPS: u64 = 8;
-/// The most rows whose lengths every block adds up.
+/// The maximum number of rows in a divided launch, in which every block adds up the lengths of all rows.
 const MAX_DIVIDED_ROWS: u64 = 8192;
-
+/// The limit on the total number of keys in a divided launch. The kernel adds up the row lengths in 32 bits,
+/// in units of 1,024 keys.
+const DIVIDED_KEYS_LIMIT: u64 = 1 << 41;
+/// The size of a candidate in a slab.
+const SLAB_ENTRY_BYTES: u64 = 8;
 pub(super) fn launch(
     variant: Variant,
     size: ServingBlockSize,
     planner: &Planner,
-    demand: &Problem,
+    problem: &Problem,
 ) -> Option<SelectionLaunch> {
     let Variant { family, width, style, .. } = variant;
-    if !is_width_available(width, planner, demand) {
+    if !is_width_available(width, planner, problem) {
         return None;
     }
     let limits = &planner.limits;
     let is_divided = style == LaunchStyle::Divided;
     let mode =
         if style == LaunchStyle::LateLoads { ServingMode::LoadAfterLength } else { planner.serving_mode };
-    let (shape, plan) = ServingLayoutPlanner {
+    let ServingLayout { shape, plan } = ServingLayoutPlanner {
         threads: size.threads(),
         cluster_width: width,
         is_divided,
         mode,
-        problem: demand,
+        problem,
         limits,
     }
     .plan()?;
-    if is_divided && !can_divide(shape, &plan, demand) {
+    if is_divided && !can_divide(shape, &plan, problem) {
         return None;
     }
 
-    let kernel = kernel(demand, size, variant);
+    let kernel = kernel(problem, size, variant);
     let params = LaunchParams { groups: shape.blocks / width, members: width, ..LaunchParams::NONE };
-    let launch = SelectionLaunch::new(family, kernel, shape, params, demand.max_len().div_ceil(width));
+    let launch = SelectionLaunch::new(family, kernel, shape, params, problem.max_len().div_ceil(width));
     let mut launch = SelectionLaunch { serving_plan: Some(plan), ..launch };
     if is_divided {
-        // Each split row has a slab for its candidates, and at least two blocks.
-        let slabs = demand.num_segments.min((shape.blocks / 2).into());
-        let parts_of_row = demand.max_len() / (ServingPlan::MIN_KEYS_PER_THREAD * shape.threads);
-        let parts = demand.num_segments * u64::from(parts_of_row.min(ServingPlan::MAX_PARTS_PER_ROW));
+        // Each split row needs one slab and at least two blocks.
+        let slabs = problem.num_segments.min((shape.blocks / 2).into());
+        let parts_per_row = problem.max_len() / (ServingPlan::MIN_KEYS_PER_THREAD * shape.threads);
+        let parts = problem.num_segments * u64::from(parts_per_row.min(ServingPlan::MAX_PARTS_PER_ROW));
         let entries = slabs * u64::from(plan.slab_capacity)
             + parts.min(shape.blocks.into()) * u64::from(plan.slab_capacity_per_part);
         launch.zeroed_bytes = ServingPlan::counter_bytes(slabs);
-        launch.workspace_bytes = launch.zeroed_bytes + 8 * entries;
+        launch.workspace_bytes = launch.zeroed_bytes + SLAB_ENTRY_BYTES * entries;
     }
     Some(launch)
 }
 
-const fn kernel(demand: &Problem, size: ServingBlockSize, variant: Variant) -> KernelName {
+const fn kernel(problem: &Problem, size: ServingBlockSize, variant: Variant) -> KernelName {
     macro_rules! kernel_for_size {
         ($family:literal) => {
             match size {
-                ServingBlockSize::T256 => kernel_for!(demand.key_width, $family, "_t256"),
-                ServingBlockSize::T512 => kernel_for!(demand.key_width, $family, "_t512"),
-                ServingBlockSize::T1024 => kernel_for!(demand.key_width, $family, "_t1024"),
+                ServingBlockSize::T256 => kernel_for!(problem.key_width, $family, "_t256"),
+                ServingBlockSize::T512 => kernel_for!(problem.key_width, $family, "_t512"),
+                ServingBlockSize::T1024 => kernel_for!(problem.key_width, $family, "_t1024"),
             }
         };
     }
-    match (variant.style, variant.width, demand.is_sorted_by_index) {
+    match (variant.style, variant.width, problem.is_sorted_by_index) {
         (LaunchStyle::Divided, _, false) => kernel_for_size!("serving_divided"),
         (LaunchStyle::Divided, _, true) => kernel_for_size!("serving_divided_ascending"),
         (_, 1, false) => kernel_for_size!("serving"),
@@ -89,58 +97,62 @@ const fn kernel(demand: &Problem, size: ServingBlockSize, variant: Variant) -> K
     }
 }
 
-/// Clusters are available where those that gather are. Unlike these, they may exceed the portable width.
-fn is_width_available(width: u32, planner: &Planner, demand: &Problem) -> bool {
+/// Returns whether the serving kernel may use clusters of `width` blocks. It may use clusters whenever the
+/// gather kernel may. Unlike that kernel, it can exceed the portable width if the caller allows it.
+fn is_width_available(width: u32, planner: &Planner, problem: &Problem) -> bool {
     if width == 1 {
         return true;
     }
-    planner.max_gather_width(demand).is_some() && width <= planner.max_allowed_width()
+    planner.max_gather_width(problem).is_some() && width <= planner.max_allowed_width()
 }
 
-/// Whether a divided launch can serve the rows, and could split one.
-fn can_divide(shape: LaunchShape, plan: &ServingPlan, demand: &Problem) -> bool {
-    let rows = demand.num_segments;
-    // A block lists its rows, and adds up the lengths of all in 32 bits.
-    let listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
-    let are_few = rows <= MAX_DIVIDED_ROWS.min(listed_rows) && rows * u64::from(demand.max_len()) < 1 << 41;
-    // It keeps the extent of each row in a slot meanwhile. In trouble it keeps its best items, and some more.
-    let have_slots = rows <= plan.slot_capacity.into() && demand.max_items() < plan.slot_capacity;
-    let could_split = demand.max_len() > plan.max_single_block_len && shape.blocks > 1;
-    are_few && have_slots && could_split
+/// Returns whether a divided launch supports the rows, and whether any row could be long enough to be split.
+fn can_divide(shape: LaunchShape, plan: &ServingPlan, problem: &Problem) -> bool {
+    let rows = problem.num_segments;
+    // Each block keeps a list of the rows that are assigned to it.
+    let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
+    let has_few_enough_rows = rows <= MAX_DIVIDED_ROWS.min(max_listed_rows)
+        && rows * u64::from(problem.max_len()) < DIVIDED_KEYS_LIMIT;
+    // While a block assigns the rows, it keeps each row's extent in a slot. If it has to recover from a
+    // failure, it needs slots for more than k items.
+    let has_enough_slots = rows <= plan.slot_capacity.into() && problem.max_items() < plan.slot_capacity;
+    let may_split_a_row = problem.max_len() > plan.max_single_block_len && shape.blocks > 1;
+    has_few_enough_rows && has_enough_slots && may_split_a_row
 }
 
-/// If most rows are short, returns a launch of warps that takes these, and changes the launch of the serving
-/// kernel's single `blocks` so that it leaves them out. Any other launch stays as it is.
+/// If most rows are short, returns a launch of the warp kernel for the short rows, and changes `launch` so
+/// that it skips them. This applies only to the serving kernel without clusters. For any other launch, the
+/// function changes nothing and returns `None`.
 pub(in crate::plan) fn split_off_short_rows(
-    blocks: &mut SelectionLaunch,
+    launch: &mut SelectionLaunch,
     planner: &Planner,
-    demand: &Problem,
+    problem: &Problem,
 ) -> Option<SelectionLaunch> {
-    let plan = blocks.serving_plan.as_mut()?;
-    if blocks.shape.cluster_width > 1 || !is_warp_launch_worthwhile(demand, &planner.limits) {
+    let plan = launch.serving_plan.as_mut()?;
+    if launch.shape.cluster_width > 1 || !is_warp_launch_worthwhile(problem, &planner.limits) {
         return None;
     }
-    let warps = warp::short_row_launch(demand)?;
+    let warp_launch = warp::short_row_launch(problem)?;
     plan.min_len = ServingPlan::MAX_WARP_ROW_LEN + 1;
     if plan.assignment == RowAssignment::ByBlockIndex {
-        // Few rows are left, so a block looks at several.
-        let rows = blocks.shape.blocks;
-        let rows_at_once = (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS);
+        // Few rows remain for this launch, so each block scans several rows for long ones.
+        let rows = launch.shape.blocks;
+        let rows_per_scan = (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS);
         plan.assignment = RowAssignment::ByLength;
-        plan.rows_per_scan = rows_at_once;
-        blocks.shape.blocks = rows.div_ceil(rows_at_once);
+        plan.rows_per_scan = rows_per_scan;
+        launch.shape.blocks = rows.div_ceil(rows_per_scan);
     }
-    Some(warps)
+    Some(warp_launch)
 }
 
-fn is_warp_launch_worthwhile(demand: &Problem, limits: &DeviceLimits) -> bool {
-    let are_short = demand.mean_length.is_some_and(|mean| mean <= MAX_MEAN_LEN_FOR_WARPS);
-    let are_many = demand.num_segments >= MIN_ROWS_PER_SM_FOR_WARPS * u64::from(limits.sm_count);
-    // No warp orders by magnitude.
-    are_short && are_many && !demand.is_by_magnitude
+fn is_warp_launch_worthwhile(problem: &Problem, limits: &DeviceLimits) -> bool {
+    let are_short = problem.mean_length.is_some_and(|mean| mean <= MAX_MEAN_LEN_FOR_WARPS);
+    let are_many = problem.num_segments >= MIN_ROWS_PER_SM_FOR_WARPS * u64::from(limits.sm_count);
+    // The warp kernel cannot select by magnitude.
+    are_short && are_many && !problem.is_by_magnitude
 }
 
-/// How many blocks of a launch a multiprocessor runs at once.
+/// Returns how many blocks of this shape run on an SM at once.
 fn resident_blocks(shape: LaunchShape, limits: &DeviceLimits) -> u32 {
     limits.resident_blocks(DeviceLimits::RESIDENT_THREADS_PER_SM / shape.threads, shape.shared_bytes)
 }

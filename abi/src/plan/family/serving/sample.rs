@@ -1,63 +1,102 @@
-//! The sample of a streamed row: how sparse it may be, and how many candidates it leaves.
+//! Plans the key sample of a streamed row: how sparse the sample may be, and how many candidates pass its
+//! bound.
+//!
+//! A sample takes one in every *step* keys. A larger step makes the sample cheaper but its bound looser, so
+//! that the block needs more slots for candidates.
 
-use super::layout::ServingLayoutPlanner;
+use super::layout::{ServingLayoutPlanner, SlotAllocation};
 use crate::params::KeySamplePlan;
 use crate::plan::planner::ServingMode;
 
-/// The step of the densest sample that is taken.
 const MIN_SAMPLE_STEP: u32 = 8;
+const MAX_SAMPLE_STEP: u32 = 4096;
+/// The number of keys that a thread loads in one round of sampling.
+const SAMPLED_KEYS_PER_ROUND: u32 = 4;
+/// The number of sampling rounds whose loads are in flight together.
+const ROUNDS_IN_FLIGHT: u32 = 4;
+
+/// The key samples of a launch.
+pub(super) struct SamplePlans {
+    /// The sample for a row that one block streams alone.
+    pub(super) single_block: KeySamplePlan,
+    /// The sample for a row that several blocks stream together.
+    pub(super) multi_block: KeySamplePlan,
+}
 
 impl ServingLayoutPlanner<'_> {
-    /// For each test, the sparsest sample that is worth taking and whose candidates `fit`, or else the
-    /// densest of all.
-    pub(super) fn sparsest_samples(&self, fit: impl Fn(u32) -> [bool; 2]) -> [KeySamplePlan; 2] {
-        // A round of a sample takes no longer than a part of one, and four rounds are in flight together.
-        let for_one_round = self.problem.typical_len().div_ceil(4 * self.threads);
-        let for_four_rounds = for_one_round / 4;
-        // The last block of a split row takes all candidates alone, so it pays to have fewer of them.
-        let usual_step = if self.is_divided && self.problem.max_items() > 1024 { 64 } else { 128 };
-        let mut step = for_one_round.min(usual_step).max(for_four_rounds).clamp(MIN_SAMPLE_STEP, 4096);
+    /// Returns the sparsest worthwhile samples whose candidates fit in `slots`. If the candidates of no
+    /// sample fit, the densest sample is used.
+    pub(super) fn sparsest_samples(&self, slots: &SlotAllocation) -> SamplePlans {
         let k = self.problem.max_items();
-        let mut found = [None; 2];
+        let (mut single_block, mut multi_block) = (None, None);
+        let mut step = self.max_useful_step();
         loop {
-            let safe = KeySamplePlan { step, rank: safe_rank(k, step) };
-            // Without a margin the bound leaves too few keys about every other time.
-            let rank = if self.mode == ServingMode::UnreliableSample { k / step + 1 } else { safe.rank };
-            for (sample, fits) in found.iter_mut().zip(fit(self.candidates_for_sample(safe))) {
-                if fits || step <= MIN_SAMPLE_STEP {
-                    sample.get_or_insert(KeySamplePlan { step, rank });
-                }
+            let safe_sample = KeySamplePlan { step, rank: safe_rank(k, step) };
+            // Without a safety margin, fewer than k keys pass the bound about half of the time.
+            let rank =
+                if self.mode == ServingMode::UnreliableSample { k / step + 1 } else { safe_sample.rank };
+            let candidates = self.candidates_for_sample(safe_sample);
+            let is_densest = step <= MIN_SAMPLE_STEP;
+            if is_densest || candidates <= slots.candidate_capacity() {
+                single_block.get_or_insert(KeySamplePlan { step, rank });
             }
-            if let [Some(first), Some(second)] = found {
-                return [first, second];
+            if is_densest || self.fits_in_several_blocks(candidates, slots) {
+                multi_block.get_or_insert(KeySamplePlan { step, rank });
+            }
+            if let (Some(single_block), Some(multi_block)) = (single_block, multi_block) {
+                return SamplePlans { single_block, multi_block };
             }
             step -= step / 8;
         }
     }
 
-    /// The slots that all blocks of a row need together for the candidates of a sample with this step.
+    /// Returns the step at which the search for a sample starts. A sparser sample would not be worthwhile.
+    fn max_useful_step(&self) -> u32 {
+        // A partial round takes as long as a full one, so the sample should fill at least one round. The
+        // rounds that are in flight together add little time, but further rounds are avoided.
+        let one_round_step = self.problem.typical_len().div_ceil(SAMPLED_KEYS_PER_ROUND * self.threads);
+        let all_in_flight_step = one_round_step / ROUNDS_IN_FLIGHT;
+        // The last block of a split row processes all candidates alone, so a tighter bound pays off there.
+        let preferred_step = if self.is_divided && self.problem.max_items() > 1024 { 64 } else { 128 };
+        one_round_step.min(preferred_step).max(all_in_flight_step).clamp(MIN_SAMPLE_STEP, MAX_SAMPLE_STEP)
+    }
+
+    /// Returns whether the `candidates` of a row fit in `slots` if several blocks stream the row.
+    fn fits_in_several_blocks(&self, candidates: u32, slots: &SlotAllocation) -> bool {
+        let per_block = self.candidates_per_member(candidates, self.cluster_width.max(2));
+        // The last block of a split row takes the candidates of all blocks, and no longer needs its rings.
+        per_block <= slots.candidate_capacity() && (!self.is_divided || candidates <= slots.slot_capacity)
+    }
+
+    /// Returns the number of slots that all blocks of a row need together, for the candidates of a sample
+    /// with this `step`.
     pub(super) fn candidates_for_step(&self, step: u32) -> u32 {
         self.candidates_for_sample(KeySamplePlan { step, rank: safe_rank(self.problem.max_items(), step) })
     }
 
+    /// Returns the number of keys of a row that are expected to pass the sample's bound, plus a safety
+    /// margin.
     fn candidates_for_sample(&self, KeySamplePlan { step, rank }: KeySamplePlan) -> u32 {
-        // The search for the bound has some slack, and sampled keys share columns.
-        let lost_in_columns = rank * rank / (6 * self.threads);
-        let expected = (rank + KeySamplePlan::rank_slack(rank) + lost_in_columns) * step;
-        let four_deviations = (4 * rank.isqrt() + 6) * step;
-        let turn_of_ties = self.keys_per_round() + step;
-        let to_spare = four_deviations.max(turn_of_ties);
-        (expected + to_spare).min(self.problem.max_len())
+        // Two things loosen the bound. The search for the rank has some slack. And a thread keeps only the
+        // best of the keys that it loads into the same register in successive rounds, which hides some good
+        // keys.
+        let hidden_keys = rank * rank / (6 * self.threads);
+        let expected = (rank + KeySamplePlan::rank_slack(rank) + hidden_keys) * step;
+        // The margin covers either four standard deviations, or a whole chunk of ties.
+        let random_margin = (4 * rank.isqrt() + 6) * step;
+        let tie_margin = self.keys_per_chunk() + step;
+        (expected + random_margin.max(tie_margin)).min(self.problem.max_len())
     }
 
-    /// The slots that one of `members` blocks needs for `all` candidates of a row. Their shares differ.
-    pub(super) fn candidates_per_member(&self, all: u32, members: u32) -> u32 {
-        if members == 1 { all } else { all * 4 / 3 / members + self.keys_per_round() }
+    /// Returns the number of slots that each of `members` blocks needs if their row has `total` candidates.
+    /// It includes a margin, because the candidates are not spread evenly.
+    pub(super) fn candidates_per_member(&self, total: u32, members: u32) -> u32 {
+        if members == 1 { total } else { total * 4 / 3 / members + self.keys_per_chunk() }
     }
 }
 
-/// The rank of the sampled key that bounds the `k` best. Their count in a sample is Poisson's, and the rank
-/// has four standard deviations to spare.
+/// Returns the rank of the sampled key that serves as the bound for the `k` best keys. The number of these
+/// keys in the sample has a Poisson distribution, and the rank exceeds its mean by four standard deviations.
 fn safe_rank(k: u32, step: u32) -> u32 {
     (k + 4 * (k * step).isqrt()) / step + 4
 }
