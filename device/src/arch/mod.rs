@@ -1,36 +1,40 @@
-//! The hardware, one concept per file.
+//! The hardware abstraction layer, with one module per hardware feature.
 //!
-//! Everything that threads share goes through here: [`shared`] and [`global`] memory, the [`block`] and
-//! [`warp`] operations, and on sm_90 (feature `cluster`) [`cluster`], [`mbarrier`], [`bulk`] and [`grid`]. On
-//! a GPU the modules below come from `nvptx`, elsewhere from `emulated`, which runs the same agents on a CPU
-//! and checks what they promise. What both offer has the same names and signatures. But some modules exist
-//! only for a GPU, so code that needs them, such as the serving and prefill kernels, is compiled only there.
+//! All communication between threads goes through this layer: [`shared`] and [`global`] memory, the [`block`]
+//! and [`warp`] operations, and on sm_90 (feature `cluster`) [`cluster`], [`mbarrier`], [`bulk`] and
+//! [`grid`].
 //!
-//! # Who promises what
+//! There are two implementations. `nvptx` is compiled for a GPU. For any other target, `emulated` runs the
+//! same device code on a CPU and checks the safety conditions at run time. An operation that exists in both
+//! has the same name and signature in both. Some operations exist only in `nvptx`, so code that needs them,
+//! such as the serving and prefill kernels, is compiled only for a GPU.
 //!
-//! * **Collective operations are `unsafe fn`s.** Their contract is about control flow: which threads must
-//!   arrive. The argument belongs where the call is, since it is there that one sees whether a branch or a
-//!   loop bound is uniform.
-//! * **Memory handles are made by `unsafe fn`s and used by safe ones.** [`shared::Shared`] and
-//!   [`global::Global`] carry their length. Whoever makes one promises that the memory is there, and that the
-//!   code which is handed it keeps every index below the length and separates conflicting accesses by
-//!   barriers. Loads and stores are opaque to the compiler and every element type accepts every bit pattern,
-//!   so a race gives a wrong value and nothing worse; an implementation that runs on a CPU checks both
-//!   promises at every access.
-//! * **A peer's shared memory has a type of its own**, [`cluster::ClusterShared`], which converts neither to
-//!   a pointer nor to a local handle.
+//! # Safety model
+//!
+//! * **Collective operations are `unsafe fn`s.** Their safety conditions are about control flow: they say
+//!   which threads must make the call together. The safety argument belongs at the call site, because only
+//!   there can one see whether a branch or a loop bound is uniform. Any thread may call the other functions
+//!   on its own, unless their documentation says otherwise.
+//! * **Creating a memory handle is unsafe, but using it is safe.** The handles [`shared::Shared`] and
+//!   [`global::Global`] carry their length. The code that creates a handle guarantees that the memory exists,
+//!   that all users of the handle keep their indices below the length, and that they separate conflicting
+//!   accesses with barriers. Loads and stores are opaque to the compiler, and every bit pattern is valid for
+//!   every element type, so a data race can only produce a wrong value. The emulator checks these guarantees
+//!   at every access.
+//! * **Another block's shared memory has its own handle type**, [`cluster::ClusterShared`], which cannot be
+//!   converted to a pointer or to a local handle.
 //!
 //! # Convergence
 //!
-//! The compiler must neither duplicate nor move an operation that threads execute together. LLVM knows this
-//! rule for its own intrinsics but not for `asm!`, so collective operations are intrinsics; `asm!` serves
-//! operations which a thread executes for itself.
+//! The compiler must not duplicate or move an operation that threads execute together. LLVM follows this rule
+//! for its own intrinsics, but not for `asm!`. Collective operations must therefore be intrinsics, and `asm!`
+//! is used only for operations that a thread executes on its own.
 
 #[cfg(not(target_arch = "nvptx64"))]
 mod emulated;
 #[cfg(target_arch = "nvptx64")]
 mod nvptx;
-/// The implementation that is compiled.
+/// The implementation for the current target.
 #[cfg(not(target_arch = "nvptx64"))]
 use emulated as machine;
 #[cfg(target_arch = "nvptx64")]

@@ -1,17 +1,17 @@
-//! What the memory operations load and store.
+//! The types that memory operations load and store.
 
 use super::machine::access::Access;
 
-/// An unsigned integer of 1, 2, 4 or 8 bytes: what a memory handle holds. Keys of every type are handled as
-/// their bits.
+/// The element type of a memory handle: an unsigned integer of 1, 2, 4 or 8 bytes. Keys of every type are
+/// loaded and stored as their raw bits.
 pub trait Scalar: Copy + Access {
     /// The size in bytes, which is also the alignment.
     const BYTES: u32;
-    /// How many lie in 16 bytes.
+    /// The number of elements in a [`Vec16`].
     const PER_VEC16: usize = 16 / Self::BYTES as usize;
-    /// The low bits of `wide`.
+    /// Returns the low bits of `wide`.
     fn truncate(wide: u64) -> Self;
-    /// The value, zero-extended.
+    /// Returns the value, zero-extended to 64 bits.
     fn widen(self) -> u64;
 }
 
@@ -32,17 +32,17 @@ macro_rules! scalar {
 }
 scalar!(u8 u16 u32 u64);
 
-/// 16 bytes in registers, as the widest loads and stores move them.
+/// A 16-byte vector in registers, which is the unit of the widest loads and stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vec16(pub [u32; 4]);
 
 impl Vec16 {
-    /// The elements that `of` gives for each lane, first in memory first.
+    /// Builds a vector whose element `i` is `element(i)`. Element 0 has the lowest address in memory.
     #[inline(always)]
-    pub fn from_fn<T: Scalar>(mut of: impl FnMut(usize) -> T) -> Self {
+    pub fn from_fn<T: Scalar>(mut element: impl FnMut(usize) -> T) -> Self {
         let mut words = [0; 4];
-        for lane in 0..T::PER_VEC16 {
-            let (byte, bits) = (lane * T::BYTES as usize, of(lane).widen());
+        for i in 0..T::PER_VEC16 {
+            let (byte, bits) = (i * T::BYTES as usize, element(i).widen());
             if let Some(word) = words.get_mut(byte / 4) {
                 *word |= (bits << (8 * (byte % 4))) as u32;
             }
@@ -55,7 +55,7 @@ impl Vec16 {
         Self(words)
     }
 
-    /// The sums of its words and those of another, which wrap around.
+    /// Adds two vectors as four 32-bit words, with wraparound.
     #[inline(always)]
     #[must_use]
     pub fn wrapping_add(self, Self([e, f, g, h]): Self) -> Self {
@@ -63,13 +63,13 @@ impl Vec16 {
         Self([a.wrapping_add(e), b.wrapping_add(f), c.wrapping_add(g), d.wrapping_add(h)])
     }
 
-    /// The element at `lane` of the `T::PER_VEC16`, first in memory first.
+    /// Returns element `i`, which must be below `T::PER_VEC16`. Element 0 has the lowest address in memory.
     ///
-    /// `lane` is a constant after unrolling; a run-time one would move the vector to local memory.
+    /// `i` should be a constant after loop unrolling. A run-time index would move the vector to local memory.
     #[inline(always)]
-    pub fn get<T: Scalar>(self, lane: usize) -> T {
-        let byte = lane * T::BYTES as usize;
-        let word = |i: usize| if let Some(w) = self.0.get(i) { u64::from(*w) } else { 0 };
+    pub fn get<T: Scalar>(self, i: usize) -> T {
+        let byte = i * T::BYTES as usize;
+        let word = |index: usize| if let Some(w) = self.0.get(index) { u64::from(*w) } else { 0 };
         let low = word(byte / 4);
         if T::BYTES == 8 {
             T::truncate(low | word(byte / 4 + 1) << 32)

@@ -1,10 +1,10 @@
-//! Which element types there are.
+//! The supported element types, and helpers for emulating 16-byte loads and stores.
 
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_emulate::Op;
 use cluster_topk_emulate::device::{self, Space};
 
-/// An element type that can be loaded and stored in every space.
+/// An element type that can be loaded and stored in every state space.
 pub trait Access: Copy {}
 
 impl Access for u8 {}
@@ -12,7 +12,8 @@ impl Access for u16 {}
 impl Access for u32 {}
 impl Access for u64 {}
 
-/// Reports it if the 16 bytes that start at element `index` reach beyond the `len` elements that there are.
+/// Reports a fault if the 16 bytes that start at element `index` extend past the end of an array of `len`
+/// elements.
 #[track_caller]
 pub(super) fn check_bounds16<T: Scalar>(op: Op, index: u64, len: u64) {
     let last = index.saturating_add(T::PER_VEC16 as u64 - 1);

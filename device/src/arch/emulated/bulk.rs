@@ -1,4 +1,4 @@
-//! Bulk copies by the copy engine (sm_90).
+//! Asynchronous bulk copies and prefetches from global memory (PTX `cp.async.bulk`; sm_90).
 
 use super::global::Global;
 use super::mbarrier::Mbarrier;
@@ -6,32 +6,39 @@ use super::shared::Shared;
 use crate::arch::Scalar;
 use cluster_topk_emulate::device::mbarrier;
 
-/// What addresses and byte counts of a bulk copy are multiples of.
+/// The addresses and the byte count of a bulk copy must be multiples of this value.
 pub const ALIGN: u32 = 16;
 
-/// Copies all of `from` to the front of `to`, completing on `barrier`: PTX
-/// `cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::byte_len`. One thread.
+/// Starts copying all of `from` to the beginning of `to` (PTX
+/// `cp.async.bulk.shared::cluster.global.mbarrier::complete_tx::bytes`; sm_90, PTX ISA 8.0).
+///
+/// A single thread issues the copy, and returns immediately. The data is visible to a thread once it has seen
+/// the current phase of `barrier` complete.
 ///
 /// # Safety
 ///
-/// Both addresses and the byte count are multiples of [`ALIGN`]; the count is not 0 and fits `to`;
-/// `barrier`'s current phase expects these bytes. Ordinary accesses to the destination by any thread come
-/// before, with a barrier in between, and after writes a [`super::fence::proxy_async`] by that thread, too;
-/// and none come until the phase completes. No thread writes the source while the kernel runs.
+/// * Both addresses and the byte count must be multiples of [`ALIGN`].
+/// * `from` must not be empty, and must fit in `to`.
+/// * The current phase of `barrier` must expect the copied bytes.
+/// * A barrier must separate all earlier ordinary accesses to the destination from this call. A thread that
+///   wrote to the destination must also have called [`super::fence::proxy_async`] after its writes.
+/// * No thread may access the destination until the phase completes.
+/// * No thread may write to the source while the kernel runs.
 ///
-/// That reads need no fence is more than the PTX ISA says in so many words; it is what the pipelines of
-/// NVIDIA's CUTLASS rely on.
+/// The PTX ISA does not explicitly say that earlier reads of the destination need no proxy fence, but the
+/// pipelines of NVIDIA's CUTLASS rely on it too.
 #[track_caller]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
     let writable = to.len().saturating_mul(T::BYTES);
     mbarrier::bulk_copy(to.offset(0), writable, from.address(0), byte_len(from), barrier.offset());
 }
 
-/// Asks for `from` to be brought to the L2 cache: PTX `cp.async.bulk.prefetch.L2.global`. One thread.
+/// Prefetches all of `from` into the L2 cache (PTX `cp.async.bulk.prefetch.L2.global`; sm_90, PTX ISA 8.0). A
+/// single thread issues the prefetch.
 ///
 /// # Safety
 ///
-/// The address and the byte count of `from` are multiples of [`ALIGN`], and the count is not 0.
+/// The address and the byte count of `from` must be multiples of [`ALIGN`], and `from` must not be empty.
 #[track_caller]
 pub unsafe fn prefetch<T: Scalar>(from: Global<T>) {
     mbarrier::bulk_prefetch(from.address(0), byte_len(from));

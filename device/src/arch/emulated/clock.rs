@@ -1,11 +1,11 @@
-//! The counterpart of the GPU's cycle counter and of its marks for the stage clock. There is no PTX to mark here.
+//! The emulated cycle counter, and the stage markers for profiling.
 
-/// A counter that wraps around: PTX `%clock`. Any thread.
+/// Returns the emulated cycle counter, which wraps around (PTX `%clock`).
 pub(crate) fn cycles() -> u32 {
     cluster_topk_emulate::device::clock(1)
 }
 
-/// Does nothing. Any thread.
+/// Marks the beginning of a profiling stage on a GPU. In the emulator, it does nothing.
 macro_rules! begin_stage {
     ($name:literal) => {};
 }

@@ -1,7 +1,7 @@
-//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other
-//! blocks.
+//! Thread-block clusters (sm_90): block ranks, the cluster barrier, and access to the shared memory of the
+//! cluster's other blocks.
 //!
-//! A launch without clusters is one of width 1: everything here works there too.
+//! This module also works in a launch without clusters, where each block counts as a cluster of width 1.
 
 use super::access::{check_bounds16, load16};
 use crate::arch::{Scalar, Vec16};
@@ -10,71 +10,74 @@ use cluster_topk_emulate::{Op, Scope};
 use core::fmt;
 use core::marker::PhantomData;
 
-/// The block's rank in its cluster: PTX `%cluster_ctarank`. Any thread.
+/// Returns this block's rank in its cluster (PTX `%cluster_ctarank`; sm_90, PTX ISA 7.8).
 pub fn rank() -> u32 {
     device::cluster_rank()
 }
 
-/// The blocks of a cluster: PTX `%cluster_nctarank`. Any thread.
+/// Returns the number of blocks in the cluster (PTX `%cluster_nctarank`; sm_90, PTX ISA 7.8).
 pub fn width() -> u32 {
     device::cluster_width()
 }
 
-/// The cluster's index in the grid. Any thread.
+/// Returns the cluster's index in the grid.
 pub fn index() -> u32 {
     device::block_index() / device::cluster_width()
 }
 
-/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`.
-/// Does not wait.
+/// Arrives at the cluster barrier without waiting, and releases this thread's earlier writes (PTX
+/// `barrier.cluster.arrive.aligned`, which defaults to `.release`; sm_90, PTX ISA 8.0 for these semantics).
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls
-/// [`wait`] before it arrives again.
+/// All threads of the cluster that have not exited must call this function, and all threads of a warp must do
+/// so at the same call site. Each thread must call [`wait`] before it arrives again.
 #[track_caller]
 pub unsafe fn arrive() {
     device::cluster_arrive();
 }
 
-/// [`arrive`] that releases nothing: PTX `barrier.cluster.arrive.relaxed.aligned`.
+/// Arrives at the cluster barrier like [`arrive`], but does not release this thread's writes (PTX
+/// `barrier.cluster.arrive.relaxed.aligned`; sm_90, PTX ISA 8.0).
 ///
 /// # Safety
 ///
-/// As for [`arrive`].
+/// The conditions of [`arrive`] apply.
 #[track_caller]
 pub unsafe fn arrive_relaxed() {
     device::cluster_arrive_relaxed();
 }
 
-/// Waits until all threads of the cluster have arrived, and sees what they released: PTX
-/// `barrier.cluster.wait.aligned`.
+/// Waits until all threads of the cluster have arrived, and acquires the writes that they released (PTX
+/// `barrier.cluster.wait.aligned`, which defaults to `.acquire`; sm_90, PTX ISA 8.0 for these semantics).
 ///
 /// # Safety
 ///
-/// Each thread calls it once after each [`arrive`] or [`arrive_relaxed`], whole warps at one call site.
+/// Each thread must call this function exactly once after each [`arrive`] or [`arrive_relaxed`], and all
+/// threads of a warp must do so at the same call site.
 #[track_caller]
 pub unsafe fn wait() {
     device::cluster_wait();
 }
 
-/// [`arrive`], then [`wait`].
+/// Synchronises all threads of the cluster, by calling [`arrive`] and then [`wait`].
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived
-/// without waiting.
+/// All threads of the cluster that have not exited must call this function, and all threads of a warp must do
+/// so at the same call site. No thread may have an earlier arrival for which it has not yet called [`wait`].
 #[track_caller]
 pub unsafe fn sync() {
     device::cluster_arrive();
     device::cluster_wait();
 }
 
-/// An array in the shared memory of a block of this cluster.
+/// A handle to an array in the shared memory of any block of this cluster. It is created by
+/// [`Shared::map_to_rank`](super::shared::Shared::map_to_rank).
 pub struct ClusterShared<T> {
-    /// The block's shared memory.
+    /// The shared memory of the block that owns the array.
     space: Space,
-    /// Where the array starts in it, in bytes.
+    /// The array's byte offset in that block's shared memory.
     start: u32,
     len: u32,
     marker: PhantomData<T>,
@@ -93,6 +96,8 @@ impl<T> fmt::Debug for ClusterShared<T> {
 }
 
 impl<T: Scalar> ClusterShared<T> {
+    /// Maps the array at byte offset `start` in this block's shared memory to the same offset in block
+    /// `rank`.
     #[track_caller]
     pub(super) fn map(start: u32, len: u32, rank: u32) -> Self {
         Self { space: device::shared_of(rank), start, len, marker: PhantomData }
@@ -106,15 +111,15 @@ impl<T: Scalar> ClusterShared<T> {
         (self.space, u64::from(self.start) + u64::from(index) * u64::from(T::BYTES))
     }
 
-    /// Element `index`: PTX `ld.shared::cluster`. Any thread.
+    /// Loads element `index` (PTX `ld.shared::cluster`; sm_90, PTX ISA 7.8).
     #[track_caller]
     pub fn load(self, index: u32) -> T {
         let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
-    /// `ld.shared::cluster.v4.u32`. Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.shared::cluster.v4.u32`; sm_90, PTX ISA 7.8).
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
         check_bounds16::<T>(Op::Load16, index.into(), self.len.into());
@@ -122,7 +127,7 @@ impl<T: Scalar> ClusterShared<T> {
         load16(space, address)
     }
 
-    /// Sets element `index`: PTX `st.shared::cluster`. Any thread.
+    /// Stores `value` in element `index` (PTX `st.shared::cluster`; sm_90, PTX ISA 7.8).
     #[track_caller]
     pub fn store(self, index: u32, value: T) {
         let (space, address) = self.checked_address(index, Op::Store);
@@ -131,8 +136,8 @@ impl<T: Scalar> ClusterShared<T> {
 }
 
 impl ClusterShared<u32> {
-    /// Adds to element `index`, as one step for the cluster's threads: PTX
-    /// `red.relaxed.cluster.shared::cluster.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at cluster scope (PTX
+    /// `red.relaxed.cluster.shared::cluster.add.u32`; sm_90, PTX ISA 7.8).
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
         let (space, address) = self.checked_address(index, Op::Add);

@@ -1,6 +1,6 @@
-//! Arithmetic on `f32` that Rust has no operator for, as far as code that is compiled for a CPU uses it.
+//! `f32` instructions for which Rust has no operator. Only those that the emulated kernels use are provided.
 
-/// `a × b + c`, rounded once: PTX `fma.rn.f32`. Any thread.
+/// Returns `a × b + c`, rounded once (PTX `fma.rn.f32`).
 pub fn multiply_add(a: f32, b: f32, c: f32) -> f32 {
     a.mul_add(b, c)
 }

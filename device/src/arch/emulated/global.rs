@@ -1,4 +1,4 @@
-//! Global memory.
+//! Loads, stores and atomic operations on global memory.
 
 use super::access::{check_bounds16, load16};
 use crate::arch::{Scalar, Vec16};
@@ -7,7 +7,7 @@ use cluster_topk_emulate::{Op, Scope};
 use core::fmt;
 use core::marker::PhantomData;
 
-/// An array in global memory.
+/// A handle to an array in global memory.
 pub struct Global<T> {
     address: u64,
     len: u64,
@@ -27,34 +27,37 @@ impl<T> fmt::Debug for Global<T> {
 }
 
 impl<T: Scalar> Global<T> {
-    /// The `len` elements at `address`. Any thread.
+    /// Returns a handle to the `len` elements at `address`.
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of
-    /// the element's size. Whoever uses the handle, or one made from it, keeps indices below its length
-    /// and separates a write from conflicting accesses by other threads by a barrier of their block or
-    /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
+    /// The elements must be in this GPU's memory for as long as the kernel runs, and `address` must be a
+    /// multiple of the element size. All code that uses this handle, or a handle derived from it, must:
+    ///
+    /// * keep its indices below the length;
+    /// * use a block or cluster barrier to separate each write from conflicting accesses by other threads.
+    ///   Atomic operations do not conflict with each other if their scope covers the threads involved.
     pub unsafe fn new(address: u64, len: u64) -> Self {
         Self { address, len, marker: PhantomData }
     }
 
-    /// How many elements.
+    /// Returns the number of elements.
     pub fn len(self) -> u64 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the array has no elements.
     pub fn is_empty(self) -> bool {
         self.len == 0
     }
 
-    /// The `len` elements from `start` on; `start + len` is at most the length.
+    /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
+    /// length.
     pub fn slice(self, start: u64, len: u64) -> Self {
         Self { address: self.address(start), len, marker: PhantomData }
     }
 
-    /// How many elements lie before the first whose address is a multiple of 16; at most 15.
+    /// Returns the number of elements before the first 16-byte aligned address, which is at most 15.
     pub fn elements_to_align16(self) -> u32 {
         ((self.address as u32).wrapping_neg() & 15) / T::BYTES
     }
@@ -71,94 +74,100 @@ impl<T: Scalar> Global<T> {
         (device::global(), self.address(index))
     }
 
-    /// Element `index`: PTX `ld.global`. Any thread.
+    /// Loads element `index` (PTX `ld.global`).
     #[track_caller]
     pub fn load(self, index: u64) -> T {
         let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// Element `index`, wanted once: PTX `ld.global.L1::no_allocate`. Any thread.
+    /// Loads element `index` with a cache hint that it will not be read again (PTX
+    /// `ld.global.L1::no_allocate`; PTX ISA 7.4).
     #[track_caller]
     pub fn load_once(self, index: u64) -> T {
         self.load(index)
     }
 
-    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`. Any
-    /// thread.
+    /// Loads element `index` like [`load_once`](Self::load_once) if `position < end`, and otherwise returns
+    /// `fallback`. The load is predicated, so it needs no branch.
     #[track_caller]
-    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
-        if position < end { self.load(index) } else { otherwise }
+    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, fallback: T) -> T {
+        if position < end { self.load(index) } else { fallback }
     }
 
-    /// Sets element `index` if that `is_wanted`. Any thread.
+    /// Stores `value` in element `index` if `condition` is true (PTX `st.global`). The store is predicated,
+    /// so it needs no branch.
     #[track_caller]
-    pub fn store_if(self, index: u32, is_wanted: bool, value: T) {
-        if is_wanted {
+    pub fn store_if(self, index: u32, condition: bool, value: T) {
+        if condition {
             self.store(index.into(), value);
         }
     }
 
-    /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
+    /// Prefetches element `index` into the caches (PTX `prefetch.global.L1`).
     #[track_caller]
     pub fn prefetch(self, index: u64) {
         self.checked_address(index, Op::Load);
     }
 
-    /// Sets element `index`: PTX `st.global`. Any thread.
+    /// Stores `value` in element `index` (PTX `st.global`).
     #[track_caller]
     pub fn store(self, index: u64, value: T) {
         let (space, address) = self.checked_address(index, Op::Store);
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`.
-    /// Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.global.v4.u32`).
     #[track_caller]
     pub fn load16(self, index: u64) -> Vec16 {
         self.load16_once(index)
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16, wanted once: PTX
-    /// `ld.global.L1::no_allocate.v4.u32`. Any thread.
+    /// Loads the 16 bytes that start at element `index`, with a cache hint that they will not be read again
+    /// (PTX `ld.global.L1::no_allocate.v4.u32`; PTX ISA 7.4). The element must be 16-byte aligned.
     #[track_caller]
     pub fn load16_once(self, index: u64) -> Vec16 {
         check_bounds16::<T>(Op::Load16, index, self.len);
         load16(device::global(), self.address(index))
     }
 
-    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros. Any thread.
+    /// Loads 16 bytes like [`load16_once`](Self::load16_once) if `position < end`, and otherwise returns
+    /// zeros. The load is predicated, so it needs no branch.
     #[track_caller]
     pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         if position < end { self.load16_once(index) } else { Vec16([0; 4]) }
     }
 }
 
-/// Relaxed atomic operations among all threads of the GPU.
+/// Relaxed atomic operations whose scope is the whole GPU.
 impl Global<u32> {
-    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any
-    /// thread.
+    /// Atomically adds `value` to element `index`, at GPU scope (PTX `red.relaxed.gpu.global.add.u32`).
     #[track_caller]
     pub fn add_in_grid(self, index: u64, value: u32) {
         let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Device);
     }
 
-    /// [`Self::add_in_grid`] that gives what was there: PTX `atom.relaxed.gpu.global.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at GPU scope, and returns the previous value (PTX
+    /// `atom.relaxed.gpu.global.add.u32`).
     #[track_caller]
     pub fn fetch_add_in_grid(self, index: u64, value: u32) -> u32 {
         let (space, address) = self.checked_address(index, Op::FetchAdd);
         device::atomic(space, address, 4, Atomic::Add(value.into()), Scope::Device) as u32
     }
 
-    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
-    /// `ld.relaxed.gpu.global.u32`. Any thread. The blocks that it waits for must be running.
+    /// Polls element `index` until `is_done` accepts its value, and returns that value (PTX
+    /// `ld.relaxed.gpu.global.u32`). The blocks that this thread waits for must already be running.
+    ///
+    /// On a GPU, the feature `bounded-waits` makes this function trap after ten seconds, so that the launch
+    /// fails instead of hanging.
     #[track_caller]
-    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
+    pub fn wait_until(self, index: u64, is_done: impl Fn(u32) -> bool) -> u32 {
         loop {
             let (space, address) = self.checked_address(index, Op::LoadRelaxed);
             let value = device::atomic_load(space, address, 4, Scope::Device, device::LoadOrder::Relaxed);
-            if passed(value as u32) {
+            if is_done(value as u32) {
                 return value as u32;
             }
         }

@@ -1,9 +1,16 @@
-//! Programmatic dependent launch (sm_90). Launches follow one another here, so there is nothing to wait for.
+//! Programmatic dependent launch (sm_90). The emulator runs launches one after another, so these functions
+//! do nothing.
 
-/// Waits until the grids that this one depends on have completed and their writes are visible: PTX
-/// `griddepcontrol.wait`. Any thread that reads what they wrote.
+/// Waits until the grids that this grid depends on have completed and their writes are visible (PTX
+/// `griddepcontrol.wait`; sm_90, PTX ISA 7.8).
+///
+/// A thread must call this function before it reads what those grids wrote. In an ordinary launch, it returns
+/// immediately.
 pub fn wait_for_previous() {}
 
-/// Says that the grids which depend on this one may start, once every block has said so or exited: PTX
-/// `griddepcontrol.launch_dependents`. Any thread; the first of a block counts.
+/// Signals that the grids which depend on this grid may start (PTX `griddepcontrol.launch_dependents`; sm_90,
+/// PTX ISA 7.8).
+///
+/// The dependent grids can start once every block has signalled or exited. Only the first call in each block
+/// has an effect.
 pub fn launch_dependents() {}

@@ -1,19 +1,23 @@
-//! Transaction barriers in shared memory (`mbarrier`).
+//! Transaction barriers in shared memory (PTX `mbarrier`). This module requires sm_90.
+//!
+//! A barrier counts thread arrivals and the bytes that bulk copies have delivered. A *phase* completes when
+//! all expected arrivals and bytes have been counted. The first phase has parity 0, and the parity then
+//! alternates.
 
 use super::shared::Shared;
 use cluster_topk_emulate::device::mbarrier;
 
-/// The most bytes that one phase may expect.
+/// The maximum number of bytes that one phase can expect.
 pub const MAX_EXPECTED_BYTES: u32 = (1 << 20) - 1;
 
-/// A transaction barrier: 8 bytes of this block's shared memory.
+/// A handle to a transaction barrier, which occupies 8 bytes of this block's shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Mbarrier {
     offset: u32,
 }
 
 impl Mbarrier {
-    /// The barrier that is element `index` of `words`. Any thread.
+    /// Returns a handle to the barrier in element `index` of `words`, without initialising the barrier.
     pub fn new(words: Shared<u64>, index: u32) -> Self {
         Self { offset: words.offset(index) }
     }
@@ -22,60 +26,66 @@ impl Mbarrier {
         self.offset
     }
 
-    /// Makes the barrier, expecting `arrivals` a phase: PTX `mbarrier.init.shared.b64`.
+    /// Initialises the barrier to expect `arrivals` arrivals in each phase (PTX `mbarrier.init.shared.b64`).
     ///
-    /// A barrier of the block follows before other threads use it, and
-    /// [`fence::proxy_async`](super::fence::proxy_async) by this thread before a bulk copy completes on
-    /// it, whoever starts that.
+    /// Other threads may use the barrier only after a block barrier. In addition, this thread must call
+    /// [`fence::proxy_async`](super::fence::proxy_async) before any bulk copy completes on the barrier, no
+    /// matter which thread starts the copy.
     ///
     /// # Safety
     ///
-    /// One thread calls it; no barrier is in use at that address; `1 <= arrivals < 2^20`.
+    /// Only one thread may call this function, and no barrier may be in use at this address. `arrivals` must
+    /// be at least 1 and less than 2^20.
     #[track_caller]
     pub unsafe fn init(self, arrivals: u32) {
         mbarrier::init(self.offset, arrivals);
     }
 
-    /// Arrives, and makes the phase wait for `bytes` more to be copied: PTX
-    /// `mbarrier.arrive.expect_tx.shared.b64`.
+    /// Arrives at the barrier, and adds `bytes` to the number of copied bytes that the current phase waits
+    /// for (PTX `mbarrier.arrive.expect_tx.shared.b64`; sm_90, PTX ISA 8.0).
     ///
     /// # Safety
     ///
-    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier
-    /// bring exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
+    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
+    /// Bulk copies that complete on the barrier must deliver exactly these `bytes` in this phase. The phase
+    /// must not expect more than [`MAX_EXPECTED_BYTES`] in total.
     #[track_caller]
     pub unsafe fn arrive_expect(self, bytes: u32) {
         mbarrier::arrive_expect(self.offset, bytes);
     }
 
-    /// Arrives: PTX `mbarrier.arrive.shared.b64`.
+    /// Arrives at the barrier without waiting (PTX `mbarrier.arrive.shared.b64`).
     ///
     /// # Safety
     ///
-    /// The barrier is in use and this thread is one of the phase's arrivals.
+    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
     #[track_caller]
     pub unsafe fn arrive(self) {
         mbarrier::arrive(self.offset);
     }
 
-    /// Whether the phase of parity `parity` has completed, after waiting for a while if not: PTX
-    /// `mbarrier.try_wait.parity.shared.b64`. Any thread.
+    /// Waits a limited time for the phase with the given parity, and returns whether that phase has completed
+    /// (PTX `mbarrier.try_wait.parity.shared.b64`; sm_90, PTX ISA 7.8).
     ///
-    /// Once it says so, this thread sees what the phase's copies brought and what its arrivals had written.
+    /// Once this function has returned `true`, the calling thread sees the data of the phase's bulk copies,
+    /// and the writes that the arriving threads made before they arrived.
     ///
     /// # Safety
     ///
-    /// The barrier is in use, and the phase asked about is the current one or the one before.
+    /// The barrier must be initialised, and `parity` must refer to the current phase or the previous one.
     #[track_caller]
     pub unsafe fn try_wait(self, parity: u32) -> bool {
         mbarrier::try_wait(self.offset, parity)
     }
 
-    /// Waits until the phase of parity `parity` has completed: [`Self::try_wait`] until it says so.
+    /// Waits until the phase with the given parity has completed, by calling [`Self::try_wait`] in a loop.
+    ///
+    /// On a GPU, the feature `bounded-waits` makes this function trap after ten seconds, so that the launch
+    /// fails instead of hanging.
     ///
     /// # Safety
     ///
-    /// As for [`Self::try_wait`].
+    /// The conditions of [`Self::try_wait`] apply.
     #[track_caller]
     pub unsafe fn wait(self, parity: u32) {
         while !mbarrier::try_wait(self.offset, parity) {}

@@ -1,9 +1,11 @@
-//! The architecture that any CPU can stand in for: the threads of a launch are fibers, and every operation is
+//! The implementation of `arch` for CPUs. The threads of a launch run as fibers, and every operation is
 //! checked.
 //!
-//! The machine itself is the crate `cluster-topk-emulate`; here are the names and signatures of `nvptx` in
-//! front of it. They work inside one of that crate's launches. What each instruction is, and who must call
-//! it, is said in `nvptx`; what becomes of someone who does not is a fault of the launch that names the line.
+//! The emulator itself is the crate `cluster-topk-emulate`. This module wraps it in the same names and
+//! signatures as `nvptx`, and its functions work only inside one of that crate's launches.
+//!
+//! The doc comments mirror those of `nvptx`, so they describe what an operation does on a GPU. If a caller
+//! violates an operation's conditions, the emulated launch fails with a fault that names the caller's line.
 
 pub(in crate::arch) mod access;
 

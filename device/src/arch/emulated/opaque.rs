@@ -1,6 +1,9 @@
-//! The counterpart of the GPU's `opaque`. There is nothing to hide from the optimiser here.
+//! An optimisation barrier for a single value, which matters only on a GPU.
 
-/// The same value. Any thread.
+/// Returns `value` unchanged.
+///
+/// On a GPU, this function hides the value from the optimiser. The compiler then cannot hoist computations
+/// that depend on the result out of a loop, where they would occupy registers that the loop needs.
 #[inline(always)]
 pub fn opaque(value: u32) -> u32 {
     value

@@ -1,6 +1,7 @@
 //! This block's shared memory.
 //!
-//! Offsets count from the front of the dynamic shared memory of the launch.
+//! All shared memory is dynamic, because Rust cannot declare static shared memory. Offsets are in bytes from
+//! the start of the block's dynamic shared memory.
 
 use super::access::{check_bounds16, load16, store16};
 use crate::arch::{Scalar, Vec16};
@@ -9,10 +10,10 @@ use cluster_topk_emulate::{Op, Scope};
 use core::fmt;
 use core::marker::PhantomData;
 
-/// The alignment of the front of dynamic shared memory.
+/// The alignment of the start of dynamic shared memory, in bytes.
 pub const BASE_ALIGN: u32 = 128;
 
-/// An array in this block's shared memory.
+/// A handle to an array in this block's shared memory.
 pub struct Shared<T> {
     offset: u32,
     len: u32,
@@ -32,31 +33,35 @@ impl<T> fmt::Debug for Shared<T> {
 }
 
 impl<T: Scalar> Shared<T> {
-    /// The `len` elements that start `offset` bytes into dynamic shared memory. Any thread.
+    /// Returns a handle to the `len` elements that start `offset` bytes into dynamic shared memory.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the
-    /// handle, or one made from it, keeps indices below its length, reads what has been written, and
-    /// separates a write from conflicting accesses by other threads by a barrier (atomic operations at a
-    /// scope that covers the threads do not conflict with each other).
+    /// The launch must provide these bytes, and `offset` must be a multiple of the element size. All code
+    /// that uses this handle, or a handle derived from it, must:
+    ///
+    /// * keep its indices below the length;
+    /// * read only elements that have been written;
+    /// * use a barrier to separate each write from conflicting accesses by other threads. Atomic operations
+    ///   do not conflict with each other if their scope covers the threads involved.
     #[track_caller]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
         device::check_aligned(offset, T::BYTES);
         Self { offset, len, marker: PhantomData }
     }
 
-    /// How many elements.
+    /// Returns the number of elements.
     pub fn len(self) -> u32 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the array has no elements.
     pub fn is_empty(self) -> bool {
         self.len == 0
     }
 
-    /// The `len` elements from `start` on; `start + len` is at most the length.
+    /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
+    /// length.
     #[track_caller]
     pub fn slice(self, start: u32, len: u32) -> Self {
         if u64::from(start) + u64::from(len) > u64::from(self.len) {
@@ -65,7 +70,7 @@ impl<T: Scalar> Shared<T> {
         Self { offset: self.offset(start), len, marker: PhantomData }
     }
 
-    /// The same bytes as elements of another width; the address is a multiple of it.
+    /// Reinterprets the array's bytes as elements of type `U`. The array must be aligned for `U`.
     #[track_caller]
     pub fn cast<U: Scalar>(self) -> Shared<U> {
         let bytes = self.len.wrapping_mul(T::BYTES);
@@ -85,73 +90,77 @@ impl<T: Scalar> Shared<T> {
         (device::own_shared(), self.offset(index).into())
     }
 
-    /// The place of the 16 bytes that start at element `index`.
+    /// Checks the bounds of the 16 bytes that start at element `index`, and returns their state space and
+    /// address.
     #[track_caller]
     fn checked_address16(self, index: u32, op: Op) -> (Space, u64) {
         check_bounds16::<T>(op, index.into(), self.len.into());
         (device::own_shared(), self.offset(index).into())
     }
 
-    /// Element `index`: PTX `ld.shared`. Any thread.
+    /// Loads element `index` (PTX `ld.shared`).
     #[track_caller]
     pub fn load(self, index: u32) -> T {
         let (space, address) = self.checked_address(index, Op::Load);
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
-    /// Any thread.
+    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. The load is predicated,
+    /// so it needs no branch.
     #[track_caller]
-    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
-        if position < end { self.load(index) } else { otherwise }
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, fallback: T) -> T {
+        if position < end { self.load(index) } else { fallback }
     }
 
-    /// Sets element `index`: PTX `st.shared`. Any thread.
+    /// Stores `value` in element `index` (PTX `st.shared`).
     #[track_caller]
     pub fn store(self, index: u32, value: T) {
         let (space, address) = self.checked_address(index, Op::Store);
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
-    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
-    /// handle on by `step` elements. Without a branch. Any thread.
+    /// Uses this handle as a write cursor. If `value <= max`, stores `value` in element 0, advances the
+    /// handle by `step` elements, and sets the bit `flag` in `flags`. The last argument is the pair
+    /// `(flags, flag)`.
+    ///
+    /// The instructions are predicated, so they need no branch.
     #[track_caller]
-    pub fn append_if_at_most(&mut self, value: T, greatest: T, step: u32, (flags, flag): (&mut u32, u32)) {
-        if value.widen() <= greatest.widen() {
+    pub fn append_if_at_most(&mut self, value: T, max: T, step: u32, (flags, flag): (&mut u32, u32)) {
+        if value.widen() <= max.widen() {
             self.store(0, value);
             *flags |= flag;
             *self = Self { offset: self.offset(step), len: self.len.saturating_sub(step), ..*self };
         }
     }
 
-    /// This array, or `last` if that begins before.
+    /// Returns a handle that starts where this array or `last` starts, whichever address is lower. This keeps
+    /// a write cursor from advancing past `last`.
     pub fn clamp_start(self, last: Self) -> Self {
         if self.offset < last.offset { self } else { last }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`.
-    /// Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.shared.v4.u32`).
     #[track_caller]
     pub fn load16(self, index: u32) -> Vec16 {
         let (space, address) = self.checked_address16(index, Op::Load16);
         load16(space, address)
     }
 
-    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
-    /// `st.shared.v4.u32`. Any thread.
+    /// Stores 16 bytes starting at element `index`, which must be 16-byte aligned (PTX `st.shared.v4.u32`).
     #[track_caller]
     pub fn store16(self, index: u32, value: Vec16) {
         let (space, address) = self.checked_address16(index, Op::Store16);
         store16(space, address, value);
     }
 
-    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32`. Any
-    /// thread.
+    /// Returns a handle to the array at the same offset in the shared memory of the cluster's block `rank`
+    /// (PTX `mapa.shared::cluster.u32`; sm_90, PTX ISA 7.8).
     ///
     /// # Safety
     ///
-    /// `rank` is below the cluster's width. The block has started before the first access by the handle,
-    /// which a barrier of the cluster says, and does not exit before the last.
+    /// `rank` must be below the cluster's width. Block `rank` must have started before the first access
+    /// through the handle, which a cluster barrier can ensure. It must not exit before the last access.
     #[cfg(feature = "cluster")]
     #[track_caller]
     pub unsafe fn map_to_rank(self, rank: u32) -> super::cluster::ClusterShared<T> {
@@ -159,19 +168,18 @@ impl<T: Scalar> Shared<T> {
     }
 }
 
-/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the
-/// instruction.
+/// Relaxed atomic operations. Each operation is atomic only among the threads of its scope, which is part of
+/// the instruction.
 impl Shared<u32> {
-    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`.
-    /// Any thread.
+    /// Atomically adds `value` to element `index`, at block scope (PTX `red.relaxed.cta.shared.add.u32`).
     #[track_caller]
     pub fn add(self, index: u32, value: u32) {
         let (space, address) = self.checked_address(index, Op::Add);
         device::reduce_add(space, address, 4, value.into(), Scope::Block);
     }
 
-    /// Adds to element `index`, as one step for the cluster's threads: PTX
-    /// `red.relaxed.cluster.shared.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at cluster scope (PTX
+    /// `red.relaxed.cluster.shared.add.u32`; sm_90, PTX ISA 7.8).
     #[cfg(feature = "cluster")]
     #[track_caller]
     pub fn add_in_cluster(self, index: u32, value: u32) {
@@ -179,7 +187,8 @@ impl Shared<u32> {
         device::reduce_add(space, address, 4, value.into(), Scope::Cluster);
     }
 
-    /// [`Self::add`] that gives what was there: PTX `atom.relaxed.cta.shared.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at block scope, and returns the previous value (PTX
+    /// `atom.relaxed.cta.shared.add.u32`).
     #[track_caller]
     pub fn fetch_add(self, index: u32, value: u32) -> u32 {
         let (space, address) = self.checked_address(index, Op::FetchAdd);

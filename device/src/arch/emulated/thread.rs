@@ -1,31 +1,31 @@
-//! Indices of the thread, its block and its warp. Launches are one-dimensional.
+//! The indices of the current thread, warp and block. All launches are one-dimensional.
 
 use cluster_topk_emulate::device;
 
-/// Threads in a warp.
+/// The number of threads in a warp.
 pub const WARP_SIZE: u32 = 32;
 
-/// The thread's index in its block: PTX `%tid.x`. Any thread.
+/// Returns the thread's index in its block (PTX `%tid.x`).
 pub fn index() -> u32 {
     device::thread_index()
 }
 
-/// The block's index in the grid: PTX `%ctaid.x`. Any thread.
+/// Returns the block's index in the grid (PTX `%ctaid.x`).
 pub fn block_index() -> u32 {
     device::block_index()
 }
 
-/// The number of blocks of the launch: PTX `%nctaid.x`. Any thread.
+/// Returns the number of blocks in the grid (PTX `%nctaid.x`).
 pub fn block_count() -> u32 {
     device::grid_blocks()
 }
 
-/// The thread's lane in its warp: PTX `%laneid`. Any thread.
+/// Returns the thread's lane in its warp (PTX `%laneid`).
 pub fn lane() -> u32 {
     index() % WARP_SIZE
 }
 
-/// The warp's index in its block: `%tid.x / 32`, since blocks are one-dimensional. Any thread.
+/// Returns the warp's index in its block.
 pub fn warp_index() -> u32 {
     index() / WARP_SIZE
 }

@@ -1,25 +1,25 @@
-//! Operations of a warp.
+//! Warp-level collectives: synchronisation, shuffles, votes and reductions.
 //!
-//! For every function that takes a `mask`: **the lanes in it, and no others, execute the same call
-//! together**; a lane that calls is in the mask. Of these only [`sync`] orders memory accesses.
+//! If a function takes a `mask`, **exactly the lanes in that mask must execute the call together**, so the
+//! mask must include the calling lane. Only [`sync`] orders memory accesses.
 
 use super::thread;
 use cluster_topk_emulate::device::{self, From, Vote};
 
-/// All 32 lanes.
+/// The mask of all 32 lanes.
 pub const FULL_MASK: u32 = u32::MAX;
 
-/// Waits for the lanes in `mask` and orders their memory accesses: PTX `bar.warp.sync`.
+/// Waits for the lanes in `mask`, and orders their memory accesses (PTX `bar.warp.sync`).
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane is in it.
+/// `mask` must include the calling lane, and all lanes in it must execute this call together.
 #[track_caller]
 pub unsafe fn sync(mask: u32) {
     device::warp_sync(mask);
 }
 
-/// A value that shuffles move.
+/// A type that warp shuffles can move between lanes.
 pub trait Shuffle: Copy {
     #[doc(hidden)]
     fn to_bits(self) -> u64;
@@ -47,7 +47,8 @@ macro_rules! shuffles {
         ///
         /// # Safety
         ///
-        /// The lanes in `mask` execute this call together; the calling lane and the one read are in it.
+        /// `mask` must include the calling lane and the source lane, and all lanes in it must execute this
+        /// call together.
         #[track_caller]
         pub unsafe fn $name<T: Shuffle>(mask: u32, value: T, $arg: u32) -> T {
             T::from_bits(device::shuffle(mask, value.to_bits(), $from))
@@ -56,56 +57,60 @@ macro_rules! shuffles {
 }
 
 shuffles! {
-    /// The value of lane `lane` (modulo 32): PTX `shfl.sync.idx.b32`, once per 32-bit word.
+    /// Returns the `value` of lane `lane`, which is taken modulo 32 (PTX `shfl.sync.idx.b32`, once per 32-bit
+    /// word).
     shuffle(lane) = From::Lane(lane);
-    /// The value of the lane `delta` below, or this lane's own where there is none: PTX `shfl.sync.up.b32`.
+    /// Returns the `value` of the lane that is `delta` below this one. If there is no such lane, returns this
+    /// lane's `value` (PTX `shfl.sync.up.b32`).
     shuffle_up(delta) = From::Below(delta);
-    /// The value of the lane whose index differs in the bits `lanes`, which is below 32: PTX `shfl.sync.bfly.b32`.
-    shuffle_xor(lanes) = From::Xor(lanes);
+    /// Returns the `value` of the lane whose index is this lane's index XOR `xor_mask`, which must be below
+    /// 32 (PTX `shfl.sync.bfly.b32`).
+    shuffle_xor(xor_mask) = From::Xor(xor_mask);
 }
 
 macro_rules! collective {
-    ($($(#[$doc:meta])* $name:ident($value:ident: $t:ty) -> $r:ty = $vote:ident, |$out:ident| $of:expr;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($value:ident: $t:ty) -> $r:ty = $vote:ident, |$out:ident| $result:expr;)*) => {$(
         $(#[$doc])*
         ///
         /// # Safety
         ///
-        /// The lanes in `mask` execute this call together; the calling lane is in it.
+        /// `mask` must include the calling lane, and all lanes in it must execute this call together.
         #[track_caller]
         pub unsafe fn $name(mask: u32, $value: $t) -> $r {
             let $out = device::vote(mask, Vote::$vote, $value.into());
-            $of
+            $result
         }
     )*};
 }
 
 collective! {
-    /// The lanes of `mask` that passed `true`, as a mask: PTX `vote.sync.ballot.b32`.
+    /// Returns the bitmask of the lanes in `mask` that passed `true` (PTX `vote.sync.ballot.b32`).
     ballot(predicate: bool) -> u32 = Ballot, |lanes| lanes;
-    /// Whether all lanes of `mask` passed `true`: PTX `vote.sync.all.pred`.
+    /// Returns whether all lanes in `mask` passed `true` (PTX `vote.sync.all.pred`).
     all(predicate: bool) -> bool = All, |all| all != 0;
-    /// The wrapping sum over `mask`: PTX `redux.sync.add.u32`.
+    /// Returns the wrapping sum of `value` over the lanes in `mask` (PTX `redux.sync.add.u32`).
     reduce_add(value: u32) -> u32 = Add, |sum| sum;
-    /// The least value over `mask`: PTX `redux.sync.min.u32`.
-    reduce_min(value: u32) -> u32 = Min, |least| least;
-    /// The greatest value over `mask`: PTX `redux.sync.max.u32`.
-    reduce_max(value: u32) -> u32 = Max, |greatest| greatest;
+    /// Returns the minimum of `value` over the lanes in `mask` (PTX `redux.sync.min.u32`).
+    reduce_min(value: u32) -> u32 = Min, |min| min;
+    /// Returns the maximum of `value` over the lanes in `mask` (PTX `redux.sync.max.u32`).
+    reduce_max(value: u32) -> u32 = Max, |max| max;
 }
 
-/// Whether this lane is the one that the warp elected among `mask`: PTX `elect.sync`.
+/// Elects one of the lanes in `mask`, and returns `true` only in that lane (PTX `elect.sync`; sm_90, PTX ISA
+/// 8.0).
 ///
-/// The lane elected is the same at every call with the same mask.
+/// Every call with the same mask elects the same lane.
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane is in it.
+/// `mask` must include the calling lane, and all lanes in it must execute this call together.
 #[cfg(feature = "cluster")]
 #[track_caller]
 pub unsafe fn elect(mask: u32) -> bool {
     device::vote(mask, Vote::Elect, 0) != 0
 }
 
-/// The lanes below this one, as a mask: PTX `%lanemask_lt`. Any thread.
+/// Returns the bitmask of the lanes below this one (PTX `%lanemask_lt`).
 pub fn lanes_below() -> u32 {
     (1 << thread::lane()) - 1
 }

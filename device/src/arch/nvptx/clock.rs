@@ -1,7 +1,7 @@
-//! The cycle counter, and marks for the stage clock (`gpu-bench --stage-clock`), which replaces them by
-//! instructions that read it.
+//! The cycle counter, and the stage markers for profiling. `gpu-bench --stage-clock` replaces each marker
+//! with instructions that read the counter.
 
-/// The cycle counter of this SM, which wraps around: PTX `%clock`. Any thread.
+/// Returns this SM's cycle counter, which wraps around (PTX `%clock`).
 #[inline(always)]
 pub(crate) fn cycles() -> u32 {
     let now;
@@ -12,11 +12,11 @@ pub(crate) fn cycles() -> u32 {
     now
 }
 
-/// Marks where a stage begins, by a comment in the PTX. The stage lasts until the thread comes to another
-/// mark, or exits. Any thread.
+/// Marks the beginning of a profiling stage with a comment in the PTX. The stage lasts until the thread
+/// reaches another marker or exits.
 macro_rules! begin_stage {
     ($name:literal) => {
-        // SAFETY: a comment.
+        // SAFETY: the `asm!` contains only a comment.
         unsafe { core::arch::asm!(concat!("// stage: ", $name), options(nomem, nostack, preserves_flags)) }
     };
 }

@@ -1,7 +1,7 @@
-//! Thread block clusters (sm_90): ranks, the cluster barrier, and the shared memory of the cluster's other
-//! blocks.
+//! Thread-block clusters (sm_90): block ranks, the cluster barrier, and access to the shared memory of the
+//! cluster's other blocks.
 //!
-//! A launch without clusters is one of width 1: everything here works there too.
+//! This module also works in a launch without clusters, where each block counts as a cluster of width 1.
 
 use super::access::{AccessIn, ClusterSpace};
 use super::intrinsics;
@@ -11,78 +11,81 @@ use core::fmt;
 use core::marker::PhantomData;
 use core::num::NonZero;
 
-/// The block's rank in its cluster: PTX `%cluster_ctarank` (sm_90, PTX ISA 7.8). Any thread.
+/// Returns this block's rank in its cluster (PTX `%cluster_ctarank`; sm_90, PTX ISA 7.8).
 #[inline(always)]
 pub fn rank() -> u32 {
     intrinsics::cluster_rank()
 }
 
-/// The blocks of a cluster: PTX `%cluster_nctarank` (sm_90, PTX ISA 7.8). Any thread.
+/// Returns the number of blocks in the cluster (PTX `%cluster_nctarank`; sm_90, PTX ISA 7.8).
 #[inline(always)]
 pub fn width() -> u32 {
     intrinsics::cluster_width()
 }
 
-/// The cluster's index in the grid. Any thread.
+/// Returns the cluster's index in the grid.
 ///
-/// It does not read `%clusterid.x`: ptxas 12.4 to 13.3 compute that in `f32`, so it is wrong from 2^24 blocks
-/// on.
+/// This function avoids `%clusterid.x`, because ptxas 12.4 to 13.3 compute that register in `f32`, which
+/// gives wrong results for grids of 2^24 or more blocks.
 #[inline(always)]
 pub fn index() -> u32 {
-    // SAFETY: a cluster has at least the block that asks.
+    // SAFETY: the cluster contains this block, so its width is at least 1.
     super::thread::block_index() / unsafe { NonZero::new_unchecked(width()) }
 }
 
-/// Arrives at the cluster barrier and releases what this thread wrote: PTX `barrier.cluster.arrive.aligned`,
-/// whose default is `.release` (sm_90, PTX ISA 8.0 for the semantics). Does not wait.
+/// Arrives at the cluster barrier without waiting, and releases this thread's earlier writes (PTX
+/// `barrier.cluster.arrive.aligned`, which defaults to `.release`; sm_90, PTX ISA 8.0 for these semantics).
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site, and each calls
-/// [`wait`] before it arrives again.
+/// All threads of the cluster that have not exited must call this function, and all threads of a warp must do
+/// so at the same call site. Each thread must call [`wait`] before it arrives again.
 #[inline(always)]
 pub unsafe fn arrive() {
     intrinsics::cluster_arrive()
 }
 
-/// [`arrive`] that releases nothing: PTX `barrier.cluster.arrive.relaxed.aligned` (sm_90, PTX ISA 8.0).
+/// Arrives at the cluster barrier like [`arrive`], but does not release this thread's writes (PTX
+/// `barrier.cluster.arrive.relaxed.aligned`; sm_90, PTX ISA 8.0).
 ///
 /// # Safety
 ///
-/// As for [`arrive`].
+/// The conditions of [`arrive`] apply.
 #[inline(always)]
 pub unsafe fn arrive_relaxed() {
     intrinsics::cluster_arrive_relaxed()
 }
 
-/// Waits until all threads of the cluster have arrived, and sees what they released: PTX
-/// `barrier.cluster.wait.aligned`, whose default is `.acquire` (sm_90, PTX ISA 8.0 for the semantics).
+/// Waits until all threads of the cluster have arrived, and acquires the writes that they released (PTX
+/// `barrier.cluster.wait.aligned`, which defaults to `.acquire`; sm_90, PTX ISA 8.0 for these semantics).
 ///
 /// # Safety
 ///
-/// Each thread calls it once after each [`arrive`] or [`arrive_relaxed`], whole warps at one call site.
+/// Each thread must call this function exactly once after each [`arrive`] or [`arrive_relaxed`], and all
+/// threads of a warp must do so at the same call site.
 #[inline(always)]
 pub unsafe fn wait() {
     intrinsics::cluster_wait()
 }
 
-/// [`arrive`], then [`wait`].
+/// Synchronises all threads of the cluster, by calling [`arrive`] and then [`wait`].
 ///
 /// # Safety
 ///
-/// All threads of the cluster that have not exited call it, whole warps at one call site; none has arrived
-/// without waiting.
+/// All threads of the cluster that have not exited must call this function, and all threads of a warp must do
+/// so at the same call site. No thread may have an earlier arrival for which it has not yet called [`wait`].
 #[inline(always)]
 pub unsafe fn sync() {
     arrive();
-    // SAFETY: the caller's promise, and each thread has just arrived.
+    // SAFETY: the caller guarantees that whole warps are here, and each thread has just arrived.
     unsafe { wait() }
 }
 
-/// An array in the shared memory of a block of this cluster.
+/// A handle to an array in the shared memory of any block of this cluster. It is created by
+/// [`Shared::map_to_rank`](super::shared::Shared::map_to_rank).
 pub struct ClusterShared<T> {
-    /// An address of PTX's `.shared::cluster` window. It is no pointer, and no address in this block's
-    /// shared memory either, even if it leads there.
+    /// The array's address in PTX's `.shared::cluster` window. It must not be used as a pointer or as a
+    /// `.shared` address, even if the array belongs to this block.
     start: u32,
     marker: PhantomData<T>,
 }
@@ -101,10 +104,11 @@ impl<T> fmt::Debug for ClusterShared<T> {
 }
 
 impl<T: Scalar> ClusterShared<T> {
+    /// Maps an address in this block's shared memory to the same offset in block `rank`.
     #[inline(always)]
     pub(super) fn map(address: u32, rank: u32) -> Self {
         let mapped: u32;
-        // SAFETY: converts an address, touches no memory.
+        // SAFETY: the instruction only converts an address, and accesses no memory.
         unsafe {
             asm!("mapa.shared::cluster.u32 {}, {}, {};", out(reg32) mapped, in(reg32) address, in(reg32) rank,
                  options(pure, nomem, nostack, preserves_flags));
@@ -117,19 +121,19 @@ impl<T: Scalar> ClusterShared<T> {
         self.start.wrapping_add(index.wrapping_mul(T::BYTES))
     }
 
-    /// Element `index`: PTX `ld.shared::cluster` (sm_90, PTX ISA 7.8). Any thread.
+    /// Loads element `index` (PTX `ld.shared::cluster`; sm_90, PTX ISA 7.8).
     #[inline(always)]
     pub fn load(self, index: u32) -> T {
-        // SAFETY: the promise made with the handle it was mapped from.
+        // SAFETY: the conditions of `Shared::carve` and `Shared::map_to_rank` cover this access.
         unsafe { <T as AccessIn<ClusterSpace>>::load(self.address(index)) }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
-    /// `ld.shared::cluster.v4.u32` (sm_90, PTX ISA 7.8). Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.shared::cluster.v4.u32`; sm_90, PTX ISA 7.8).
     #[inline(always)]
     pub fn load16(self, index: u32) -> Vec16 {
         let (a, b, c, d);
-        // SAFETY: the promise made with the handle it was mapped from.
+        // SAFETY: the conditions of `Shared::carve` and `Shared::map_to_rank` cover this access.
         unsafe {
             asm!("ld.shared::cluster.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b, out(reg32) c,
                  out(reg32) d, in(reg32) self.address(index), options(pure, readonly, nostack, preserves_flags));
@@ -137,20 +141,20 @@ impl<T: Scalar> ClusterShared<T> {
         Vec16([a, b, c, d])
     }
 
-    /// Sets element `index`: PTX `st.shared::cluster` (sm_90, PTX ISA 7.8). Any thread.
+    /// Stores `value` in element `index` (PTX `st.shared::cluster`; sm_90, PTX ISA 7.8).
     #[inline(always)]
     pub fn store(self, index: u32, value: T) {
-        // SAFETY: the promise made with the handle it was mapped from.
+        // SAFETY: the conditions of `Shared::carve` and `Shared::map_to_rank` cover this access.
         unsafe { <T as AccessIn<ClusterSpace>>::store(self.address(index), value) }
     }
 }
 
 impl ClusterShared<u32> {
-    /// Adds to element `index`, as one step for the cluster's threads: PTX
-    /// `red.relaxed.cluster.shared::cluster.add.u32` (sm_90, PTX ISA 7.8). Any thread.
+    /// Atomically adds `value` to element `index`, at cluster scope (PTX
+    /// `red.relaxed.cluster.shared::cluster.add.u32`; sm_90, PTX ISA 7.8).
     #[inline(always)]
     pub fn add(self, index: u32, value: u32) {
-        // SAFETY: the promise made with the handle it was mapped from.
+        // SAFETY: the conditions of `Shared::carve` and `Shared::map_to_rank` cover this access.
         unsafe {
             asm!("red.relaxed.cluster.shared::cluster.add.u32 [{}], {};", in(reg32) self.address(index), in(reg32) value,
                  options(nostack, preserves_flags));

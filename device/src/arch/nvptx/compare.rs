@@ -1,63 +1,64 @@
-//! Comparisons that give bits of a mask or a count, in fewer instructions than the compiler takes, and the
-//! search for such a bit. Any thread.
+//! Comparisons that accumulate their results in a bitmask or a count, and a search for the highest set bit.
+//! They are written in PTX because the compiler generates more instructions for the equivalent Rust code.
 
 use core::arch::asm;
 
 macro_rules! push_comparison_bits {
-    ($comparison:literal, $marks:ident, $values:ident, $limit:ident) => {{
-        let mut marks = $marks << 4;
+    ($comparison:literal, $mask:ident, $values:ident, $limit:ident) => {{
+        let mut mask = $mask << 4;
         let [a, b, c, d] = $values;
-        // SAFETY: operations on registers.
+        // SAFETY: the instructions only access registers.
         unsafe {
             asm!(
                 "{{",
                 ".reg .pred passes;",
-                concat!($comparison, " passes, {a}, {limit};"), "@passes or.b32 {marks}, {marks}, 1;",
-                concat!($comparison, " passes, {b}, {limit};"), "@passes or.b32 {marks}, {marks}, 2;",
-                concat!($comparison, " passes, {c}, {limit};"), "@passes or.b32 {marks}, {marks}, 4;",
-                concat!($comparison, " passes, {d}, {limit};"), "@passes or.b32 {marks}, {marks}, 8;",
+                concat!($comparison, " passes, {a}, {limit};"), "@passes or.b32 {mask}, {mask}, 1;",
+                concat!($comparison, " passes, {b}, {limit};"), "@passes or.b32 {mask}, {mask}, 2;",
+                concat!($comparison, " passes, {c}, {limit};"), "@passes or.b32 {mask}, {mask}, 4;",
+                concat!($comparison, " passes, {d}, {limit};"), "@passes or.b32 {mask}, {mask}, 8;",
                 "}}",
                 a = in(reg32) a, b = in(reg32) b, c = in(reg32) c, d = in(reg32) d, limit = in(reg32) $limit,
-                marks = inout(reg32) marks,
+                mask = inout(reg32) mask,
                 options(nomem, nostack, preserves_flags)
             );
         }
-        marks
+        mask
     }};
 }
 
-/// Shifts four bits into `marks`. Bit `n` says whether value `n` is at most the limit: PTX `setp.le.u32` and
-/// a predicated `or`.
+/// Shifts `mask` left by four bits, and then sets bit `i` if `values[i] <= limit` (PTX `setp.le.u32` and a
+/// predicated `or`).
 #[inline(always)]
-pub fn push_bits_at_most(marks: u32, values: [u32; 4], limit: u32) -> u32 {
-    push_comparison_bits!("setp.le.u32", marks, values, limit)
+pub fn push_bits_at_most(mask: u32, values: [u32; 4], limit: u32) -> u32 {
+    push_comparison_bits!("setp.le.u32", mask, values, limit)
 }
 
-/// The same for the values that are at least the limit, or NaNs: PTX `setp.geu.f32`.
+/// Shifts `mask` left by four bits, and then sets bit `i` unless `values[i] < limit`, so a NaN also sets its
+/// bit (PTX `setp.geu.f32` and a predicated `or`).
 #[inline(always)]
-pub fn push_bits_not_less(marks: u32, values: [f32; 4], limit: f32) -> u32 {
-    push_comparison_bits!("setp.geu.f32", marks, values, limit)
+pub fn push_bits_not_less(mask: u32, values: [f32; 4], limit: f32) -> u32 {
+    push_comparison_bits!("setp.geu.f32", mask, values, limit)
 }
 
-/// Shifts the sign of `value` into `marks`: PTX `shf.l.wrap.b32`.
+/// Shifts `mask` left by one bit, and copies the sign bit of `value` into bit 0 (PTX `shf.l.wrap.b32`).
 #[inline(always)]
-pub fn push_sign_bit(mut marks: u32, value: f32) -> u32 {
-    // SAFETY: an operation on registers.
+pub fn push_sign_bit(mut mask: u32, value: f32) -> u32 {
+    // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!(
             "shf.l.wrap.b32 {0}, {1}, {0}, 1;",
-            inout(reg32) marks,
+            inout(reg32) mask,
             in(reg32) value.to_bits(),
             options(pure, nomem, nostack, preserves_flags)
         );
     }
-    marks
+    mask
 }
 
-/// `count`, plus one if `a` is less than `b`: PTX `setp.lt.u64` and a predicated `add`.
+/// Returns `count + 1` if `a < b`, and `count` otherwise (PTX `setp.lt.u64` and a predicated `add`).
 #[inline(always)]
 pub fn count_if_less(mut count: u32, a: u64, b: u64) -> u32 {
-    // SAFETY: operations on registers.
+    // SAFETY: the instructions only access registers.
     unsafe {
         asm!(
             "{{",
@@ -72,11 +73,11 @@ pub fn count_if_less(mut count: u32, a: u64, b: u64) -> u32 {
     count
 }
 
-/// The number of the highest bit that is set, or `u32::MAX` if none is: PTX `bfind.u32`.
+/// Returns the position of the highest set bit, or `u32::MAX` if `bits` is 0 (PTX `bfind.u32`).
 #[inline(always)]
 pub fn highest_bit(bits: u32) -> u32 {
     let bit;
-    // SAFETY: an operation on registers.
+    // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!("bfind.u32 {}, {};", out(reg32) bit, in(reg32) bits, options(pure, nomem, nostack, preserves_flags))
     };

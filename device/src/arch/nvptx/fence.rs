@@ -1,34 +1,38 @@
-//! Fences: they order this thread's memory accesses and wait for nobody. Any thread.
+//! Memory fences. A fence orders the calling thread's memory accesses, and does not wait for other threads.
 
 use core::arch::asm;
 
-/// Orders this thread's accesses for the whole GPU: PTX `fence.acq_rel.gpu`.
+/// Orders this thread's memory accesses as seen by all threads of the GPU (PTX `fence.acq_rel.gpu`).
 #[inline(always)]
 pub fn device() {
-    // SAFETY: a fence.
+    // SAFETY: a fence has no preconditions.
     unsafe { asm!("fence.acq_rel.gpu;", options(nostack, preserves_flags)) }
 }
 
-/// Orders this thread's accesses for the cluster: PTX `fence.acq_rel.cluster` (sm_90, PTX ISA 7.8).
+/// Orders this thread's memory accesses as seen by all threads of the cluster (PTX `fence.acq_rel.cluster`;
+/// sm_90, PTX ISA 7.8).
 #[cfg(feature = "cluster")]
 #[inline(always)]
 pub fn cluster() {
-    // SAFETY: a fence.
+    // SAFETY: a fence has no preconditions.
     unsafe { asm!("fence.acq_rel.cluster;", options(nostack, preserves_flags)) }
 }
 
-/// Orders this thread's ordinary accesses to shared memory, the making of barriers among them, and the bulk
-/// copies that it or, after a barrier, another thread starts: PTX `fence.proxy.async.shared::cta` (sm_90, PTX
-/// ISA 8.0).
+/// Orders this thread's ordinary accesses to shared memory, including the initialisation of an mbarrier,
+/// before later bulk copies (PTX `fence.proxy.async.shared::cta`; sm_90, PTX ISA 8.0). This covers copies
+/// that this thread starts, and copies that another thread starts after a barrier.
 ///
-/// A bulk copy is performed by the *async proxy*, completing on its barrier included, and program order does
-/// not reach from one proxy to another: PTX ISA, *Memory Consistency Model*, *Async proxy*, and the example
-/// "Release local barrier state via async proxy" of `fence`. The CUDA Programming Guide has this fence behind
-/// the making of a barrier, too. CUTLASS has `fence.mbarrier_init` in its place, which orders no proxies by
-/// the PTX ISA, and of which the assembler leaves no instruction.
+/// The fence is needed because the *async proxy* performs a bulk copy and signals its completion on the
+/// mbarrier, and program order does not apply between different proxies. In the PTX ISA, see *Async proxy*
+/// under *Memory Consistency Model*, and the example "Release local barrier state via async proxy" under
+/// `fence`.
+///
+/// The CUDA Programming Guide also uses this fence after initialising an mbarrier. CUTLASS uses
+/// `fence.mbarrier_init` instead, but according to the PTX ISA that fence does not order proxies, and the
+/// assembler emits no instruction for it.
 #[cfg(feature = "cluster")]
 #[inline(always)]
 pub fn proxy_async() {
-    // SAFETY: a fence.
+    // SAFETY: a fence has no preconditions.
     unsafe { asm!("fence.proxy.async.shared::cta;", options(nostack, preserves_flags)) }
 }

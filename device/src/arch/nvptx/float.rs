@@ -1,4 +1,4 @@
-//! Arithmetic on `f32` that Rust has no operator for. Any thread.
+//! `f32` instructions for which Rust has no operator.
 
 use core::arch::asm;
 
@@ -8,7 +8,7 @@ macro_rules! operations {
         #[inline(always)]
         pub fn $name($first: f32 $(, $other: f32)*) -> f32 {
             let result;
-            // SAFETY: an operation on registers.
+            // SAFETY: the instruction only accesses registers.
             unsafe {
                 asm!(
                     $text,
@@ -24,21 +24,24 @@ macro_rules! operations {
 }
 
 operations! {
-    /// `a × b + c`, rounded once: PTX `fma.rn.f32`.
+    /// Returns `a × b + c`, rounded once (PTX `fma.rn.f32`).
     multiply_add(a, b, c) = "fma.rn.f32 {}, {}, {}, {};";
-    /// The same, cut to the range from 0 to 1; a NaN becomes 0: PTX `fma.rn.sat.f32`.
+    /// Returns `a × b + c`, rounded once and clamped to the range 0 to 1. A NaN result becomes 0 (PTX
+    /// `fma.rn.sat.f32`).
     multiply_add_saturated(a, b, c) = "fma.rn.sat.f32 {}, {}, {}, {};";
-    /// The greater one, or the NaN `0x7fff_ffff` if one is a NaN: PTX `max.NaN.f32` (sm_80).
+    /// Returns the larger argument, or the NaN `0x7fff_ffff` if either is a NaN (PTX `max.NaN.f32`).
     max_or_nan(a, b) = "max.NaN.f32 {}, {}, {};";
-    /// About `1 / a`: PTX `rcp.approx.ftz.f32`.
+    /// Returns an approximation of `1 / a` (PTX `rcp.approx.ftz.f32`).
     reciprocal(a) = "rcp.approx.ftz.f32 {}, {};";
 }
 
-/// The `f16` of these bits: PTX `cvt.f32.f16`.
+/// Converts the `f16` with the given bits to an `f32` (PTX `cvt.f32.f16`).
 #[inline(always)]
 pub fn f16_to_f32(bits: u16) -> f32 {
     let result;
-    // SAFETY: an operation on registers. It is not `pure`, so it stays in the branch for such keys.
+    // The `asm!` is not `pure`, so that the compiler cannot hoist it out of the caller's branch for `f16`
+    // keys.
+    // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!("cvt.f32.f16 {}, {};", out(reg32) result, in(reg16) bits, options(nomem, nostack, preserves_flags))
     };

@@ -1,4 +1,4 @@
-//! Global memory.
+//! Loads, stores and atomic operations on global memory.
 
 use super::access::{AccessIn, GlobalSpace, LoadOnce, PredicatedLoad};
 #[cfg(feature = "bounded-waits")]
@@ -8,7 +8,7 @@ use core::arch::asm;
 use core::fmt;
 use core::marker::PhantomData;
 
-/// An array in global memory.
+/// A handle to an array in global memory.
 pub struct Global<T> {
     address: u64,
     len: u64,
@@ -29,45 +29,48 @@ impl<T> fmt::Debug for Global<T> {
 }
 
 impl<T: Scalar> Global<T> {
-    /// The `len` elements at `address`. Any thread.
+    /// Returns a handle to the `len` elements at `address`.
     ///
     /// # Safety
     ///
-    /// The elements lie in memory of this GPU for as long as the kernel runs, and `address` is a multiple of
-    /// the element's size. Whoever uses the handle, or one made from it, keeps indices below its length
-    /// and separates a write from conflicting accesses by other threads by a barrier of their block or
-    /// cluster (atomic operations at a scope that covers the threads do not conflict with each other).
+    /// The elements must be in this GPU's memory for as long as the kernel runs, and `address` must be a
+    /// multiple of the element size. All code that uses this handle, or a handle derived from it, must:
+    ///
+    /// * keep its indices below the length;
+    /// * use a block or cluster barrier to separate each write from conflicting accesses by other threads.
+    ///   Atomic operations do not conflict with each other if their scope covers the threads involved.
     #[inline(always)]
     pub unsafe fn new(address: u64, len: u64) -> Self {
         Self { address, len, marker: PhantomData }
     }
 
-    /// How many elements.
+    /// Returns the number of elements.
     #[inline(always)]
     pub fn len(self) -> u64 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the array has no elements.
     #[inline(always)]
     pub fn is_empty(self) -> bool {
         self.len == 0
     }
 
-    /// The `len` elements from `start` on; `start + len` is at most the length.
+    /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
+    /// length.
     #[inline(always)]
     pub fn slice(self, start: u64, len: u64) -> Self {
         Self { address: self.address(start), len, marker: PhantomData }
     }
 
-    /// The same bytes as elements of another width; the address is a multiple of it.
+    /// Reinterprets the array's bytes as elements of type `U`. The array must be aligned for `U`.
     #[inline(always)]
     pub fn cast<U: Scalar>(self) -> Global<U> {
         let len = self.len.wrapping_mul(T::BYTES.into()) / u64::from(U::BYTES);
         Global { address: self.address, len, marker: PhantomData }
     }
 
-    /// How many elements lie before the first whose address is a multiple of 16; at most 15.
+    /// Returns the number of elements before the first 16-byte aligned address, which is at most 15.
     #[inline(always)]
     pub fn elements_to_align16(self) -> u32 {
         ((self.address as u32).wrapping_neg() & 15) / T::BYTES
@@ -78,49 +81,51 @@ impl<T: Scalar> Global<T> {
         self.address.wrapping_add(index.wrapping_mul(u64::from(T::BYTES)))
     }
 
-    /// Element `index`: PTX `ld.global`. Any thread.
+    /// Loads element `index` (PTX `ld.global`).
     #[inline(always)]
     pub fn load(self, index: u64) -> T {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe { <T as AccessIn<GlobalSpace>>::load(self.address(index)) }
     }
 
-    /// Element `index`, wanted once: PTX `ld.global.L1::no_allocate` (PTX ISA 7.4). Any thread.
+    /// Loads element `index` with a cache hint that it will not be read again (PTX
+    /// `ld.global.L1::no_allocate`; PTX ISA 7.4).
     #[inline(always)]
     pub fn load_once(self, index: u64) -> T {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe { <T as LoadOnce>::load_once(self.address(index)) }
     }
 
-    /// [`load_once`](Self::load_once) of element `index` where `position` < `end`, else `otherwise`, without
-    /// a branch. Any thread.
+    /// Loads element `index` like [`load_once`](Self::load_once) if `position < end`, and otherwise returns
+    /// `fallback`. The load is predicated, so it needs no branch.
     #[inline(always)]
-    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, otherwise: T) -> T {
-        // SAFETY: the promise made with the handle.
+    pub fn load_once_if_below(self, index: u64, position: u32, end: u32, fallback: T) -> T {
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
-            <T as PredicatedLoad<GlobalSpace>>::load_if_below(self.address(index), position, end, otherwise)
+            <T as PredicatedLoad<GlobalSpace>>::load_if_below(self.address(index), position, end, fallback)
         }
     }
 
-    /// Asks for element `index` to be brought to the caches: PTX `prefetch.global.L1`. Any thread.
+    /// Prefetches element `index` into the caches (PTX `prefetch.global.L1`).
     #[inline(always)]
     pub fn prefetch(self, index: u64) {
-        // SAFETY: a hint, for an address that the handle covers.
+        // SAFETY: the instruction is only a hint, and the address is within the array.
         unsafe {
             asm!("prefetch.global.L1 [{}];", in(reg64) self.address(index), options(nostack, preserves_flags))
         }
     }
 
-    /// Sets element `index`: PTX `st.global`. Any thread.
+    /// Stores `value` in element `index` (PTX `st.global`).
     #[inline(always)]
     pub fn store(self, index: u64, value: T) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe { <T as AccessIn<GlobalSpace>>::store(self.address(index), value) }
     }
 
-    /// Sets element `index` if that `is_wanted`, without a branch: PTX `st.global`. Any thread.
+    /// Stores `value` in element `index` if `condition` is true (PTX `st.global`). The store is predicated,
+    /// so it needs no branch.
     #[inline(always)]
-    pub fn store_if(self, index: u32, is_wanted: bool, value: T) {
+    pub fn store_if(self, index: u32, condition: bool, value: T) {
         macro_rules! store {
             ($type:ident, $class:ident) => {
                 asm!(
@@ -131,7 +136,7 @@ impl<T: Scalar> Global<T> {
                     "mad.wide.u32 address, {}, {}, {};",
                     concat!("@wanted st.global.", stringify!($type), " [address], {};"),
                     "}}",
-                    in(reg32) u32::from(is_wanted),
+                    in(reg32) u32::from(condition),
                     in(reg32) index,
                     const T::BYTES,
                     in(reg64) self.address(0),
@@ -140,7 +145,7 @@ impl<T: Scalar> Global<T> {
                 )
             };
         }
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             match T::BYTES {
                 1 => store!(u8, reg16),
@@ -151,12 +156,12 @@ impl<T: Scalar> Global<T> {
         }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.global.v4.u32`.
-    /// Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.global.v4.u32`).
     #[inline(always)]
     pub fn load16(self, index: u64) -> Vec16 {
         let (a, b, c, d);
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!("ld.global.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b,
                  out(reg32) c, out(reg32) d, in(reg64) self.address(index),
@@ -165,12 +170,12 @@ impl<T: Scalar> Global<T> {
         Vec16([a, b, c, d])
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16, wanted once: PTX
-    /// `ld.global.L1::no_allocate.v4.u32` (PTX ISA 7.4). Any thread.
+    /// Loads the 16 bytes that start at element `index`, with a cache hint that they will not be read again
+    /// (PTX `ld.global.L1::no_allocate.v4.u32`; PTX ISA 7.4). The element must be 16-byte aligned.
     #[inline(always)]
     pub fn load16_once(self, index: u64) -> Vec16 {
         let (a, b, c, d);
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!("ld.global.L1::no_allocate.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b,
                  out(reg32) c, out(reg32) d, in(reg64) self.address(index),
@@ -179,12 +184,14 @@ impl<T: Scalar> Global<T> {
         Vec16([a, b, c, d])
     }
 
-    /// [`load16_once`](Self::load16_once) where `position` < `end`, else zeros, without a branch. The
-    /// compiler does not move it to where it is used, behind the wait for an earlier load. Any thread.
+    /// Loads 16 bytes like [`load16_once`](Self::load16_once) if `position < end`, and otherwise returns
+    /// zeros. The load is predicated, so it needs no branch.
     #[inline(always)]
     pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         let [mut a, mut b, mut c, mut d] = [0; 4];
-        // SAFETY: the promise made with the handle.
+        // The `asm!` is not `pure`, so that the compiler cannot sink the load to its first use, where it
+        // would start only after the thread has waited for an earlier load.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!(
                 "{{",
@@ -201,11 +208,13 @@ impl<T: Scalar> Global<T> {
         Vec16([a, b, c, d])
     }
 
-    /// The same, but a `vector` that is not loaded keeps its value. That spares a loop the zeros.
+    /// Loads 16 bytes into `vector` like [`load16_once`](Self::load16_once) if `position < end`, and
+    /// otherwise leaves `vector` unchanged. In a loop, this saves the instructions with which
+    /// [`load16_once_if_below`](Self::load16_once_if_below) zeroes its result.
     #[inline(always)]
     pub fn reload16_if_below(self, index: u64, position: u32, end: u32, vector: &mut Vec16) {
         let [a, b, c, d] = &mut vector.0;
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!(
                 "{{",
@@ -223,11 +232,14 @@ impl<T: Scalar> Global<T> {
 }
 
 impl Global<u32> {
-    /// Element `index` if it `is_wanted`, else `otherwise`, without a branch: PTX `ld.global`. The compiler
-    /// does not move it to where it is used. Any thread.
+    /// Loads element `index` if `condition` is true, and otherwise returns `fallback` (PTX `ld.global`). The
+    /// load is predicated, so it needs no branch.
+    ///
+    /// The load starts here: its `asm!` is not `pure`, so the compiler cannot sink it to the first use of the
+    /// result.
     #[inline(always)]
-    pub fn load_eagerly_if(self, index: u32, is_wanted: bool, mut otherwise: u32) -> u32 {
-        // SAFETY: the promise made with the handle.
+    pub fn load_eagerly_if(self, index: u32, condition: bool, mut fallback: u32) -> u32 {
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!(
                 "{{",
@@ -237,35 +249,35 @@ impl Global<u32> {
                 "mad.wide.u32 address, {}, 4, {};",
                 "@wanted ld.global.u32 {}, [address];",
                 "}}",
-                in(reg32) u32::from(is_wanted),
+                in(reg32) u32::from(condition),
                 in(reg32) index,
                 in(reg64) self.address(0),
-                inout(reg32) otherwise,
+                inout(reg32) fallback,
                 options(readonly, nostack, preserves_flags)
             );
         }
-        otherwise
+        fallback
     }
 }
 
-/// Relaxed atomic operations among all threads of the GPU.
+/// Relaxed atomic operations whose scope is the whole GPU.
 impl Global<u32> {
-    /// Adds to element `index`, as one step for the GPU's threads: PTX `red.relaxed.gpu.global.add.u32`. Any
-    /// thread.
+    /// Atomically adds `value` to element `index`, at GPU scope (PTX `red.relaxed.gpu.global.add.u32`).
     #[inline(always)]
     pub fn add_in_grid(self, index: u64, value: u32) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!("red.relaxed.gpu.global.add.u32 [{}], {};", in(reg64) self.address(index), in(reg32) value,
                  options(nostack, preserves_flags));
         }
     }
 
-    /// [`Self::add_in_grid`] that gives what was there: PTX `atom.relaxed.gpu.global.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at GPU scope, and returns the previous value (PTX
+    /// `atom.relaxed.gpu.global.add.u32`).
     #[inline(always)]
     pub fn fetch_add_in_grid(self, index: u64, value: u32) -> u32 {
         let old;
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!("atom.relaxed.gpu.global.add.u32 {}, [{}], {};", out(reg32) old, in(reg64) self.address(index),
                  in(reg32) value, options(nostack, preserves_flags));
@@ -273,23 +285,23 @@ impl Global<u32> {
         old
     }
 
-    /// Loads element `index` again and again until its value has `passed`, and returns that: PTX
-    /// `ld.relaxed.gpu.global.u32`. Any thread. The blocks that it waits for must be running.
+    /// Polls element `index` until `is_done` accepts its value, and returns that value (PTX
+    /// `ld.relaxed.gpu.global.u32`). The blocks that this thread waits for must already be running.
     ///
-    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and
-    /// does not hang.
+    /// On a GPU, the feature `bounded-waits` makes this function trap after ten seconds, so that the launch
+    /// fails instead of hanging.
     #[inline(always)]
-    pub fn wait_until(self, index: u64, passed: impl Fn(u32) -> bool) -> u32 {
+    pub fn wait_until(self, index: u64, is_done: impl Fn(u32) -> bool) -> u32 {
         #[cfg(feature = "bounded-waits")]
         let timeout = Timeout::new();
         loop {
             let value: u32;
-            // SAFETY: the promise made with the handle.
+            // SAFETY: the conditions of `Global::new` cover this access.
             unsafe {
                 asm!("ld.relaxed.gpu.global.u32 {}, [{}];", out(reg32) value, in(reg64) self.address(index),
                      options(nostack, preserves_flags));
             }
-            if passed(value) {
+            if is_done(value) {
                 return value;
             }
             #[cfg(feature = "bounded-waits")]

@@ -1,21 +1,26 @@
-//! Programmatic dependent launch (sm_90): a kernel that starts while the one before it in its stream still
-//! runs.
+//! Programmatic dependent launch (sm_90), which lets a kernel start while the previous kernel in its stream
+//! is still running.
 
 use core::arch::asm;
 
-/// Waits until the grids that this one depends on have completed and their writes are visible: PTX
-/// `griddepcontrol.wait` (sm_90, PTX ISA 7.8). Any thread that reads what they wrote; returns at once where
-/// the launch is an ordinary one.
+/// Waits until the grids that this grid depends on have completed and their writes are visible (PTX
+/// `griddepcontrol.wait`; sm_90, PTX ISA 7.8).
+///
+/// A thread must call this function before it reads what those grids wrote. In an ordinary launch, it returns
+/// immediately.
 #[inline(always)]
 pub fn wait_for_previous() {
-    // SAFETY: waits, touches no memory of its own.
+    // SAFETY: the instruction only waits, and accesses no memory.
     unsafe { asm!("griddepcontrol.wait;", options(nostack, preserves_flags)) }
 }
 
-/// Says that the grids which depend on this one may start, once every block has said so or exited: PTX
-/// `griddepcontrol.launch_dependents` (sm_90, PTX ISA 7.8). Any thread; the first of a block counts.
+/// Signals that the grids which depend on this grid may start (PTX `griddepcontrol.launch_dependents`; sm_90,
+/// PTX ISA 7.8).
+///
+/// The dependent grids can start once every block has signalled or exited. Only the first call in each block
+/// has an effect.
 #[inline(always)]
 pub fn launch_dependents() {
-    // SAFETY: a hint to the scheduler.
+    // SAFETY: the instruction is only a hint to the scheduler.
     unsafe { asm!("griddepcontrol.launch_dependents;", options(nostack, preserves_flags)) }
 }

@@ -1,12 +1,12 @@
-//! Arithmetic on integers that Rust has no operator for. Any thread.
+//! Integer instructions for which Rust has no operator.
 
 use core::arch::asm;
 
-/// `sum` plus the products of the bytes of `a` with those of `b`, all unsigned: PTX `dp4a.u32.u32`.
+/// Returns `sum` plus the dot product of the four unsigned bytes of `a` and of `b` (PTX `dp4a.u32.u32`).
 #[inline(always)]
 pub fn add_byte_products(a: u32, b: u32, sum: u32) -> u32 {
     let result;
-    // SAFETY: an operation on registers.
+    // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!(
             "dp4a.u32.u32 {}, {}, {}, {};",
@@ -20,11 +20,12 @@ pub fn add_byte_products(a: u32, b: u32, sum: u32) -> u32 {
     result
 }
 
-/// The upper half of the product, in fewer instructions than the compiler takes: PTX `mul.hi.u32`.
+/// Returns the high 32 bits of `a × b` (PTX `mul.hi.u32`). On a GPU, the equivalent Rust expression compiles
+/// to more instructions.
 #[inline(always)]
 pub fn multiply_high(a: u32, b: u32) -> u32 {
     let result;
-    // SAFETY: an operation on registers.
+    // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!(
             "mul.hi.u32 {}, {}, {};",

@@ -1,7 +1,7 @@
 //! Declarations of LLVM's NVPTX intrinsics. LLVM marks the collective ones `convergent`.
 
-// The unadjusted ABI hands `bool` over as LLVM's `i1`, and a pair as LLVM's struct, which is what the
-// intrinsics take.
+// The `unadjusted` ABI passes a `bool` as LLVM's `i1` and a pair as an LLVM struct, which are the types that
+// the intrinsics use.
 #[allow(improper_ctypes)]
 unsafe extern "unadjusted" {
     #[link_name = "llvm.nvvm.read.ptx.sreg.laneid"]
@@ -21,7 +21,7 @@ unsafe extern "unadjusted" {
     #[link_name = "llvm.nvvm.shfl.sync.up.i32"]
     pub(super) fn shfl_up(mask: u32, value: u32, delta: u32, clamp: u32) -> u32;
     #[link_name = "llvm.nvvm.shfl.sync.bfly.i32"]
-    pub(super) fn shfl_xor(mask: u32, value: u32, lanes: u32, clamp: u32) -> u32;
+    pub(super) fn shfl_xor(mask: u32, value: u32, xor_mask: u32, clamp: u32) -> u32;
     #[link_name = "llvm.nvvm.vote.ballot.sync"]
     pub(super) fn vote_ballot(mask: u32, predicate: bool) -> u32;
     #[link_name = "llvm.nvvm.vote.all.sync"]
@@ -34,7 +34,7 @@ unsafe extern "unadjusted" {
     pub(super) fn redux_max(value: u32, mask: u32) -> u32;
 }
 
-/// What `elect.sync` gives: the elected lane, and whether it is this one.
+/// The result of `elect.sync`: the elected lane, and whether that is the calling lane.
 #[cfg(feature = "cluster")]
 #[derive(Clone, Copy)]
 #[repr(C)]

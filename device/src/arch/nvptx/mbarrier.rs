@@ -1,24 +1,25 @@
-//! Transaction barriers in shared memory (`mbarrier`, sm_90 for what is offered here).
+//! Transaction barriers in shared memory (PTX `mbarrier`). This module requires sm_90.
 //!
-//! A barrier counts arrivals and, for bulk copies, bytes; a phase completes when both are in. Phases
-//! alternate in parity, the first being 0.
+//! A barrier counts thread arrivals and the bytes that bulk copies have delivered. A *phase* completes when
+//! all expected arrivals and bytes have been counted. The first phase has parity 0, and the parity then
+//! alternates.
 
 use super::shared::Shared;
 #[cfg(feature = "bounded-waits")]
 use super::timeout::Timeout;
 use core::arch::asm;
 
-/// The most bytes that one phase may expect.
+/// The maximum number of bytes that one phase can expect.
 pub const MAX_EXPECTED_BYTES: u32 = (1 << 20) - 1;
 
-/// A transaction barrier: 8 bytes of this block's shared memory.
+/// A handle to a transaction barrier, which occupies 8 bytes of this block's shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Mbarrier {
     address: u32,
 }
 
 impl Mbarrier {
-    /// The barrier that is element `index` of `words`. Any thread.
+    /// Returns a handle to the barrier in element `index` of `words`, without initialising the barrier.
     #[inline(always)]
     pub fn new(words: Shared<u64>, index: u32) -> Self {
         Self { address: words.address(index) }
@@ -29,58 +30,61 @@ impl Mbarrier {
         self.address
     }
 
-    /// Makes the barrier, expecting `arrivals` a phase: PTX `mbarrier.init.shared.b64` (PTX ISA 7.0).
+    /// Initialises the barrier to expect `arrivals` arrivals in each phase (PTX `mbarrier.init.shared.b64`).
     ///
-    /// A barrier of the block follows before other threads use it, and
-    /// [`fence::proxy_async`](super::fence::proxy_async) by this thread before a bulk copy completes on
-    /// it, whoever starts that.
+    /// Other threads may use the barrier only after a block barrier. In addition, this thread must call
+    /// [`fence::proxy_async`](super::fence::proxy_async) before any bulk copy completes on the barrier, no
+    /// matter which thread starts the copy.
     ///
     /// # Safety
     ///
-    /// One thread calls it; no barrier is in use at that address; `1 <= arrivals < 2^20`.
+    /// Only one thread may call this function, and no barrier may be in use at this address. `arrivals` must
+    /// be at least 1 and less than 2^20.
     #[inline(always)]
     pub unsafe fn init(self, arrivals: u32) {
         asm!("mbarrier.init.shared.b64 [{}], {};", in(reg32) self.address, in(reg32) arrivals,
                  options(nostack, preserves_flags));
     }
 
-    /// Arrives, and makes the phase wait for `bytes` more to be copied: PTX
-    /// `mbarrier.arrive.expect_tx.shared.b64` (sm_90, PTX ISA 8.0).
+    /// Arrives at the barrier, and adds `bytes` to the number of copied bytes that the current phase waits
+    /// for (PTX `mbarrier.arrive.expect_tx.shared.b64`; sm_90, PTX ISA 8.0).
     ///
     /// # Safety
     ///
-    /// The barrier is in use, this thread is one of the phase's arrivals, copies that complete on the barrier
-    /// bring exactly `bytes` in this phase, and the phase's sum is at most [`MAX_EXPECTED_BYTES`].
+    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
+    /// Bulk copies that complete on the barrier must deliver exactly these `bytes` in this phase. The phase
+    /// must not expect more than [`MAX_EXPECTED_BYTES`] in total.
     #[inline(always)]
     pub unsafe fn arrive_expect(self, bytes: u32) {
-        // SAFETY: `_` discards the state.
+        // SAFETY: the caller guarantees that the phase expects this arrival. `_` discards the returned state.
         unsafe {
             asm!("mbarrier.arrive.expect_tx.shared.b64 _, [{}], {};", in(reg32) self.address, in(reg32) bytes,
                  options(nostack, preserves_flags));
         }
     }
 
-    /// Arrives: PTX `mbarrier.arrive.shared.b64` (PTX ISA 7.0).
+    /// Arrives at the barrier without waiting (PTX `mbarrier.arrive.shared.b64`).
     ///
     /// # Safety
     ///
-    /// The barrier is in use and this thread is one of the phase's arrivals.
+    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
     #[inline(always)]
     pub unsafe fn arrive(self) {
-        // SAFETY: `_` discards the state.
+        // SAFETY: the caller guarantees that the phase expects this arrival. `_` discards the returned state.
         unsafe {
             asm!("mbarrier.arrive.shared.b64 _, [{}];", in(reg32) self.address, options(nostack, preserves_flags));
         }
     }
 
-    /// Whether the phase of parity `parity` has completed, after waiting for a while if not: PTX
-    /// `mbarrier.try_wait.parity.shared.b64` (sm_90, PTX ISA 7.8). Any thread.
+    /// Waits a limited time for the phase with the given parity, and returns whether that phase has completed
+    /// (PTX `mbarrier.try_wait.parity.shared.b64`; sm_90, PTX ISA 7.8).
     ///
-    /// Once it says so, this thread sees what the phase's copies brought and what its arrivals had written.
+    /// Once this function has returned `true`, the calling thread sees the data of the phase's bulk copies,
+    /// and the writes that the arriving threads made before they arrived.
     ///
     /// # Safety
     ///
-    /// The barrier is in use, and the phase asked about is the current one or the one before.
+    /// The barrier must be initialised, and `parity` must refer to the current phase or the previous one.
     #[inline(always)]
     pub unsafe fn try_wait(self, parity: u32) -> bool {
         let done: u32;
@@ -93,14 +97,14 @@ impl Mbarrier {
         done != 0
     }
 
-    /// Waits until the phase of parity `parity` has completed: [`Self::try_wait`] until it says so.
+    /// Waits until the phase with the given parity has completed, by calling [`Self::try_wait`] in a loop.
     ///
-    /// With the feature `bounded-waits` it gives up after ten seconds, by PTX `trap`: the launch fails, and
-    /// does not hang.
+    /// On a GPU, the feature `bounded-waits` makes this function trap after ten seconds, so that the launch
+    /// fails instead of hanging.
     ///
     /// # Safety
     ///
-    /// As for [`Self::try_wait`].
+    /// The conditions of [`Self::try_wait`] apply.
     #[inline(always)]
     pub unsafe fn wait(self, parity: u32) {
         #[cfg(feature = "bounded-waits")]

@@ -1,7 +1,8 @@
-//! The architecture that NVIDIA GPUs have: `core::arch::nvptx`, LLVM's NVPTX intrinsics, and `asm!`.
+//! The implementation of `arch` for NVIDIA GPUs, built on `core::arch::nvptx`, LLVM's NVPTX intrinsics and
+//! `asm!`.
 //!
-//! Each function's documentation names its PTX instruction, the least architecture and PTX ISA version
-//! (nothing where sm_80 and PTX ISA 7.0 suffice), and which threads must call it.
+//! Each function's documentation names its PTX instruction. It also gives the minimum architecture and PTX
+//! ISA version, unless sm_80 and PTX ISA 7.0 suffice.
 
 pub(in crate::arch) mod access;
 mod intrinsics;

@@ -1,16 +1,19 @@
-//! An identity function that the optimiser cannot see through. What is computed from its result is computed
-//! where it is used, and not ahead of a loop, where it would take up registers that the loop needs.
+//! An optimisation barrier for a single value.
 
 use core::arch::asm;
 
-/// The same value: PTX `mov`, which the assembler then leaves out. Any thread.
+/// Returns `value` unchanged, but hides that fact from the optimiser.
+///
+/// The compiler cannot hoist computations that depend on the result out of a loop, where they would occupy
+/// registers that the loop needs. The function emits a PTX `mov`, which the assembler removes.
 #[inline(always)]
 pub fn opaque(value: u32) -> u32 {
-    let same: u32;
-    // Not `pure`: the compiler might then move it out of a loop, with all that follows from the value.
-    // SAFETY: a move between registers.
+    let result: u32;
+    // The `asm!` must not be `pure`, or the compiler could hoist it out of a loop, together with everything
+    // that is derived from the value.
+    // SAFETY: the instruction only copies one register to another.
     unsafe {
-        asm!("mov.b32 {}, {};", out(reg32) same, in(reg32) value, options(nomem, nostack, preserves_flags))
+        asm!("mov.b32 {}, {};", out(reg32) result, in(reg32) value, options(nomem, nostack, preserves_flags))
     }
-    same
+    result
 }

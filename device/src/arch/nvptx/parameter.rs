@@ -1,20 +1,19 @@
-//! A kernel's parameter, read where it is used.
+//! Reads a kernel's parameter at the point of use, instead of at the start of the kernel.
 //!
-//! The compiler reads a parameter that is passed by value at the kernel's start, and computes all that
-//! follows from it ahead of any loop. If the loop has many steps, the values computed ahead take more
-//! registers than there are.
+//! The compiler loads a by-value parameter at the start of the kernel, and hoists every value derived from it
+//! out of the loops. If a loop has a large body, the hoisted values need more registers than are available.
 
 use core::arch::asm;
 use core::marker::PhantomData;
 
-/// The parameter of this kernel.
+/// A handle to the running kernel's parameter, from which [`get`](Self::get) loads the value on demand.
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter<T> {
     address: u64,
     marker: PhantomData<T>,
 }
 
-/// The [`Parameter`] of the kernel with this name.
+/// Returns the [`Parameter`] of the kernel whose entry point is called `$name`.
 #[allow(unused_macros, reason = "a build may have no entry points")]
 macro_rules! kernel_parameter {
     ($name:expr) => {{
@@ -23,34 +22,38 @@ macro_rules! kernel_parameter {
         $crate::arch::parameter::Parameter::from_address(address)
     }};
 }
-#[allow(unused_imports, reason = "as above")]
+#[allow(unused_imports, reason = "a build may have no entry points")]
 pub(crate) use kernel_parameter;
 
 impl<T: Copy> Parameter<T> {
+    /// Creates a handle from an address in the `.param` state space.
+    ///
     /// # Safety
     ///
-    /// `address` is that of the kernel's parameter, a `T`.
+    /// `address` must be the address of the running kernel's parameter, which must be a `T`.
     #[inline(always)]
     pub unsafe fn from_address(address: u64) -> Self {
         Self { address, marker: PhantomData }
     }
 
-    /// The same, at an address of which the assembler cannot tell that all lanes share it. It then loads each
-    /// word where that is used, and not into a uniform register ahead of a loop. Any thread.
+    /// Returns a handle to the same parameter, but hides from the assembler that the address is equal in all
+    /// lanes. The assembler then loads each word where it is used, instead of loading it into a uniform
+    /// register before a loop.
     #[inline(always)]
     #[must_use]
     pub fn non_uniform(self) -> Self {
-        // The last lane is below none.
+        // This adds 0, because lane 31 is not below any lane.
         Self { address: self.address + u64::from(super::warp::lanes_below() >> 31), ..self }
     }
 
-    /// Reads it anew: PTX `ld.param` for each word that is used, which the assembler makes an operand of
-    /// other instructions. Any thread.
+    /// Loads the parameter again. This emits a PTX `ld.param` for each word that the caller uses, and the
+    /// assembler folds these loads into the operands of other instructions.
     #[inline(always)]
     pub fn get(self) -> T {
         const { assert!(size_of::<T>() <= 1024) };
         let address: u64;
-        // A loop would stay one, and put the words into local memory.
+        // A macro unrolls the loads. The compiler would not unroll a loop, and would put the words in local
+        // memory.
         macro_rules! words {
             ($first:expr) => {{
                 let word: u32;
@@ -72,8 +75,9 @@ impl<T: Copy> Parameter<T> {
                 ]
             };
         }
-        // SAFETY: the host has copied the parameter from a `T`. Loads behind it are not used, so they are
-        // dropped. The move is not `pure`, so it stays here.
+        // SAFETY: the host copied the parameter from a `T`. The loads past the end of the `T` are unused, so
+        // the compiler removes them. The `mov` is not `pure`, so the compiler cannot hoist it or the loads
+        // that depend on it.
         unsafe {
             asm!("mov.u64 {}, {};", out(reg64) address, in(reg64) self.address, options(nomem, nostack, preserves_flags));
             core::mem::transmute_copy(&words!(0, 64, 16, 4, 1))

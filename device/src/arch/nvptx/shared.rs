@@ -1,6 +1,7 @@
-//! This block's shared memory: dynamic, since Rust has no static one.
+//! This block's shared memory.
 //!
-//! Offsets count from the front of the dynamic shared memory of the launch.
+//! All shared memory is dynamic, because Rust cannot declare static shared memory. Offsets are in bytes from
+//! the start of the block's dynamic shared memory.
 
 use super::access::{AccessIn, PredicatedLoad, SharedSpace};
 use crate::arch::{Scalar, Vec16};
@@ -8,27 +9,27 @@ use core::arch::asm;
 use core::fmt;
 use core::marker::PhantomData;
 
-/// The alignment of the front of dynamic shared memory.
+/// The alignment of the start of dynamic shared memory, in bytes.
 pub const BASE_ALIGN: u32 = 128;
 
 #[repr(align(128))]
 struct AlignedBase(#[allow(dead_code)] [u8; 128]);
 
-/// The 32-bit shared address of the front of dynamic shared memory: PTX `cvta.to.shared.u64`.
+/// Returns the 32-bit `.shared` address at which dynamic shared memory starts (PTX `cvta.to.shared.u64`).
 #[inline(always)]
 fn base_address() -> u32 {
     let generic = core::intrinsics::gpu::gpu_launch_sized_workgroup_mem::<AlignedBase>().addr();
     let address: u64;
-    // SAFETY: converts an address, touches no memory.
+    // SAFETY: the instruction only converts an address, and accesses no memory.
     unsafe {
         asm!("cvta.to.shared.u64 {}, {};", out(reg64) address, in(reg64) generic,
              options(pure, nomem, nostack, preserves_flags));
     }
-    // The shared window is less than 2^32 bytes.
+    // The shared memory window is smaller than 2^32 bytes, so no bits are lost.
     address as u32
 }
 
-/// An array in this block's shared memory.
+/// A handle to an array in this block's shared memory.
 pub struct Shared<T> {
     address: u32,
     len: u32,
@@ -49,38 +50,42 @@ impl<T> fmt::Debug for Shared<T> {
 }
 
 impl<T: Scalar> Shared<T> {
-    /// The `len` elements that start `offset` bytes into dynamic shared memory. Any thread.
+    /// Returns a handle to the `len` elements that start `offset` bytes into dynamic shared memory.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes, and `offset` is a multiple of the element's size. Whoever uses the
-    /// handle, or one made from it, keeps indices below its length, reads what has been written, and
-    /// separates a write from conflicting accesses by other threads by a barrier (atomic operations at a
-    /// scope that covers the threads do not conflict with each other).
+    /// The launch must provide these bytes, and `offset` must be a multiple of the element size. All code
+    /// that uses this handle, or a handle derived from it, must:
+    ///
+    /// * keep its indices below the length;
+    /// * read only elements that have been written;
+    /// * use a barrier to separate each write from conflicting accesses by other threads. Atomic operations
+    ///   do not conflict with each other if their scope covers the threads involved.
     #[inline(always)]
     pub unsafe fn carve(offset: u32, len: u32) -> Self {
         Self { address: base_address().wrapping_add(offset), len, marker: PhantomData }
     }
 
-    /// How many elements.
+    /// Returns the number of elements.
     #[inline(always)]
     pub fn len(self) -> u32 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the array has no elements.
     #[inline(always)]
     pub fn is_empty(self) -> bool {
         self.len == 0
     }
 
-    /// The `len` elements from `start` on; `start + len` is at most the length.
+    /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
+    /// length.
     #[inline(always)]
     pub fn slice(self, start: u32, len: u32) -> Self {
         Self { address: self.address(start), len, marker: PhantomData }
     }
 
-    /// The same bytes as elements of another width; the address is a multiple of it.
+    /// Reinterprets the array's bytes as elements of type `U`. The array must be aligned for `U`.
     #[inline(always)]
     pub fn cast<U: Scalar>(self) -> Shared<U> {
         Shared { address: self.address, len: self.len.wrapping_mul(T::BYTES) / U::BYTES, marker: PhantomData }
@@ -91,51 +96,55 @@ impl<T: Scalar> Shared<T> {
         self.address.wrapping_add(index.wrapping_mul(T::BYTES))
     }
 
-    /// Element `index`: PTX `ld.shared`. Any thread.
+    /// Loads element `index` (PTX `ld.shared`).
     #[inline(always)]
     pub fn load(self, index: u32) -> T {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe { <T as AccessIn<SharedSpace>>::load(self.address(index)) }
     }
 
-    /// [`load`](Self::load) of element `index` where `position` < `end`, else `otherwise`, without a branch.
-    /// Any thread.
+    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. The load is predicated,
+    /// so it needs no branch.
     #[inline(always)]
-    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
-        // SAFETY: the promise made with the handle.
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, fallback: T) -> T {
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
-            <T as PredicatedLoad<SharedSpace>>::load_if_below(self.address(index), position, end, otherwise)
+            <T as PredicatedLoad<SharedSpace>>::load_if_below(self.address(index), position, end, fallback)
         }
     }
 
-    /// Sets element `index`: PTX `st.shared`. Any thread.
+    /// Stores `value` in element `index` (PTX `st.shared`).
     #[inline(always)]
     pub fn store(self, index: u32, value: T) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe { <T as AccessIn<SharedSpace>>::store(self.address(index), value) }
     }
 
-    /// If `value` is at most `greatest`, sets the first element to it, sets `flag` in `flags`, and moves this
-    /// handle on by `step` elements. Without a branch. Any thread.
+    /// Uses this handle as a write cursor. If `value <= max`, stores `value` in element 0, advances the
+    /// handle by `step` elements, and sets the bit `flag` in `flags`. The last argument is the pair
+    /// `(flags, flag)`.
+    ///
+    /// The instructions are predicated, so they need no branch.
     #[inline(always)]
-    pub fn append_if_at_most(&mut self, value: T, greatest: T, step: u32, flags_and_flag: (&mut u32, u32)) {
+    pub fn append_if_at_most(&mut self, value: T, max: T, step: u32, flags_and_flag: (&mut u32, u32)) {
         let step = step.wrapping_mul(T::BYTES);
-        // SAFETY: the promise made with the handle.
-        unsafe { T::append_if_at_most(value, greatest, &mut self.address, step, flags_and_flag) };
+        // SAFETY: the conditions of `Shared::carve` cover this access.
+        unsafe { T::append_if_at_most(value, max, &mut self.address, step, flags_and_flag) };
     }
 
-    /// This array, or `last` if that begins before.
+    /// Returns a handle that starts where this array or `last` starts, whichever address is lower. This keeps
+    /// a write cursor from advancing past `last`.
     #[inline(always)]
     pub fn clamp_start(self, last: Self) -> Self {
         Self { address: self.address.min(last.address), ..last }
     }
 
-    /// The 16 bytes that start at element `index`, whose address is a multiple of 16: PTX `ld.shared.v4.u32`.
-    /// Any thread.
+    /// Loads the 16 bytes that start at element `index`, which must be 16-byte aligned (PTX
+    /// `ld.shared.v4.u32`).
     #[inline(always)]
     pub fn load16(self, index: u32) -> Vec16 {
         let (a, b, c, d);
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
             asm!("ld.shared.v4.u32 {{{}, {}, {}, {}}}, [{}];", out(reg32) a, out(reg32) b, out(reg32) c, out(reg32) d,
                  in(reg32) self.address(index), options(pure, readonly, nostack, preserves_flags));
@@ -143,24 +152,23 @@ impl<T: Scalar> Shared<T> {
         Vec16([a, b, c, d])
     }
 
-    /// Sets the 16 bytes that start at element `index`, whose address is a multiple of 16: PTX
-    /// `st.shared.v4.u32`. Any thread.
+    /// Stores 16 bytes starting at element `index`, which must be 16-byte aligned (PTX `st.shared.v4.u32`).
     #[inline(always)]
     pub fn store16(self, index: u32, Vec16([a, b, c, d]): Vec16) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
             asm!("st.shared.v4.u32 [{}], {{{}, {}, {}, {}}};", in(reg32) self.address(index), in(reg32) a,
                  in(reg32) b, in(reg32) c, in(reg32) d, options(nostack, preserves_flags));
         }
     }
 
-    /// The same array in the shared memory of the cluster's block `rank`: PTX `mapa.shared::cluster.u32`
-    /// (sm_90, PTX ISA 7.8). Any thread.
+    /// Returns a handle to the array at the same offset in the shared memory of the cluster's block `rank`
+    /// (PTX `mapa.shared::cluster.u32`; sm_90, PTX ISA 7.8).
     ///
     /// # Safety
     ///
-    /// `rank` is below the cluster's width. The block has started before the first access by the handle,
-    /// which a barrier of the cluster says, and does not exit before the last.
+    /// `rank` must be below the cluster's width. Block `rank` must have started before the first access
+    /// through the handle, which a cluster barrier can ensure. It must not exit before the last access.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub unsafe fn map_to_rank(self, rank: u32) -> super::cluster::ClusterShared<T> {
@@ -169,11 +177,14 @@ impl<T: Scalar> Shared<T> {
 }
 
 impl Shared<u16> {
-    /// Unless `condition` is 0, lets this array begin an element earlier, and sets that to the lower half of
-    /// `value`. Without a branch: PTX `st.shared.u16`. Any thread.
+    /// Uses this handle as a write cursor that moves backwards. If `condition` is not 0, moves the handle
+    /// back by one element, and stores the low 16 bits of `value` there (PTX `st.shared.u16`).
+    ///
+    /// The instructions are predicated, so they need no branch.
     #[inline(always)]
     pub fn prepend_if(&mut self, condition: u32, value: u32) {
-        // SAFETY: the promise made with the handle that this one is a part of.
+        // SAFETY: this handle is a slice of a larger array, and the conditions of `Shared::carve` for that
+        // array cover this access.
         unsafe {
             asm!(
                 "{{",
@@ -191,39 +202,39 @@ impl Shared<u16> {
     }
 }
 
-/// Relaxed atomic operations. Each names the threads among which it is one: its scope is part of the
-/// instruction.
+/// Relaxed atomic operations. Each operation is atomic only among the threads of its scope, which is part of
+/// the instruction.
 ///
-/// `AtomicU32` would give atomics on generic addresses, which are slower.
+/// `AtomicU32` is not used because it compiles to atomics on generic addresses, which are slower.
 impl Shared<u32> {
-    /// Adds to element `index`, as one step for the block's threads: PTX `red.relaxed.cta.shared.add.u32`.
-    /// Any thread.
+    /// Atomically adds `value` to element `index`, at block scope (PTX `red.relaxed.cta.shared.add.u32`).
     #[inline(always)]
     pub fn add(self, index: u32, value: u32) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
             asm!("red.relaxed.cta.shared.add.u32 [{}], {};", in(reg32) self.address(index), in(reg32) value,
                  options(nostack, preserves_flags));
         }
     }
 
-    /// Adds to element `index`, as one step for the cluster's threads: PTX
-    /// `red.relaxed.cluster.shared.add.u32` (sm_90, PTX ISA 7.8). Any thread.
+    /// Atomically adds `value` to element `index`, at cluster scope (PTX
+    /// `red.relaxed.cluster.shared.add.u32`; sm_90, PTX ISA 7.8).
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn add_in_cluster(self, index: u32, value: u32) {
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
             asm!("red.relaxed.cluster.shared.add.u32 [{}], {};", in(reg32) self.address(index), in(reg32) value,
                  options(nostack, preserves_flags));
         }
     }
 
-    /// [`Self::add`] that gives what was there: PTX `atom.relaxed.cta.shared.add.u32`. Any thread.
+    /// Atomically adds `value` to element `index`, at block scope, and returns the previous value (PTX
+    /// `atom.relaxed.cta.shared.add.u32`).
     #[inline(always)]
     pub fn fetch_add(self, index: u32, value: u32) -> u32 {
         let old: u32;
-        // SAFETY: the promise made with the handle.
+        // SAFETY: the conditions of `Shared::carve` cover this access.
         unsafe {
             asm!("atom.relaxed.cta.shared.add.u32 {}, [{}], {};", out(reg32) old, in(reg32) self.address(index),
                  in(reg32) value, options(nostack, preserves_flags));

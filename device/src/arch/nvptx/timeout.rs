@@ -1,24 +1,24 @@
-//! A timeout for waits: with the feature `bounded-waits`, a launch that would hang fails.
+//! A timeout for spin waits. With the feature `bounded-waits`, a launch that would hang fails instead.
 
 use core::arch::asm;
 
-/// How long a wait may last, in nanoseconds: 10 seconds, where what is waited for takes microseconds.
+/// The maximum duration of a wait: 10 seconds. A normal wait takes microseconds.
 const MAX_WAIT_NS: u64 = 10_000_000_000;
 
-/// The time at which a wait began.
+/// Measures how long a wait has lasted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timeout {
     start_ns: u64,
 }
 
 impl Timeout {
-    /// A wait that starts now.
+    /// Starts the timer.
     #[inline(always)]
     pub(super) fn new() -> Self {
         Self { start_ns: now_ns() }
     }
 
-    /// Ends the launch by PTX `trap` if the wait has lasted too long.
+    /// Aborts the launch with a PTX `trap` if more than [`MAX_WAIT_NS`] have passed.
     #[inline(always)]
     pub(super) fn check(self) {
         if now_ns().wrapping_sub(self.start_ns) > MAX_WAIT_NS {
@@ -27,7 +27,7 @@ impl Timeout {
     }
 }
 
-/// A clock: PTX `%globaltimer`.
+/// Returns the time in nanoseconds (PTX `%globaltimer`).
 #[inline(always)]
 fn now_ns() -> u64 {
     let now: u64;

@@ -1,26 +1,26 @@
-//! Operations of a warp.
+//! Warp-level collectives: synchronisation, shuffles, votes and reductions.
 //!
-//! For every function that takes a `mask`: **the lanes in it, and no others, execute the same call
-//! together**; a lane that calls is in the mask. Of all these functions only [`sync`] orders memory accesses.
+//! If a function takes a `mask`, **exactly the lanes in that mask must execute the call together**, so the
+//! mask must include the calling lane. Only [`sync`] orders memory accesses.
 
 use super::intrinsics;
 
-/// All 32 lanes.
+/// The mask of all 32 lanes.
 pub const FULL_MASK: u32 = u32::MAX;
-/// `shfl`'s clamp operand for a segment of 32 lanes, except for `up`.
+/// The clamp operand that makes `shfl.idx` and `shfl.bfly` span the whole warp. `shfl.up` takes 0 instead.
 const LAST_LANE: u32 = 31;
 
-/// Waits for the lanes in `mask` and orders their memory accesses: PTX `bar.warp.sync`.
+/// Waits for the lanes in `mask`, and orders their memory accesses (PTX `bar.warp.sync`).
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane is in it.
+/// `mask` must include the calling lane, and all lanes in it must execute this call together.
 #[inline(always)]
 pub unsafe fn sync(mask: u32) {
     intrinsics::warp_sync(mask)
 }
 
-/// A value that shuffles move.
+/// A type that warp shuffles can move between lanes.
 pub trait Shuffle: Copy {
     /// Applies `f` to each 32-bit word.
     #[doc(hidden)]
@@ -41,34 +41,40 @@ impl Shuffle for u64 {
     }
 }
 
-/// The value of lane `lane` (modulo 32): PTX `shfl.sync.idx.b32`, once per 32-bit word.
+/// Returns the `value` of lane `lane`, which is taken modulo 32 (PTX `shfl.sync.idx.b32`, once per 32-bit
+/// word).
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane and `lane` are in it.
+/// `mask` must include the calling lane and the source lane, and all lanes in it must execute this call
+/// together.
 #[inline(always)]
 pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
     value.map_words(|w| intrinsics::shfl_idx(mask, w, lane, LAST_LANE))
 }
 
-/// The value of the lane `delta` below, or this lane's own where there is none: PTX `shfl.sync.up.b32`.
+/// Returns the `value` of the lane that is `delta` below this one. If there is no such lane, returns this
+/// lane's `value` (PTX `shfl.sync.up.b32`).
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane and the one read are in it.
+/// `mask` must include the calling lane and the source lane, and all lanes in it must execute this call
+/// together.
 #[inline(always)]
 pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
     value.map_words(|w| intrinsics::shfl_up(mask, w, delta, 0))
 }
 
-/// The value of the lane whose index differs in the bits `lanes`: PTX `shfl.sync.bfly.b32`.
+/// Returns the `value` of the lane whose index is this lane's index XOR `xor_mask` (PTX
+/// `shfl.sync.bfly.b32`).
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane and the one read are in it; `lanes < 32`.
+/// `mask` must include the calling lane and the source lane, and all lanes in it must execute this call
+/// together. `xor_mask` must be below 32.
 #[inline(always)]
-pub unsafe fn shuffle_xor<T: Shuffle>(mask: u32, value: T, lanes: u32) -> T {
-    value.map_words(|w| intrinsics::shfl_xor(mask, w, lanes, LAST_LANE))
+pub unsafe fn shuffle_xor<T: Shuffle>(mask: u32, value: T, xor_mask: u32) -> T {
+    value.map_words(|w| intrinsics::shfl_xor(mask, w, xor_mask, LAST_LANE))
 }
 
 macro_rules! collective {
@@ -77,35 +83,36 @@ macro_rules! collective {
         ///
         /// # Safety
         ///
-        /// The lanes in `mask` execute this call together; the calling lane is in it.
+        /// `mask` must include the calling lane, and all lanes in it must execute this call together.
         #[inline(always)]
         pub unsafe fn $name($m: u32, $value: $t) -> $r {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the lanes in `mask` execute this call together.
             unsafe { $call }
         }
     )*};
 }
 
 collective! {
-    /// The lanes of `mask` that passed `true`, as a mask: PTX `vote.sync.ballot.b32`.
+    /// Returns the bitmask of the lanes in `mask` that passed `true` (PTX `vote.sync.ballot.b32`).
     ballot(predicate: bool) -> u32 = |mask| intrinsics::vote_ballot(mask, predicate);
-    /// Whether all lanes of `mask` passed `true`: PTX `vote.sync.all.pred`.
+    /// Returns whether all lanes in `mask` passed `true` (PTX `vote.sync.all.pred`).
     all(predicate: bool) -> bool = |mask| intrinsics::vote_all(mask, predicate);
-    /// The wrapping sum over `mask`: PTX `redux.sync.add.u32` (sm_80).
+    /// Returns the wrapping sum of `value` over the lanes in `mask` (PTX `redux.sync.add.u32`).
     reduce_add(value: u32) -> u32 = |mask| intrinsics::redux_add(value, mask);
-    /// The least value over `mask`: PTX `redux.sync.min.u32` (sm_80).
+    /// Returns the minimum of `value` over the lanes in `mask` (PTX `redux.sync.min.u32`).
     reduce_min(value: u32) -> u32 = |mask| intrinsics::redux_min(value, mask);
-    /// The greatest value over `mask`: PTX `redux.sync.max.u32` (sm_80).
+    /// Returns the maximum of `value` over the lanes in `mask` (PTX `redux.sync.max.u32`).
     reduce_max(value: u32) -> u32 = |mask| intrinsics::redux_max(value, mask);
 }
 
-/// Whether this lane is the one that the warp elected among `mask`: PTX `elect.sync` (sm_90, PTX ISA 8.0).
+/// Elects one of the lanes in `mask`, and returns `true` only in that lane (PTX `elect.sync`; sm_90, PTX ISA
+/// 8.0).
 ///
-/// The lane elected is the same at every call with the same mask.
+/// Every call with the same mask elects the same lane.
 ///
 /// # Safety
 ///
-/// The lanes in `mask` execute this call together; the calling lane is in it.
+/// `mask` must include the calling lane, and all lanes in it must execute this call together.
 #[cfg(feature = "cluster")]
 #[inline(always)]
 pub unsafe fn elect(mask: u32) -> bool {
@@ -113,7 +120,7 @@ pub unsafe fn elect(mask: u32) -> bool {
     elected.is_this_lane
 }
 
-/// The lanes below this one, as a mask: PTX `%lanemask_lt`. Any thread.
+/// Returns the bitmask of the lanes below this one (PTX `%lanemask_lt`).
 #[inline(always)]
 pub fn lanes_below() -> u32 {
     intrinsics::lanemask_lt()
