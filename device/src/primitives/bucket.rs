@@ -1,91 +1,99 @@
-//! Finding the bucket of a histogram that holds the k-th item.
+//! Finds the bucket of a histogram that holds the k-th item.
 
 use super::scan::{block_scan_scratch_words, sum_of_previous_warps, warp_exclusive_sum};
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread, warp};
 
-/// A bucket of a histogram.
+/// A bucket of a histogram, as found by [`find_bucket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistogramBucket {
-    /// Its index.
+    /// The bucket's index in the histogram.
     pub index: u32,
-    /// The items in the buckets below it.
+    /// The number of items in all earlier buckets.
     pub count_before: u32,
-    /// The items in it.
+    /// The number of items in this bucket.
     pub count: u32,
 }
 
-/// Where the result lies in the scratch, behind that of the scan.
+/// The number of scratch words that hold the resulting [`HistogramBucket`]. They follow the scan's words.
 const RESULT_WORDS: u32 = 3;
 
-/// The words of scratch that [`find_bucket`] needs.
+/// Returns the number of scratch words that [`find_bucket`] needs.
 pub const fn find_bucket_scratch_words(threads: u32) -> u32 {
     block_scan_scratch_words(threads) + RESULT_WORDS
 }
 
-/// Sets what [`find_bucket`] returns if the histogram holds fewer than `k` items: an empty first bucket.
-/// Blocks that work together call it, so that they take the same branches even if keys change while they
-/// count them. One thread; a barrier of the block must follow, and one must have followed the last search.
+/// Presets the result of [`find_bucket`] to an empty bucket 0, which it then returns if the histogram holds
+/// fewer than `k` items.
+///
+/// A histogram can have too few items if the keys change while they are counted. Blocks that work together
+/// call this function so that they all take the same branches even in that case.
+///
+/// Only one thread may call this function. Block barriers must separate the call from both the previous and
+/// the next search.
 #[inline(always)]
 pub fn clear_bucket_result<const THREADS: u32>(scratch: Shared<u32>) {
     let result = scratch.slice(block_scan_scratch_words(THREADS), RESULT_WORDS);
     (0..RESULT_WORDS).for_each(|word| result.store(word, 0));
 }
 
-/// The bucket that holds the `k`-th item, counting from 1, of a histogram with `BUCKETS` buckets; in every
-/// thread. Two block barriers.
+/// Finds the bucket of `histogram` that holds the `k`-th item, counting from 1, and returns it in every
+/// thread. Takes two block barriers.
 ///
-/// If the histogram holds fewer than `k` items, the result is what the scratch happened to hold, or what
-/// [`clear_bucket_result`] has set.
+/// If the histogram holds fewer than `k` items, the result is arbitrary, unless [`clear_bucket_result`] has
+/// preset it.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together with the same `k`; `THREADS` is a multiple of 32, at
-/// most 1,024, and `BUCKETS` is a multiple of it or less. `histogram` is complete: a barrier has followed its
-/// last addition. `scratch` holds [`find_bucket_scratch_words`] words that nobody else is using.
+/// * All `THREADS` threads of the block must call this function together, with the same `k`.
+/// * `THREADS` must be a multiple of 32, and at most 1,024.
+/// * `BUCKETS`, the length of the histogram, must be a multiple of `THREADS` or less than `THREADS`.
+/// * A barrier must have followed the last addition to `histogram`.
+/// * `scratch` must have [`find_bucket_scratch_words`] words that are not otherwise in use.
 #[inline(always)]
 pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     histogram: Shared<u32>,
     scratch: Shared<u32>,
     k: u32,
 ) -> HistogramBucket {
-    let per_thread = const { BUCKETS.div_ceil(THREADS) };
+    let buckets_per_thread = const { BUCKETS.div_ceil(THREADS) };
     let result = scratch.slice(block_scan_scratch_words(THREADS), RESULT_WORDS);
-    let first = thread::index() * per_thread;
-    let has_buckets = first < BUCKETS;
+    let first_bucket = thread::index() * buckets_per_thread;
+    let has_buckets = first_bucket < BUCKETS;
 
-    let mut sum = 0u32;
+    let mut thread_sum = 0u32;
     if has_buckets {
-        for i in 0..per_thread {
-            sum = sum.wrapping_add(histogram.load(first + i));
+        for i in 0..buckets_per_thread {
+            thread_sum = thread_sum.wrapping_add(histogram.load(first_bucket + i));
         }
     }
-    // SAFETY: the whole block is here, so the whole warp is; the branch above has ended.
-    let of_warp = unsafe { warp::reduce_add(warp::FULL_MASK, sum) };
+    // SAFETY: the branch above has ended, so the whole block is here, and therefore the whole warp.
+    let warp_sum = unsafe { warp::reduce_add(warp::FULL_MASK, thread_sum) };
     if thread::lane() == 0 {
-        scratch.store(thread::warp_index(), of_warp);
+        scratch.store(thread::warp_index(), warp_sum);
     }
-    let before_warp = sum_of_previous_warps(THREADS, scratch);
+    let count_before_warp = sum_of_previous_warps(THREADS, scratch);
 
-    // The buckets of one warp hold the k-th item. Only this warp looks further, and of its lanes the one
-    // whose buckets hold it.
-    let holds = |before: u32, count: u32| before < k && k.wrapping_sub(before) <= count;
-    if holds(before_warp, of_warp) {
-        // SAFETY: the branch is the same in all lanes.
-        let mut before = before_warp.wrapping_add(unsafe { warp_exclusive_sum(sum) });
-        if holds(before, sum) {
-            for i in 0..per_thread {
-                let count = histogram.load(first + i);
-                if holds(before, count) {
-                    result.store(0, first + i);
-                    result.store(1, before);
+    // Only the warp whose buckets contain the k-th item continues the search, and within that warp only the
+    // lane whose buckets contain it.
+    let contains_kth =
+        |count_before: u32, count: u32| count_before < k && k.wrapping_sub(count_before) <= count;
+    if contains_kth(count_before_warp, warp_sum) {
+        // SAFETY: the branch depends only on sums over whole warps, so it is the same in all lanes.
+        let mut count_before = count_before_warp.wrapping_add(unsafe { warp_exclusive_sum(thread_sum) });
+        if contains_kth(count_before, thread_sum) {
+            for i in 0..buckets_per_thread {
+                let count = histogram.load(first_bucket + i);
+                if contains_kth(count_before, count) {
+                    result.store(0, first_bucket + i);
+                    result.store(1, count_before);
                     result.store(2, count);
                 }
-                before = before.wrapping_add(count);
+                count_before = count_before.wrapping_add(count);
             }
         }
     }
-    // SAFETY: the caller's promise, and the branch above has ended.
+    // SAFETY: the caller guarantees that the whole block is here, and the branch above has ended.
     unsafe { block::sync() };
     HistogramBucket { index: result.load(0), count_before: result.load(1), count: result.load(2) }
 }

@@ -1,16 +1,15 @@
-//! Sorting up to as many items as a block's registers hold: a bucket sort in shared memory that ranks the
-//! items of a bucket by counting.
+//! A block-wide bucket sort in shared memory, for as many items as the block can hold in registers.
 //!
-//! 1. *Distribute.* The interval of the ordered keys is divided into about as many buckets as there are
-//!    items. If there are fewer values than buckets, items with equal keys are distributed over the interval
-//!    of the indices. A histogram and one scan give the start of each bucket, and every item moves to its
+//! 1. *Distribute.* The range of the ordered keys is divided into about as many buckets as there are items.
+//!    If the range has fewer values than there are buckets, items with equal keys are spread over several
+//!    buckets by index. A histogram and one scan give the start of each bucket, and every item moves to its
 //!    bucket.
-//! 2. *Rank.* An item counts the items of its bucket that precede it by key and index. With the start of the
-//!    bucket that is its place.
+//! 2. *Rank.* Each item counts the items in its bucket that precede it by key and index. Its rank is that
+//!    count plus the start of the bucket.
 //!
-//! This takes five to seven barriers, where a sorting network takes O(log² n). If a bucket has many items,
-//! because the keys are far from evenly distributed, counting would take quadratic time, and the caller's
-//! [`FallbackSort`] sorts all items.
+//! This takes five to seven barriers, whereas a sorting network takes O(log² n). If the keys are very
+//! unevenly distributed, a bucket can get so many items that counting, which takes quadratic time, would be
+//! too slow. In that case the caller's [`FallbackSort`] sorts all items instead.
 
 use super::distribution::{BucketMap, UniformBucketMap};
 use super::extremes::{block_extremes, extremes_scratch_len};
@@ -22,82 +21,87 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
 use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
-/// A bucket with up to so many items is always ranked by counting.
+/// A bucket with at most this many items never triggers the fallback sort.
 const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
-/// The shared memory of a sort beside the items.
+/// The shared memory that a bucket sort needs in addition to the items.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketSortScratch<W> {
-    /// [`extremes_scratch_len`] elements.
+    /// Scratch for finding the minimum and the maximum: [`extremes_scratch_len`] elements.
     pub extremes: Shared<W>,
-    /// [`block_scan_scratch_words`] words.
+    /// Scratch for the scan: [`block_scan_scratch_words`] words.
     pub scan_scratch: Shared<u32>,
-    /// The start of each of [`BucketSortPolicy::buckets`], and the end of the last.
+    /// The start of each bucket, followed by the end of the last one. [`BucketSortPolicy::buckets`] gives the
+    /// number of buckets.
     pub bucket_starts: Shared<u32>,
 }
 
 impl<W: OrderedKey> BucketSortScratch<W> {
-    /// Scratch for `count` items, in the memory that `memory` describes, `start` bytes into shared memory.
+    /// Returns the scratch for sorting `count` items. The offsets in `layout` are relative to byte `start` of
+    /// shared memory.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes, and nobody else uses them while a sort does.
+    /// The launch must provide this memory, and nothing else may use it during a sort.
     #[inline(always)]
-    pub unsafe fn carve(policy: BucketSortPolicy, memory: &BucketSortLayout, start: u32, count: u32) -> Self {
-        // SAFETY: the parts lie apart.
+    pub unsafe fn carve(policy: BucketSortPolicy, layout: &BucketSortLayout, start: u32, count: u32) -> Self {
+        // SAFETY: the caller provides the memory, and the layout's regions do not overlap.
         let extremes = unsafe {
             Shared::carve(start + BucketSortLayout::WARP_MIN_MAX_OFFSET, extremes_scratch_len(policy.threads))
         };
-        let scan_scratch = Shared::carve(start + memory.scratch, block_scan_scratch_words(policy.threads));
-        let bucket_starts = Shared::carve(start + memory.bucket_starts, policy.buckets(count) + 1);
+        let scan_scratch = Shared::carve(start + layout.scratch, block_scan_scratch_words(policy.threads));
+        let bucket_starts = Shared::carve(start + layout.bucket_starts, policy.buckets(count) + 1);
         Self { extremes, scan_scratch, bucket_starts }
     }
 }
 
-/// The result of a sort: items in order, or in buckets of which each is yet to be ranked.
+/// The result of [`bucket_sort`]. The items are either fully sorted or only grouped by bucket, so
+/// [`ranked_item`](Self::ranked_item) must be used to get each item's rank.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketSortResult<W, I> {
     items: SharedItems<W, I>,
     bucket_starts: Shared<u32>,
     bucket_map: UniformBucketMap<W>,
-    /// Whether the items are in order.
+    /// Whether the fallback sort has run, so that each item's position is its rank.
     is_sorted: bool,
 }
 
 impl<W: OrderedKey, I: Scalar> BucketSortResult<W, I> {
-    /// The item at `own`: its place in the sorted order, its ordered key and its index. Any thread.
+    /// Returns the rank, the ordered key and the index of the item at `position`.
     #[inline(always)]
-    pub fn ranked_item(self, own: u32) -> (u32, W, u32) {
-        let (ordered, index) = (self.items.ordered(own), self.items.index(own));
+    pub fn ranked_item(self, position: u32) -> (u32, W, u32) {
+        let (ordered, index) = (self.items.ordered(position), self.items.index(position));
         if self.is_sorted {
-            return (own, ordered, index);
+            return (position, ordered, index);
         }
         let bucket = self.bucket_map.bucket(ordered, index);
-        let (from, to) = (self.bucket_starts.load(bucket), self.bucket_starts.load(bucket + 1));
-        (from + self.items.rank_within(own, from, to), ordered, index)
+        let (start, end) = (self.bucket_starts.load(bucket), self.bucket_starts.load(bucket + 1));
+        (start + self.items.rank_within(position, start, end), ordered, index)
     }
 }
 
-/// The method for keys that buckets do not spread.
+/// The sort that [`bucket_sort`] falls back to if the keys are too unevenly distributed for its buckets.
 pub trait FallbackSort<W, I> {
-    /// Whether it is fast enough to be chosen before the buckets have been tried.
+    /// Whether this sort is fast enough that it may be chosen without trying the buckets first.
     const MAY_SKIP_BUCKETS: bool = false;
 
-    /// Whether it is so chosen for keys with these extremes. All threads must agree.
+    /// Returns whether to use this sort without trying the buckets, given the range of the ordered keys. It
+    /// must return the same result in all threads.
     #[inline(always)]
-    fn should_skip_buckets(&self, _least: W, _greatest: W) -> bool {
+    fn should_skip_buckets(&self, _min_key: W, _max_key: W) -> bool {
         false
     }
 
-    /// Sorts the first `count` items in place, and ends with a barrier.
+    /// Sorts the first `count` items in place, and ends with a block barrier.
     ///
     /// # Safety
     ///
-    /// All `THREADS` threads of the block call it together, behind a barrier.
+    /// All `THREADS` threads of the block must call this function together. A barrier must have followed the
+    /// last write to the items.
     unsafe fn sort<const THREADS: u32>(self, items: SharedItems<W, I>, count: u32);
 }
 
-/// The [sorting network](super::sort), which needs no further memory.
+/// Falls back to the [bitonic sort](super::sort), which needs no additional memory.
 #[derive(Clone, Copy, Debug)]
 pub struct BitonicFallback;
 
@@ -108,28 +112,31 @@ impl<W: OrderedKey, I: Scalar> FallbackSort<W, I> for BitonicFallback {
     }
 }
 
-/// An item in registers.
+/// An item that a thread holds in registers during the sort.
 #[derive(Clone, Copy)]
 struct RegisterItem<W> {
     ordered: W,
     index: u32,
-    /// Its place in its bucket, in the order of arrival.
+    /// The item's offset within its bucket, which is assigned in order of arrival.
     slot_in_bucket: u32,
 }
 
-/// Sorts `count` items, 1 to `THREADS × ITEMS`, into `items`. `index(at)` is the index of item `at`, and
-/// `ordered(at, index)` its ordered key; both may read `items`, which the sort writes only after it has
-/// called them for all items. Indices are distinct and have `index_bits` bits, at most 31. `ITEMS` and
-/// `THREADS` are powers of two.
+/// Sorts `count` items into `items`. `count` must be from 1 to `THREADS × ITEMS`, and both `THREADS` and
+/// `ITEMS` must be powers of two.
 ///
-/// Afterwards all threads may read the result, and nobody may write the items or the scratch before the next
-/// block barrier.
+/// `load_index(position)` returns the index of an input item, and `load_ordered(position, index)` returns its
+/// ordered key. Both closures may read `items`, because the sort writes to it only after all of their calls.
+/// The indices must be distinct and must fit in `index_bits` bits, which is at most 31.
+///
+/// Afterwards, all threads may read the result. No thread may write to the items or the scratch before the
+/// next block barrier.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together with the same `count`; nobody else uses the items and
-/// the scratch, whose buckets are [`BucketSortPolicy::buckets`] of `count`, and a barrier has followed the last
-/// write to what the closures read.
+/// * All `THREADS` threads of the block must call this function together, with the same `count`.
+/// * Nothing else may use `items` or `scratch` during the sort.
+/// * `scratch` must have the number of buckets that [`BucketSortPolicy::buckets`] gives for `count`.
+/// * A barrier must have followed the last write to any memory that the closures read.
 #[inline(always)]
 pub unsafe fn bucket_sort<
     W: OrderedKey,
@@ -142,98 +149,104 @@ pub unsafe fn bucket_sort<
     scratch: BucketSortScratch<W>,
     count: u32,
     index_bits: u32,
-    index: impl Fn(u32) -> u32,
-    ordered: impl Fn(u32, u32) -> W,
+    load_index: impl Fn(u32) -> u32,
+    load_ordered: impl Fn(u32, u32) -> W,
     fallback: F,
 ) -> BucketSortResult<W, I> {
     const { assert!(THREADS.is_power_of_two() && ITEMS.is_power_of_two()) };
     let policy = BucketSortPolicy { threads: THREADS, items_per_thread: ITEMS as u32 };
     let buckets = policy.buckets(count);
     let BucketSortScratch { extremes, scan_scratch, bucket_starts } = scratch;
-    // Two loops, so that all loads of indices are in flight together, and then all loads of keys.
-    let mut held = [RegisterItem { ordered: W::WORST, index: 0, slot_in_bucket: 0 }; ITEMS];
-    for (item, own) in held.iter_mut().enumerate() {
-        let at = item as u32 * THREADS + thread::index();
-        if at < count {
-            own.index = index(at);
+    // Separate loops keep all loads of indices in flight at the same time, and then all loads of keys.
+    let mut thread_items = [RegisterItem { ordered: W::WORST, index: 0, slot_in_bucket: 0 }; ITEMS];
+    for (i, item) in thread_items.iter_mut().enumerate() {
+        let position = i as u32 * THREADS + thread::index();
+        if position < count {
+            item.index = load_index(position);
         }
     }
-    let (mut least, mut greatest) = (W::WORST, W::BEST);
-    for (item, own) in held.iter_mut().enumerate() {
-        let at = item as u32 * THREADS + thread::index();
-        if at < count {
-            own.ordered = ordered(at, own.index);
-            least = least.min(own.ordered);
-            greatest = greatest.max(own.ordered);
+    let (mut min_key, mut max_key) = (W::WORST, W::BEST);
+    for (i, item) in thread_items.iter_mut().enumerate() {
+        let position = i as u32 * THREADS + thread::index();
+        if position < count {
+            item.ordered = load_ordered(position, item.index);
+            min_key = min_key.min(item.ordered);
+            max_key = max_key.max(item.ordered);
         }
     }
     for bucket in strided(thread::index(), buckets, THREADS) {
         bucket_starts.store(bucket, 0);
     }
-    let (least, greatest) = block_extremes::<W, THREADS>(extremes, least, greatest);
+    let (min_key, max_key) = block_extremes::<W, THREADS>(extremes, min_key, max_key);
 
-    let mut bucket_map = UniformBucketMap::new(least, greatest, index_bits, buckets);
-    let is_sorted = if F::MAY_SKIP_BUCKETS && fallback.should_skip_buckets(least, greatest) {
-        for (item, own) in held.iter().enumerate() {
-            let at = item as u32 * THREADS + thread::index();
-            if at < count {
-                items.set(at, own.ordered, own.index);
+    let mut bucket_map = UniformBucketMap::new(min_key, max_key, index_bits, buckets);
+    let is_sorted = if F::MAY_SKIP_BUCKETS && fallback.should_skip_buckets(min_key, max_key) {
+        for (i, item) in thread_items.iter().enumerate() {
+            let position = i as u32 * THREADS + thread::index();
+            if position < count {
+                items.set(position, item.ordered, item.index);
             }
         }
         block::sync();
         true
     } else {
-        // Ties that are selected by index, and the best keys of a sorted segment, lie in a small part of the
-        // segment.
+        // Spread the items over the actual range of their indices, which can be a small part of the segment.
+        // That happens with ties that were selected by index, and with the best keys of a sorted segment.
         if bucket_map.uses_indices() && count > MAX_RANKED_BY_COUNTING {
-            let (mut first, mut last) = (u32::MAX, 0);
-            for (item, own) in held.iter().enumerate() {
-                if item as u32 * THREADS + thread::index() < count {
-                    (first, last) = (first.min(own.index), last.max(own.index));
+            let (mut min_index, mut max_index) = (u32::MAX, 0);
+            for (i, item) in thread_items.iter().enumerate() {
+                if i as u32 * THREADS + thread::index() < count {
+                    (min_index, max_index) = (min_index.min(item.index), max_index.max(item.index));
                 }
             }
-            // SAFETY: the branch is the same in all threads. Others may still read the extremes of the keys.
+            // Other threads may still be reading the extremes of the keys from the scratch.
+            // SAFETY: the branch is the same in all threads.
             unsafe { block::sync() };
-            let (first, last) =
-                block_extremes::<W, THREADS>(extremes, W::from_shifted(first, 0), W::from_shifted(last, 0));
+            let (min_index, max_index) = block_extremes::<W, THREADS>(
+                extremes,
+                W::from_shifted(min_index, 0),
+                W::from_shifted(max_index, 0),
+            );
             bucket_map = UniformBucketMap::with_index_range(
-                least,
-                greatest,
-                (first.low_u32(), last.low_u32()),
+                min_key,
+                max_key,
+                (min_index.low_u32(), max_index.low_u32()),
                 buckets,
             );
         }
-        for (item, own) in held.iter_mut().enumerate() {
-            if item as u32 * THREADS + thread::index() < count {
-                own.slot_in_bucket = bucket_starts.fetch_add(bucket_map.bucket(own.ordered, own.index), 1);
+        for (i, item) in thread_items.iter_mut().enumerate() {
+            if i as u32 * THREADS + thread::index() < count {
+                item.slot_in_bucket = bucket_starts.fetch_add(bucket_map.bucket(item.ordered, item.index), 1);
             }
         }
-        // SAFETY: the branches above have ended.
+        // SAFETY: the branches that differ between threads have ended.
         unsafe { block::sync() };
-        let (first, behind) =
+        let (first_bucket, end_bucket) =
             (thread::index() * buckets / THREADS, (thread::index() + 1) * buckets / THREADS);
-        // A thread has at most as many buckets as items.
+        // Each thread scans at most `ITEMS` buckets.
         let mut sizes = [0u32; ITEMS];
-        for (nth, size) in sizes.iter_mut().enumerate() {
-            let bucket = first + nth as u32;
-            if bucket < behind {
+        for (i, size) in sizes.iter_mut().enumerate() {
+            let bucket = first_bucket + i as u32;
+            if bucket < end_bucket {
                 *size = bucket_starts.load(bucket);
             }
         }
-        // For 4,096 items the network takes about as many instructions as counting in buckets of 256.
-        let counted = (count / 16).clamp(MAX_RANKED_BY_COUNTING, 2 * MAX_RANKED_BY_COUNTING);
-        let (mut sum, mut has_large) = (0u32, 0u32);
+        // For 4,096 items, the bitonic sort takes about as many instructions as ranking in buckets of 256
+        // items.
+        let max_bucket_size = (count / 16).clamp(MAX_RANKED_BY_COUNTING, 2 * MAX_RANKED_BY_COUNTING);
+        let (mut thread_sum, mut has_overfull) = (0u32, 0u32);
         for &size in &sizes {
-            sum += size;
-            has_large |= u32::from(size > counted);
+            thread_sum += size;
+            has_overfull |= u32::from(size > max_bucket_size);
         }
-        // One scan serves two sums in one word: of the items, and of the threads that have a large bucket.
+        // One scan computes two sums. The low 16 bits count the items, and the high 16 bits count the threads
+        // that have an overfull bucket.
         const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
-        let (before, total) = block_exclusive_sum::<THREADS>(scan_scratch, sum + (has_large << 16));
+        let (before, total) = block_exclusive_sum::<THREADS>(scan_scratch, thread_sum + (has_overfull << 16));
         let mut start = before & 0xffff;
-        for (nth, &size) in sizes.iter().enumerate() {
-            let bucket = first + nth as u32;
-            if bucket < behind {
+        for (i, &size) in sizes.iter().enumerate() {
+            let bucket = first_bucket + i as u32;
+            if bucket < end_bucket {
                 bucket_starts.store(bucket, start);
             }
             start += size;
@@ -242,17 +255,17 @@ pub unsafe fn bucket_sort<
             bucket_starts.store(buckets, count);
         }
         block::sync();
-        for (item, own) in held.iter().enumerate() {
-            if item as u32 * THREADS + thread::index() < count {
-                let start = bucket_starts.load(bucket_map.bucket(own.ordered, own.index));
-                items.set(start + own.slot_in_bucket, own.ordered, own.index);
+        for (i, item) in thread_items.iter().enumerate() {
+            if i as u32 * THREADS + thread::index() < count {
+                let start = bucket_starts.load(bucket_map.bucket(item.ordered, item.index));
+                items.set(start + item.slot_in_bucket, item.ordered, item.index);
             }
         }
         block::sync();
         total > 0xffff
     };
     if is_sorted {
-        // SAFETY: the extremes and the sum, and so the branch, are the same in all threads.
+        // SAFETY: the branch depends only on block-wide extremes and sums, so it is the same in all threads.
         unsafe { fallback.sort::<THREADS>(items, count) };
     }
     BucketSortResult { items, bucket_starts, bucket_map, is_sorted }

@@ -1,109 +1,119 @@
-//! Divides an interval of items into buckets, by ordered key and then by index.
+//! Order-preserving maps from items to the buckets of a histogram. Items are ordered by key and then by
+//! index.
 
 use super::ordered_key::{Key, KeyOrder, OrderedKey};
 
-/// A map from items to buckets that keeps their order.
+/// An order-preserving map from items to buckets.
 pub trait BucketMap<W>: Copy {
-    /// The bucket of an item.
+    /// Returns the bucket of the item with the given ordered key and index.
     fn bucket(self, ordered: W, index: u32) -> u32;
 }
 
-/// The map whose buckets have equal widths.
+/// A [`BucketMap`] whose buckets have equal widths. If there are more buckets than distinct ordered keys,
+/// each key gets several buckets, and the index chooses among them.
 #[derive(Clone, Copy, Debug)]
 pub struct UniformBucketMap<W> {
     min_key: W,
-    /// Values that share a bucket, by the first and by their number less one.
+    /// A range of ordered keys that is treated as a single key, as `(first, last - first)`.
     collapsed_range: (W, W),
-    /// Low bits of the ordered key that do not count.
+    /// The number of low bits of `key - min_key` that are ignored.
     key_shift: u32,
-    /// No index is less.
+    /// A lower bound on the indices.
     first_index: u32,
-    /// High bits of an index's distance from the first that count, and low bits that do not.
+    /// The number of high bits of `index - first_index` that become the low bits of the bucket.
     index_bits: u32,
+    /// The number of low bits of `index - first_index` that are ignored.
     index_shift: u32,
 }
 
 impl<W: OrderedKey> UniformBucketMap<W> {
-    /// For ordered keys from `least` to `greatest`, indices of `index_bits` bits, and `buckets` buckets, a
-    /// power of two.
+    /// Returns the map for ordered keys in `min_key..=max_key` and indices of `index_bits` bits. `buckets`
+    /// must be a power of two.
     #[inline(always)]
-    pub fn new(min_key: W, greatest: W, index_bits: u32, buckets: u32) -> Self {
-        let (bits, of_keys) = (buckets.trailing_zeros(), greatest.wrapping_sub(min_key).bit_length());
-        let of_indices = bits.saturating_sub(of_keys).min(index_bits);
+    pub fn new(min_key: W, max_key: W, index_bits: u32, buckets: u32) -> Self {
+        let (bucket_bits, key_bits) = (buckets.trailing_zeros(), max_key.wrapping_sub(min_key).bit_length());
+        let used_index_bits = bucket_bits.saturating_sub(key_bits).min(index_bits);
         Self {
             min_key,
             collapsed_range: (W::WORST, W::BEST),
-            key_shift: of_keys.saturating_sub(bits),
+            key_shift: key_bits.saturating_sub(bucket_bits),
             first_index: 0,
-            index_bits: of_indices,
-            index_shift: index_bits - of_indices,
+            index_bits: used_index_bits,
+            index_shift: index_bits - used_index_bits,
         }
     }
 
-    /// [`of`](Self::of) for indices from `first` to `last`.
+    /// Returns a map like [`new`](Self::new), for indices in `first..=last`.
     #[inline(always)]
-    pub fn with_index_range(least: W, greatest: W, (first, last): (u32, u32), buckets: u32) -> Self {
+    pub fn with_index_range(min_key: W, max_key: W, (first, last): (u32, u32), buckets: u32) -> Self {
         Self {
             first_index: first,
-            ..Self::new(least, greatest, last.wrapping_sub(first).bit_length(), buckets)
+            ..Self::new(min_key, max_key, last.wrapping_sub(first).bit_length(), buckets)
         }
     }
 
-    /// Whether items with equal keys go to different buckets.
+    /// Returns whether the bucket depends on the index, so that items with equal keys can be spread over
+    /// several buckets.
     #[inline(always)]
     pub fn uses_indices(self) -> bool {
         self.index_bits > 0
     }
 
-    /// [`of`](Self::of) for floats of both signs, where `zero` is the ordered key of zeros. Most values of an
-    /// interval with zero in it are close to zero, and most keys are not. So the values less than 2^-8 of
-    /// the greatest absolute value share a bucket, about.
+    /// Returns a map like [`new`](Self::new), adapted to floats of both signs. `zero` is the ordered key of
+    /// zero.
+    ///
+    /// In an interval that contains zero, most representable floats are very close to zero, but most actual
+    /// keys are not. This map therefore puts all values whose magnitude is below about 2^−8 of the largest
+    /// magnitude into one bucket.
     #[inline(always)]
-    pub fn for_floats(least: W, greatest: W, zero: W, index_bits: u32, buckets: u32) -> Self {
-        let (mut collapsed_range, mut range) = ((W::WORST, W::BEST), greatest);
-        if least < zero && zero < greatest {
+    pub fn for_floats(min_key: W, max_key: W, zero: W, index_bits: u32, buckets: u32) -> Self {
+        let (mut collapsed_range, mut collapsed_max) = ((W::WORST, W::BEST), max_key);
+        if min_key < zero && zero < max_key {
             let mantissa_bits = const { if W::BYTES == 4 { 23 } else { 52 } };
-            let apart = W::from_shifted(8, mantissa_bits);
-            let furthest = zero.wrapping_sub(least).max(greatest.wrapping_sub(zero));
-            if furthest > apart {
-                let near = furthest.wrapping_sub(apart);
-                let first = zero.wrapping_sub(near.min(zero.wrapping_sub(least)));
-                collapsed_range = (first, zero.saturating_add(near).min(greatest).wrapping_sub(first));
-                range = greatest.wrapping_sub(collapsed_range.1);
+            let eight_exponents = W::from_shifted(8, mantissa_bits);
+            let max_magnitude = zero.wrapping_sub(min_key).max(max_key.wrapping_sub(zero));
+            if max_magnitude > eight_exponents {
+                let collapsed_magnitude = max_magnitude.wrapping_sub(eight_exponents);
+                let first = zero.wrapping_sub(collapsed_magnitude.min(zero.wrapping_sub(min_key)));
+                collapsed_range =
+                    (first, zero.saturating_add(collapsed_magnitude).min(max_key).wrapping_sub(first));
+                collapsed_max = max_key.wrapping_sub(collapsed_range.1);
             }
         }
-        Self { collapsed_range, ..Self::new(least, range, index_bits, buckets) }
+        Self { collapsed_range, ..Self::new(min_key, collapsed_max, index_bits, buckets) }
     }
 
-    /// [`of`](Self::of) for ordered keys that agree in their low `equal_bits`. `None` unless fewer values are
-    /// left than there are buckets.
+    /// Returns a map like [`new`](Self::new), for ordered keys that all have the same `equal_bits` low bits.
+    ///
+    /// Returns `None` if more such keys fit in `min_key..=max_key` than there are buckets.
     #[inline(always)]
     pub fn for_equal_low_bits(
         min_key: W,
-        greatest: W,
+        max_key: W,
         equal_bits: u32,
         index_bits: u32,
         buckets: u32,
     ) -> Option<Self> {
-        let steps = greatest.wrapping_sub(min_key).shr(equal_bits);
-        let of_steps = Self::new(W::BEST, steps, index_bits, buckets);
-        (steps < W::from_shifted(buckets, 0)).then_some(Self { min_key, key_shift: equal_bits, ..of_steps })
+        let steps = max_key.wrapping_sub(min_key).shr(equal_bits);
+        let step_map = Self::new(W::BEST, steps, index_bits, buckets);
+        (steps < W::from_shifted(buckets, 0)).then_some(Self { min_key, key_shift: equal_bits, ..step_map })
     }
 
-    /// The map that suits the keys of a call.
+    /// Returns the map that suits the call's key type: [`for_floats`](Self::for_floats) for 32-bit and 64-bit
+    /// keys, and otherwise [`new`](Self::new). For integer keys, the two are equivalent.
     #[inline(always)]
     pub fn for_key_order<K: Key<Ordered = W>>(
-        least: W,
-        greatest: W,
+        min_key: W,
+        max_key: W,
         key_order: KeyOrder<K>,
         index_bits: u32,
         buckets: u32,
     ) -> Self {
         if const { K::BYTES >= 4 } {
-            Self::for_floats(least, greatest, key_order.ordered_zero(), index_bits, buckets)
+            Self::for_floats(min_key, max_key, key_order.ordered_zero(), index_bits, buckets)
         } else {
-            // Narrow floats have few values for each exponent.
-            Self::new(least, greatest, index_bits, buckets)
+            // 16-bit floats have few values per exponent, so the values near zero need not be collapsed.
+            Self::new(min_key, max_key, index_bits, buckets)
         }
     }
 }
@@ -111,41 +121,42 @@ impl<W: OrderedKey> UniformBucketMap<W> {
 impl<W: OrderedKey> BucketMap<W> for UniformBucketMap<W> {
     #[inline(always)]
     fn bucket(self, ordered: W, index: u32) -> u32 {
-        let (first, more) = self.collapsed_range;
-        let skipped = ordered.max(first).wrapping_sub(first).min(more);
-        let of_key = ordered.wrapping_sub(self.min_key).wrapping_sub(skipped).shr(self.key_shift).low_u32();
-        let distance = index.wrapping_sub(self.first_index);
-        let of_index = if self.uses_indices() { distance.wrapping_shr(self.index_shift) } else { 0 };
-        of_key.wrapping_shl(self.index_bits) | of_index
+        let (collapsed_start, collapsed_width) = self.collapsed_range;
+        let skipped = ordered.max(collapsed_start).wrapping_sub(collapsed_start).min(collapsed_width);
+        let key_part = ordered.wrapping_sub(self.min_key).wrapping_sub(skipped).shr(self.key_shift).low_u32();
+        let index_offset = index.wrapping_sub(self.first_index);
+        let index_part = if self.uses_indices() { index_offset.wrapping_shr(self.index_shift) } else { 0 };
+        key_part.wrapping_shl(self.index_bits) | index_part
     }
 }
 
-/// The map for items of which many have the worst key and a few are much better, such as scores under a mask.
-/// The better items get the first half of the buckets, and the ties the second half, by index.
+/// A [`BucketMap`] for items of which many tie for the worst key while a few are much better, such as masked
+/// scores. The better items get the first half of the buckets. The ties are spread over the second half by
+/// index.
 #[derive(Clone, Copy, Debug)]
 pub struct SeparateTiesMap<W, const BUCKETS: u32> {
     better_map: UniformBucketMap<W>,
-    /// The worst of the better keys.
+    /// The largest ordered key among the better items.
     max_better_key: W,
-    /// The key of the ties.
+    /// The ordered key that all ties have.
     tied_key: W,
-    /// Low bits of a tie's index that do not count.
+    /// The number of low bits of a tie's index that are ignored.
     index_shift: u32,
 }
 
 impl<W: OrderedKey, const BUCKETS: u32> SeparateTiesMap<W, BUCKETS> {
-    /// For better keys from `least` to `max_better_key` with indices of `index_bits` bits, and ties at `tied`
-    /// with indices up to `last_tie`.
+    /// Returns the map for better items with ordered keys in `min_key..=max_better_key` and indices of
+    /// `index_bits` bits, and for ties with the key `tied_key` and indices up to `last_tie`.
     #[inline(always)]
     pub fn new<K: Key<Ordered = W>>(
-        (least, max_better_key): (W, W),
+        (min_key, max_better_key): (W, W),
         key_order: KeyOrder<K>,
         index_bits: u32,
         (tied_key, last_tie): (W, u32),
     ) -> Self {
         Self {
             better_map: UniformBucketMap::for_key_order(
-                least,
+                min_key,
                 max_better_key,
                 key_order,
                 index_bits,
@@ -159,7 +170,7 @@ impl<W: OrderedKey, const BUCKETS: u32> SeparateTiesMap<W, BUCKETS> {
 }
 
 impl<W: OrderedKey, const BUCKETS: u32> BucketMap<W> for SeparateTiesMap<W, BUCKETS> {
-    /// A cutoff between the better keys and the ties gets a bucket of the last better key.
+    /// A key between the better keys and the ties, such as a cutoff, is treated as `max_better_key`.
     #[inline(always)]
     fn bucket(self, ordered: W, index: u32) -> u32 {
         if ordered == self.tied_key {
@@ -181,20 +192,20 @@ mod tests {
 
     const BUCKETS: u32 = 1024;
 
-    /// The buckets of keys from the best to the worst, and the most keys of a bucket.
+    /// Returns the bucket of each key, best key first, and the number of keys in the fullest bucket.
     fn assign_buckets(keys: &[f32], direction: Direction) -> (Vec<u32>, usize) {
         let order = KeyOrder::<u32>::by(KeyType::F32, direction);
         let mut ordered: Vec<u32> = keys.iter().map(|key| order.ordered(key.to_bits())).collect();
         ordered.sort_unstable();
-        let (least, greatest) = (ordered[0], ordered[ordered.len() - 1]);
-        let distribution = UniformBucketMap::for_floats(least, greatest, order.ordered_zero(), 13, BUCKETS);
-        let buckets: Vec<u32> = (0..).zip(&ordered).map(|(at, &key)| distribution.bucket(key, at)).collect();
-        let most = buckets.chunk_by(|one, next| one == next).map(<[u32]>::len).max();
-        (buckets, most.unwrap_or(0))
+        let (min_key, max_key) = (ordered[0], ordered[ordered.len() - 1]);
+        let map = UniformBucketMap::for_floats(min_key, max_key, order.ordered_zero(), 13, BUCKETS);
+        let buckets: Vec<u32> = (0..).zip(&ordered).map(|(index, &key)| map.bucket(key, index)).collect();
+        let max_count = buckets.chunk_by(|a, b| a == b).map(<[u32]>::len).max();
+        (buckets, max_count.unwrap_or(0))
     }
 
-    /// Three integers as floats: each has 256 buckets for its indices. Values that differ in more bits than
-    /// there are buckets have no such map.
+    /// Uses three small integers stored as floats, so that each key gets 256 buckets for its indices. There
+    /// is no such map if the keys can take more values than there are buckets.
     #[test]
     fn equal_low_bits_leave_buckets_for_the_indices() {
         let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
@@ -206,8 +217,8 @@ mod tests {
         assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
     }
 
-    /// The better keys and the ties are each spread over their half, and a key between them stays in the
-    /// first.
+    /// The better keys and the ties are each spread over their own half of the buckets. A key between the two
+    /// stays in the first half.
     #[test]
     fn ties_get_buckets_of_their_own() {
         let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
@@ -218,8 +229,8 @@ mod tests {
         assert_eq!(items.map(|(key, index)| map.bucket(key, index)), [0, 256, 256, 512, 513, 1023, 1023]);
     }
 
-    /// Buckets are in the order of keys, and keys of both signs are spread over them as evenly as those of
-    /// one.
+    /// The buckets follow the order of the keys, and a range with both signs is spread as evenly as a range
+    /// with one sign.
     #[test]
     fn floats_are_spread_over_the_buckets() {
         let of = |from: f32, to: f32| -> Vec<f32> {

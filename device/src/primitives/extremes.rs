@@ -1,56 +1,62 @@
-//! The least and the greatest ordered key over a block.
+//! Finds the minimum and the maximum ordered key of a block.
 
 use super::ordered_key::OrderedKey;
 use super::warps_per_block;
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
 
-/// The number of scratch elements that [`block_extremes`] needs.
+/// Returns the number of scratch elements that [`block_extremes`] needs.
 pub const fn extremes_scratch_len(threads: u32) -> u32 {
     2 * warps_per_block(threads)
 }
 
-/// The least `least` and the greatest `greatest` of the block's threads, in every thread. One block barrier.
+/// Returns the minimum of `min_key` and the maximum of `max_key` over the block, in every thread. Takes one
+/// block barrier.
 ///
 /// # Safety
 ///
-/// All `THREADS` threads of the block call it together; `THREADS` is a multiple of 32, at most 1,024.
-/// `of_warps` holds [`extremes_scratch_len`] elements that nobody else is using until the next block barrier.
+/// All `THREADS` threads of the block must call this function together. `THREADS` must be a multiple of 32,
+/// and at most 1,024. `scratch` must have [`extremes_scratch_len`] elements, which nothing else may use until
+/// the next block barrier.
 #[inline(always)]
 pub unsafe fn block_extremes<W: OrderedKey, const THREADS: u32>(
-    of_warps: Shared<W>,
-    least: W,
-    greatest: W,
+    scratch: Shared<W>,
+    min_key: W,
+    max_key: W,
 ) -> (W, W) {
-    block_extremes_dynamic(of_warps, const { warps_per_block(THREADS) }, least, greatest)
+    block_extremes_dynamic(scratch, const { warps_per_block(THREADS) }, min_key, max_key)
 }
 
-/// [`block_extremes`] for a block of `count` warps, where the number of threads is no const parameter.
+/// Returns the block's minimum and maximum like [`block_extremes`], but takes the block size as an argument
+/// instead of a const parameter.
 ///
 /// # Safety
 ///
-/// As for [`block_extremes`].
+/// The conditions of [`block_extremes`] apply, for a block of `warp_count` warps.
 #[inline(always)]
 pub unsafe fn block_extremes_dynamic<W: OrderedKey>(
-    of_warps: Shared<W>,
-    count: u32,
-    least: W,
-    greatest: W,
+    scratch: Shared<W>,
+    warp_count: u32,
+    min_key: W,
+    max_key: W,
 ) -> (W, W) {
-    // SAFETY: the whole block is here, so the whole warp is.
-    let least = unsafe { least.warp_min() };
-    let greatest = greatest.warp_max();
+    // SAFETY: the caller guarantees that the whole block is here, and therefore the whole warp.
+    let min_key = unsafe { min_key.warp_min() };
+    let max_key = max_key.warp_max();
     if thread::lane() == 0 {
-        of_warps.store(thread::warp_index(), least);
-        of_warps.store(count + thread::warp_index(), greatest);
+        scratch.store(thread::warp_index(), min_key);
+        scratch.store(warp_count + thread::warp_index(), max_key);
     }
-    // SAFETY: the whole block is here.
+    // SAFETY: the whole block is here, because the branch above has ended.
     unsafe { block::sync() };
     let lane = thread::lane();
-    let (least, greatest) =
-        if lane < count { (of_warps.load(lane), of_warps.load(count + lane)) } else { (W::WORST, W::BEST) };
-    // SAFETY: the whole block is here, so the whole warp is.
-    let least = unsafe { least.warp_min() };
-    let greatest = greatest.warp_max();
-    (least, greatest)
+    let (min_key, max_key) = if lane < warp_count {
+        (scratch.load(lane), scratch.load(warp_count + lane))
+    } else {
+        (W::WORST, W::BEST)
+    };
+    // SAFETY: the whole block is here, and therefore the whole warp.
+    let min_key = unsafe { min_key.warp_min() };
+    let max_key = max_key.warp_max();
+    (min_key, max_key)
 }

@@ -1,32 +1,32 @@
-//! Key intervals: a radix selection whose buckets are spread over the interval that still holds the k-th key,
-//! not over fixed digits.
+//! The search interval of a radix selection. The buckets of each pass subdivide the interval that still
+//! contains the k-th key, instead of corresponding to fixed bit positions.
 
 use super::ordered_key::OrderedKey;
 
-/// The values `least..=greatest` of ordered keys, or of indices, that hold the k-th item.
+/// An interval `min..=max` of ordered keys, or of indices, that contains the k-th item.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyInterval<W> {
-    /// The least value.
+    /// The lower end of the interval, inclusive.
     pub min: W,
-    /// The greatest value.
+    /// The upper end of the interval, inclusive.
     pub max: W,
-    /// How many of the items in the interval are selected.
+    /// The number of items to select from the interval.
     pub k: u32,
 }
 
 impl<W: OrderedKey> KeyInterval<W> {
-    /// The least shift that maps every value to one of `buckets` buckets, a power of two: `(value - least) >>
-    /// shift`.
+    /// Returns the smallest shift for which `(value - min) >> shift` is below `buckets` for every value in
+    /// the interval. `buckets` must be a power of two.
     #[inline(always)]
     pub fn bucket_shift(self, buckets: u32) -> u32 {
         self.max.wrapping_sub(self.min).bit_length().saturating_sub(buckets.ilog2())
     }
 
-    /// The part of the interval that `bucket` covers, of whose items `k` are selected.
+    /// Returns the subinterval that `bucket` covers, from which `k` items remain to be selected.
     ///
-    /// It is never empty and has at most `2^shift` values, whatever the bucket. So a search that takes its
-    /// shift from [`Self::shift`] is down to a single value after a bounded number of passes, even if the
-    /// counts contradict each other because keys change while the kernel runs.
+    /// For any `bucket`, the result is not empty and has at most `2^shift` values. A search that takes its
+    /// shift from [`Self::bucket_shift`] therefore reaches a single value in a bounded number of passes. This
+    /// holds even if the counts are inconsistent because the keys change while the kernel runs.
     #[inline(always)]
     pub fn narrow_to_bucket(self, bucket: u32, shift: u32, k: u32) -> Self {
         let min = self.min.saturating_add(W::from_shifted(bucket, shift)).min(self.max);

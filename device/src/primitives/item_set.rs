@@ -1,13 +1,15 @@
-//! A set of the items that a thread holds, as a bit mask.
+//! A subset of the items that a thread holds, stored as a bitmask.
 
 use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
 
-/// Some of a thread's up to 64 items.
+/// A subset of a thread's items, which are numbered from 0 to at most 63.
 #[derive(Clone, Copy, Debug)]
 pub struct ItemSet {
+    /// The bits of items 0 to 31.
     low: u32,
-    /// Items 32 to 63. The compiler removes what concerns them where a thread has no more than 32.
+    /// The bits of items 32 to 63. If a thread has at most 32 items, the compiler removes the code for this
+    /// word.
     high: u32,
 }
 
@@ -15,14 +17,14 @@ impl ItemSet {
     /// The empty set.
     pub const EMPTY: Self = Self { low: 0, high: 0 };
 
-    /// Items 0 to `count - 1` of `ITEMS`.
+    /// Returns the set of the first `count` items, for a thread with `ITEMS` items.
     #[inline(always)]
     pub fn first_n<const ITEMS: usize>(count: u32) -> Self {
-        let bits = |count: u32| if count < 32 { !u32::MAX.wrapping_shl(count) } else { u32::MAX };
-        Self { low: bits(count), high: if ITEMS > 32 { bits(count.saturating_sub(32)) } else { 0 } }
+        let low_bits = |count: u32| if count < 32 { !u32::MAX.wrapping_shl(count) } else { u32::MAX };
+        Self { low: low_bits(count), high: if ITEMS > 32 { low_bits(count.saturating_sub(32)) } else { 0 } }
     }
 
-    /// The items whose values pass a test.
+    /// Returns the set of the items whose entry in `values` passes `test`.
     #[inline(always)]
     pub fn matching<T: Copy, const ITEMS: usize>(values: &[T; ITEMS], test: impl Fn(T) -> bool) -> Self {
         let mut items = Self::EMPTY;
@@ -34,77 +36,81 @@ impl ItemSet {
         items
     }
 
-    /// The bit mask of items 0 to 31.
+    /// Returns the bitmask of items 0 to 31.
     #[inline(always)]
     pub fn low_word(self) -> u32 {
         self.low
     }
 
-    /// Adds an item.
+    /// Adds `item` to the set.
     #[inline(always)]
     pub fn insert(&mut self, item: usize) {
-        let (flags, flag) = self.word_and_bit(item);
-        *flags |= flag;
+        let (word, bit) = self.word_and_bit(item);
+        *word |= bit;
     }
 
-    /// The word that has the flag of an item, and the flag.
+    /// Returns the word that holds the bit of `item`, and a mask with only that bit set.
     #[inline(always)]
     pub fn word_and_bit(&mut self, item: usize) -> (&mut u32, u32) {
         (if item < 32 { &mut self.low } else { &mut self.high }, 1u32.wrapping_shl(item as u32))
     }
 
-    /// Whether it contains an item.
+    /// Returns whether the set contains `item`.
     #[inline(always)]
     pub fn contains(self, item: u32) -> bool {
-        let half = if item < 32 { self.low } else { self.high };
-        half.wrapping_shr(item) & 1 != 0
+        let word = if item < 32 { self.low } else { self.high };
+        word.wrapping_shr(item) & 1 != 0
     }
 
-    /// The number of its items.
+    /// Returns the number of items in the set.
     #[inline(always)]
     pub fn count(self) -> u32 {
         self.low.count_ones() + self.high.count_ones()
     }
 
-    /// The number of the warp's lanes whose sets contain item `first + lane`, where `first` is 0 or 32.
+    /// Returns the number of lanes in the warp whose set contains item `first + lane`. `first` must be 0 or
+    /// 32.
     ///
-    /// The warp transposes its 32 × 32 bits in five shuffles (Warren, *Hacker's Delight*, section 7-3). A
-    /// ballot for each item would take 32.
+    /// The warp transposes its 32 × 32 bit matrix in five shuffles (Warren, *Hacker's Delight*, section 7-3),
+    /// whereas one ballot per item would take 32 ballots.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, each with its own `lane`.
+    /// All 32 lanes must call this function together, and each must pass its own index as `lane`.
     #[inline(always)]
     pub unsafe fn count_lanes_containing(self, first: u32, lane: u32) -> u32 {
         let mut bits = if first < 32 { self.low } else { self.high };
-        let (mut distance, mut lower) = (WARP_SIZE / 2, 0xffff_u32);
+        let (mut distance, mut low_fields) = (WARP_SIZE / 2, 0xffff_u32);
         while distance > 0 {
-            // SAFETY: the caller's promise, and the trip count is a constant.
+            // SAFETY: the caller guarantees that all 32 lanes are here, and the trip count is a constant.
             let other = unsafe { warp::shuffle_xor(warp::FULL_MASK, bits, distance) };
-            // Two lanes exchange blocks of `distance` bits: the upper ones of the lower lane for the lower
-            // ones of the upper lane.
-            let (kept, by) =
-                if lane & distance == 0 { (lower, distance) } else { (!lower, WARP_SIZE - distance) };
-            bits = (bits & kept) | (other.rotate_left(by) & !kept);
+            // The bits form pairs of fields, each `distance` bits wide. The lower of the two lanes trades the
+            // high field of each pair for the other lane's low field.
+            let (kept_mask, rotation) = if lane & distance == 0 {
+                (low_fields, distance)
+            } else {
+                (!low_fields, WARP_SIZE - distance)
+            };
+            bits = (bits & kept_mask) | (other.rotate_left(rotation) & !kept_mask);
             distance /= 2;
-            lower ^= lower << distance;
+            low_fields ^= low_fields << distance;
         }
         bits.count_ones()
     }
 
-    /// The intersection with another set.
+    /// Returns the items that are in both sets.
     #[inline(always)]
     pub fn intersection(self, other: Self) -> Self {
         Self { low: self.low & other.low, high: self.high & other.high }
     }
 
-    /// The difference from another set.
+    /// Returns the items that are in this set but not in `other`.
     #[inline(always)]
     pub fn difference(self, other: Self) -> Self {
         Self { low: self.low & !other.low, high: self.high & !other.high }
     }
 
-    /// Its first `count` items.
+    /// Returns the `count` lowest-numbered items of the set.
     #[inline(always)]
     pub fn take(self, count: u32) -> Self {
         let mut rest = self;
@@ -115,21 +121,22 @@ impl ItemSet {
         self.difference(rest)
     }
 
-    /// Calls `each` with every item in ascending order.
+    /// Calls `visit` for each item in the set, in ascending order.
     #[inline(always)]
-    pub fn for_each(self, mut each: impl FnMut(u32)) {
+    pub fn for_each(self, mut visit: impl FnMut(u32)) {
         self.for_each_while(|item| {
-            each(item);
+            visit(item);
             true
         });
     }
 
-    /// Calls `each` with the items in ascending order, as long as it returns `true`.
+    /// Calls `visit` for the items in the set in ascending order, until it returns `false`. After a `false`
+    /// for an item below 32, the iteration still continues with item 32 and above.
     #[inline(always)]
-    pub fn for_each_while(self, mut each: impl FnMut(u32) -> bool) {
-        for (mut half, first) in [(self.low, 0), (self.high, 32)].iter().copied() {
-            while half != 0 && each(first + half.trailing_zeros()) {
-                half &= half.wrapping_sub(1);
+    pub fn for_each_while(self, mut visit: impl FnMut(u32) -> bool) {
+        for (mut word, first) in [(self.low, 0), (self.high, 32)].iter().copied() {
+            while word != 0 && visit(first + word.trailing_zeros()) {
+                word &= word.wrapping_sub(1);
             }
         }
     }

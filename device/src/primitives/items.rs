@@ -1,47 +1,52 @@
-//! Items in shared memory: ordered keys with the indices of their keys, to be ranked or sorted.
+//! Arrays of items in shared memory, for ranking and sorting. An item is an ordered key with its index.
 
 use super::ordered_key::OrderedKey;
 use super::ties::TiePreference;
 use crate::arch::Scalar;
 use crate::arch::shared::Shared;
 
-/// An array of items, each an ordered key of type `W` and an index.
+/// An array of items in shared memory. `W` is the type of the ordered keys. If they have 64 bits, the indices
+/// are stored separately, as values of type `I`.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedItems<W, I = u16> {
-    /// An ordered key of 32 bits above its index, so that one comparison orders by both; or an ordered key
-    /// of 64 bits.
+    /// One word per item. It holds either a 64-bit ordered key, or a 32-bit ordered key in the high half and
+    /// the index in the low half. In the second case, one comparison orders items by both key and index.
     words: Shared<u64>,
-    /// The indices of 64-bit ordered keys.
+    /// The indices, which are stored separately only for 64-bit ordered keys.
     indices: Shared<I>,
     marker: core::marker::PhantomData<W>,
 }
 
 impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
-    /// An array of `capacity` items, `front` bytes into the block's shared memory, a multiple of 8, or of 16
-    /// for [`rank_among_best`](Self::rank_among_best). The indices of 64-bit ordered keys lie `indices`
-    /// bytes into it, a multiple of their size.
+    /// Returns an array of `capacity` items at the given byte offsets in shared memory.
+    ///
+    /// `words_offset` must be a multiple of 8, or of 16 if [`rank_among_best`](Self::rank_among_best) is
+    /// used. `indices_offset` must be a multiple of the size of `I`. The memory there is used only for 64-bit
+    /// ordered keys.
     ///
     /// # Safety
     ///
-    /// The launch provides the bytes: eight for each item, and those of an `I` for
-    /// each index. Nobody else uses them.
+    /// The launch must provide 8 bytes per item at `words_offset`, and for 64-bit ordered keys, one `I` per
+    /// item at `indices_offset`. Nothing else may use this memory.
     #[inline(always)]
-    pub unsafe fn carve(front: u32, indices: u32, capacity: u32) -> Self {
-        let words = Shared::carve(front, capacity);
-        let apart = if W::BYTES == 4 { 0 } else { capacity };
-        // SAFETY: where there is no memory for them the handle is empty.
-        let indices = unsafe { Shared::carve(indices, apart) };
+    pub unsafe fn carve(words_offset: u32, indices_offset: u32, capacity: u32) -> Self {
+        let words = Shared::carve(words_offset, capacity);
+        let indices_len = if W::BYTES == 4 { 0 } else { capacity };
+        // SAFETY: the caller provides this memory for 64-bit ordered keys. For 32-bit keys, the handle is
+        // empty.
+        let indices = unsafe { Shared::carve(indices_offset, indices_len) };
         Self { words, indices, marker: core::marker::PhantomData }
     }
 
-    /// For ordered keys of 32 bits, each above its index.
+    /// Returns the items as raw words. For 32-bit ordered keys, a word has the key in its high half and the
+    /// index in its low half.
     #[cfg(target_arch = "nvptx64")]
     #[inline(always)]
     pub fn words(self) -> Shared<u64> {
         self.words
     }
 
-    /// The items from number `first` on.
+    /// Returns the part of the array that starts at position `first`.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     #[must_use]
@@ -55,130 +60,140 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
         Self { words, indices, ..self }
     }
 
-    /// Sets item `at`, below the capacity, to an index that fits an `I`. Any thread.
+    /// Stores an item at `position`, which must be below the capacity. `index` must fit in an `I`.
     #[inline(always)]
-    pub fn set(self, at: u32, ordered: W, index: u32) {
+    pub fn set(self, position: u32, ordered: W, index: u32) {
         if W::BYTES == 4 {
-            self.words.store(at, ordered.widen() << 32 | u64::from(index));
+            self.words.store(position, ordered.widen() << 32 | u64::from(index));
         } else {
-            self.words.store(at, ordered.widen());
-            self.indices.store(at, I::truncate(index.into()));
+            self.words.store(position, ordered.widen());
+            self.indices.store(position, I::truncate(index.into()));
         }
     }
 
-    /// Sets item `at` of the same array in the cluster's block `rank`, like [`set`](Self::set).
+    /// Stores an item like [`set`](Self::set), but in the corresponding array of the cluster's block `rank`.
     ///
     /// # Safety
     ///
-    /// As for [`Shared::at`], whose handle is used at once.
+    /// The conditions of [`Shared::map_to_rank`] apply to this store.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub unsafe fn set_in_block(self, rank: u32, at: u32, ordered: W, index: u32) {
+    pub unsafe fn set_in_block(self, rank: u32, position: u32, ordered: W, index: u32) {
         let words = self.words.map_to_rank(rank);
         if W::BYTES == 4 {
-            words.store(at, ordered.widen() << 32 | u64::from(index));
+            words.store(position, ordered.widen() << 32 | u64::from(index));
         } else {
-            words.store(at, ordered.widen());
-            self.indices.map_to_rank(rank).store(at, I::truncate(index.into()));
+            words.store(position, ordered.widen());
+            self.indices.map_to_rank(rank).store(position, I::truncate(index.into()));
         }
     }
 
-    /// The ordered key of item `at`. Any thread.
+    /// Loads the ordered key of the item at `position`.
     #[inline(always)]
-    pub fn ordered(self, at: u32) -> W {
-        let word = self.words.load(at);
+    pub fn ordered(self, position: u32) -> W {
+        let word = self.words.load(position);
         W::truncate(if W::BYTES == 4 { word >> 32 } else { word })
     }
 
-    /// The index of item `at`. Any thread.
+    /// Loads the index of the item at `position`.
     #[inline(always)]
-    pub fn index(self, at: u32) -> u32 {
-        if W::BYTES == 4 { self.words.load(at) as u32 } else { self.indices.load(at).widen() as u32 }
+    pub fn index(self, position: u32) -> u32 {
+        if W::BYTES == 4 {
+            self.words.load(position) as u32
+        } else {
+            self.indices.load(position).widen() as u32
+        }
     }
 
-    /// Item `at`, in a form that compares by ordered key and index. Any thread.
+    /// Loads the item at `position`, in a form that compares by ordered key and then by index.
     #[inline(always)]
-    pub fn item(self, at: u32) -> W::Item {
-        let word = self.words.load(at);
+    pub fn item(self, position: u32) -> W::Item {
+        let word = self.words.load(position);
         if W::BYTES == 4 {
             W::truncate(word >> 32).with_index(word as u32)
         } else {
-            W::truncate(word).with_index(self.index(at))
+            W::truncate(word).with_index(self.index(position))
         }
     }
 
-    /// The number of items among `from..to` that precede item `own` in the order of ordered key and index.
-    /// Any thread.
+    /// Returns how many of the items at the positions `start..end` precede the item at `position`, when
+    /// ordered by key and then by index.
     #[inline(always)]
-    pub fn rank_within(self, own: u32, from: u32, to: u32) -> u32 {
-        let mine = self.words.load(own);
-        let mut before = 0;
-        let mut at = from;
-        while at < to {
-            let its = self.words.load(at);
-            before += u32::from(its < mine);
-            if W::BYTES != 4 && its == mine {
-                before += u32::from(self.index(at) < self.index(own));
+    pub fn rank_within(self, position: u32, start: u32, end: u32) -> u32 {
+        let word = self.words.load(position);
+        let mut rank = 0;
+        let mut i = start;
+        while i < end {
+            let other_word = self.words.load(i);
+            rank += u32::from(other_word < word);
+            if W::BYTES != 4 && other_word == word {
+                rank += u32::from(self.index(i) < self.index(position));
             }
-            at += 1;
+            i += 1;
         }
-        before
+        rank
     }
 
-    /// The number of the first `count` items that precede item `own` in the order of ordered key and index,
-    /// which share a word. Any thread.
+    /// Returns how many of the first `count` items precede the item at `position`, when ordered by key and
+    /// then by index. The ordered keys must have 32 bits, so that each item is a single word.
     #[inline(always)]
-    fn rank_packed(self, own: u32, count: u32) -> u32 {
-        let mine = self.words.load(own);
-        let (mut before, mut at) = (0, 0);
-        while at + 1 < count {
-            let pair = self.words.load16(at);
-            before += u32::from(pair.get::<u64>(0) < mine) + u32::from(pair.get::<u64>(1) < mine);
-            at += 2;
+    fn rank_packed(self, position: u32, count: u32) -> u32 {
+        let word = self.words.load(position);
+        let (mut rank, mut i) = (0, 0);
+        while i + 1 < count {
+            let pair = self.words.load16(i);
+            rank += u32::from(pair.get::<u64>(0) < word) + u32::from(pair.get::<u64>(1) < word);
+            i += 2;
         }
-        before + u32::from(at < count && self.words.load(at) < mine)
+        rank + u32::from(i < count && self.words.load(i) < word)
     }
 
-    /// The place of item `own` among the `k` best of the first `count` items, in the order of ordered key and
-    /// index; `k` or more if it is not one of them. Of the items that tie at the `k`-th ordered key those
-    /// that `ties` prefers are selected. Any thread.
+    /// Returns the rank of the item at `position` among the `k` best of the first `count` items, when those
+    /// `k` are ordered by key and then by index. If the item is not among them, the result is at least `k`.
+    ///
+    /// `preference` decides which of the items that tie with the `k`-th key are selected.
     #[inline(always)]
-    pub fn rank_among_best(self, own: u32, count: u32, k: u32, preference: TiePreference) -> u32 {
+    pub fn rank_among_best(self, position: u32, count: u32, k: u32, preference: TiePreference) -> u32 {
         if W::BYTES == 4 && !preference.is_reversed() {
-            return self.rank_packed(own, count);
+            return self.rank_packed(position, count);
         }
-        let (ordered, index) = (self.ordered(own), self.index(own));
-        let (mut better, mut equal, mut smaller) = (0u32, 0u32, 0u32);
-        let mut at = 0;
-        while at < count {
-            let (its, at_index) = (self.ordered(at), self.index(at));
-            better += u32::from(its < ordered);
-            equal += u32::from(its == ordered);
-            smaller += u32::from(its == ordered && at_index < index);
-            at += 1;
+        let (ordered, index) = (self.ordered(position), self.index(position));
+        let (mut better_count, mut tie_count, mut earlier_ties) = (0u32, 0u32, 0u32);
+        let mut i = 0;
+        while i < count {
+            let (other_key, other_index) = (self.ordered(i), self.index(i));
+            better_count += u32::from(other_key < ordered);
+            tie_count += u32::from(other_key == ordered);
+            earlier_ties += u32::from(other_key == ordered && other_index < index);
+            i += 1;
         }
-        let selected = k.saturating_sub(better).min(equal);
-        // The ties with the smallest indices are left out where larger ones are preferred.
-        let left_out = if preference.is_reversed() { equal.wrapping_sub(selected) } else { 0 };
-        if smaller < left_out { u32::MAX } else { better.wrapping_add(smaller).wrapping_sub(left_out) }
+        let selected_ties = k.saturating_sub(better_count).min(tie_count);
+        // If larger indices are preferred, the ties with the smallest indices are the ones that are not
+        // selected.
+        let skipped_ties = if preference.is_reversed() { tie_count.wrapping_sub(selected_ties) } else { 0 };
+        if earlier_ties < skipped_ties {
+            u32::MAX
+        } else {
+            better_count.wrapping_add(earlier_ties).wrapping_sub(skipped_ties)
+        }
     }
 
-    /// Swaps the items at `low` and `high` if they are not in the order of ordered key and index. One thread
-    /// for both.
+    /// Swaps the items at the positions `low` and `high` if they are out of order by key and index. No other
+    /// thread may access either item at the same time.
     #[inline(always)]
     pub fn compare_and_swap(self, low: u32, high: u32) {
-        let (at_low, at_high) = (self.words.load(low), self.words.load(high));
+        let (word_low, word_high) = (self.words.load(low), self.words.load(high));
         if W::BYTES == 4 {
-            if at_high < at_low {
-                self.words.store(low, at_high);
-                self.words.store(high, at_low);
+            if word_high < word_low {
+                self.words.store(low, word_high);
+                self.words.store(high, word_low);
             }
             return;
         }
         let (index_low, index_high) = (self.indices.load(low), self.indices.load(high));
-        if at_high < at_low || (at_high == at_low && index_high.widen() < index_low.widen()) {
-            self.words.store(low, at_high);
-            self.words.store(high, at_low);
+        if word_high < word_low || (word_high == word_low && index_high.widen() < index_low.widen()) {
+            self.words.store(low, word_high);
+            self.words.store(high, word_low);
             self.indices.store(low, index_high);
             self.indices.store(high, index_low);
         }

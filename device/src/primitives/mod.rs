@@ -1,18 +1,22 @@
-//! What the kernels share: a segment, keys as ordered integers, and what a warp or a block computes together,
-//! in terms of [`crate::arch`].
+//! Building blocks that the kernels share: segments, ordered keys, and warp-wide and block-wide algorithms.
+//! They are built on [`crate::arch`].
 //!
-//! | for | modules |
+//! | topic | modules |
 //! | --- | --- |
-//! | a segment | [`segment`], what [`options`] do to its keys, and its [`vectors`] |
-//! | its length and its indices, on a GPU only | `scalars`, `page_translation` |
-//! | its keys | [`ordered_key`], their [`signs`], the [`interval`] that holds the k-th, [`ties`] |
-//! | the k-th of the values in a warp's registers | `warp_bound`, `warp_tile` |
-//! | sorting | [`items`], [`records`], [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`interpolation_sort`] |
-//! | shared memory | a [`region`] of it |
-//! | sums, searches and loops | the functions of this module, [`extremes`], [`item_set`], [`subwarp`], [`rematerialize`] |
+//! | reading a segment | [`segment`], [`options`], [`vectors`] |
+//! | per-row arguments and page tables (GPU only) | `scalars`, `page_translation` |
+//! | ordering keys | [`ordered_key`], [`signs`], [`interval`], [`ties`] |
+//! | selecting among the keys in a warp's registers | `warp_bound`, `warp_tile` |
+//! | arrays of items | [`items`], [`records`] |
+//! | sorting | [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`interpolation_sort`] |
+//! | shared memory | [`region`] |
+//! | reductions, scans, searches and loops | the functions of this module, [`extremes`], [`item_set`], [`subwarp`] |
+//! | reducing register pressure | [`rematerialize`] |
 //!
-//! Each function says who must call it. The functions of a block take scratch in shared memory. Other threads
-//! may still read it after the function returns, so nobody may write it before the next block barrier.
+//! Any thread may call a function on its own, unless the function's documentation says otherwise.
+//!
+//! Block-wide functions take scratch space in shared memory. Other threads may still be reading the scratch
+//! when such a function returns, so no thread may write to it before the next block barrier.
 
 mod bucket;
 pub mod bucket_sort;

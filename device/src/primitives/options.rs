@@ -1,8 +1,13 @@
-//! What the options of a call do to the keys of a segment, as a selecting kernel sees them.
+//! Applies a call's options to the keys of a segment, as a selection kernel loads them.
 //!
-//! A kernel with options is the plain one, compiled again. It selects from the *window* between the keys that
-//! are always selected. It loads a key that is absent as the worst there can be, and leaves its items in a
-//! [list](crate::output::list), which drops the absent keys.
+//! A kernel with options is compiled from the same source as the plain kernel, and differs in three ways:
+//!
+//! * It selects only from the segment's *window*: the keys between the forced keys at both ends, which are
+//!   always selected.
+//! * It replaces each *absent* key with the worst possible key. A key is absent if the options exclude it,
+//!   for example by a mask.
+//! * It leaves the selected items in a [list](crate::output::list), from which a last step removes the absent
+//!   keys.
 
 use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read_segment_scalar};
@@ -11,8 +16,8 @@ use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
-/// Whether the selecting kernel serves the options. On a GPU that is a constant, so that plain kernels have
-/// none of this code.
+/// Returns whether the selection kernel applies the options itself. On a GPU this is a compile-time constant,
+/// so plain kernels contain none of the code for options.
 #[inline(always)]
 pub fn has_options(params: &KernelParams) -> bool {
     if cfg!(target_arch = "nvptx64") {
@@ -22,69 +27,75 @@ pub fn has_options(params: &KernelParams) -> bool {
     }
 }
 
-/// The first element of the row that segment `number` has in a table, and whether the map names a negative
-/// row. Any thread.
+/// Looks up the row of a table that belongs to segment `segment`.
+///
+/// Returns the offset of the row's first element, and whether the row map's entry is negative. An entry
+/// outside the table is clamped to the nearest row.
 #[inline(always)]
-pub fn table_row(rows: &TableRows, number: u64) -> (u64, bool) {
+pub fn table_row(rows: &TableRows, segment: u64) -> (u64, bool) {
     let row = if rows.row_map.form == ScalarForm::Immediate {
-        number as i64
+        segment as i64
     } else {
-        read_segment_scalar(&rows.row_map, number)
+        read_segment_scalar(&rows.row_map, segment)
     };
     ((row.max(0) as u64).min(rows.count.saturating_sub(1)).wrapping_mul(rows.pitch), row < 0)
 }
 
-/// The mask of a segment.
+/// A segment's packed bitmask of the keys that may be selected.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentMask {
-    /// Whether it has one. Keys beyond its words are absent then.
+    /// Whether the segment has a mask. If it has, keys past the end of the mask cannot be selected.
     pub is_present: bool,
-    /// Its words.
+    /// The words of the segment's row of the mask.
     pub words: Global<u32>,
-    /// The bit of the window's first key.
+    /// The position in the mask of the bit that belongs to key 0 of the window.
     pub(crate) first_bit: u32,
 }
 
 impl SegmentMask {
-    /// That of a segment without one.
+    /// Returns the value for a segment without a mask.
     #[inline(always)]
     pub(super) fn none() -> Self {
-        // SAFETY: there are no elements.
+        // SAFETY: the array is empty, so it refers to no memory.
         Self { is_present: false, words: unsafe { Global::new(0, 0) }, first_bit: 0 }
     }
 
-    /// That of segment `number`. Any thread.
+    /// Returns the mask of the whole segment `segment`. A segment has no mask if the call has none, or if its
+    /// entry in the row map is negative.
     ///
     /// # Safety
     ///
-    /// The parameters describe live device memory.
+    /// `params` must describe live device memory.
     #[inline(always)]
-    pub unsafe fn for_segment(params: &KernelParams, number: u64) -> Self {
-        let eligible = &params.options.eligibility;
-        if eligible.mask == 0 {
+    pub unsafe fn for_segment(params: &KernelParams, segment: u64) -> Self {
+        let eligibility = &params.options.eligibility;
+        if eligibility.mask == 0 {
             return Self::none();
         }
-        let (first, is_negative) = table_row(&eligible.rows, number);
-        Self { is_present: !is_negative, first_bit: 0, ..Self::for_window(params, Some(first)) }
+        let (first_word, is_negative) = table_row(&eligibility.rows, segment);
+        Self { is_present: !is_negative, first_bit: 0, ..Self::for_window(params, Some(first_word)) }
     }
 
-    /// That of a window whose `row` of the mask begins with this word, if it has one.
+    /// Returns the mask of a segment's window. `first_word` is the offset of the segment's row in the call's
+    /// mask, or `None` if the segment has no mask.
     #[inline(always)]
-    pub(crate) fn for_window(params: &KernelParams, row: Option<u64>) -> Self {
+    pub(crate) fn for_window(params: &KernelParams, first_word: Option<u64>) -> Self {
         let Eligibility { mask, words_per_row, forced_first, .. } = params.options.eligibility;
-        // SAFETY: the host checked that the buffer holds so many words in each row.
-        let words =
-            unsafe { Global::new(mask.wrapping_add(row.unwrap_or(0).wrapping_mul(4)), words_per_row.into()) };
-        Self { is_present: row.is_some(), words, first_bit: forced_first }
+        // SAFETY: the host has checked that each row of the mask has `words_per_row` words.
+        let words = unsafe {
+            Global::new(mask.wrapping_add(first_word.unwrap_or(0).wrapping_mul(4)), words_per_row.into())
+        };
+        Self { is_present: first_word.is_some(), words, first_bit: forced_first }
     }
 
-    /// Whether key `index` of the window may be selected.
+    /// Returns whether the mask allows key `index` of the window to be selected.
     #[inline(always)]
     pub fn allows(&self, index: u32) -> bool {
         self.load_bits(index, 1) & 1 != 0
     }
 
-    /// The bits of the `count` keys from `index` on, 1 to 32 of the window, and any others above them.
+    /// Loads the mask bits of the `count` keys that start at key `index` of the window. `count` must be from
+    /// 1 to 32, and all of these keys must be in the window. The higher bits of the result are arbitrary.
     #[inline(always)]
     pub fn load_bits(&self, index: u32, count: u32) -> u32 {
         let first = self.first_bit + index;
@@ -94,51 +105,55 @@ impl SegmentMask {
 }
 
 impl<K: Key> Segment<'_, K> {
-    /// The window of a whole segment, with the items that are left to select from it.
+    /// Narrows a whole segment to its *window*, and attaches the mask. The window excludes the forced keys at
+    /// both ends and any keys past the end of the mask. Its output length is reduced by the number of forced
+    /// keys.
     ///
     /// # Safety
     ///
-    /// The parameters describe live device memory.
+    /// The call's parameters must describe live device memory.
     #[inline(always)]
     pub(crate) unsafe fn window(mut self) -> Self {
-        let (first_bit, last) = self.params.options.eligibility.forced_counts(self.len());
-        self.mask = SegmentMask { first_bit, ..SegmentMask::for_segment(self.params, self.id) };
-        let covered = if self.mask.is_present {
+        let (forced_first, forced_last) = self.params.options.eligibility.forced_counts(self.len());
+        self.mask = SegmentMask { first_bit: forced_first, ..SegmentMask::for_segment(self.params, self.id) };
+        let mask_len = if self.mask.is_present {
             self.params.options.eligibility.words_per_row.saturating_mul(32)
         } else {
             u32::MAX
         };
-        self.range.first = self.range.element(first_bit);
-        self.range.len = (self.len() - last).min(covered).saturating_sub(first_bit);
-        self.output_len = self.output_len.saturating_sub(first_bit + last);
+        self.range.first = self.range.element(forced_first);
+        self.range.len = (self.len() - forced_last).min(mask_len).saturating_sub(forced_first);
+        self.output_len = self.output_len.saturating_sub(forced_first + forced_last);
         self
     }
 
-    /// Whether keys are [rewritten](cluster_topk_abi::params::KeyRewrite).
+    /// Returns whether the kernel [rewrites](cluster_topk_abi::params::KeyRewrite) the keys as it loads them.
     #[inline(always)]
     pub fn rewrites_keys(&self) -> bool {
         has_options(self.params) && !self.params.options.rewrite.is_identity()
     }
 
-    /// Whether the kernel sees any key as another.
+    /// Returns whether a mask or a rewrite may replace some of the loaded keys.
     #[inline(always)]
     pub fn changes_keys(&self) -> bool {
         self.mask.is_present || self.rewrites_keys()
     }
 
-    /// The keys as the kernel sees them. Key `nth` is absent unless `is_there` says otherwise.
+    /// Rewrites `keys` if the call requires it, and replaces `keys[i]` with the worst key unless
+    /// `is_allowed(i)`.
     #[inline(always)]
-    fn apply_options_to_all<const N: usize>(&self, keys: &mut [K; N], is_there: impl Fn(usize) -> bool) {
+    fn apply_options_to_all<const N: usize>(&self, keys: &mut [K; N], is_allowed: impl Fn(usize) -> bool) {
         if self.rewrites_keys() {
             keys.iter_mut().for_each(|key| *key = self.params.options.rewrite.apply(*key));
         }
         let worst = KeyOrder::from_params(self.params).worst_key();
-        for (nth, key) in keys.iter_mut().enumerate() {
-            *key = if is_there(nth) { *key } else { worst };
+        for (i, key) in keys.iter_mut().enumerate() {
+            *key = if is_allowed(i) { *key } else { worst };
         }
     }
 
-    /// Key `index` as the kernel sees it. Any thread.
+    /// Applies the options to `key`, which is key `index` of the window. Returns the worst key if the mask
+    /// excludes it, and otherwise the key after any rewrite.
     #[inline(always)]
     pub fn apply_options(&self, key: K, index: u32) -> K {
         let mut keys = [key];
@@ -148,33 +163,39 @@ impl<K: Key> Segment<'_, K> {
         keys[0]
     }
 
-    /// Loads keys by `load`, and returns them as the kernel sees them. Item `i` of the lanes are adjacent
-    /// keys, the first of which is `first(i)`. Those beyond the end are the worst key, before and after.
+    /// Loads this lane's keys with `load`, and applies the options to them.
+    ///
+    /// Item `i` of lane `l` must be key `first_index(i) + l` of the window. For items past the end, `load`
+    /// must return the worst key, and so does this function.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together with the same numbers.
+    /// All 32 lanes must call this function together, with the same segment and the same `first_index`.
     #[inline(always)]
     pub unsafe fn load_with_options<const ITEMS: usize>(
         &self,
-        first: impl Fn(u32) -> u32,
+        first_index: impl Fn(u32) -> u32,
         load: impl FnOnce() -> [K; ITEMS],
     ) -> [K; ITEMS] {
-        // A lane loads the bits of an item of all lanes, which takes fewer loads and registers than a word
-        // for each key.
-        let mut line = 0;
+        // Lane `i` loads the mask bits for item `i` of all 32 lanes. This takes fewer loads and registers
+        // than loading a word of the mask for each key.
+        let mut loaded_bits = 0;
         if self.changes_keys() && thread::lane() < ITEMS as u32 {
-            let (index, count) =
-                (first(thread::lane()), self.remaining_from(first(thread::lane())).min(WARP_SIZE));
+            let (index, count) = (
+                first_index(thread::lane()),
+                self.remaining_from(first_index(thread::lane())).min(WARP_SIZE),
+            );
             let bits =
                 if self.mask.is_present && count > 0 { self.mask.load_bits(index, count) } else { u32::MAX };
-            line = bits & u32::MAX.checked_shr(WARP_SIZE - count).unwrap_or(0);
+            loaded_bits = bits & u32::MAX.checked_shr(WARP_SIZE - count).unwrap_or(0);
         }
         let mut keys = load();
         if self.changes_keys() {
-            // SAFETY: the branch is the same for the whole segment.
-            let bits = |item: usize| unsafe { warp::shuffle(warp::FULL_MASK, line, item as u32) };
-            self.apply_options_to_all(&mut keys, |item| bits(item) & 1u32.wrapping_shl(thread::lane()) != 0);
+            // SAFETY: the branch depends only on the segment, so all lanes take it.
+            let item_bits = |item: usize| unsafe { warp::shuffle(warp::FULL_MASK, loaded_bits, item as u32) };
+            self.apply_options_to_all(&mut keys, |item| {
+                item_bits(item) & 1u32.wrapping_shl(thread::lane()) != 0
+            });
         }
         keys
     }

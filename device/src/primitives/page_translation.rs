@@ -1,28 +1,33 @@
-//! What is written for an index: its page's entry times the size of a page, plus its place in the page.
+//! Translates a key's index through a page table. The translated index is the entry of the key's page times
+//! the page size, plus the key's offset within the page.
 //!
-//! A row with an offset counts as one page, whose entry is the offset and whose size is 1.
+//! A row that only has an index offset counts as a single page. Its entry is the index offset, and its page
+//! size is 1.
 
 use super::scalars::ScalarReader;
 
-/// That of one row. Any thread.
+/// The page table of one row.
 #[derive(Clone, Copy, Debug)]
 pub struct PageTranslation {
-    /// One for each page of the row.
+    /// The entries of the page table, one for each page of the row.
     pub entries: ScalarReader,
-    /// What an entry is multiplied by.
+    /// The factor by which an entry is multiplied.
     pub page_size: u32,
 }
 
 impl PageTranslation {
-    /// The lower 32 bits, for which the lower half of the `entry` suffices.
+    /// Returns the low 32 bits of a translated index. They depend only on the lower half of the page's entry.
     #[inline(always)]
-    pub fn translate_u32(self, entry: u32, in_page: u32) -> u32 {
-        entry.wrapping_mul(self.page_size).wrapping_add(in_page)
+    pub fn translate_u32(self, entry: u32, offset_in_page: u32) -> u32 {
+        entry.wrapping_mul(self.page_size).wrapping_add(offset_in_page)
     }
 
-    /// All 64 bits, from both halves of the `entry`.
+    /// Returns all 64 bits of a translated index, given the lower and the upper half of the page's entry.
     #[inline(always)]
-    pub fn translate_u64(self, entry: [u32; 2], in_page: u32) -> u64 {
-        self.entries.join_halves(entry).wrapping_mul(self.page_size.into()).wrapping_add(in_page.into())
+    pub fn translate_u64(self, entry: [u32; 2], offset_in_page: u32) -> u64 {
+        self.entries
+            .join_halves(entry)
+            .wrapping_mul(self.page_size.into())
+            .wrapping_add(offset_in_page.into())
     }
 }

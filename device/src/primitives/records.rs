@@ -1,4 +1,4 @@
-//! Items in global memory, which blocks hand to each other through the workspace.
+//! Arrays of items in global memory, which blocks pass to each other through the workspace.
 
 use super::items::SharedItems;
 use super::ordered_key::OrderedKey;
@@ -6,72 +6,77 @@ use crate::arch::global::Global;
 use crate::arch::thread;
 use cluster_topk_abi::policy::SortWorkspace;
 
-/// An array of records in global memory, an ordered key and an index each.
+/// An array of *records* in global memory. A record is an ordered key together with its index.
 #[derive(Clone, Copy, Debug)]
 pub struct GlobalRecords<W> {
-    /// An ordered key of 32 bits above its index, or one of 64 bits.
+    /// One word per record. It holds either a 32-bit ordered key in the high half and the index in the low
+    /// half, or a 64-bit ordered key.
     words: Global<u64>,
-    /// The indices of 64-bit ordered keys.
+    /// The indices, which are stored separately only for 64-bit ordered keys.
     indices: Global<u32>,
     marker: core::marker::PhantomData<W>,
 }
 
 impl<W: OrderedKey> GlobalRecords<W> {
-    /// Half `half` of the row at `address` of a [`SortWorkspace`] with room for `items` records.
+    /// Returns one half of the double-buffered [`SortWorkspace`] row at `address`. `half` is 0 or 1, and each
+    /// half holds `capacity` records.
     ///
     /// # Safety
     ///
-    /// The half lies in memory of this GPU that nobody else uses while the kernel runs, and `address` is a
-    /// multiple of 16.
+    /// The half must be in this GPU's memory, and nothing else may use it while the kernel runs. `address`
+    /// must be a multiple of 16.
     #[inline(always)]
-    pub unsafe fn from_workspace_half(address: u64, items: u32, half: u32) -> Self {
+    pub unsafe fn from_workspace_half(address: u64, capacity: u32, half: u32) -> Self {
         let address =
-            address.wrapping_add(u64::from(half).wrapping_mul(SortWorkspace::half_bytes(W::BYTES, items)));
-        let words = Global::new(address, items.into());
-        let apart = address.wrapping_add(8 * u64::from(items));
-        // SAFETY: unused if ordered keys have 32 bits.
-        let indices = unsafe { Global::new(apart, items.into()) };
+            address.wrapping_add(u64::from(half).wrapping_mul(SortWorkspace::half_bytes(W::BYTES, capacity)));
+        let words = Global::new(address, capacity.into());
+        let indices_address = address.wrapping_add(8 * u64::from(capacity));
+        // SAFETY: for 64-bit ordered keys, the half includes the indices. For 32-bit ordered keys, this
+        // handle is never used.
+        let indices = unsafe { Global::new(indices_address, capacity.into()) };
         Self { words, indices, marker: core::marker::PhantomData }
     }
 
-    /// Sets record `at`. Any thread.
+    /// Stores a record at `position`.
     #[inline(always)]
-    pub fn set(self, at: u32, ordered: W, index: u32) {
+    pub fn set(self, position: u32, ordered: W, index: u32) {
         let word = if W::BYTES == 4 { ordered.widen() << 32 | u64::from(index) } else { ordered.widen() };
-        self.words.store(at.into(), word);
+        self.words.store(position.into(), word);
         if W::BYTES != 4 {
-            self.indices.store(at.into(), index);
+            self.indices.store(position.into(), index);
         }
     }
 
-    /// The ordered key and the index of record `at`. Any thread.
+    /// Loads the ordered key and the index of the record at `position`.
     #[inline(always)]
-    pub fn get(self, at: u32) -> (W, u32) {
-        let word = self.words.load(at.into());
-        let index = if W::BYTES == 4 { word as u32 } else { self.indices.load(at.into()) };
+    pub fn get(self, position: u32) -> (W, u32) {
+        let word = self.words.load(position.into());
+        let index = if W::BYTES == 4 { word as u32 } else { self.indices.load(position.into()) };
         (W::truncate(if W::BYTES == 4 { word >> 32 } else { word }), index)
     }
 
-    /// Copies the first `count` records, each to the same position: the part of this thread of `threads`.
-    /// Returns the limits between which their ordered keys lie.
+    /// Copies this thread's portion of the first `count` records to the same positions in `destination`. The
+    /// block's `threads` threads together copy all of them.
+    ///
+    /// Returns the minimum and the maximum of the ordered keys that this thread has loaded.
     #[inline(always)]
-    pub fn copy_to(self, to: SharedItems<W, u32>, count: u32, threads: u32) -> (W, W) {
-        let (mut next, mut least, mut greatest) = (thread::index(), W::WORST, W::BEST);
+    pub fn copy_to(self, destination: SharedItems<W, u32>, count: u32, threads: u32) -> (W, W) {
+        let (mut next, mut min_key, mut max_key) = (thread::index(), W::WORST, W::BEST);
         while next < count {
-            // Beyond the end the last record is loaded again: without a branch all loads are in flight
-            // together.
-            let mut held = [(W::WORST, 0); 8];
-            for (nth, record) in held.iter_mut().enumerate() {
-                *record = self.get((next + nth as u32 * threads).min(count - 1));
+            // Positions past the end load the last record again. The loads then need no branches, so they are
+            // all in flight at the same time.
+            let mut batch = [(W::WORST, 0); 8];
+            for (i, record) in batch.iter_mut().enumerate() {
+                *record = self.get((next + i as u32 * threads).min(count - 1));
             }
-            for (ordered, index) in &held {
+            for (ordered, index) in &batch {
                 if next < count {
-                    to.set(next, *ordered, *index);
+                    destination.set(next, *ordered, *index);
                 }
-                (least, greatest) = (least.min(*ordered), greatest.max(*ordered));
+                (min_key, max_key) = (min_key.min(*ordered), max_key.max(*ordered));
                 next += threads;
             }
         }
-        (least, greatest)
+        (min_key, max_key)
     }
 }

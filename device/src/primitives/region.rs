@@ -1,4 +1,4 @@
-//! A part of shared memory, whose handle shows who writes it.
+//! Regions of shared memory whose types show which functions may write to them.
 
 use super::rematerialize;
 #[cfg(feature = "cluster")]
@@ -7,8 +7,10 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, Vec16};
 use core::marker::PhantomData;
 
-/// It is not `Copy`, so only a function that has it by `&mut` writes. It holds constants, and so takes no
-/// registers.
+/// A region of shared memory. Unlike [`Shared`], it is not `Copy`, so a function needs `&mut` access to write
+/// to it.
+///
+/// Its offset and length are normally compile-time constants, so it occupies no registers.
 #[derive(Debug)]
 pub struct SharedRegion<T> {
     offset: u32,
@@ -17,48 +19,49 @@ pub struct SharedRegion<T> {
 }
 
 impl<T: Scalar> SharedRegion<T> {
-    /// The `len` elements from byte `offset` on.
+    /// Returns the region of `len` elements that starts `offset` bytes into shared memory.
     ///
     /// # Safety
     ///
-    /// That of [`Shared::carve`], for each use.
+    /// The conditions of [`Shared::carve`] apply to every handle that is obtained from the region.
     #[inline(always)]
     pub const unsafe fn new(offset: u32, len: u32) -> Self {
         Self { offset, len, marker: PhantomData }
     }
 
-    /// The byte at which it begins.
+    /// Returns the region's byte offset in shared memory.
     #[inline(always)]
     pub const fn offset(&self) -> u32 {
         self.offset
     }
 
-    /// The elements, to be read.
+    /// Returns a handle for reading the region.
     #[inline(always)]
     pub fn get(&self) -> ReadOnlyShared<T> {
         ReadOnlyShared(self.elements())
     }
 
-    /// The same, to be written.
+    /// Returns a handle for reading and writing the region.
     #[inline(always)]
     pub fn get_mut(&mut self) -> Shared<T> {
         self.elements()
     }
 
-    /// The compiler does not compute their addresses ahead of a loop, where each would take a register.
+    /// Returns a handle whose address is rematerialised. Otherwise the compiler would compute the addresses
+    /// of the elements before a loop, and each would occupy a register.
     #[inline(always)]
     fn elements(&self) -> Shared<T> {
-        // SAFETY: the promise made with the region.
+        // SAFETY: the caller of `new` guarantees the conditions of `Shared::carve`.
         unsafe { rematerialize::carve(self.offset, self.len) }
     }
 }
 
-/// A [`Shared`] array with only those of its methods that write nothing.
+/// A read-only handle to a [`Shared`] array.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOnlyShared<T>(Shared<T>);
 
 impl<T: Scalar> ReadOnlyShared<T> {
-    /// An `array` that its writer lends to a reader.
+    /// Returns a read-only handle to `array`.
     #[inline(always)]
     pub fn new(array: Shared<T>) -> Self {
         Self(array)
@@ -96,8 +99,8 @@ impl<T: Scalar> ReadOnlyShared<T> {
 
     /// See [`Shared::load_if_below`].
     #[inline(always)]
-    pub fn load_if_below(self, index: u32, position: u32, end: u32, otherwise: T) -> T {
-        self.0.load_if_below(index, position, end, otherwise)
+    pub fn load_if_below(self, index: u32, position: u32, end: u32, fallback: T) -> T {
+        self.0.load_if_below(index, position, end, fallback)
     }
 
     /// See [`Shared::load16`].
@@ -106,11 +109,11 @@ impl<T: Scalar> ReadOnlyShared<T> {
         self.0.load16(index)
     }
 
-    /// The same array in the cluster's block `rank`.
+    /// Returns a read-only handle to the array at the same offset in the cluster's block `rank`.
     ///
     /// # Safety
     ///
-    /// That of [`Shared::map_to_rank`].
+    /// The conditions of [`Shared::map_to_rank`] apply.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub unsafe fn map_to_rank(self, rank: u32) -> ReadOnlyClusterShared<T> {
@@ -118,7 +121,7 @@ impl<T: Scalar> ReadOnlyShared<T> {
     }
 }
 
-/// Likewise a [`ClusterShared`] array.
+/// A read-only handle to a [`ClusterShared`] array.
 #[cfg(feature = "cluster")]
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOnlyClusterShared<T>(ClusterShared<T>);

@@ -1,26 +1,30 @@
-//! Values that the compiler computes where they are used. It would otherwise compute all that follows from
-//! them ahead of a kernel's loops, and keep each result in a register.
+//! Values that are *rematerialised*: recomputed at each use, instead of being kept in a register.
+//!
+//! Normally the compiler hoists everything that depends only on a constant or on the thread's index out of a
+//! kernel's loops, and each hoisted value then occupies a register. These functions prevent that by passing
+//! the value through [`opaque`].
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, opaque, thread};
 
-/// `len` elements of shared memory from byte `offset` on.
+/// Returns a handle to the `len` elements that start `offset` bytes into shared memory. The compiler cannot
+/// hoist addresses that are derived from the handle.
 ///
 /// # Safety
 ///
-/// That of [`Shared::carve`].
+/// The conditions of [`Shared::carve`] apply.
 #[inline(always)]
 pub unsafe fn carve<T: Scalar>(offset: u32, len: u32) -> Shared<T> {
     Shared::carve(opaque(offset), len)
 }
 
-/// The thread's index.
+/// Returns the thread's index in its block. The compiler cannot hoist values that are derived from it.
 #[inline(always)]
 pub fn thread_index() -> u32 {
     opaque(thread::index())
 }
 
-/// The thread's lane.
+/// Returns the thread's lane in its warp. The compiler cannot hoist values that are derived from it.
 #[inline(always)]
 pub fn lane() -> u32 {
     thread_index() % thread::WARP_SIZE

@@ -1,10 +1,12 @@
-//! Lengths, starts, row maps and entries of page tables, of 32 or 64 bits. They are loaded in halves, so that
-//! a step which needs only 32 bits takes the same instructions for either width.
+//! Reads arrays of 32-bit or 64-bit integers: lengths, starts, row maps and page tables.
+//!
+//! Each element is loaded as two 32-bit halves. Code that needs only the lower half therefore runs the same
+//! instructions for both widths.
 
 use crate::arch::global::Global;
 use cluster_topk_abi::params::ScalarArray;
 
-/// A [`ScalarArray`] in live device memory. Any thread.
+/// Reads the elements of a [`ScalarArray`], which is either an array in device memory or an immediate value.
 #[derive(Clone, Copy, Debug)]
 pub struct ScalarReader {
     array: ScalarArray,
@@ -12,39 +14,42 @@ pub struct ScalarReader {
 }
 
 impl ScalarReader {
+    /// Returns a reader for `array`.
+    ///
     /// # Safety
     ///
-    /// Unless the host knows the number, the array lies in live device memory, and has each one that is
-    /// loaded. None of these lies 2^31 numbers or more behind the first.
+    /// Unless `array` is an immediate, it must be in live device memory and must contain every element that
+    /// is loaded. The index of each loaded element must be below 2^31.
     #[inline(always)]
     pub unsafe fn new(array: ScalarArray) -> Self {
         Self { array, is_in_memory: array.address != 0 }
     }
 
-    /// The same, without a test whether the host knows the number.
+    /// Returns a reader for an `array` that is known to be in device memory, which saves the test for an
+    /// immediate.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new), and the host does not.
+    /// The conditions of [`new`](Self::new) apply, and `array` must not be an immediate.
     #[inline(always)]
     pub unsafe fn in_memory(array: ScalarArray) -> Self {
         Self { array: ScalarArray { immediate: 0, ..array }, is_in_memory: true }
     }
 
-    /// Whether they must be loaded.
+    /// Returns whether the elements are in device memory, as opposed to being an immediate.
     #[inline(always)]
     pub fn is_in_memory(self) -> bool {
         self.is_in_memory
     }
 
-    /// Those from number `first` on.
+    /// Returns a reader whose element 0 is element `first` of this one.
     #[inline(always)]
     #[must_use]
     pub fn skip(self, first: u64) -> Self {
         self.skip_words(first.wrapping_shl(self.array.word_shift))
     }
 
-    /// Those that lie behind so many `words` of 32 bits.
+    /// Returns a reader that starts `words` 32-bit words after this one.
     #[inline(always)]
     #[must_use]
     pub fn skip_words(self, words: u64) -> Self {
@@ -54,35 +59,42 @@ impl ScalarReader {
 
     #[inline(always)]
     fn words(self) -> Global<u32> {
-        // SAFETY: the promise made with `new`.
+        // SAFETY: the caller of `new` guarantees that the array contains every element that is loaded.
         unsafe { Global::new(self.array.address, u64::MAX) }
     }
 
-    /// Starts the load of the lower half of number `nth`, if that `is_wanted`.
+    /// Starts loading the lower half of element `index` if `condition` is true. If nothing is loaded, returns
+    /// the lower half of the immediate, which is 0 for an array in memory.
     #[inline(always)]
-    pub fn load_lower_half_if(self, nth: u32, is_wanted: bool) -> u32 {
+    pub fn load_lower_half_if(self, index: u32, condition: bool) -> u32 {
         let ScalarArray { word_shift, immediate, .. } = self.array;
         self.words().load_eagerly_if(
-            nth.wrapping_shl(word_shift),
-            self.is_in_memory && is_wanted,
+            index.wrapping_shl(word_shift),
+            self.is_in_memory && condition,
             immediate as u32,
         )
     }
 
-    /// Likewise of the upper half. A number of 32 bits has 0 there.
+    /// Starts loading the upper half of element `index` if `condition` is true and the elements have 64 bits.
+    /// If nothing is loaded, returns the upper half of the immediate, which is 0 for an array in memory.
     #[inline(always)]
-    pub fn load_upper_half_if(self, nth: u32, is_wanted: bool) -> u32 {
-        let known = (self.array.immediate >> 32) as u32;
-        self.words().slice(1, u64::MAX).load_eagerly_if(2 * nth, self.array.is_wide() && is_wanted, known)
+    pub fn load_upper_half_if(self, index: u32, condition: bool) -> u32 {
+        let immediate_upper = (self.array.immediate >> 32) as u32;
+        self.words().slice(1, u64::MAX).load_eagerly_if(
+            2 * index,
+            self.array.is_wide() && condition,
+            immediate_upper,
+        )
     }
 
-    /// Starts the loads of both halves.
+    /// Starts loading the lower and the upper half of element `index` if `condition` is true.
     #[inline(always)]
-    pub fn load_halves_if(self, nth: u32, is_wanted: bool) -> [u32; 2] {
-        [self.load_lower_half_if(nth, is_wanted), self.load_upper_half_if(nth, is_wanted)]
+    pub fn load_halves_if(self, index: u32, condition: bool) -> [u32; 2] {
+        [self.load_lower_half_if(index, condition), self.load_upper_half_if(index, condition)]
     }
 
-    /// The number with these halves, modulo 2^64.
+    /// Combines the two halves of an element into its value modulo 2^64. A signed 32-bit element is
+    /// sign-extended.
     #[inline(always)]
     pub fn join_halves(self, [lower, upper]: [u32; 2]) -> u64 {
         let narrow_sign = if self.array.is_wide() { 0 } else { self.array.sign_mask };
@@ -90,53 +102,61 @@ impl ScalarReader {
         u64::from(upper | extension) << 32 | u64::from(lower)
     }
 
-    /// The same, but 0 if it is negative.
+    /// Combines the two halves of an element like [`join_halves`](Self::join_halves), but returns 0 if the
+    /// element is negative.
     #[inline(always)]
     pub fn join_non_negative(self, halves: [u32; 2]) -> u64 {
         let value = self.join_halves(halves);
         if (value >> 32) as u32 & self.array.sign_mask == 0 { value } else { 0 }
     }
 
-    /// Likewise of a number that is known to have 32 bits.
+    /// Returns `word`, which must be a 32-bit element, or 0 if that element is negative.
     #[inline(always)]
     pub fn non_negative_word(self, word: u32) -> u32 {
         if word & self.array.sign_mask == 0 { word } else { 0 }
     }
 
-    /// Number `nth` as a row of a table, whose rows end with `last`. Its `lower` half has been loaded, so the
-    /// upper one is in the cache.
+    /// Returns element `index` of a row map, clamped to the table rows `0..=last_row`.
+    ///
+    /// `lower` is the element's lower half. The caller has already loaded it, so the load of the upper half
+    /// hits the cache.
     #[inline(always)]
-    pub fn table_row(self, nth: u32, lower: u32, last: u32) -> u32 {
+    pub fn table_row(self, index: u32, lower: u32, last_row: u32) -> u32 {
         if !self.array.is_wide() {
-            return self.non_negative_word(lower).min(last);
+            return self.non_negative_word(lower).min(last_row);
         }
-        self.join_non_negative([lower, self.load_upper_half_if(nth, true)]).min(last.into()) as u32
+        self.join_non_negative([lower, self.load_upper_half_if(index, true)]).min(last_row.into()) as u32
     }
 
-    /// The numbers in a sector of 32 bytes.
+    /// Returns the number of elements in a 32-byte memory sector.
     #[inline(always)]
     pub fn scalars_per_sector(self) -> u32 {
         8u32.wrapping_shr(self.array.word_shift)
     }
 
-    /// Asks for number `nth` to be brought to the caches.
+    /// Prefetches element `index` into the caches.
     #[inline(always)]
-    pub fn prefetch(self, nth: u32) {
-        self.words().prefetch(nth.wrapping_shl(self.array.word_shift).into());
+    pub fn prefetch(self, index: u32) {
+        self.words().prefetch(index.wrapping_shl(self.array.word_shift).into());
     }
 }
 
-/// The start and the length of row `number`, in 64 bits. It has `subtracted_keys` than length `nth` says, which
-/// also counts the keys before the start if these `are_ends`. All loads are in flight together.
+/// Loads the start and the length of row `row` as 64-bit values. All loads are in flight at the same time.
+///
+/// The length is element `length_index` of `lengths`, minus `length_deficit`. If `lengths_are_ends` is set,
+/// the start is subtracted too. Negative values become 0.
 #[inline(always)]
 pub fn load_start_and_len(
     [starts, lengths]: [ScalarReader; 2],
-    number: u32,
-    (nth, keys_less): (u32, u32),
-    are_ends: bool,
+    row: u32,
+    (length_index, length_deficit): (u32, u32),
+    lengths_are_ends: bool,
 ) -> [u64; 2] {
-    let (length, start) = (lengths.load_halves_if(nth, true), starts.load_halves_if(number, true));
+    let (length, start) = (lengths.load_halves_if(length_index, true), starts.load_halves_if(row, true));
     let start = starts.join_non_negative(start);
-    let in_front = if are_ends { start } else { 0 };
-    [start, lengths.join_non_negative(length).saturating_sub(keys_less.into()).saturating_sub(in_front)]
+    let skipped_keys = if lengths_are_ends { start } else { 0 };
+    [
+        start,
+        lengths.join_non_negative(length).saturating_sub(length_deficit.into()).saturating_sub(skipped_keys),
+    ]
 }

@@ -1,4 +1,5 @@
-//! One segment of a call: where its keys lie, how many of them are selected, and its row in the outputs.
+//! One segment of a call: where its keys are stored, how many of them are selected, and where its output row
+//! is.
 
 use super::options::{SegmentMask, has_options};
 use super::ordered_key::{Key, KeyOrder};
@@ -8,8 +9,8 @@ use crate::arch::shared::Shared;
 use cluster_topk_abi::params::{AxisStrides, Flags, KernelParams, ScalarSource, ScalarType, SegmentForm};
 use cluster_topk_abi::sanitize::{self, SegmentRange};
 
-/// Reads a number that the call gives for segment `segment`: its size, its offset or its k. It can be any
-/// number, and callers cut it to its valid range. Any thread.
+/// Reads a per-segment argument of the call, such as the size, the offset or `k`, for segment `segment`. The
+/// value is not validated, so the caller must clamp it to its valid range.
 #[inline(always)]
 pub fn read_segment_scalar(source: &ScalarSource, segment: u64) -> i64 {
     match source.address_of(segment) {
@@ -18,33 +19,34 @@ pub fn read_segment_scalar(source: &ScalarSource, segment: u64) -> i64 {
     }
 }
 
-/// Reads a number at an address of device memory. Any thread.
+/// Reads an integer of type `scalar_type` from `address` in device memory.
 #[inline(always)]
-pub fn read_scalar(address: u64, scalar: ScalarType) -> i64 {
+pub fn read_scalar(address: u64, scalar_type: ScalarType) -> i64 {
     #[inline(always)]
     fn load_bits<T: Scalar>(address: u64) -> u64 {
-        // SAFETY: the host checked that the buffer is aligned and as long as `ScalarSource::len` says, and
-        // the address lies within it.
+        // SAFETY: `address` is within a buffer of the call. The host has checked that this buffer is aligned
+        // and has the length that `ScalarSource::len` gives.
         unsafe { Global::<T>::new(address, 1) }.load(0).widen()
     }
-    let bits = match scalar.bytes() {
+    let bits = match scalar_type.bytes() {
         1 => load_bits::<u8>(address),
         2 => load_bits::<u16>(address),
         4 => load_bits::<u32>(address),
         _ => load_bits::<u64>(address),
     };
-    scalar.value_from_bits(bits)
+    scalar_type.value_from_bits(bits)
 }
 
-/// Reads the size of segment `segment`, which may be [shared](KernelParams::next_n), or an
-/// [end](Flags::ENDS). It can be any number. Any thread.
+/// Reads the size of segment `segment` for a call in which several rows may
+/// [share one size](KernelParams::next_n), or in which the sizes may be
+/// [end positions](Flags::LENGTHS_ARE_ENDS). The result is not validated, so the caller must clamp it.
 #[inline(always)]
 pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
-    let (next_n, mut shared, mut fewer) = (params.next_n, segment, 0);
+    let (next_n, mut size_index, mut deficit) = (params.next_n, segment, 0);
     if next_n > 1 {
-        (shared, fewer) = ((segment as u32 / next_n).into(), next_n - 1 - segment as u32 % next_n);
+        (size_index, deficit) = ((segment as u32 / next_n).into(), next_n - 1 - segment as u32 % next_n);
     }
-    let size = (read_segment_scalar(&params.size, shared).max(0) - i64::from(fewer)).max(0);
+    let size = (read_segment_scalar(&params.size, size_index).max(0) - i64::from(deficit)).max(0);
     if params.flags.contains(Flags::LENGTHS_ARE_ENDS) {
         size - read_segment_scalar(&params.offsets, segment).max(0)
     } else {
@@ -52,49 +54,52 @@ pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
     }
 }
 
-/// Whether [`derived_size`] is needed. To the host that is an option, so no plain kernel gets such a call.
+/// Returns whether the call's sizes must be read with [`derived_size`]. The host treats this as an option, so
+/// it never passes such a call to a kernel without options.
 #[inline(always)]
 fn derives_sizes(params: &KernelParams) -> bool {
     params.next_n > 1 || params.flags.contains(Flags::LENGTHS_ARE_ENDS)
 }
 
-/// A segment, as the threads that work on it see it.
+/// A segment's keys and output row, as seen by the threads that work on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'p, K> {
     pub(crate) params: &'p KernelParams,
     pub(crate) keys: Global<K>,
     pub(crate) range: SegmentRange,
-    /// Its number among all segments.
+    /// The segment's index among all segments of the call.
     pub(crate) id: u64,
-    /// Items of its output row: k, at most.
+    /// The number of slots in the segment's output row, which is at most `k`.
     pub(crate) output_len: u32,
-    /// None, unless it is a window.
+    /// The mask of eligible keys. Only a [window](Self::window) can have one.
     pub(crate) mask: SegmentMask,
-    /// Where its items are listed in shared memory, if the kernel has options. That kernel sets it.
+    /// The byte offset in shared memory of the list of selected indices. Only kernels with options have such
+    /// a list, and they set this field themselves.
     pub(crate) list_offset: u32,
 }
 
 impl<'p, K: Key> Segment<'p, K> {
-    /// Segment `segment`, below the number of segments; its [window](super::options) if the kernel has
-    /// options. Any thread.
+    /// Returns segment `segment` of the call, which must be below the number of segments. In a kernel with
+    /// options, returns only the segment's [window](super::options).
     ///
-    /// Every thread reads the segment's numbers for itself, and threads that disagree about them would wait
-    /// at different barriers: nobody may write the sizes, offsets and ks of a call while it runs.
+    /// Each thread reads the segment's size, offset and `k` for itself. Nothing may write to these arguments
+    /// while the call runs, because threads that read different values would wait at different barriers.
     ///
     /// # Safety
     ///
-    /// The parameters describe live device memory: the promise that the host gave at the launch.
+    /// `params` must describe live device memory, as the host guarantees when it launches a kernel.
     #[inline(always)]
     pub unsafe fn new(params: &'p KernelParams, segment: u64) -> Self {
         let whole = Self::without_window(params, segment);
         if has_options(params) { whole.window() } else { whole }
     }
 
-    /// [`new`](Self::new), whatever the options.
+    /// Returns the whole segment `segment`, even in a kernel for which [`new`](Self::new) returns only the
+    /// window.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     pub unsafe fn without_window(params: &'p KernelParams, segment: u64) -> Self {
         #[cfg(any(feature = "options", feature = "serving", not(target_arch = "nvptx64")))]
@@ -102,22 +107,23 @@ impl<'p, K: Key> Segment<'p, K> {
             return Self::with_derived_size(params, segment);
         }
         if params.flags.contains(Flags::HOST_CHECKED) {
-            // The common case, in which sanitizing would take as long as selecting from a short segment.
+            // This is the common case. Sanitising the arguments would take as long as selecting from a short
+            // segment.
             return Self::for_checked_call(params, segment);
         }
         if params.flags.contains(Flags::PADDED_ROWS) {
-            // SAFETY: the host checked that there is a size for each segment.
+            // SAFETY: the host has checked that there is a size for each segment.
             let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
             let is_negative = (size as i32) < 0 && params.size.element_type == ScalarType::I32;
             let mut padded = Self::for_checked_call(params, segment);
             padded.range.len = if is_negative { 0 } else { size.min(params.size.max as u32) };
             return padded;
         }
-        // SAFETY: the range is cut to the buffer.
+        // SAFETY: the host has checked the key buffer, and `segment_range` below clamps the segment to it.
         let keys = unsafe { Global::new(params.keys_in, params.keys_len) };
         let size = read_segment_scalar(&params.size, segment);
         let begin = read_segment_scalar(&params.offsets, segment);
-        // The sizes of windows are their ends.
+        // For `SegmentForm::Windows`, the size argument holds the ends of the segments.
         let end = if params.segment_form == SegmentForm::Offsets {
             read_segment_scalar(&params.offsets, segment.wrapping_add(1))
         } else {
@@ -128,11 +134,13 @@ impl<'p, K: Key> Segment<'p, K> {
         Self { params, keys, range, id: segment, output_len, mask: SegmentMask::none(), list_offset: 0 }
     }
 
-    /// [`whole`](Self::whole) for the kernels that serve options around a plain one.
+    /// Returns the whole segment `segment` like [`without_window`](Self::without_window), but supports
+    /// [derived sizes](derived_size) even if the kernel was compiled without options. It is for the auxiliary
+    /// kernels that apply options before or after a selection.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     pub unsafe fn for_any_call(params: &'p KernelParams, segment: u64) -> Self {
         if derives_sizes(params) {
@@ -142,7 +150,11 @@ impl<'p, K: Key> Segment<'p, K> {
         }
     }
 
-    /// A strided row of a call that derives its sizes.
+    /// Returns the strided row `segment` of a call whose sizes must be read with [`derived_size`].
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     unsafe fn with_derived_size(params: &'p KernelParams, segment: u64) -> Self {
         let (size, start) = (derived_size(params, segment), read_segment_scalar(&params.offsets, segment));
@@ -154,11 +166,13 @@ impl<'p, K: Key> Segment<'p, K> {
         }
     }
 
-    /// [`new`](Self::new) for a call that is [`Flags::CHECKED`]. Any thread.
+    /// Returns the whole segment `segment` of a call with [`Flags::HOST_CHECKED`], without loading or
+    /// sanitising anything.
     ///
     /// # Safety
     ///
-    /// As above, and the call is.
+    /// The conditions of [`new`](Self::new) apply. If the call does not have [`Flags::HOST_CHECKED`], the
+    /// caller must replace the segment's key range and output length before it relies on them.
     #[inline(always)]
     pub unsafe fn for_checked_call(params: &'p KernelParams, segment: u64) -> Self {
         let keys = Global::new(params.keys_in, params.keys_len);
@@ -176,7 +190,8 @@ impl<'p, K: Key> Segment<'p, K> {
         }
     }
 
-    /// The same segment as a line of an array along `axis`.
+    /// Returns this segment with its start recomputed for a call that selects along an axis of a
+    /// multi-dimensional array.
     #[inline(always)]
     pub fn along_axis(self, axis: AxisStrides) -> Self {
         if axis.inner_size <= 1 {
@@ -186,11 +201,12 @@ impl<'p, K: Key> Segment<'p, K> {
         Self { range, ..self }
     }
 
-    /// The number of elements that [`store`](Self::store) takes.
+    /// The number of words that [`store_to_shared`](Self::store_to_shared) writes.
     pub const SHARED_WORDS: u32 = 4;
 
-    /// Stores the segment in shared memory, from where [`load`](Self::load) gets it: registers are scarce
-    /// while keys are held. One thread.
+    /// Saves the segment and the call's flags in shared memory, which frees their registers while the threads
+    /// hold keys. Only one thread may call this function. [`load_from_shared`](Self::load_from_shared)
+    /// restores the values.
     #[inline(always)]
     pub fn store_to_shared(&self, words: Shared<u64>) {
         words.store(0, self.range.first);
@@ -199,8 +215,8 @@ impl<'p, K: Key> Segment<'p, K> {
         words.store(3, self.params.flags.bits().into());
     }
 
-    /// Loads the same segment as [`store`](Self::store) has stored it, and the flags of the call. Any thread,
-    /// after a barrier.
+    /// Loads the segment and the call's flags that [`store_to_shared`](Self::store_to_shared) has saved.
+    /// Fields that were not saved are copied from `self`. A barrier must separate the store from this call.
     #[inline(always)]
     pub fn load_from_shared(&self, words: Shared<u64>) -> (Self, Flags) {
         let sizes = words.load(2);
@@ -210,91 +226,95 @@ impl<'p, K: Key> Segment<'p, K> {
         (Self { range, output_len: sizes as u32, ..*self }, flags)
     }
 
-    /// The first element of its row in every output.
+    /// Returns the offset of the segment's row in each output, in elements.
     #[inline(always)]
     pub fn output_start(&self) -> u64 {
         self.id.wrapping_mul(self.params.output_pitch)
     }
 
-    /// The distance between two output rows.
+    /// Returns the distance between consecutive output rows, in elements.
     #[inline(always)]
     pub fn output_pitch(&self) -> u64 {
         self.params.output_pitch
     }
 
-    /// The number of its keys.
+    /// Returns the number of keys in the segment.
     #[inline(always)]
     pub fn len(&self) -> u32 {
         self.range.len
     }
 
-    /// Whether it has no keys.
+    /// Returns whether the segment has no keys.
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         self.range.len == 0
     }
 
-    /// The number of its first key, if the keys of the buffer are numbered from its front; 0 if it is empty.
+    /// Returns the number of keys in the key buffer before the segment's first key. Sanitising moves an empty
+    /// segment to position 0.
     #[inline(always)]
     pub fn start_in_buffer(&self) -> u64 {
         self.range.first / self.range.stride.max(1)
     }
 
-    /// The number of all segments.
+    /// Returns the number of segments in the call.
     #[inline(always)]
     pub fn num_segments(&self) -> u32 {
         self.params.num_segments
     }
 
-    /// The items of its output row: k, at most.
+    /// Returns the number of slots in the segment's output row, which is at most `k`.
     #[inline(always)]
     pub fn output_len(&self) -> u32 {
         self.output_len
     }
 
-    /// The number of items that are selected: min(k, length).
+    /// Returns the number of items to select: the smaller of `k` and the segment's length.
     #[inline(always)]
     pub fn selected_count(&self) -> u32 {
         sanitize::selected_count(self.output_len, self.range.len)
     }
 
-    /// The flags of the call.
+    /// Returns the flags of the call.
     #[inline(always)]
     pub fn flags(&self) -> Flags {
         self.params.flags
     }
 
-    /// Whether its keys are adjacent in memory.
+    /// Returns whether the segment's keys are adjacent in memory.
     #[inline(always)]
     pub fn is_contiguous(&self) -> bool {
         self.range.stride == 1
     }
 
-    /// The address of its first key.
+    /// Returns the device address of the segment's first key.
     #[inline(always)]
     pub fn address(&self) -> u64 {
         self.params.keys_in.wrapping_add(self.range.first.wrapping_mul(K::BYTES.into()))
     }
 
-    /// Its keys, which are contiguous.
+    /// Returns the segment's keys as an array. The segment must be [contiguous](Self::is_contiguous).
     #[inline(always)]
     pub fn keys(&self) -> Global<K> {
         self.keys.slice(self.range.first, self.range.len.into())
     }
 
-    /// Loads key `index`, below the length, which is not needed again soon. Any thread.
+    /// Loads key `index` and [applies the options](Self::apply_options), with a cache hint that the key will
+    /// not be read again soon. `index` must be below the segment's length.
     #[inline(always)]
     pub fn load_key(&self, index: u32) -> K {
         self.apply_options(self.keys.load_once(self.range.element(index)), index)
     }
 
-    /// Loads the ordered key of key `index`, below the length. Any thread.
+    /// Loads key `index`, [applies the options](Self::apply_options), and returns the ordered key. `index`
+    /// must be below the segment's length.
     #[inline(always)]
     pub fn load_ordered(&self, index: u32, key_order: KeyOrder<K>) -> K::Ordered {
         key_order.ordered(self.apply_options(self.keys.load(self.range.element(index)), index))
     }
 
-    /// The number of keys from `first` on.
+    /// Returns the number of keys from index `first` to the end of the segment, or 0 if `first` is past the
+    /// end.
     #[inline(always)]
     pub fn remaining_from(&self, first: u32) -> u32 {
         self.range.len.saturating_sub(first)

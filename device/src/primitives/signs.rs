@@ -1,24 +1,26 @@
-//! The signs of keys, which a call by magnitude drops before it compares them.
+//! Replaces keys with their absolute values, for calls that select by magnitude.
 
 use super::ordered_key::Key;
 use crate::arch::{Scalar, Vec16};
 use cluster_topk_abi::key_order::{KeyType, Magnitude};
 use cluster_topk_abi::params::{Flags, KernelParams};
 
-/// What becomes of the signs. It is the same for all threads, so one branch serves many keys, and other calls
-/// pay only for that branch.
+/// Whether and how the signs of keys are dropped before the keys are compared.
+///
+/// The mode is the same in all threads, so one branch covers many keys. A call that does not select by
+/// magnitude pays only for that branch.
 #[derive(Clone, Copy, Debug)]
 pub struct SignMode {
-    /// Whether keys compare by their magnitudes. An ordered key then does not lead back to its key.
+    /// Whether keys are compared by magnitude. If so, a key cannot be recovered from its ordered key.
     pub drops_signs: bool,
     has_float_keys: bool,
 }
 
 impl SignMode {
-    /// Keys compare as they are.
+    /// The mode in which keys keep their signs.
     pub const KEEP: Self = Self { drops_signs: false, has_float_keys: false };
 
-    /// What the call asks for. The host asks for no magnitudes of unsigned keys.
+    /// Returns the call's mode. The host never requests magnitudes for unsigned keys.
     #[inline(always)]
     pub fn from_params(params: &KernelParams) -> Self {
         Self {
@@ -27,13 +29,13 @@ impl SignMode {
         }
     }
 
-    /// A key as it compares.
+    /// Returns the magnitude of `key` if signs are dropped, and otherwise `key` itself.
     #[inline(always)]
     pub fn apply_to_key<K: Key>(self, key: K) -> K {
         self.apply_to_keys([key])[0]
     }
 
-    /// Keys as they compare.
+    /// Returns the magnitudes of `keys` if signs are dropped, and otherwise `keys` themselves.
     #[inline(always)]
     pub fn apply_to_keys<K: Key, const N: usize>(self, keys: [K; N]) -> [K; N] {
         self.apply_to_all(
@@ -43,35 +45,36 @@ impl SignMode {
         )
     }
 
-    /// Vectors of keys as they compare.
+    /// Returns `vectors` with each key replaced by its magnitude if signs are dropped, and otherwise
+    /// unchanged.
     #[inline(always)]
     pub fn apply_to_vectors<K: Key, const N: usize>(self, vectors: [Vec16; N]) -> [Vec16; N] {
-        let signs = Vec16::from_fn(|_| <K as Scalar>::truncate(K::WIDTH.sign_bit()));
+        let sign_bits = Vec16::from_fn(|_| <K as Scalar>::truncate(K::WIDTH.sign_bit()));
         self.apply_to_all(
             vectors,
-            |vector| Vec16(core::array::from_fn(|word| vector.0[word] & !signs.0[word])),
-            |vector| Vec16::from_fn(|lane| integer_magnitude::<K>(vector.get(lane))),
+            |vector| Vec16(core::array::from_fn(|word| vector.0[word] & !sign_bits.0[word])),
+            |vector| Vec16::from_fn(|i| integer_magnitude::<K>(vector.get(i))),
         )
     }
 
     #[inline(always)]
     fn apply_to_all<T, const N: usize>(
         self,
-        all: [T; N],
-        of_floats: impl Fn(T) -> T,
-        of_integers: impl Fn(T) -> T,
+        values: [T; N],
+        float_abs: impl Fn(T) -> T,
+        integer_abs: impl Fn(T) -> T,
     ) -> [T; N] {
         if !self.drops_signs {
-            all
+            values
         } else if self.has_float_keys {
-            all.map(of_floats)
+            values.map(float_abs)
         } else {
-            all.map(of_integers)
+            values.map(integer_abs)
         }
     }
 }
 
-/// The magnitude of a signed integer, which is the same map for every width.
+/// Returns the magnitude of a signed integer key. The mapping for `I64` works for every key width.
 #[inline(always)]
 fn integer_magnitude<K: Key>(key: K) -> K {
     const { Magnitude::of(KeyType::I64) }.apply(key)

@@ -1,48 +1,56 @@
-//! A bitonic sort in shared memory whose comparators all sort ascending, so that it takes any number of
-//! items.
+//! A bitonic sort in shared memory. All of its comparators put the smaller item first, so the number of items
+//! need not be a power of two.
 
 use super::strided;
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{block, warp};
 
-/// Sorts `count` items, at most 65,536, by a block of `THREADS` threads, or by a warp if that is 32.
-/// `exchange(low, high)` swaps the items at two places if they are not in order, `low < high`. All threads
-/// may read the items afterwards.
+/// Sorts `count` items in place, where `count` is at most 65,536. The sort uses a block of `THREADS` threads,
+/// or a single warp if `THREADS` is 32. Afterwards, all of these threads may read the items.
+///
+/// `compare_and_swap(low, high)` must swap the items at the positions `low < high` if they are out of order.
 ///
 /// # Safety
 ///
-/// All threads call it together with the same `count`; nobody else uses the items, and a barrier has followed
-/// the last write.
+/// All `THREADS` threads must call this function together, with the same `count`. A barrier must have
+/// followed the last write to the items, and nothing else may use them during the sort.
 #[inline(always)]
-pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, exchange: impl Fn(u32, u32)) {
+pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, compare_and_swap: impl Fn(u32, u32)) {
     let thread = if const { THREADS == WARP_SIZE } { thread::lane() } else { thread::index() };
-    // Runs of `run` items are sorted. Two by two they are merged.
-    let mut run = 1;
-    while run < count {
-        let mut half = run;
+    // Each iteration merges pairs of sorted runs of `run_len` items.
+    let mut run_len = 1;
+    while run_len < count {
+        let mut half = run_len;
         while half > 0 {
-            // Exchange `e` lies in the pair of halves `e / half`. Up to halves of 32 items a warp's exchanges
-            // stay within the same 64 items, so that it need not wait for other warps.
-            let exchanges = ((count + 2 * half - 1) & !(2 * half - 1)) / 2;
-            for e in strided(thread, exchanges, THREADS) {
-                let within = e & (half - 1);
-                let low = 2 * (e - within) + within;
-                let high = if half == run { 2 * (e - within) + 2 * half - 1 - within } else { low + half };
-                // Items beyond the end would be worse than any, and would stay where they are.
+            // In this step, the items form ranges of `2 * half` items, and each range has `half` comparators.
+            // While `half` is at most 32, the 32 comparators of a warp stay within the same 64 items. The
+            // warp then need not wait for other warps.
+            let comparator_count = ((count + 2 * half - 1) & !(2 * half - 1)) / 2;
+            for comparator in strided(thread, comparator_count, THREADS) {
+                let offset = comparator & (half - 1);
+                let low = 2 * (comparator - offset) + offset;
+                let high = if half == run_len {
+                    2 * (comparator - offset) + 2 * half - 1 - offset
+                } else {
+                    low + half
+                };
+                // Missing items past the end count as worse than all others, so they would never be swapped.
                 if high < count {
-                    exchange(low, high);
+                    compare_and_swap(low, high);
                 }
             }
-            let next = if half > 1 { half / 2 } else { 2 * run };
-            let last = half == 1 && next >= count;
-            if const { THREADS == WARP_SIZE } || (half <= WARP_SIZE && next <= WARP_SIZE && !last) {
-                // SAFETY: what was branched on is the same in all threads.
+            let next_half = if half > 1 { half / 2 } else { 2 * run_len };
+            let is_last_step = half == 1 && next_half >= count;
+            if const { THREADS == WARP_SIZE }
+                || (half <= WARP_SIZE && next_half <= WARP_SIZE && !is_last_step)
+            {
+                // SAFETY: all loop and branch conditions that lead here are the same in all threads.
                 unsafe { warp::sync(warp::FULL_MASK) };
             } else {
                 block::sync();
             }
             half /= 2;
         }
-        run *= 2;
+        run_len *= 2;
     }
 }

@@ -1,6 +1,6 @@
 //! Loops in which each thread takes every n-th index.
 
-/// The indices `first`, `first + step`, … below `end`.
+/// An iterator over evenly spaced indices, which [`strided`] creates.
 #[derive(Clone, Debug)]
 pub struct Strided {
     next: u32,
@@ -8,7 +8,8 @@ pub struct Strided {
     step: u32,
 }
 
-/// The indices `first`, `first + step`, … below `end`. `step` is not 0, and `end + step` fits a `u32`.
+/// Returns an iterator over the indices `first`, `first + step`, … that are below `end`. `step` must not be
+/// 0, and `end + step` must fit in a `u32`.
 #[inline(always)]
 pub fn strided(first: u32, end: u32, step: u32) -> Strided {
     Strided { next: first, end, step }

@@ -1,14 +1,14 @@
-//! Collectives of a *subwarp*: `LANES` adjacent lanes of a warp, a power of two. All subwarps of a warp
-//! execute them together.
+//! Collective operations within a *subwarp*: `LANES` adjacent lanes of a warp, where `LANES` is a power of
+//! two. All subwarps of a warp must execute these operations together.
 
 use super::ordered_key::OrderedKey;
 use crate::arch::{thread, warp};
 use cluster_topk_abi::policy::SubwarpPolicy;
 
-/// The values of a sorted run.
+/// The number of values in a sorted run.
 const RUN_LEN: usize = SubwarpPolicy::MAX_K as usize;
 
-/// Batcher's odd-even merge sort of eight values, one layer of comparators per line.
+/// The comparators of Batcher's odd-even merge sort for eight values, with one layer per line.
 #[rustfmt::skip]
 const SORT_NETWORK: [(usize, usize); 19] = [
     (0, 1), (2, 3), (4, 5), (6, 7),
@@ -19,7 +19,7 @@ const SORT_NETWORK: [(usize, usize); 19] = [
     (1, 2), (3, 4), (5, 6),
 ];
 
-/// Sorts eight values that first rise and then fall.
+/// The comparators that sort a bitonic sequence of eight values, which first rises and then falls.
 #[rustfmt::skip]
 const BITONIC_MERGE: [(usize, usize); 12] = [
     (0, 4), (1, 5), (2, 6), (3, 7),
@@ -27,22 +27,22 @@ const BITONIC_MERGE: [(usize, usize); 12] = [
     (0, 1), (2, 3), (4, 5), (6, 7),
 ];
 
-/// This lane's number within its subwarp. Any thread.
+/// Returns this lane's index within its subwarp.
 #[inline(always)]
 pub fn lane<const LANES: u32>() -> u32 {
     thread::index() % LANES
 }
 
-/// The sum of the values of the lanes below this one, and the sum of all.
+/// Returns the sum of `value` over the lower lanes of this subwarp, and the sum over the whole subwarp.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
 pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
     let (mut before, mut total) = (0, value);
     for step in 0..LANES.ilog2() {
-        // SAFETY: the trip count is a constant.
+        // SAFETY: the caller guarantees that all 32 lanes are here, and the trip count is a constant.
         let other = unsafe { warp::shuffle_xor(warp::FULL_MASK, total, 1 << step) };
         if lane::<LANES>() & 1 << step != 0 {
             before += other;
@@ -52,14 +52,15 @@ pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
     (before, total)
 }
 
-/// The k-th least of the values of all lanes, for `k` from 1 to 8. `ITEMS` is a multiple of 8.
+/// Returns the `k`-th smallest of the `values` of all lanes in this subwarp. `k` must be from 1 to 8, and
+/// `ITEMS` must be a multiple of 8.
 ///
-/// This is bitonic top-k (Shanbhag, Pirk and Madden, SIGMOD '18): it sorts runs of eight values and merges
-/// them, keeping the lesser half each time. The instructions that it executes do not depend on the values.
+/// The algorithm is bitonic top-k (Shanbhag, Pirk and Madden, SIGMOD '18). It sorts runs of eight values and
+/// merges them, keeping only the smaller half of each merge. Its control flow does not depend on the values.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
 pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
     values: &[W; ITEMS],
@@ -67,36 +68,36 @@ pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
 ) -> W {
     const { assert!(ITEMS > 0 && ITEMS.is_multiple_of(RUN_LEN)) };
     let (runs, _) = values.as_chunks::<RUN_LEN>();
-    let mut least = apply_network(SORT_NETWORK, runs[0]);
+    let mut smallest = apply_network(SORT_NETWORK, runs[0]);
     for &run in &runs[1..] {
-        least = merge_keep_smallest(least, apply_network(SORT_NETWORK, run));
+        smallest = merge_keep_smallest(smallest, apply_network(SORT_NETWORK, run));
     }
     for step in 0..LANES.ilog2() {
-        let mut other = least;
+        let mut other = smallest;
         for value in &mut other {
-            // SAFETY: the trip counts are constants.
+            // SAFETY: the caller guarantees that all 32 lanes are here, and the trip counts are constants.
             *value = unsafe { warp::shuffle_xor(warp::FULL_MASK, *value, 1 << step) };
         }
-        least = merge_keep_smallest(least, other);
+        smallest = merge_keep_smallest(smallest, other);
     }
     // Indexing by `k` would put the array in local memory.
-    let mut kth = least[0];
-    for (rank, &value) in least.iter().enumerate() {
+    let mut kth = smallest[0];
+    for (rank, &value) in smallest.iter().enumerate() {
         kth = if (rank as u32) < k { value } else { kth };
     }
     kth
 }
 
-/// The least eight values of two sorted runs, sorted.
+/// Merges two sorted runs, and returns the eight smallest values in sorted order.
 #[inline(always)]
-fn merge_keep_smallest<W: OrderedKey>(mut one: [W; RUN_LEN], other: [W; RUN_LEN]) -> [W; RUN_LEN] {
-    for at in 0..RUN_LEN {
-        one[at] = one[at].min(other[RUN_LEN - 1 - at]);
+fn merge_keep_smallest<W: OrderedKey>(mut a: [W; RUN_LEN], b: [W; RUN_LEN]) -> [W; RUN_LEN] {
+    for i in 0..RUN_LEN {
+        a[i] = a[i].min(b[RUN_LEN - 1 - i]);
     }
-    apply_network(BITONIC_MERGE, one)
+    apply_network(BITONIC_MERGE, a)
 }
 
-/// Passes values through a network of comparators.
+/// Applies a network of comparators to `run`. Each comparator `(low, high)` puts the smaller value at `low`.
 #[inline(always)]
 fn apply_network<W: OrderedKey, const N: usize>(
     network: [(usize, usize); N],
@@ -112,8 +113,8 @@ fn apply_network<W: OrderedKey, const N: usize>(
 mod tests {
     use super::*;
 
-    /// A comparator network that is right for all inputs of zeros and ones is right for all inputs (the 0-1
-    /// principle).
+    /// By the 0-1 principle, a comparator network is correct for all inputs if it is correct for all inputs
+    /// that consist of zeros and ones.
     #[test]
     fn networks_sort_and_merge_all_zeros_and_ones() {
         let sorted = |zeros: usize| core::array::from_fn(|at| u32::from(at >= zeros));

@@ -1,103 +1,110 @@
-//! Ties: keys that equal the k-th best, of which only some are selected.
+//! Breaks ties, when only some of the keys that equal the k-th best key can be selected.
 //!
-//! Items are ordered by their ordered key, and items with equal keys by *preference*, a number of which lower
-//! values are selected first. It is the index, or, if the call prefers larger indices, the index counted from
-//! the other end. No two items are equal in this order. So a segment of equal keys is as easy to select from
-//! as any other, and the selected set is the same each time.
+//! Items are ordered by their ordered key, and items with equal keys by their *preference*: lower values are
+//! selected first. An item's preference is its index, or its distance from the last index if the call prefers
+//! larger indices.
+//!
+//! No two items are equal in this order. A segment of equal keys is therefore no harder to select from than
+//! any other, and the selected set is deterministic.
 
 use crate::arch::{thread, warp};
 use cluster_topk_abi::params::Flags;
 
-/// The map from indices to preferences: the item with the least preference is selected first among equal
-/// keys.
+/// The mapping from an item's index to its tie-break *preference*. Among items with equal keys, the one with
+/// the lowest preference value is selected first.
 #[derive(Clone, Copy, Debug)]
 pub struct TiePreference {
-    /// The greatest index.
+    /// The largest index in the segment.
     last_index: u32,
-    // No `enum`, since the compiler turns tests of that into tests of 64 bits of the parameters.
+    // This is a `bool`, because the compiler would turn each test of an `enum` into a 64-bit test of the
+    // kernel's parameters.
     is_reversed: bool,
 }
 
 impl TiePreference {
-    /// Smaller indices first, of any number of keys.
+    /// Prefers smaller indices, in a segment of any length.
     pub const SMALLER_INDEX: Self = Self { last_index: u32::MAX - 1, is_reversed: false };
 
-    /// Whether it matters which ties are selected: if the set must be deterministic, or the output is sorted.
+    /// Returns whether it matters which ties are selected. It does if the selected set must be deterministic,
+    /// or if the output is sorted.
     pub fn matters(flags: Flags) -> bool {
         flags.intersects(Flags::SORTED.union(Flags::DETERMINISTIC))
     }
 
-    /// The mask that turns an index into its preference by exclusive or, in one instruction: as if a segment
-    /// had 2^31 keys.
+    /// Returns a mask that converts an index to its preference with a single XOR. The preferences are those
+    /// of a segment with 2^31 keys.
     pub const fn xor_mask(is_reversed: bool) -> u32 {
         if is_reversed { u32::MAX >> 1 } else { 0 }
     }
 
-    /// What the call asks for, for a segment of `len` keys, at least 1. A call that asks for nothing gets the
-    /// smaller indices.
+    /// Returns the call's mapping for a segment of `len` keys, where `len` is at least 1. A call without a
+    /// tie-break rule prefers smaller indices.
     #[inline(always)]
     pub fn from_flags(flags: Flags, len: u32) -> Self {
         Self { last_index: len.wrapping_sub(1), is_reversed: flags.contains(Flags::PREFER_LARGER_INDEX) }
     }
 
-    /// Whether larger indices are preferred.
+    /// Returns whether larger indices are preferred.
     #[inline(always)]
     pub fn is_reversed(self) -> bool {
         self.is_reversed
     }
 
-    /// The same direction for `len` other things, such as vectors.
+    /// Returns a mapping with the same direction for a sequence of `len` elements, such as the segment's
+    /// vectors.
     #[inline(always)]
     #[must_use]
     pub fn with_len(self, len: u32) -> Self {
         Self { last_index: len.wrapping_sub(1), ..self }
     }
 
-    /// The preference of the item of key `index`.
+    /// Returns the preference of the item with the given index.
     #[inline(always)]
     pub fn for_index(self, index: u32) -> u32 {
         if self.is_reversed { self.last_index.wrapping_sub(index) } else { index }
     }
 
-    /// The preferences of the four keys from `index` on.
+    /// Returns the preferences of the four consecutive indices that start at `index`.
     #[inline(always)]
     pub fn for_four_indices(self, index: u32) -> [u32; 4] {
         let (first, step) = (self.for_index(index), if self.is_reversed { u32::MAX } else { 1 });
-        [0u32, 1, 2, 3].map(|nth| first.wrapping_add(nth.wrapping_mul(step)))
+        [0u32, 1, 2, 3].map(|i| first.wrapping_add(i.wrapping_mul(step)))
     }
 
-    /// The index of the item of this preference.
+    /// Returns the index of the item with the given preference.
     #[inline(always)]
     pub fn index_of(self, preference: u32) -> u32 {
         self.for_index(preference)
     }
 
-    /// The vectors of `count` keys, the first of which begins with key `head`, that have a key of preference
-    /// `greatest` or less: the number of the first, and an upper bound on how many there are. Vector
-    /// `number` is one of them if `number.wrapping_sub(first)` is less than the bound.
+    /// Finds the vectors that contain a key whose preference is at most `max_preference`. Each vector has
+    /// `keys_per_vector` keys, and vector 0 starts at index `head_len`.
+    ///
+    /// Returns `(first, bound)`, such that vector `v` contains such a key if `v.wrapping_sub(first) < bound`.
+    /// `bound` may exceed the number of vectors.
     #[inline(always)]
-    pub fn vectors_within(self, greatest: u32, head: u32, count: u32) -> (u32, u32) {
+    pub fn vectors_within(self, max_preference: u32, head_len: u32, keys_per_vector: u32) -> (u32, u32) {
         if self.is_reversed {
-            // The last key of a vector is preferred to its others.
-            let least = self.last_index.saturating_sub(greatest);
-            // Segments have fewer than 2^31 keys, so the difference of every vector before the first wraps to
-            // more than this.
-            (least.saturating_sub(head) / count, 1 << 31)
-        } else if greatest < head {
+            // The most preferred key of a vector is its last one.
+            let min_index = self.last_index.saturating_sub(max_preference);
+            // A segment has fewer than 2^31 keys, so for every vector before `first`, `v - first` wraps
+            // around to more than 2^31.
+            (min_index.saturating_sub(head_len) / keys_per_vector, 1 << 31)
+        } else if max_preference < head_len {
             (0, 0)
         } else {
-            (0, (greatest - head) / count + 1)
+            (0, (max_preference - head_len) / keys_per_vector + 1)
         }
     }
 
-    /// The lanes whose key is preferred to this lane's, if each lane of the warp has one of 32 adjacent keys,
-    /// and all are equal.
+    /// Returns the bitmask of the lanes whose key is preferred to this lane's key, if the lanes of the warp
+    /// hold 32 equal keys with consecutive indices.
     pub fn preferred_lanes(self) -> u32 {
         let below = warp::lanes_below();
         if self.is_reversed { !below & !1u32.wrapping_shl(thread::lane()) } else { below }
     }
 
-    /// The greatest preference.
+    /// Returns the largest preference value of any item.
     #[inline(always)]
     pub fn max_value(self) -> u32 {
         self.last_index

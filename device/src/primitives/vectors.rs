@@ -1,7 +1,8 @@
-//! A row of keys of 16 or 32 bits, read in aligned *vectors* of 16 bytes.
+//! Helpers for reading a row of 16-bit or 32-bit keys in aligned *vectors* of 16 bytes.
 //!
-//! The first vector may have a *head* of keys that are not the row's. A key's *position* counts these, too,
-//! and its *index* does not. In a register a key lies in the highest bits of a word.
+//! If the row is not aligned, its first vector starts with a *head* of keys that do not belong to the row. A
+//! key's *position* counts from the start of the first vector, and its *index* counts from the start of the
+//! row. In a register, a key is *left-aligned*: it occupies the highest bits of a 32-bit word.
 
 use super::ordered_key::Key;
 use crate::arch::Vec16;
@@ -9,66 +10,72 @@ use crate::arch::Vec16;
 use crate::arch::float::f16_to_f32;
 use crate::arch::global::Global;
 
-/// The head of the row whose first key has this address.
+/// Returns the number of keys between the previous 16-byte boundary and the row that starts at `address`.
 #[inline(always)]
 pub fn head_len<K: Key>(address: u64) -> u32 {
     address as u32 % 16 / K::BYTES
 }
 
-/// The keys of that row by their positions, up to position `end`.
+/// Returns an array of `end` keys that starts at the 16-byte boundary at or before `address`. It is indexed
+/// by [position](self), so the row's first key is element [`head_len`].
 ///
 /// # Safety
 ///
-/// That of [`Global::new`], for the keys from the head on. The others may lie outside the buffer.
+/// The conditions of [`Global::new`] apply to the keys from `address` on. The keys before `address` may be
+/// outside the buffer.
 #[inline(always)]
 pub unsafe fn keys_by_position<K: Key>(address: u64, end: u64) -> Global<K> {
     Global::new(address & !15, end)
 }
 
-/// The bits of a key, in the highest ones of a word.
+/// Returns a word that has `key` in its highest bits, and zeros in any remaining bits.
 #[inline(always)]
 pub fn left_aligned_bits<K: Key>(key: K) -> u32 {
     (key.widen() as u32) << (32 - 8 * K::BYTES)
 }
 
-/// The same of key `nth` of a word.
+/// Extracts a key from `word`, and returns it in the highest bits. For 16-bit keys, an even `i` selects the
+/// low half of the word, and an odd `i` the high half.
 #[inline(always)]
-pub fn key_bits_in_word<K: Key>(word: u32, nth: usize) -> u32 {
-    match (K::BYTES, nth % 2) {
+pub fn key_bits_in_word<K: Key>(word: u32, i: usize) -> u32 {
+    match (K::BYTES, i % 2) {
         (4, _) => word,
         (_, 0) => word << 16,
         _ => word & 0xffff_0000,
     }
 }
 
-/// The same of a vector.
+/// Returns key `i` of `vector`, in the highest bits of a word.
 #[inline(always)]
-pub fn key_bits_in_vector<K: Key>(vector: Vec16, nth: usize) -> u32 {
-    key_bits_in_word::<K>(vector.0[nth * K::BYTES as usize / 4], nth)
+pub fn key_bits_in_vector<K: Key>(vector: Vec16, i: usize) -> u32 {
+    key_bits_in_word::<K>(vector.0[i * K::BYTES as usize / 4], i)
 }
 
-/// Vector `nth` of some `keys`, as it would lie in memory. It has zeros where they end.
+/// Packs `keys` as they would be stored in memory, and returns the 16-byte vector number `vector_index`.
+/// Positions past the end of `keys` are zero.
 #[inline(always)]
-pub fn pack_vector<K: Key, const N: usize>(keys: &[K; N], nth: usize) -> Vec16 {
-    let bits = |at: usize| if at < N { keys[at].widen() as u32 } else { 0 };
-    let word = |at: usize| if K::BYTES == 4 { bits(at) } else { bits(2 * at) | bits(2 * at + 1) << 16 };
-    Vec16(core::array::from_fn(|at| word(4 * nth + at)))
+pub fn pack_vector<K: Key, const N: usize>(keys: &[K; N], vector_index: usize) -> Vec16 {
+    let bits = |i: usize| if i < N { keys[i].widen() as u32 } else { 0 };
+    let word = |i: usize| if K::BYTES == 4 { bits(i) } else { bits(2 * i) | bits(2 * i + 1) << 16 };
+    Vec16(core::array::from_fn(|i| word(4 * vector_index + i)))
 }
 
-/// The number of a float with these highest bits. A `bf16` is the upper half of an `f32`, and an `f16` needs
-/// a conversion.
+/// Converts a float key, given in the highest bits of `bits`, to an `f32`. `is_f16` must be true for an `f16`
+/// key. A `bf16` needs no conversion, because it is the upper half of an `f32`.
 #[cfg(target_arch = "nvptx64")]
 #[inline(always)]
-pub fn key_bits_to_f32(bits: u32, is_half: bool) -> f32 {
-    if is_half { f16_to_f32((bits >> 16) as u16) } else { f32::from_bits(bits) }
+pub fn key_bits_to_f32(bits: u32, is_f16: bool) -> f32 {
+    if is_f16 { f16_to_f32((bits >> 16) as u16) } else { f32::from_bits(bits) }
 }
 
-/// The key that has this `number`, which is no NaN.
+/// Converts an `f32` back to a float key. The key type must be able to represent `value`, which must not be a
+/// NaN. `is_f16` must be true for an `f16` key.
 #[inline(always)]
-pub fn f32_to_key<K: Key>(number: f32, is_half: bool) -> K {
-    /// 2^−112, the difference of the two biases. It also makes a subnormal `f16` a subnormal `f32`.
+pub fn f32_to_key<K: Key>(value: f32, is_f16: bool) -> K {
+    /// 2^−112, where 112 is the difference between the exponent biases of `f32` and `f16`. Multiplying by it
+    /// rebiases the exponent, and turns a subnormal `f16` value into a subnormal `f32`.
     const F16_BIAS_SCALE: f32 = f32::from_bits(15 << 23);
-    let bits = number.to_bits();
-    let of_half = bits >> 16 & 0x8000 | (number * F16_BIAS_SCALE).to_bits() >> 13 & 0x7fff;
-    K::truncate((if is_half { of_half } else { bits >> (32 - 8 * K::BYTES) }).into())
+    let bits = value.to_bits();
+    let f16_bits = bits >> 16 & 0x8000 | (value * F16_BIAS_SCALE).to_bits() >> 13 & 0x7fff;
+    K::truncate((if is_f16 { f16_bits } else { bits >> (32 - 8 * K::BYTES) }).into())
 }

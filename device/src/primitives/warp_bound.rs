@@ -1,56 +1,62 @@
-//! Finds a bound on the k-th best of a warp's values: at least k values *reach* it, which means that they
-//! equal it or are better. So [`warp`](crate::select::warp) can drop all worse keys. This takes warp
-//! reductions and ballots, but no shared memory.
+//! Finds a bound on the k-th best of a warp's values, so that a kernel such as [`warp`](crate::select::warp)
+//! can discard all worse keys.
+//!
+//! A value *passes* a bound if it is equal to the bound or better. At least k values pass the bounds that are
+//! found here. The search uses warp reductions and ballots, but no shared memory.
 
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;
 
-/// The most lanes beyond `k` that may reach the bound of [`kth_distinct_bound`], if it is not the best value.
+/// [`kth_distinct_bound`] accepts the k-th best distinct value only if at most `k + MAX_EXTRA_LANES` lanes
+/// pass it.
 const MAX_EXTRA_LANES: u32 = 8;
 
-/// A bound that at least `k` of the warp's values reach, one value a lane: the k-th best distinct value, or,
-/// if there are fewer or many are equal, the least value that `k` lanes reach; and whether that is the best
-/// one.
+/// Returns a bound that the `value` of at least `k` lanes passes, and a flag.
+///
+/// The bound is normally the k-th best distinct value. If there are fewer than `k` distinct values, or if
+/// duplicates let too many lanes pass, the bound is instead the best value that `k` lanes pass. The flag is
+/// set only in that second case, and only if `k` or more lanes tie for the best value of the warp.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `k`, 1 to 32.
+/// All 32 lanes must call this function together, with the same `k`, which must be from 1 to 32.
 #[inline(always)]
 pub(crate) unsafe fn kth_distinct_bound<W: OrderedKey>(value: W, k: u32) -> (W, bool) {
-    // Here the greatest value is the best. Subtracting it from all makes it the least. The others wrap
-    // around, which keeps their order: they are now greater than all that have been removed. What has
-    // been subtracted in all is the value removed last.
+    // Reverse the order, so that the best value is the largest. Each step then removes the best remaining
+    // value by subtracting it from every lane. The removed value becomes 0. The remaining values wrap around,
+    // so they keep their order and are larger than all removed values. The total that has been subtracted
+    // equals the value that was removed last.
     let reversed = W::WORST.wrapping_sub(value);
-    let mut left = reversed;
-    // SAFETY: the trip count is the same in every lane.
-    let remove_best = || left = left.wrapping_sub(unsafe { left.warp_max() });
+    let mut remaining = reversed;
+    // SAFETY: all lanes have the same `k`, and therefore the same trip count.
+    let remove_best = || remaining = remaining.wrapping_sub(unsafe { remaining.warp_max() });
     repeat_unrolled(k, remove_best);
-    let kth = W::WORST.wrapping_sub(reversed.wrapping_sub(left));
-    let reached = warp::ballot(warp::FULL_MASK, value <= kth).count_ones();
-    if reached.wrapping_sub(k) <= MAX_EXTRA_LANES && kth != W::WORST {
+    let kth = W::WORST.wrapping_sub(reversed.wrapping_sub(remaining));
+    let passing_count = warp::ballot(warp::FULL_MASK, value <= kth).count_ones();
+    if passing_count.wrapping_sub(k) <= MAX_EXTRA_LANES && kth != W::WORST {
         return (kth, false);
     }
-    // Equal values are removed together, so there were fewer than k distinct ones, or many equal ones. They
-    // are tried again, from the best on, counting how many lanes reach each. The loop ends: all lanes
-    // reach the worst value, which is that of lanes without a key, too.
-    left = value;
+    // Each step removed all copies of a value, so either there were fewer than `k` distinct values, or there
+    // were many duplicates. Try the values again, best first, and count the lanes that pass each one. The
+    // loop ends, because all lanes pass the worst value, which is also the value of lanes without a key.
+    remaining = value;
     let mut is_best = true;
     loop {
-        // SAFETY: what the loop ends by is the same in every lane.
-        let best = unsafe { left.warp_min() };
-        let reached = warp::ballot(warp::FULL_MASK, value <= best);
-        if reached.count_ones() >= k {
+        // SAFETY: the loop's exit condition is the same in all lanes.
+        let best = unsafe { remaining.warp_min() };
+        let passing_lanes = warp::ballot(warp::FULL_MASK, value <= best);
+        if passing_lanes.count_ones() >= k {
             return (best, is_best);
         }
         is_best = false;
-        if left == best {
-            left = W::WORST;
+        if remaining == best {
+            remaining = W::WORST;
         }
     }
 }
 
-/// Calls `step` so many times, two in each turn of the loop: of few instructions, those of the loop itself
-/// are a large part.
+/// Calls `step` exactly `times` times. The loop is unrolled by two, because its overhead is significant when
+/// a step has only a few instructions.
 #[inline(always)]
 pub(crate) fn repeat_unrolled(times: u32, mut step: impl FnMut()) {
     for _ in 0..times / 2 {
@@ -62,37 +68,37 @@ pub(crate) fn repeat_unrolled(times: u32, mut step: impl FnMut()) {
     }
 }
 
-/// A bound that at least `k` of the warp's `values` reach, and at most `k + slack` unless ties forbid it. It
-/// lies within `least..=greatest`.
+/// Bisects the range `min..=max` for a bound that at least `k` of the warp's `values` pass. At most
+/// `k + slack` values pass the bound, unless ties make that impossible.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `k`, at most `32 N`, `slack` and limits. At least `k` values
-/// are at most `greatest`, and none is better than `least`.
+/// All 32 lanes must call this function together, with the same `min`, `max`, `k` and `slack`. `k` must be at
+/// most `32 * N`. At least `k` values must pass `max`, and no value may be better than `min`.
 #[inline(always)]
 pub(crate) unsafe fn bisect_for_bound<W: OrderedKey, const N: usize>(
     values: &[W; N],
-    mut least: W,
-    mut greatest: W,
+    mut min: W,
+    mut max: W,
     k: u32,
     slack: u32,
 ) -> W {
-    while least < greatest {
-        let middle = least.saturating_add(greatest.wrapping_sub(least).shr(1));
-        let mut own = 0;
+    while min < max {
+        let middle = min.saturating_add(max.wrapping_sub(min).shr(1));
+        let mut lane_count = 0;
         for &value in values {
-            own += u32::from(value <= middle);
+            lane_count += u32::from(value <= middle);
         }
-        // SAFETY: limits and counts are the same in every lane, so the loop is uniform.
-        let reached = unsafe { warp::reduce_add(warp::FULL_MASK, own) };
-        if reached >= k {
-            greatest = middle;
-            if reached <= k.wrapping_add(slack) {
+        // SAFETY: `min`, `max` and the reduced counts are the same in all lanes, so the loop is uniform.
+        let passing_count = unsafe { warp::reduce_add(warp::FULL_MASK, lane_count) };
+        if passing_count >= k {
+            max = middle;
+            if passing_count <= k.wrapping_add(slack) {
                 break;
             }
         } else {
-            least = middle.saturating_add(W::from_shifted(1, 0));
+            min = middle.saturating_add(W::from_shifted(1, 0));
         }
     }
-    greatest
+    max
 }

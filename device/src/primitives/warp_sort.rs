@@ -1,55 +1,58 @@
-//! A bitonic sort of items in the registers of a warp. As in the [sort in shared memory](super::warp_bitonic_sort), all
-//! comparators sort ascending.
+//! A bitonic sort of the items in a warp's registers. As in the [bitonic sort in shared memory](super::sort),
+//! all comparators put the smaller item first.
 
 use super::ordered_key::OrderedKey;
 use crate::arch::opaque;
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp::{self, FULL_MASK};
 
-/// An ordered key with its index, in the order of both.
+/// An item that a warp can sort: an ordered key with its index, which compares by key and then by index.
 pub trait WarpSortItem: Copy + Ord {
-    /// The item of the lane whose number differs in the bits `lanes`, which is below 32.
+    /// Returns the item of the lane whose index is this lane's index XOR `xor_mask`.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together with the same `lanes`.
-    unsafe fn shuffle_xor(self, lanes: u32) -> Self;
+    /// All 32 lanes must call this function together, with the same `xor_mask`, which must be below 32.
+    unsafe fn shuffle_xor(self, xor_mask: u32) -> Self;
 }
 
 impl WarpSortItem for u64 {
     #[inline(always)]
-    unsafe fn shuffle_xor(self, lanes: u32) -> Self {
-        warp::shuffle_xor(FULL_MASK, self, lanes)
+    unsafe fn shuffle_xor(self, xor_mask: u32) -> Self {
+        warp::shuffle_xor(FULL_MASK, self, xor_mask)
     }
 }
 
 impl<W: OrderedKey> WarpSortItem for (W, u32) {
     #[inline(always)]
-    unsafe fn shuffle_xor(self, lanes: u32) -> Self {
-        // SAFETY: the caller's promise, for both.
-        (unsafe { warp::shuffle_xor(FULL_MASK, self.0, lanes) }, unsafe {
-            warp::shuffle_xor(FULL_MASK, self.1, lanes)
+    unsafe fn shuffle_xor(self, xor_mask: u32) -> Self {
+        // SAFETY: the caller guarantees that all 32 lanes execute both shuffles together, with the same mask.
+        (unsafe { warp::shuffle_xor(FULL_MASK, self.0, xor_mask) }, unsafe {
+            warp::shuffle_xor(FULL_MASK, self.1, xor_mask)
         })
     }
 }
 
-/// Sorts the items of a warp: item `n` of lane `l` is item `32 n + l` before and afterwards. Only the first
-/// `count` need to be sorted, and no later item is less than any of the first `count`. `N` is 1, 2, 4 or 8.
+/// Sorts the items of a warp in ascending order. In both the input and the output, `items[i]` of lane `l` is
+/// at position `32 * i + l`. `N` must be 1, 2, 4 or 8.
+///
+/// Only the first `count` positions are guaranteed to be sorted. No item after them may be smaller than any
+/// of the first `count` items.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `count`.
+/// All 32 lanes must call this function together, with the same `count`.
 #[inline(always)]
 pub unsafe fn warp_bitonic_sort<T: WarpSortItem, const N: usize>(items: &mut [T; N], count: u32) {
     const { assert!(N.is_power_of_two() && N <= 8) };
-    // Runs of `run` items are sorted. Two by two they are merged. Opaque, or the compiler would unroll the
-    // loops, which makes the code many times as long.
-    let mut run = opaque(1);
-    while run < WARP_SIZE && run < count {
-        // SAFETY: the trip counts are the same in all lanes.
-        unsafe { compare_swap_lanes(items, 2 * run - 1, run) };
-        warp_bitonic_merge(items, run / 2);
-        run *= 2;
+    // Each iteration merges pairs of sorted runs of `run_len` items. `opaque` keeps the compiler from
+    // unrolling the loops, which would make the code many times longer.
+    let mut run_len = opaque(1);
+    while run_len < WARP_SIZE && run_len < count {
+        // SAFETY: all lanes have the same `count`, and therefore the same trip count.
+        unsafe { compare_swap_lanes(items, 2 * run_len - 1, run_len) };
+        warp_bitonic_merge(items, run_len / 2);
+        run_len *= 2;
     }
     if N > 1 {
         merge_registers::<T, N, 1>(items);
@@ -62,19 +65,19 @@ pub unsafe fn warp_bitonic_sort<T: WarpSortItem, const N: usize>(items: &mut [T;
     }
 }
 
-/// Merges sorted runs of `RUN` items of each lane two by two.
+/// Merges pairs of sorted runs, where each run consists of `RUN` consecutive items of all 32 lanes.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
 unsafe fn merge_registers<T: WarpSortItem, const N: usize, const RUN: usize>(items: &mut [T; N]) {
     for low in 0..N {
         if low & RUN == 0 {
             let high = low ^ (2 * RUN - 1);
-            let (own_low, own_high) = (items[low], items[high]);
-            items[low] = own_low.min(own_high.shuffle_xor(WARP_SIZE - 1));
-            items[high] = own_high.max(own_low.shuffle_xor(WARP_SIZE - 1));
+            let (low_item, high_item) = (items[low], items[high]);
+            items[low] = low_item.min(high_item.shuffle_xor(WARP_SIZE - 1));
+            items[high] = high_item.max(low_item.shuffle_xor(WARP_SIZE - 1));
         }
     }
     if RUN > 2 {
@@ -86,44 +89,52 @@ unsafe fn merge_registers<T: WarpSortItem, const N: usize, const RUN: usize>(ite
     warp_bitonic_merge(items, opaque(WARP_SIZE / 2));
 }
 
-/// Puts each item and the one `HALF` registers behind it in order.
+/// Within this lane, puts each pair `items[i]` and `items[i + HALF]` in order, for every `i` that does not
+/// have the bit `HALF` set.
 #[inline(always)]
 fn compare_swap_registers<T: WarpSortItem, const N: usize, const HALF: usize>(items: &mut [T; N]) {
     for low in 0..N {
         if low & HALF == 0 {
-            let (one, other) = (items[low], items[low + HALF]);
-            (items[low], items[low + HALF]) = (one.min(other), one.max(other));
+            let (a, b) = (items[low], items[low + HALF]);
+            (items[low], items[low + HALF]) = (a.min(b), a.max(b));
         }
     }
 }
 
-/// Sorts runs of `2 half` neighbouring lanes' items, each of which is bitonic.
+/// Sorts each run of `2 * half` adjacent lanes, separately for each of the `N` items of a lane. Every run
+/// must be a bitonic sequence.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same `half`, a power of two below 32, or 0.
+/// All 32 lanes must call this function together, with the same `half`, which must be 0 or a power of two
+/// below 32.
 #[inline(always)]
 pub unsafe fn warp_bitonic_merge<T: WarpSortItem, const N: usize>(items: &mut [T; N], mut half: u32) {
     while half > 0 {
-        // SAFETY: the trip count is the same in all lanes.
+        // SAFETY: all lanes have the same `half`, and therefore the same trip count.
         unsafe { compare_swap_lanes(items, half, half) };
         half /= 2;
     }
 }
 
-/// Compares each item with that of the lane whose number differs in the bits `lanes`. The lane without the
-/// bit `high`, the highest of `lanes`, keeps the lesser.
+/// Compares each of this lane's items with the corresponding item of the lane whose index is this lane's
+/// index XOR `xor_mask`. The lower lane keeps the smaller item, and the higher lane keeps the larger one.
+/// `top_bit` must be the highest set bit of `xor_mask`.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together with the same arguments.
+/// All 32 lanes must call this function together, with the same `xor_mask` and `top_bit`.
 #[inline(always)]
-unsafe fn compare_swap_lanes<T: WarpSortItem, const N: usize>(items: &mut [T; N], lanes: u32, high: u32) {
-    let is_low = thread::lane() & high == 0;
-    for own in items {
-        let other = own.shuffle_xor(lanes);
-        if (other < *own) == is_low {
-            *own = other;
+unsafe fn compare_swap_lanes<T: WarpSortItem, const N: usize>(
+    items: &mut [T; N],
+    xor_mask: u32,
+    top_bit: u32,
+) {
+    let is_low = thread::lane() & top_bit == 0;
+    for item in items {
+        let other = item.shuffle_xor(xor_mask);
+        if (other < *item) == is_low {
+            *item = other;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Keys in the registers of a warp, and the output offsets of the k best of them.
+//! Selects the k best keys of a segment that a warp holds in registers, and assigns their output offsets.
 
 use super::ordered_key::OrderedKey;
 use super::ties::TiePreference;
@@ -6,10 +6,11 @@ use super::warp_bound::bisect_for_bound;
 use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
 
-/// The ordered keys of a segment: item `i` of lane `l` is key `32 i + l`.
+/// One lane's part of a segment that a warp holds in registers, as ordered keys. Item `i` of lane `l` is key
+/// `32 * i + l` of the segment.
 pub(crate) struct WarpTile<W, const ITEMS: usize> {
     pub(crate) keys: [W; ITEMS],
-    /// The number of keys of the segment from this lane's first key to the end.
+    /// The number of keys from this lane's first key to the end of the segment.
     pub(crate) remaining: u32,
 }
 
@@ -19,13 +20,17 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         item as u32 * WARP_SIZE < self.remaining
     }
 
-    /// Calls `assign` with each of this lane's items among the `k` best and its output offset: items better
-    /// than the k-th first, then as many of those that equal it as are selected, both in the order of
-    /// their indices. Returns the k-th key if some that equal it are not selected.
+    /// Calls `assign(item, offset)` for each of this lane's items that is among the `k` best.
+    ///
+    /// The items that are better than the k-th key get the first output offsets, and the selected ties get
+    /// the remaining ones. Within each of these two sets, the offsets follow the order of the indices.
+    ///
+    /// If smaller indices are preferred and some ties are not selected, returns the k-th key. Otherwise
+    /// returns `None`.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together; at least `k` keys are within `bound`.
+    /// All 32 lanes must call this function together. At least `k` keys must be at most `bound`.
     #[inline(always)]
     pub(crate) unsafe fn assign_offsets(
         &self,
@@ -36,60 +41,61 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ) -> Option<W> {
         let mut better_count = self.count_better(bound);
         let mut kth = bound;
-        // If no more than k keys are better than the bound, it is the k-th key: the case of many equal keys.
+        // If at most `k` keys are better than the bound, the bound can serve as the k-th key. This happens
+        // when many keys are equal.
         if better_count > k {
-            let mut least = bound;
+            let mut min_key = bound;
             for &ordered in &self.keys {
-                least = least.min(ordered);
+                min_key = min_key.min(ordered);
             }
-            // SAFETY: the branch is the same in all lanes.
-            let least = unsafe { least.warp_min() };
-            kth = bisect_for_bound(&self.keys, least, bound, k, 0);
+            // SAFETY: `better_count` is the same in all lanes, so the branch is uniform.
+            let min_key = unsafe { min_key.warp_min() };
+            kth = bisect_for_bound(&self.keys, min_key, bound, k, 0);
             better_count = self.count_better(kth);
         }
         let selected_ties = k.wrapping_sub(better_count);
-        // The number of the next tie, counted from the first that is selected. Where larger indices are
-        // preferred that is not the first tie of all: those before it have negative numbers, which
-        // wrap beyond any limit.
+        // Ties are numbered in index order, and the first selected tie has number 0. If larger indices are
+        // preferred, the unselected ties come first. They get negative numbers, which wrap around and so fail
+        // the test against `selected_ties`.
         let mut next_tie = 0;
         if preference.is_reversed() {
-            let mut equal = 0;
+            let mut lane_ties = 0;
             for (item, &ordered) in self.keys.iter().enumerate() {
-                equal += u32::from(self.is_in_bounds(item) && ordered == kth);
+                lane_ties += u32::from(self.is_in_bounds(item) && ordered == kth);
             }
-            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::FULL_MASK, equal));
+            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::FULL_MASK, lane_ties));
         }
         let mut next_better = 0;
         for (item, &ordered) in self.keys.iter().enumerate() {
-            let valid = self.is_in_bounds(item);
-            // SAFETY: the loop's trip count is a constant.
-            let better = unsafe { warp::ballot(warp::FULL_MASK, valid && ordered < kth) };
-            let equal = warp::ballot(warp::FULL_MASK, valid && ordered == kth);
-            let below = warp::lanes_below();
-            if valid && ordered < kth {
-                assign(item, next_better + (better & below).count_ones());
+            let is_valid = self.is_in_bounds(item);
+            // SAFETY: the trip count is a constant, so all lanes are here.
+            let better_lanes = unsafe { warp::ballot(warp::FULL_MASK, is_valid && ordered < kth) };
+            let tie_lanes = warp::ballot(warp::FULL_MASK, is_valid && ordered == kth);
+            let lanes_below = warp::lanes_below();
+            if is_valid && ordered < kth {
+                assign(item, next_better + (better_lanes & lanes_below).count_ones());
             }
-            let tie = next_tie.wrapping_add((equal & below).count_ones());
-            if valid && ordered == kth && tie < selected_ties {
-                assign(item, better_count.wrapping_add(tie));
+            let tie_number = next_tie.wrapping_add((tie_lanes & lanes_below).count_ones());
+            if is_valid && ordered == kth && tie_number < selected_ties {
+                assign(item, better_count.wrapping_add(tie_number));
             }
-            next_better += better.count_ones();
-            next_tie = next_tie.wrapping_add(equal.count_ones());
+            next_better += better_lanes.count_ones();
+            next_tie = next_tie.wrapping_add(tie_lanes.count_ones());
         }
         (next_tie != selected_ties).then_some(kth)
     }
 
-    /// The number of the warp's keys that are better than `ordered`.
+    /// Returns the number of keys in the whole warp that are better than `ordered`.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this function together.
     #[inline(always)]
     unsafe fn count_better(&self, ordered: W) -> u32 {
-        let mut better = 0;
-        for &held in &self.keys {
-            better += u32::from(held < ordered);
+        let mut lane_count = 0;
+        for &key in &self.keys {
+            lane_count += u32::from(key < ordered);
         }
-        warp::reduce_add(warp::FULL_MASK, better)
+        warp::reduce_add(warp::FULL_MASK, lane_count)
     }
 }

@@ -1,4 +1,5 @@
-//! A histogram of at most 65,535 items, whose scan leaves the extent of each bucket in place of its count.
+//! The histograms of the interpolation sort. A histogram counts at most 65,535 items, so a scan can replace
+//! each bucket's count with its start and length, packed in the same word.
 
 use crate::arch::integer::multiply_high;
 use crate::arch::shared::Shared;
@@ -6,125 +7,131 @@ use crate::arch::{Vec16, block, thread};
 use crate::primitives::{block_exclusive_sum_no_total, block_scan_scratch_words};
 use cluster_topk_abi::policy::InterpolationSortLayout;
 
-/// The places that the items of a bucket have in the sorted order.
+/// The range of ranks that the items of a bucket have in the sorted order.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketExtent {
-    /// The first.
+    /// The rank of the bucket's first item.
     pub start: u32,
-    /// Their number.
+    /// The number of items in the bucket.
     pub len: u32,
 }
 
 impl BucketExtent {
-    /// The fine bucket of an item that lies a `fraction` into the extent.
+    /// Returns the fine bucket of an item whose estimated rank is `fraction / 2^32` of the way through this
+    /// extent.
     #[inline(always)]
     pub(super) fn fine_bucket(self, fraction: u32) -> u32 {
         (self.start + multiply_high(fraction, self.len)) / InterpolationSortLayout::ITEMS_PER_BUCKET
     }
 }
 
-/// A histogram in shared memory.
+/// The coarse or the fine histogram of the interpolation sort, in shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct SortHistogram {
-    /// The count of each bucket, and after the scan its extent: its length above its start.
+    /// One word per bucket. Before the scan, it holds the bucket's count. After the scan, it holds the
+    /// bucket's length in the high 16 bits and its start in the low 16 bits.
     pub(super) words: Shared<u32>,
     /// The number of buckets.
     pub(crate) len: u32,
-    /// Buckets that a thread clears and scans: a constant multiple of four.
+    /// The number of buckets that each thread clears and scans. It is a compile-time constant and a multiple
+    /// of 4.
     buckets_per_thread: u32,
     scan_scratch: Shared<u32>,
     kept_count: Shared<u32>,
 }
 
 impl SortHistogram {
-    /// The histogram at byte `start`, with `per_thread` buckets for each of the first `holders` threads, and
-    /// `spare` words behind them.
+    /// Returns the histogram at byte `offset` of shared memory. It has `buckets_per_thread` buckets for each
+    /// of the first `owner_threads` threads, followed by `spare_words` more words.
     ///
     /// # Safety
     ///
-    /// The launch provides `memory`, which has it there.
+    /// The launch must provide the shared memory that `layout` describes, and `layout` must have a histogram
+    /// of this size at `offset`.
     #[inline(always)]
     pub(super) unsafe fn carve(
-        memory: &InterpolationSortLayout,
-        start: u32,
-        holders: u32,
+        layout: &InterpolationSortLayout,
+        offset: u32,
+        owner_threads: u32,
         buckets_per_thread: u32,
-        spare: u32,
+        spare_words: u32,
     ) -> Self {
         let scan_scratch = Shared::carve(
-            memory.warp_sums,
+            layout.warp_sums,
             const { block_scan_scratch_words(InterpolationSortLayout::MAX_THREADS) },
         );
-        let len = holders * buckets_per_thread;
+        let len = owner_threads * buckets_per_thread;
         Self {
-            words: Shared::carve(start, len + spare),
+            words: Shared::carve(offset, len + spare_words),
             len,
             buckets_per_thread,
             scan_scratch,
-            kept_count: Shared::carve(memory.list_count, 1),
+            kept_count: Shared::carve(layout.list_count, 1),
         }
     }
 
-    /// Calls `each` with the first of every four buckets of this thread.
+    /// Splits this thread's buckets into runs of four, and calls `visit` with the first bucket of each run.
     #[inline(always)]
-    fn for_each_bucket_quad(self, mut each: impl FnMut(u32)) {
+    fn for_each_bucket_quad(self, mut visit: impl FnMut(u32)) {
         let first = thread::index() * self.buckets_per_thread;
         if first < self.len {
-            (0..self.buckets_per_thread / 4).for_each(|nth| each(first + 4 * nth));
+            (0..self.buckets_per_thread / 4).for_each(|i| visit(first + 4 * i));
         }
     }
 
-    /// Clears it. All threads of the block; a barrier is to follow.
+    /// Clears the histogram. All threads of the block must call this function, and a barrier must follow.
     #[inline(always)]
     pub(super) fn clear(self) {
-        self.for_each_bucket_quad(|at| self.words.store16(at, Vec16([0; 4])));
+        self.for_each_bucket_quad(|bucket| self.words.store16(bucket, Vec16([0; 4])));
     }
 
-    /// Turns the counts into extents. Returns whether a bucket up to that of the `k`-th item has more than
-    /// `limit` items. Three barriers.
+    /// Replaces the count of each bucket with its [extent](BucketExtent). Returns whether any bucket, up to
+    /// the one with the `k`-th item, has more than `limit` items. Takes three block barriers.
     ///
     /// # Safety
     ///
-    /// All `threads` threads of the block call it together, after they have counted at least `k` items.
+    /// All `threads` threads of the block must call this function together, after they have counted at least
+    /// `k` items in total.
     #[inline(always)]
     pub unsafe fn scan(self, threads: u32, k: u32, limit: u32) -> bool {
         block::sync();
         let mut sum = 0;
-        self.for_each_bucket_quad(|at| sum += self.words.load16(at).0.iter().sum::<u32>());
+        self.for_each_bucket_quad(|bucket| sum += self.words.load16(bucket).0.iter().sum::<u32>());
         let mut start = block_exclusive_sum_no_total(threads, self.scan_scratch, sum);
         let holds_kth = start < k && k <= start + sum;
-        let (mut kept, mut most) = (0, 0);
-        self.for_each_bucket_quad(|at| {
-            let extents = self.words.load16(at).0.map(|len| {
+        let (mut kept_count, mut max_len) = (0, 0);
+        self.for_each_bucket_quad(|bucket| {
+            let extents = self.words.load16(bucket).0.map(|len| {
                 let extent = len << 16 | start;
                 if start < k {
-                    (kept, most) = (start + len, most.max(len));
+                    (kept_count, max_len) = (start + len, max_len.max(len));
                 }
                 start += len;
                 extent
             });
-            self.words.store16(at, Vec16(extents));
+            self.words.store16(bucket, Vec16(extents));
         });
         if holds_kth {
-            self.kept_count.store(0, kept);
+            self.kept_count.store(0, kept_count);
         }
-        block::sync_any(most > limit)
+        block::sync_any(max_len > limit)
     }
 
-    /// The extent of a bucket. Any thread, after the scan.
+    /// Returns the extent of `bucket`. The histogram must have been [scanned](Self::scan).
     #[inline(always)]
     pub fn extent(self, bucket: u32) -> BucketExtent {
         let word = self.words.load(bucket);
         BucketExtent { start: word & 0xffff, len: word >> 16 }
     }
 
-    /// The start of a bucket, by a narrower load. Any thread, after the scan.
+    /// Returns the start of `bucket`, with a 16-bit load. The histogram must have been [scanned](Self::scan).
     #[inline(always)]
     pub(super) fn start(self, bucket: u32) -> u32 {
         self.words.cast::<u16>().load(2 * bucket).into()
     }
 
-    /// Where the bucket of the `k`-th item ends, by the block's last scan. Any thread.
+    /// Returns the number of items up to the end of the bucket with the `k`-th item. Both histograms store
+    /// this count in the same word, so it comes from the block's most recent scan.
     #[inline(always)]
     pub(super) fn kept_count(self) -> u32 {
         self.kept_count.load(0)

@@ -1,15 +1,16 @@
-//! Selects and sorts as many items as the registers and the shared memory of a block hold, by key and index.
+//! The interpolation sort, with which a block selects and sorts items by key and index. It handles as many
+//! items as fit in the block's registers and shared memory.
 //!
-//! 1. *Estimate.* A coarse histogram over the interval of the items tells how they are distributed. Linear
-//!    interpolation within its bucket gives each item an estimated place. Buckets behind the k-th item are
-//!    dropped.
-//! 2. *Distribute.* Neighbouring places share a bucket of a fine histogram, and every item moves to its
-//!    bucket in a list.
-//! 3. *Refine.* While a bucket is crowded, as by ties, its items get new estimates between its own extremes,
-//!    and step 2 is repeated.
-//! 4. *Rank.* An item counts the items of its bucket that precede it, which gives its place.
+//! 1. *Estimate.* A coarse histogram over the range of the items shows how they are distributed. Linear
+//!    interpolation within a coarse bucket then gives each item an estimated rank. The buckets after the one
+//!    with the k-th item are discarded.
+//! 2. *Distribute.* Items with neighbouring estimated ranks share a bucket of a fine histogram. The items are
+//!    stored in a *list* in shared memory, grouped by fine bucket.
+//! 3. *Refine.* If a fine bucket is overfull, for example because of ties, its items get new estimates, which
+//!    are interpolated between the bucket's own minimum and maximum. Step 2 is then repeated.
+//! 4. *Rank.* Each item gets its exact rank by counting the items in its bucket that precede it.
 //!
-//! Estimates never contradict the order of the items, so a bad one costs only time.
+//! The estimates never contradict the order of the items, so a poor estimate costs only time.
 
 mod histogram;
 mod rank;
@@ -29,100 +30,113 @@ use crate::arch::{begin_stage, block, opaque};
 use cluster_topk_abi::policy::InterpolationSortLayout;
 use scale::InterpolationScale;
 
-/// A fine bucket with more items is crowded.
+/// A fine bucket is *overfull* if it has more than this many items.
 const OVERFULL_THRESHOLD: u32 = WARP_SIZE;
 
-/// The sort of a block whose threads hold `ITEMS` items each.
+/// The shared memory of a block's [interpolation sort](self), in which each thread holds `ITEMS` items.
 #[derive(Clone, Copy, Debug)]
 pub struct InterpolationSorter<W, const ITEMS: usize> {
     threads: u32,
     extremes_scratch: Shared<W>,
     coarse: SortHistogram,
-    /// The fine histogram.
+    /// The histogram by whose buckets the items in [`list`](Self::list) are grouped.
     pub fine: SortHistogram,
-    /// The items in the order of their fine buckets.
+    /// The items, grouped by fine bucket. They are not sorted within a bucket.
     pub list: SharedItems<W, u32>,
-    /// The fine bucket of each of them.
+    /// The fine bucket of each item in [`list`](Self::list).
     pub item_buckets: Shared<u16>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
-    /// The sort of a block of `threads` threads.
+    /// Returns the sorter for a block of `threads` threads, at the shared memory offsets in `layout`.
     ///
     /// # Safety
     ///
-    /// The launch provides `memory`, and has whole warps that hold at least its capacity.
+    /// The launch must provide the shared memory that `layout` describes. The block must consist of whole
+    /// warps, and `threads * ITEMS` must be at least the layout's capacity.
     #[inline(always)]
-    pub unsafe fn carve(memory: InterpolationSortLayout, threads: u32) -> Self {
+    pub unsafe fn carve(layout: InterpolationSortLayout, threads: u32) -> Self {
         const { assert!(ITEMS as u32 <= InterpolationSortLayout::items_per_thread(W::BYTES)) };
-        // The histograms have the same layout even if more threads share the items.
-        let most_items = const { InterpolationSortLayout::items_per_thread(W::BYTES) };
-        let (capacity, holders) = (memory.capacity, memory.capacity / most_items);
-        let fine_per_thread = most_items / InterpolationSortLayout::ITEMS_PER_BUCKET;
+        // The histograms are sized for the minimum number of threads that can hold the items, so their layout
+        // does not change if more threads share the items.
+        let max_items_per_thread = const { InterpolationSortLayout::items_per_thread(W::BYTES) };
+        let (capacity, min_threads) = (layout.capacity, layout.capacity / max_items_per_thread);
+        let fine_buckets_per_thread = max_items_per_thread / InterpolationSortLayout::ITEMS_PER_BUCKET;
         Self {
             threads,
             extremes_scratch: Shared::carve(
-                memory.warp_min_max,
+                layout.warp_min_max,
                 const { extremes_scratch_len(InterpolationSortLayout::MAX_THREADS) },
             ),
             coarse: SortHistogram::carve(
-                &memory,
-                memory.coarse_histogram,
-                holders,
+                &layout,
+                layout.coarse_histogram,
+                min_threads,
                 InterpolationSortLayout::COARSE_BUCKETS_PER_THREAD,
                 0,
             ),
-            fine: SortHistogram::carve(&memory, memory.fine_histogram, holders, fine_per_thread, WARP_SIZE),
+            fine: SortHistogram::carve(
+                &layout,
+                layout.fine_histogram,
+                min_threads,
+                fine_buckets_per_thread,
+                WARP_SIZE,
+            ),
             list: SharedItems::carve(
-                memory.list,
-                memory.indices,
+                layout.list,
+                layout.indices,
                 capacity + InterpolationSortLayout::ITEMS_PER_COMPARE_STEP,
             ),
-            item_buckets: Shared::carve(memory.item_buckets, capacity),
+            item_buckets: Shared::carve(layout.item_buckets, capacity),
         }
     }
 
-    /// The most items that it sorts.
+    /// Returns the maximum number of items that can be sorted.
     #[inline(always)]
     pub fn capacity(&self) -> u32 {
         self.item_buckets.len()
     }
 
-    /// The position of this thread's item `nth` among all items. A warp holds neighbouring ones.
+    /// Returns the position of this thread's item `i` in the input. Each warp holds a contiguous range of the
+    /// input.
     #[inline(always)]
-    pub fn position(nth: usize) -> u32 {
-        // Opaque, or the compiler would keep all positions in registers.
+    pub fn position(i: usize) -> u32 {
+        // Without `opaque`, the compiler would keep the positions of all items in registers.
         opaque(thread::warp_index() * const { WARP_SIZE * ITEMS as u32 } + thread::index() % WARP_SIZE)
-            + nth as u32 * WARP_SIZE
+            + i as u32 * WARP_SIZE
     }
 
-    /// Whether this thread holds any of `count` items.
+    /// Returns whether this thread holds any item of an input with `count` items.
     #[inline(always)]
     pub fn thread_has_items(count: u32) -> bool {
         Self::position(0) < count
     }
 
-    /// Calls `each` with the number of each item that this thread lacks of `count` items.
+    /// Calls `visit(i)` for each item `i` of this thread whose [position](Self::position) is past the end of
+    /// an input with `count` items.
     #[inline(always)]
-    pub fn for_each_unused_item(count: u32, each: impl FnMut(usize)) {
+    pub fn for_each_unused_item(count: u32, visit: impl FnMut(usize)) {
         if Self::position(ITEMS - 1) >= count {
-            (0..ITEMS).filter(|&nth| Self::position(nth) >= count).for_each(each);
+            (0..ITEMS).filter(|&i| Self::position(i) >= count).for_each(visit);
         }
     }
 
-    /// Calls `each` with the number of each item that this thread holds of `count` items.
+    /// Calls `visit(i)` for each item `i` of this thread whose [position](Self::position) is below `count`.
     #[inline(always)]
-    fn for_each_thread_item(count: u32, each: impl FnMut(usize)) {
-        // Most threads have all items or none, and need no test for each.
+    fn for_each_thread_item(count: u32, visit: impl FnMut(usize)) {
+        // Most threads have either all of their items or none, and so need no test per item.
         if Self::position(ITEMS - 1) < count {
-            (0..ITEMS).for_each(each);
+            (0..ITEMS).for_each(visit);
         } else if Self::thread_has_items(count) {
-            (0..ITEMS).filter(|&nth| Self::position(nth) < count).for_each(each);
+            (0..ITEMS).filter(|&i| Self::position(i) < count).for_each(visit);
         }
     }
 
-    /// This thread's of the `count` items from position `first` on, which `load` gives for their positions.
-    /// Beyond the end the last item is loaded again: without a branch all loads are in flight together.
+    /// Loads this thread's part of the `count` items that start at position `first`. `load` receives the
+    /// positions and returns the items.
+    ///
+    /// Positions past the end are replaced with the last valid position. The loads then need no branches, so
+    /// they are all in flight at the same time.
     #[inline(always)]
     pub fn load_thread_items(
         first: u32,
@@ -132,34 +146,38 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         if !Self::thread_has_items(count) {
             return [(W::WORST, 0); ITEMS];
         }
-        load(core::array::from_fn(|nth| first + Self::position(nth).min(count - 1)))
+        load(core::array::from_fn(|i| first + Self::position(i).min(count - 1)))
     }
 
-    /// Lists the `k` best of `count` items and a few more, so that [`for_each_best`](Self::for_each_best) can rank
-    /// them. `item` gives the ordered key and the index of this thread's item at a
-    /// [position](Self::position). For one beyond the end it gives the key of any other.
+    /// Stores the `k` best of `count` items in the list, along with some worse items, so that
+    /// [`for_each_best`](Self::for_each_best) can rank them.
+    ///
+    /// `item(i)` must return the ordered key and the index of this thread's item `i`. If the
+    /// [position](Self::position) of that item is past the end, it must return the key of any valid item.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together with the same numbers: 0 < `k` ≤ `count` ≤ capacity, and no
-    /// index is above `last_index`. A barrier has followed the last use of the memory.
+    /// All threads of the block must call this function together, with the same `count`, `k` and
+    /// `last_index`. They must satisfy 0 < `k` ≤ `count` ≤ [`capacity`](Self::capacity), and no index may
+    /// exceed `last_index`. A barrier must have followed the last use of the sorter's shared memory.
     #[inline(always)]
     pub unsafe fn sort(&self, count: u32, k: u32, last_index: u32, item: impl Fn(usize) -> (W, u32)) {
         begin_stage!("order");
         self.clear_fine_histogram();
-        let mut slots = self.estimate_fine_buckets(count, k, last_index, &item);
-        let is_crowded = self.assign_positions(count, k, OVERFULL_THRESHOLD, &mut slots);
-        self.store_items(count, &slots, item);
-        if is_crowded {
+        let mut placements = self.estimate_fine_buckets(count, k, last_index, &item);
+        let has_overfull_bucket = self.assign_positions(count, k, OVERFULL_THRESHOLD, &mut placements);
+        self.store_items(count, &placements, item);
+        if has_overfull_bucket {
             self.refine(k);
         }
     }
 
-    /// The fine bucket of each item, by its estimated place.
+    /// Estimates the rank of each of this thread's items, and returns the fine buckets of these ranks. Items
+    /// in coarse buckets after the `k`-th item get the [discard bucket](Self::discard_bucket).
     ///
     /// # Safety
     ///
-    /// As for [`sort`](Self::sort).
+    /// The conditions of [`sort`](Self::sort) apply.
     #[inline(always)]
     unsafe fn estimate_fine_buckets(
         &self,
@@ -169,42 +187,46 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         item: impl Fn(usize) -> (W, u32),
     ) -> [u32; ITEMS] {
         self.coarse.clear();
-        let scale = self.compute_scale(count, last_index, |nth| Some(item(nth).0));
-        // At first a slot has the coarse bucket in its high half, and a fraction of that in its low half.
-        let mut slots = [0; ITEMS];
+        let scale = self.compute_scale(count, last_index, |i| Some(item(i).0));
+        // At first, an item's placement has its coarse bucket in the high 16 bits, and its fractional
+        // position within that bucket in the low 16 bits. At the end, the placement is the item's fine
+        // bucket.
+        let mut placements = [0; ITEMS];
         if Self::thread_has_items(count) {
-            slots =
-                core::array::from_fn(|nth| multiply_high(scale.fraction(item(nth)), self.coarse.len << 16));
-            Self::for_each_thread_item(count, |nth| self.coarse.words.add(opaque(slots[nth]) >> 16, 1));
+            placements =
+                core::array::from_fn(|i| multiply_high(scale.fraction(item(i)), self.coarse.len << 16));
+            Self::for_each_thread_item(count, |i| self.coarse.words.add(opaque(placements[i]) >> 16, 1));
         }
-        // A bucket with most of the items is usually a plateau, such as the zeros behind a ReLU. It gets a
-        // scale of its own at once, since refining it would move all its items twice, however few are
-        // selected.
+        // A bucket with more than half of the items usually holds many equal keys, such as the zeros after a
+        // ReLU. Give it its own scale right away, because refining it later would move all of its items
+        // twice, even if only a few of them are selected.
         if self.coarse.scan(self.threads, k, count / 2) {
-            let is_in_majority = |slot: u32| self.coarse.extent(opaque(slot) >> 16).len > count / 2;
-            let own =
-                self.compute_scale(count, last_index, |nth| is_in_majority(slots[nth]).then(|| item(nth).0));
-            for (nth, slot) in slots.iter_mut().enumerate() {
-                if is_in_majority(*slot) {
-                    *slot = *slot & !0xffff | own.fraction(item(nth)) >> 16;
+            let is_in_majority = |placement: u32| self.coarse.extent(opaque(placement) >> 16).len > count / 2;
+            let majority_scale =
+                self.compute_scale(count, last_index, |i| is_in_majority(placements[i]).then(|| item(i).0));
+            for (i, placement) in placements.iter_mut().enumerate() {
+                if is_in_majority(*placement) {
+                    *placement = *placement & !0xffff | majority_scale.fraction(item(i)) >> 16;
                 }
             }
         }
         if Self::thread_has_items(count) {
-            for slot in &mut slots {
-                let extent = self.coarse.extent(*slot >> 16);
-                let bucket = extent.fine_bucket(*slot << 16);
-                *slot = if extent.start < k { bucket } else { self.discard_bucket() };
+            for placement in &mut placements {
+                let extent = self.coarse.extent(*placement >> 16);
+                let bucket = extent.fine_bucket(*placement << 16);
+                *placement = if extent.start < k { bucket } else { self.discard_bucket() };
             }
         }
-        slots
+        placements
     }
 
-    /// The scale between the extremes of the keys that `ordered` gives. One barrier.
+    /// Returns the scale that spans the block's keys and the indices up to `last_index`. `ordered(i)` returns
+    /// the ordered key of this thread's item `i`, or `None` to leave that item out. Takes one block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the last call.
+    /// All threads of the block must call this function together. A barrier must have followed the previous
+    /// call.
     #[inline(always)]
     unsafe fn compute_scale(
         &self,
@@ -212,84 +234,104 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         last_index: u32,
         ordered: impl Fn(usize) -> Option<W>,
     ) -> InterpolationScale<W> {
-        let (mut least, mut greatest) = (W::WORST, W::BEST);
+        let (mut min_key, mut max_key) = (W::WORST, W::BEST);
         if Self::thread_has_items(count) {
-            for nth in 0..ITEMS {
-                if let Some(ordered) = ordered(nth) {
-                    (least, greatest) = (least.min(ordered), greatest.max(ordered));
+            for i in 0..ITEMS {
+                if let Some(ordered) = ordered(i) {
+                    (min_key, max_key) = (min_key.min(ordered), max_key.max(ordered));
                 }
             }
         }
         InterpolationScale::new(
-            block_extremes_dynamic(self.extremes_scratch, warps_per_block(self.threads), least, greatest),
+            block_extremes_dynamic(self.extremes_scratch, warps_per_block(self.threads), min_key, max_key),
             (0, last_index),
         )
     }
 
-    /// This lane's bucket behind the fine histogram, for items that are dropped. It spares a branch for each
-    /// item.
+    /// Returns this lane's spare bucket past the end of the fine histogram. Discarded items are counted
+    /// there, which saves a branch per item.
     #[inline(always)]
     fn discard_bucket(&self) -> u32 {
         self.fine.len + thread::index() % WARP_SIZE
     }
 
-    /// Clears the fine histogram. All threads of the block; a barrier is to follow.
+    /// Clears the fine histogram. All threads of the block must call this function, and a barrier must
+    /// follow.
     #[inline(always)]
     pub fn clear_fine_histogram(&self) {
         self.fine.clear();
         if thread::index() < WARP_SIZE {
-            // So its items get positions behind the list.
+            // The count of a discard bucket starts at the capacity, so its items get positions past the end
+            // of the list.
             self.fine.words.store(self.discard_bucket(), self.capacity());
         }
     }
 
-    /// Gives this thread's of `count` items their positions in the list. A slot has the item's fine bucket,
-    /// and gets the position in its high half. Returns whether a bucket up to that of the `k`-th has more
-    /// than `limit` items.
+    /// Assigns a position in the list to each of this thread's items, in an input with `count` items.
+    ///
+    /// On entry, `placements` holds the fine bucket of each item. This function adds the item's position in
+    /// the high 16 bits. It returns whether any bucket, up to the one with the `k`-th item, has more than
+    /// `limit` items.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after a barrier that follows [`clear`](Self::clear).
+    /// All threads of the block must call this function together. They must first call
+    /// [`clear_fine_histogram`](Self::clear_fine_histogram) and then pass a barrier.
     #[inline(always)]
-    pub unsafe fn assign_positions(&self, count: u32, k: u32, limit: u32, slots: &mut [u32; ITEMS]) -> bool {
+    pub unsafe fn assign_positions(
+        &self,
+        count: u32,
+        k: u32,
+        limit: u32,
+        placements: &mut [u32; ITEMS],
+    ) -> bool {
         if Self::thread_has_items(count) {
-            Self::for_each_unused_item(count, |nth| slots[nth] = self.discard_bucket());
-            *slots = slots.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
+            Self::for_each_unused_item(count, |i| placements[i] = self.discard_bucket());
+            *placements =
+                placements.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
         }
-        let is_crowded = self.fine.scan(self.threads, k, limit);
+        let has_overfull_bucket = self.fine.scan(self.threads, k, limit);
         if Self::thread_has_items(count) {
-            *slots = slots.map(|slot| slot + (self.fine.start(slot & 0xffff) << 16));
+            *placements = placements.map(|placement| placement + (self.fine.start(placement & 0xffff) << 16));
         }
-        is_crowded
+        has_overfull_bucket
     }
 
-    /// Stores the items at their [assigned](Self::assign_positions) positions, up to the bucket of the k-th. One
-    /// barrier.
+    /// Stores this thread's items in the list, at the positions that
+    /// [`assign_positions`](Self::assign_positions) has put in `placements`. Items in buckets after the one
+    /// with the k-th item are dropped. Ends with a block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. A barrier has followed the last use of the list.
+    /// All threads of the block must call this function together. A barrier must have followed the last use
+    /// of the list.
     #[inline(always)]
-    pub unsafe fn store_items(&self, count: u32, slots: &[u32; ITEMS], item: impl Fn(usize) -> (W, u32)) {
-        let kept = self.fine.kept_count();
+    pub unsafe fn store_items(
+        &self,
+        count: u32,
+        placements: &[u32; ITEMS],
+        item: impl Fn(usize) -> (W, u32),
+    ) {
+        let kept_count = self.fine.kept_count();
         if Self::thread_has_items(count) {
-            for (nth, &slot) in slots.iter().enumerate() {
-                let (at, (ordered, index)) = (slot >> 16, item(nth));
-                if at < kept {
-                    self.list.set(at, ordered, index);
-                    self.item_buckets.store(at, slot as u16);
+            for (i, &placement) in placements.iter().enumerate() {
+                let (position, (ordered, index)) = (placement >> 16, item(i));
+                if position < kept_count {
+                    self.list.set(position, ordered, index);
+                    self.item_buckets.store(position, placement as u16);
                 }
             }
         }
+        // Pad the list with worst items, because the ranking may read past its end.
         if thread::index() < InterpolationSortLayout::ITEMS_PER_COMPARE_STEP {
-            self.list.set(kept + thread::index(), W::WORST, u32::MAX);
+            self.list.set(kept_count + thread::index(), W::WORST, u32::MAX);
         }
         block::sync();
     }
 
-    /// The extent of the bucket of a position in the list. Any thread.
+    /// Returns the extent of the fine bucket that contains the given position of the list.
     #[inline(always)]
-    fn extent_at(&self, at: u32) -> BucketExtent {
-        self.fine.extent(self.item_buckets.load(at).into())
+    fn extent_at(&self, position: u32) -> BucketExtent {
+        self.fine.extent(self.item_buckets.load(position).into())
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the places of the listed items by counting. Any thread may do so, once the items are listed.
+//! The last step of the interpolation sort, which finds the exact rank of each item in the list by counting.
+//! Once the list is complete, each thread can do this on its own.
 
 use super::{BucketExtent, InterpolationSorter};
 use crate::arch::{begin_stage, opaque, thread};
@@ -7,49 +8,51 @@ use crate::primitives::strided;
 use cluster_topk_abi::policy::InterpolationSortLayout;
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
-    /// Calls `each` with the place, the ordered key and the index of this thread's share of the `k` best
-    /// items. Items that are equal in key and index get the same place.
+    /// Calls `visit(rank, ordered_key, index)` for this thread's portion of the `k` best items. Items that
+    /// are equal in both key and index get the same rank.
     #[inline(always)]
-    pub fn for_each_best(&self, k: u32, each: impl Fn(u32, W, u32)) {
+    pub fn for_each_best(&self, k: u32, visit: impl Fn(u32, W, u32)) {
         begin_stage!("write");
-        for at in strided(thread::index(), self.fine.kept_count(), self.threads) {
-            let own = self.list.item(at);
-            let place = self.rank_within(self.extent_at(at), own);
-            if place < k {
-                let (ordered, index) = W::split_item(own);
-                each(place, ordered, index);
+        for position in strided(thread::index(), self.fine.kept_count(), self.threads) {
+            let item = self.list.item(position);
+            let rank = self.rank_within(self.extent_at(position), item);
+            if rank < k {
+                let (ordered, index) = W::split_item(item);
+                visit(rank, ordered, index);
             }
         }
     }
 
-    /// The number of listed items that precede any ordered key and index.
+    /// Returns the number of items in the list that precede the item `(ordered, index)`, which need not be in
+    /// the list itself.
     #[inline(always)]
     pub fn rank_of(&self, ordered: W, index: u32) -> u32 {
         let item = ordered.with_index(index);
-        // The list is in order but within buckets, so a binary search ends in the item's bucket, or just
-        // behind it.
-        let (mut from, mut to) = (0, self.fine.kept_count() - 1);
-        while from < to {
-            let middle = (from + to) / 2;
-            (from, to) = if self.list.item(middle) < item { (middle + 1, to) } else { (from, middle) };
+        // The list is sorted except within each bucket, so a binary search ends in the item's bucket or just
+        // past its end.
+        let (mut low, mut high) = (0, self.fine.kept_count() - 1);
+        while low < high {
+            let middle = (low + high) / 2;
+            (low, high) = if self.list.item(middle) < item { (middle + 1, high) } else { (low, middle) };
         }
-        let (start, last) = (self.extent_at(from.saturating_sub(1)).start, self.extent_at(from));
-        self.rank_within(BucketExtent { start, len: last.start + last.len - start }, item)
+        let (start, last_extent) = (self.extent_at(low.saturating_sub(1)).start, self.extent_at(low));
+        self.rank_within(BucketExtent { start, len: last_extent.start + last_extent.len - start }, item)
     }
 
-    /// The place of an item that lies within an extent of whole buckets.
+    /// Returns the rank of `item`, which must belong in the given extent. The extent must consist of whole
+    /// buckets.
     #[inline(always)]
     fn rank_within(&self, BucketExtent { start, len }: BucketExtent, item: W::Item) -> u32 {
-        let (mut place, mut next, end) = (start, start, start + len);
+        let (mut rank, mut next, end) = (start, start, start + len);
         loop {
-            // What lies behind the extent is worse than the item, so it may be compared, too.
-            for nth in 0..InterpolationSortLayout::ITEMS_PER_COMPARE_STEP {
-                place += u32::from(self.list.item(next + nth) < item);
+            // The items past the end of the extent are worse than `item`, so comparing with them is harmless.
+            for i in 0..InterpolationSortLayout::ITEMS_PER_COMPARE_STEP {
+                rank += u32::from(self.list.item(next + i) < item);
             }
-            // In this form the assembler does not unroll the loop, which mostly takes one turn.
+            // This form keeps the assembler from unrolling the loop, which usually runs only once.
             next = opaque(end.min(next + InterpolationSortLayout::ITEMS_PER_COMPARE_STEP));
             if next == end {
-                return place;
+                return rank;
             }
         }
     }

@@ -1,7 +1,10 @@
-//! Spreads the items of crowded buckets.
+//! The refinement step of the interpolation sort, which spreads the items of overfull buckets over several
+//! buckets.
 //!
-//! A crowded bucket has more items than a warp has lanes, so it is the only one that starts in its *line* of
-//! 32 positions. Its scale lies under the number of that line, in place of the coarse histogram.
+//! Each overfull bucket needs its own scale. To find a slot for that scale, the list is divided into *chunks*
+//! of 32 positions. An overfull bucket has more than 32 items, so at most one of them starts in each chunk.
+//! Its scale is stored at the index of that chunk, in the memory of the coarse histogram, which is free by
+//! then.
 
 use super::scale::InterpolationScale;
 use super::{BucketExtent, InterpolationSorter, OVERFULL_THRESHOLD};
@@ -10,23 +13,28 @@ use crate::arch::{block, warp};
 use crate::primitives::ordered_key::OrderedKey;
 use crate::primitives::{strided, warps_per_block};
 
-/// A round usually takes seven bits or more off the range of a bucket with 512 items or more, and an item has
-/// up to 96. The limit also ends the rounds if items are equal, because keys have changed while they were
-/// selected. Whatever buckets are left are ranked as they are, which costs only time.
+/// The maximum number of refinement rounds.
+///
+/// For a bucket with at least 512 items, a round usually narrows the range of the items by at least 7 bits,
+/// and an item has at most 96 bits. The limit also ends the loop if some items are identical, which can
+/// happen if the keys changed during the selection. Buckets that remain overfull are still ranked correctly,
+/// only more slowly.
 const MAX_ROUNDS: u32 = 14;
 
-/// Only a bucket with more items is worth a further round. A bucket that is just short of crowded stays in
-/// one piece, and an item before it may come to share its place. With the limit of [`OVERFULL_THRESHOLD`] one round
-/// would join the two, and the next would part them again.
+/// After the first round, another round runs only if a bucket has more than this many items.
+///
+/// The threshold is higher than [`OVERFULL_THRESHOLD`] to prevent oscillation. A bucket that is almost
+/// overfull is not split, and a round may add the preceding item to it. With the lower threshold, one round
+/// would then merge the two, and the next would separate them again.
 const STILL_OVERFULL_THRESHOLD: u32 = 2 * OVERFULL_THRESHOLD;
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
-    /// Distributes the listed items again, until no bucket up to that of the `k`-th is [still
-    /// crowded](STILL_OVERFULL_THRESHOLD).
+    /// Redistributes the items in the list until no bucket, up to the one with the `k`-th item, has more than
+    /// [`STILL_OVERFULL_THRESHOLD`] items. Stops after at most [`MAX_ROUNDS`] rounds.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, after they have stored the items.
+    /// All threads of the block must call this function together, after [`store_items`](Self::store_items).
     #[inline(always)]
     pub(super) unsafe fn refine(&self, k: u32) {
         let mut rounds_left = MAX_ROUNDS;
@@ -34,62 +42,66 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             let count = self.fine.kept_count();
             self.store_overfull_scales(count);
             block::sync();
-            let mut slots = [0; ITEMS];
+            let mut placements = [0; ITEMS];
             if Self::thread_has_items(count) {
-                slots = core::array::from_fn(|nth| self.refined_bucket(Self::position(nth).min(count - 1)));
+                placements = core::array::from_fn(|i| self.refined_bucket(Self::position(i).min(count - 1)));
             }
             block::sync();
             self.clear_fine_histogram();
             block::sync();
-            let is_crowded = self.assign_positions(count, k, STILL_OVERFULL_THRESHOLD, &mut slots);
-            let held = Self::load_thread_items(0, count, |positions| {
-                positions.map(|at| W::split_item(self.list.item(at)))
+            let has_overfull_bucket =
+                self.assign_positions(count, k, STILL_OVERFULL_THRESHOLD, &mut placements);
+            let thread_items = Self::load_thread_items(0, count, |positions| {
+                positions.map(|position| W::split_item(self.list.item(position)))
             });
             block::sync();
-            self.store_items(count, &slots, |nth| held[nth]);
-            rounds_left = if is_crowded { rounds_left - 1 } else { 0 };
+            self.store_items(count, &placements, |i| thread_items[i]);
+            rounds_left = if has_overfull_bucket { rounds_left - 1 } else { 0 };
         }
     }
 
-    /// Stores the scale of each crowded bucket among `count` listed items. A warp finds its extremes.
+    /// Computes and stores the scale of each overfull bucket among the first `count` items of the list. For
+    /// each such bucket, one warp finds the range of the keys and of the indices.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn store_overfull_scales(&self, count: u32) {
-        for line in strided(thread::warp_index(), count / WARP_SIZE, warps_per_block(self.threads)) {
-            let BucketExtent { start, len } = self.extent_at(line * WARP_SIZE + WARP_SIZE - 1);
-            if len > OVERFULL_THRESHOLD && start / WARP_SIZE == line {
-                let (mut keys, mut indices) = ((W::WORST, W::BEST), (u32::MAX, 0));
+        for chunk in strided(thread::warp_index(), count / WARP_SIZE, warps_per_block(self.threads)) {
+            let BucketExtent { start, len } = self.extent_at(chunk * WARP_SIZE + WARP_SIZE - 1);
+            if len > OVERFULL_THRESHOLD && start / WARP_SIZE == chunk {
+                let (mut key_range, mut index_range) = ((W::WORST, W::BEST), (u32::MAX, 0));
                 for first in strided(0, len, 4 * WARP_SIZE) {
-                    for nth in 0..4 {
-                        let at = start + (first + nth * WARP_SIZE + thread::lane()).min(len - 1);
-                        let (ordered, index) = W::split_item(self.list.item(at));
-                        keys = (keys.0.min(ordered), keys.1.max(ordered));
-                        indices = (indices.0.min(index), indices.1.max(index));
+                    for i in 0..4 {
+                        let position = start + (first + i * WARP_SIZE + thread::lane()).min(len - 1);
+                        let (ordered, index) = W::split_item(self.list.item(position));
+                        key_range = (key_range.0.min(ordered), key_range.1.max(ordered));
+                        index_range = (index_range.0.min(index), index_range.1.max(index));
                     }
                 }
-                let keys = (keys.0.warp_min(), keys.1.warp_max());
-                let indices = (
-                    warp::reduce_min(warp::FULL_MASK, indices.0),
-                    warp::reduce_max(warp::FULL_MASK, indices.1),
+                let key_range = (key_range.0.warp_min(), key_range.1.warp_max());
+                let index_range = (
+                    warp::reduce_min(warp::FULL_MASK, index_range.0),
+                    warp::reduce_max(warp::FULL_MASK, index_range.1),
                 );
                 if thread::lane() == 0 {
-                    self.coarse.words.store16(4 * line, InterpolationScale::new(keys, indices).pack());
+                    self.coarse
+                        .words
+                        .store16(4 * chunk, InterpolationScale::new(key_range, index_range).pack());
                 }
             }
         }
     }
 
-    /// The next fine bucket of the item at a position of the list. Any thread.
+    /// Returns the new fine bucket of the item at the given position of the list.
     #[inline(always)]
-    fn refined_bucket(&self, at: u32) -> u32 {
-        let extent = self.extent_at(at);
+    fn refined_bucket(&self, position: u32) -> u32 {
+        let extent = self.extent_at(position);
         let mut fraction = 0;
         if extent.len > OVERFULL_THRESHOLD {
             let scale = InterpolationScale::unpack(self.coarse.words.load16(4 * (extent.start / WARP_SIZE)));
-            fraction = scale.fraction(W::split_item(self.list.item(at)));
+            fraction = scale.fraction(W::split_item(self.list.item(position)));
         }
         extent.fine_bucket(fraction)
     }

@@ -1,13 +1,17 @@
-//! Ordered keys: unsigned integers that compare as the call orders its keys, the best key being the least.
+//! Ordered keys: unsigned integers that compare in the order of the call, so that the best key is the
+//! smallest.
 //!
-//! The order-preserving map of `abi::key_order` turns the bits of a key into an unsigned integer that grows
-//! with the key; an exclusive or with the direction's mask reverses that where the largest keys are wanted.
-//! In this *total order* −0.0 and +0.0 are neighbours. To make them equal, an ordered key is the value in the
-//! total order, less one if it is above the lower of the two zeros. It leads back to its key, except that it
-//! does not tell the sign of a zero.
+//! A key is converted to its ordered key in these steps:
 //!
-//! A call may put all NaNs at one end. Its total order is then *shifted*: a number is added, so that the NaNs
-//! of one sign wrap around.
+//! 1. The order-preserving map of `abi::key_order` turns the key's bits into an unsigned integer that grows
+//!    with the key.
+//! 2. If the call selects the largest keys, an XOR with the direction mask reverses the order.
+//! 3. If the call puts all NaNs at one end, a constant is added, so that the NaNs of one sign wrap around to
+//!    the other end. This constant is the *NaN shift*. The result is the key's value in the *total order*, in
+//!    which −0.0 and +0.0 are adjacent but distinct.
+//! 4. To make the two zeros equal, 1 is subtracted from every value above the lower zero.
+//!
+//! A key can be recovered from its ordered key, except for the sign of a zero.
 
 use super::warp_sort::WarpSortItem;
 use crate::arch::shared::Shared;
@@ -16,52 +20,56 @@ use crate::arch::{Scalar, Vec16, opaque};
 use cluster_topk_abi::key_order::{Direction, KeyBits, KeyMasks, KeyType};
 use cluster_topk_abi::params::KernelParams;
 
-/// The type of an ordered key: `u32` for keys of up to 32 bits, since a GPU has no narrower arithmetic, or
-/// `u64`.
+/// The integer type of an ordered key. It is `u64` for 64-bit keys, and `u32` for all narrower keys, because
+/// a GPU has no narrower arithmetic.
 pub trait OrderedKey: Scalar + Shuffle + Ord + core::ops::BitXor<Output = Self> {
-    /// The greatest value: that of no better key, and of places without a key.
+    /// The largest value, which no ordered key is worse than. It also fills slots that have no key.
     const WORST: Self;
-    /// The least value.
+    /// The smallest value, which no ordered key is better than.
     const BEST: Self;
-    /// Whether the minimum over a warp is one instruction.
+    /// Whether [`warp_min`](Self::warp_min) takes only one instruction.
     const HAS_NATIVE_WARP_REDUCE: bool;
-    /// `self - other`, where `other` ≤ `self`; wraps otherwise.
+    /// Returns `self - other`, which wraps around if `other` is larger.
     fn wrapping_sub(self, other: Self) -> Self;
-    /// `self + other`, or [`WORST`](Self::WORST) if that overflows.
+    /// Returns `self + other`, or [`WORST`](Self::WORST) if the sum overflows.
     fn saturating_add(self, other: Self) -> Self;
-    /// `self >> by`, `by` below the width.
-    fn shr(self, by: u32) -> Self;
-    /// `value << by`, `by` below the width; no bit is lost.
-    fn from_shifted(value: u32, by: u32) -> Self;
-    /// The low 32 bits.
+    /// Returns `self >> shift`. `shift` must be below the type's width.
+    fn shr(self, shift: u32) -> Self;
+    /// Returns `value << shift`, computed in this type. `shift` must be below the type's width, and the
+    /// result must fit.
+    fn from_shifted(value: u32, shift: u32) -> Self;
+    /// Returns the low 32 bits.
     fn low_u32(self) -> u32;
-    /// The number of bits up to the highest that is set: 0 for 0.
+    /// Returns the number of bits up to and including the highest set bit, or 0 if no bit is set.
     fn bit_length(self) -> u32;
-    /// The order-preserving map of a key's bits, of which bit `sign` is the sign: `self ^ ((sign ? m1 : 0) |
-    /// m2) ^ direction`. The masks are combined so that two of them take up registers, not three.
-    fn apply_order_masks(self, sign: u32, m1: Self, m2: Self, direction: Self) -> Self;
-    /// The ordered key with an index, for a [sort by a warp](super::warp_sort).
+    /// Applies the [`KeyMasks`] `m1` and `m2` and the direction mask to a key's bits, whose sign is bit
+    /// `sign_position`. The result is `self ^ ((is_negative ? m1 : 0) | m2) ^ direction`.
+    ///
+    /// The implementation combines the three masks so that they occupy only two registers.
+    fn apply_order_masks(self, sign_position: u32, m1: Self, m2: Self, direction: Self) -> Self;
+    /// An ordered key paired with an index, which compares by key and then by index. It can be
+    /// [sorted by a warp](super::warp_sort).
     type Item: WarpSortItem;
-    /// Puts an index behind it.
+    /// Pairs this ordered key with `index`.
     fn with_index(self, index: u32) -> Self::Item;
-    /// The ordered key and the index of an item.
+    /// Splits an item into its ordered key and its index.
     fn split_item(item: Self::Item) -> (Self, u32);
-    /// The least value over the warp.
+    /// Returns the minimum over the warp, in every lane.
     ///
     /// # Safety
     ///
-    /// All 32 lanes execute this call together.
+    /// All 32 lanes must call this function together.
     unsafe fn warp_min(self) -> Self;
-    /// The greatest value over the warp.
+    /// Returns the maximum over the warp, in every lane.
     ///
     /// # Safety
     ///
-    /// All 32 lanes execute this call together.
+    /// All 32 lanes must call this function together.
     unsafe fn warp_max(self) -> Self;
 }
 
 macro_rules! impl_ordered_key {
-    ($($t:ident, $signed:ident, $item:ty: $min:expr, $max:expr, $with_index:expr, $of_item:expr;)*) => {$(
+    ($($t:ident, $signed:ident, $item:ty: $min:expr, $max:expr, $with_index:expr, $split_item:expr;)*) => {$(
         impl OrderedKey for $t {
             const WORST: Self = $t::MAX;
             const BEST: Self = 0;
@@ -75,12 +83,12 @@ macro_rules! impl_ordered_key {
                 self.saturating_add(other)
             }
             #[inline(always)]
-            fn shr(self, by: u32) -> Self {
-                self.wrapping_shr(by)
+            fn shr(self, shift: u32) -> Self {
+                self.wrapping_shr(shift)
             }
             #[inline(always)]
-            fn from_shifted(value: u32, by: u32) -> Self {
-                $t::from(value).wrapping_shl(by)
+            fn from_shifted(value: u32, shift: u32) -> Self {
+                $t::from(value).wrapping_shl(shift)
             }
             #[inline(always)]
             fn low_u32(self) -> u32 {
@@ -91,10 +99,10 @@ macro_rules! impl_ordered_key {
                 $t::BITS - self.leading_zeros()
             }
             #[inline(always)]
-            fn apply_order_masks(self, sign: u32, m1: Self, m2: Self, direction: Self) -> Self {
+            fn apply_order_masks(self, sign_position: u32, m1: Self, m2: Self, direction: Self) -> Self {
                 const TOP: u32 = $t::BITS - 1;
-                let spread = (self.wrapping_shl(TOP - sign) as $signed).wrapping_shr(TOP) as $t;
-                self ^ (spread & (m1 & !m2)) ^ (m2 ^ direction)
+                let sign_fill = (self.wrapping_shl(TOP - sign_position) as $signed).wrapping_shr(TOP) as $t;
+                self ^ (sign_fill & (m1 & !m2)) ^ (m2 ^ direction)
             }
             type Item = $item;
             #[inline(always)]
@@ -103,7 +111,7 @@ macro_rules! impl_ordered_key {
             }
             #[inline(always)]
             fn split_item(item: $item) -> (Self, u32) {
-                $of_item(item)
+                $split_item(item)
             }
             #[inline(always)]
             unsafe fn warp_min(self) -> Self {
@@ -125,16 +133,20 @@ impl_ordered_key! {
          |ordered, index| (ordered, index), |item| item;
 }
 
-/// The bits of a key as they lie in memory. Kernels are compiled for each width, not for each key type.
+/// The raw bits of a key, as stored in memory. Kernels are compiled for each key width, not for each key
+/// type.
 pub trait Key: Scalar + KeyBits + core::ops::BitXor<Output = Self> {
-    /// The type of its ordered key.
+    /// The type of this key's ordered key.
     type Ordered: OrderedKey;
-    /// The bits, zero-extended.
+    /// Returns the key's bits, zero-extended to the type of the ordered key.
     fn zero_extended(self) -> Self::Ordered;
-    /// Maps the bits of a float to 2^(width − 1) + m, or 2^(width − 1) − m if the sign is set, where m is the
-    /// other bits. Both zeros give the same value.
+    /// Maps the bits of a float to an unsigned integer that grows with the float, and is equal for both
+    /// zeros.
+    ///
+    /// If `m` is the value of the bits other than the sign, the result is 2^(width − 1) + `m` for a positive
+    /// float, and 2^(width − 1) − `m` for a negative one.
     fn float_ascending(self) -> Self::Ordered;
-    /// The complement of [`float_ascending`](Self::float_ascending).
+    /// Returns the bitwise complement of [`float_ascending`](Self::float_ascending), within the key's width.
     fn float_descending(self) -> Self::Ordered;
 }
 
@@ -148,22 +160,23 @@ macro_rules! impl_key {
             }
             #[inline(always)]
             fn float_ascending(self) -> $ordered {
-                // The absolute value of the bits as a two's complement integer is right but for the highest bit of positive keys.
+                // Read the bits as a two's complement integer. Its absolute value is already the result,
+                // except that a positive key still needs its highest bit set.
                 let sign = const { 1 << (<$t>::BITS - 1) };
                 <$wide>::from(self as $signed).wrapping_abs() as $ordered | (!self.zero_extended() & sign)
             }
             #[inline(always)]
             fn float_descending(self) -> $ordered {
-                // As above, the other way round.
-                let others = const { (1 << (<$t>::BITS - 1)) - 1 };
-                !(<$wide>::from(self as $signed).wrapping_abs() as $ordered) & (self.zero_extended() | others)
+                // This is the complement of the expression in `float_ascending`.
+                let magnitude_mask = const { (1 << (<$t>::BITS - 1)) - 1 };
+                !(<$wide>::from(self as $signed).wrapping_abs() as $ordered) & (self.zero_extended() | magnitude_mask)
             }
         }
     )*};
 }
 impl_key!(u8, i8 => u32, i32; u16, i16 => u32, i32; u32, i32 => u32, i32; u64, i64 => u64, i64);
 
-/// The same key, of which the compiler does not know that it is.
+/// Returns `key` unchanged, but hides that fact from the optimiser. See [`opaque`].
 #[inline(always)]
 fn opaque_key<K: Scalar>(key: K) -> K {
     let (low, high) = (key.widen() as u32, (key.widen() >> 32) as u32);
@@ -174,7 +187,8 @@ fn opaque_key<K: Scalar>(key: K) -> K {
     })
 }
 
-/// The map from keys to ordered keys of one call: its key type's masks and its direction.
+/// A call's mapping from keys to ordered keys. It depends on the key type, the direction and the order of
+/// NaNs.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyOrder<K: Key> {
     masks: KeyMasks<K>,
@@ -183,29 +197,30 @@ pub struct KeyOrder<K: Key> {
 }
 
 impl<K: Key> KeyOrder<K> {
-    /// The map that the parameters ask for.
+    /// Returns the mapping for the call that `params` describes.
     #[inline(always)]
     pub fn from_params(params: &KernelParams) -> Self {
-        let direction = <K as KeyBits>::from_u64(params.flags.direction().mask());
+        let direction_mask = <K as KeyBits>::from_u64(params.flags.direction().mask());
         Self {
             masks: K::narrow_masks(params.key_masks),
-            direction_mask: direction,
+            direction_mask,
             nan_shift: <K as Scalar>::truncate(params.key_shift),
         }
     }
 
-    /// The map for keys of type `key_type`, whose width is that of `K`.
+    /// Returns the mapping for a key type and a direction, without a NaN shift. `key_type` must be as wide as
+    /// `K`.
     #[inline(always)]
     pub fn by(key_type: KeyType, direction: Direction) -> Self {
-        let direction = <K as KeyBits>::from_u64(direction.mask());
-        Self { masks: K::narrow_masks(key_type.masks()), direction_mask: direction, nan_shift: K::ZERO }
+        let direction_mask = <K as KeyBits>::from_u64(direction.mask());
+        Self { masks: K::narrow_masks(key_type.masks()), direction_mask, nan_shift: K::ZERO }
     }
 
-    /// The number of elements that [`store`](Self::store) takes.
+    /// The number of elements that [`store_to_shared`](Self::store_to_shared) writes.
     pub const SHARED_WORDS: u32 = 4;
 
-    /// Stores the map in shared memory, from where [`load`](Self::load) gets it: registers are scarce while
-    /// keys are held. One thread.
+    /// Saves the mapping in shared memory, which frees its registers while the threads hold keys. Only one
+    /// thread may call this function. [`load_from_shared`](Self::load_from_shared) restores the mapping.
     #[inline(always)]
     pub fn store_to_shared(self, words: Shared<K>) {
         words.store(0, self.nan_shift);
@@ -214,7 +229,8 @@ impl<K: Key> KeyOrder<K> {
         words.store(3, self.direction_mask);
     }
 
-    /// Loads the map that [`store`](Self::store) has stored. Any thread, after a barrier.
+    /// Loads the mapping that [`store_to_shared`](Self::store_to_shared) has saved. A barrier must separate
+    /// the store from this call.
     #[inline(always)]
     pub fn load_from_shared(words: Shared<K>) -> Self {
         let negative_zero = words.load(2);
@@ -226,25 +242,26 @@ impl<K: Key> KeyOrder<K> {
         Self { masks, direction_mask: words.load(3), nan_shift: words.load(0) }
     }
 
-    /// Whether NaNs have moved. Keys of 8 bits are integers.
+    /// Returns whether the order is rotated to put all NaNs at one end. This is never the case for 8-bit
+    /// keys, which are integers.
     #[inline(always)]
     pub fn has_nan_shift(self) -> bool {
         K::BYTES > 1 && self.nan_shift != K::ZERO
     }
 
-    /// A value of the total order as it is before the shift.
+    /// Subtracts the NaN shift from a value in the total order.
     #[inline(always)]
     fn undo_nan_shift(self, total: K::Ordered) -> K {
         K::truncate(total.widen().wrapping_sub(if K::BYTES > 1 { self.nan_shift.widen() } else { 0 }))
     }
 
-    /// The ordered key of a key.
+    /// Returns the ordered key of `key`.
     #[inline(always)]
     pub fn ordered(self, key: K) -> K::Ordered {
         if K::BYTES == 1 {
-            // Keys of 8 bits are integers, whose ordered key is their value in the total order. The
-            // comparison with zero has no effect on the result. Without it the compiler keeps
-            // more values in registers, and the kernels for large k spill.
+            // 8-bit keys are integers, so their ordered key is their value in the total order. The comparison
+            // with `negative_zero` does not affect the result, but do not remove it: the compiler would then
+            // keep more values in registers, and the kernels for large k would spill.
             let bits = key.zero_extended();
             let bits = if bits == self.masks.negative_zero.zero_extended() { K::Ordered::BEST } else { bits };
             let (m1, m2) = (self.masks.m1.zero_extended(), self.masks.m2.zero_extended());
@@ -253,23 +270,28 @@ impl<K: Key> KeyOrder<K> {
         self.merge_zeros(self.total_order(key))
     }
 
-    /// The ordered keys of several keys, in one to three instructions each instead of five.
+    /// Returns the ordered keys of `keys`. This takes one to three instructions per key, whereas
+    /// [`ordered`](Self::ordered) takes five.
     #[inline(always)]
     pub fn ordered_array<const N: usize>(self, keys: &[K; N]) -> [K::Ordered; N] {
         #[inline(always)]
-        fn map_keys<K: Key, const N: usize>(keys: &[K; N], of: impl Fn(K) -> K::Ordered) -> [K::Ordered; N] {
+        fn map_keys<K: Key, const N: usize>(
+            keys: &[K; N],
+            convert: impl Fn(K) -> K::Ordered,
+        ) -> [K::Ordered; N] {
             let mut ordered = [K::Ordered::WORST; N];
-            ordered.iter_mut().zip(keys).for_each(|(ordered, key)| *ordered = of(*key));
+            ordered.iter_mut().zip(keys).for_each(|(ordered, key)| *ordered = convert(*key));
             ordered
         }
         if self.masks.negative_zero == K::ZERO {
-            let flip = self.masks.m2.zero_extended() ^ self.direction_mask.zero_extended();
-            return map_keys(keys, |key| key.zero_extended() ^ flip);
+            // The keys are integers, so one XOR converts them.
+            let flip_mask = self.masks.m2.zero_extended() ^ self.direction_mask.zero_extended();
+            return map_keys(keys, |key| key.zero_extended() ^ flip_mask);
         }
         let mut ordered = if self.direction_mask == K::ZERO {
             map_keys(keys, |key| {
-                // Otherwise the compiler moves what both directions compute ahead of the branch, where it
-                // takes twice the registers.
+                // Without `opaque_key`, the compiler hoists the operations that both directions share above
+                // the branch, where they need twice as many registers.
                 let key = if const { N >= 64 } { opaque_key(key) } else { key };
                 key.float_ascending().wrapping_sub(K::Ordered::from_shifted(1, 0))
             })
@@ -277,22 +299,28 @@ impl<K: Key> KeyOrder<K> {
             map_keys(keys, K::float_descending)
         };
         if self.has_nan_shift() {
-            // Floats have one ordered key less than they have values, so the shift is a rotation of so many.
-            // In place it takes no register.
-            let (count, shift) = (K::ONES.widen(), opaque_key(self.nan_shift).widen());
-            let by = K::Ordered::truncate(shift - (shift >> (8 * K::BYTES - 1)));
-            let first_wrapped = K::Ordered::truncate(count).wrapping_sub(by);
+            // The two zeros share an ordered key, so floats have only 2^width − 1 ordered keys. The NaN shift
+            // is therefore a rotation modulo that number. Rotating in place needs no extra registers.
+            let (modulus, shift) = (K::ONES.widen(), opaque_key(self.nan_shift).widen());
+            let rotation = K::Ordered::truncate(shift - (shift >> (8 * K::BYTES - 1)));
+            let first_wrapped = K::Ordered::truncate(modulus).wrapping_sub(rotation);
             for ordered in &mut ordered {
-                let back =
-                    if *ordered >= first_wrapped { first_wrapped } else { K::Ordered::BEST.wrapping_sub(by) };
-                *ordered = ordered.wrapping_sub(back);
+                let subtrahend = if *ordered >= first_wrapped {
+                    first_wrapped
+                } else {
+                    K::Ordered::BEST.wrapping_sub(rotation)
+                };
+                *ordered = ordered.wrapping_sub(subtrahend);
             }
         }
         ordered
     }
 
-    /// A key's value in IEEE 754's total order, in which −0.0 and +0.0 are neighbours, not equal. This takes
-    /// two instructions less than [`ordered`](Self::ordered), which matters in loops over all keys.
+    /// Returns the value of `key` in the [total order](self), in which −0.0 and +0.0 are adjacent but
+    /// distinct.
+    ///
+    /// This takes two instructions fewer than [`ordered`](Self::ordered), which matters in loops over all
+    /// keys.
     #[inline(always)]
     pub fn total_order(self, key: K) -> K::Ordered {
         let (m1, m2) = (self.masks.m1.zero_extended(), self.masks.m2.zero_extended());
@@ -309,51 +337,61 @@ impl<K: Key> KeyOrder<K> {
                 0
             }));
         }
-        // In the highest bits of a word, one multiplication flips the sign bit, reverses the direction and
-        // shifts.
-        let high = |bits: K::Ordered| bits.low_u32() << const { 32u32.saturating_sub(8 * K::BYTES) };
-        let (key, direction) = (high(key.zero_extended()), high(self.direction_mask.zero_extended()));
-        let flipped = key ^ (key as i32 >> 31) as u32 & high(m1) & !high(m2);
-        let addend = (high(m2) ^ direction).wrapping_add(high(self.nan_shift.zero_extended()));
+        // With the key in the highest bits of a word, one multiply-add flips the sign bit, applies the
+        // direction and adds the NaN shift.
+        let left_align = |bits: K::Ordered| bits.low_u32() << const { 32u32.saturating_sub(8 * K::BYTES) };
+        let (key, direction) =
+            (left_align(key.zero_extended()), left_align(self.direction_mask.zero_extended()));
+        let flipped = key ^ (key as i32 >> 31) as u32 & left_align(m1) & !left_align(m2);
+        let addend = (left_align(m2) ^ direction).wrapping_add(left_align(self.nan_shift.zero_extended()));
         let total = flipped.wrapping_mul((direction as i32 >> 31 | 1) as u32).wrapping_add(addend);
         K::Ordered::from_shifted(total >> const { 32u32.saturating_sub(8 * K::BYTES) }, 0)
     }
 
-    /// The best ordered key of a vector, in two instructions for each key.
+    /// Returns the best ordered key among the keys of `vector`. Without a NaN shift, this takes two
+    /// instructions per key.
     ///
-    /// All keys are flipped as those with the better sign are. That is right for all integers. Floats with
-    /// the worse sign then come last, but in reverse order. So if there are no others, the greatest is
-    /// the best.
+    /// Every key is XORed with the one mask that is correct for keys with the better sign. For integers, that
+    /// mask is correct for all keys. Floats with the worse sign end up after all other keys, but in reverse
+    /// order. So the minimum is the best key, unless all keys have the worse sign, in which case the maximum
+    /// is.
     #[inline(always)]
     pub fn best_in_vector(self, vector: Vec16) -> K::Ordered {
         if self.has_nan_shift() {
-            let totals = (0..K::PER_VEC16).map(|lane| self.total_order(opaque_key(vector.get(lane))));
+            let totals = (0..K::PER_VEC16).map(|i| self.total_order(opaque_key(vector.get(i))));
             return self.merge_zeros(totals.fold(K::Ordered::WORST, Ord::min));
         }
-        let flip = self.unshifted_key_limit(K::ZERO).flip_mask;
-        let (mut least, mut greatest) = (K::Ordered::WORST, K::Ordered::BEST);
-        let mut add = |flipped: K::Ordered| (least, greatest) = (least.min(flipped), greatest.max(flipped));
-        for nth in 0..K::PER_VEC16 {
-            add(if K::BYTES < 4 {
-                // A narrow key is compared in the highest bits of a word, whatever the others hold.
-                let (word, lane) = (nth as u32 * K::BYTES / 4, nth as u32 * K::BYTES % 4);
-                K::Ordered::from_shifted((vector.0[word as usize] ^ flip.low_u32()) << (8 * lane), 0)
+        let flip_mask = self.unshifted_key_limit(K::ZERO).flip_mask;
+        let (mut min_flipped, mut max_flipped) = (K::Ordered::WORST, K::Ordered::BEST);
+        let mut accumulate = |flipped: K::Ordered| {
+            (min_flipped, max_flipped) = (min_flipped.min(flipped), max_flipped.max(flipped))
+        };
+        for i in 0..K::PER_VEC16 {
+            accumulate(if K::BYTES < 4 {
+                // Move a narrow key to the highest bits of a word. The lower bits cannot change the order of
+                // different keys, so they need not be cleared.
+                let (word, byte_in_word) = (i as u32 * K::BYTES / 4, i as u32 * K::BYTES % 4);
+                K::Ordered::from_shifted(
+                    (vector.0[word as usize] ^ flip_mask.low_u32()) << (8 * byte_in_word),
+                    0,
+                )
             } else {
-                vector.get::<K>(nth).zero_extended() ^ flip
+                vector.get::<K>(i).zero_extended() ^ flip_mask
             });
         }
-        let below = 8 * (<K::Ordered as Scalar>::BYTES - K::BYTES);
-        let (least, greatest) = (least.shr(below), greatest.shr(below));
-        let reversed = K::Ordered::truncate(self.masks.m1.widen() & !self.masks.m2.widen());
-        let has_better_sign = K::BYTES == 1 || reversed == K::Ordered::BEST || least <= reversed;
-        self.merge_zeros(if has_better_sign { least } else { greatest ^ reversed })
+        let padding_bits = 8 * (<K::Ordered as Scalar>::BYTES - K::BYTES);
+        let (min_flipped, max_flipped) = (min_flipped.shr(padding_bits), max_flipped.shr(padding_bits));
+        let magnitude_mask = K::Ordered::truncate(self.masks.m1.widen() & !self.masks.m2.widen());
+        let has_better_sign =
+            K::BYTES == 1 || magnitude_mask == K::Ordered::BEST || min_flipped <= magnitude_mask;
+        self.merge_zeros(if has_better_sign { min_flipped } else { max_flipped ^ magnitude_mask })
     }
 
-    /// The ordered key of both zeros, if keys are floats. For integers it is the greatest value.
+    /// Returns the ordered key that −0.0 and +0.0 share. For integer keys, returns [`OrderedKey::WORST`].
     #[inline(always)]
     pub fn ordered_zero(self) -> K::Ordered {
         if K::BYTES == 1 {
-            // No floats are that short.
+            // There are no 8-bit floats.
             return K::Ordered::WORST;
         }
         K::truncate(self.masks.negative_zero.widen().wrapping_add(self.nan_shift.widen()))
@@ -361,74 +399,84 @@ impl<K: Key> KeyOrder<K> {
             .wrapping_sub(K::Ordered::from_shifted(1, 0))
     }
 
-    /// The ordered key of a value in the total order.
+    /// Converts a value in the total order to its ordered key.
     #[inline(always)]
     fn merge_zeros(self, total: K::Ordered) -> K::Ordered {
         total.wrapping_sub(K::Ordered::from_shifted(u32::from(total > self.ordered_zero()), 0))
     }
 
-    /// Turns the ends of an interval of the total order into the ends of an interval of ordered keys that has
-    /// all of its keys.
+    /// Converts an interval `min..=max` of the total order to an interval of ordered keys that contains all
+    /// of its keys.
     #[inline(always)]
-    pub fn from_total_order(self, least: K::Ordered, greatest: K::Ordered) -> (K::Ordered, K::Ordered) {
-        (self.merge_zeros(least), self.merge_zeros(greatest))
+    pub fn from_total_order(self, min: K::Ordered, max: K::Ordered) -> (K::Ordered, K::Ordered) {
+        (self.merge_zeros(min), self.merge_zeros(max))
     }
 
-    /// The greatest value in the total order of the keys whose ordered key is at most `greatest`.
+    /// Returns the largest value in the total order whose ordered key is at most `max_ordered`.
     #[inline(always)]
-    pub fn total_order_limit(self, greatest: K::Ordered) -> K::Ordered {
-        greatest.saturating_add(K::Ordered::from_shifted(u32::from(greatest >= self.ordered_zero()), 0))
+    pub fn total_order_limit(self, max_ordered: K::Ordered) -> K::Ordered {
+        max_ordered.saturating_add(K::Ordered::from_shifted(u32::from(max_ordered >= self.ordered_zero()), 0))
     }
 
-    /// The greatest value in the total order of the keys whose ordered key is less than `ordered`; wraps if
-    /// there are none.
+    /// Returns the largest value in the total order whose ordered key is less than `ordered`. The result
+    /// wraps around if there is no such value.
     #[inline(always)]
     pub fn total_order_limit_below(self, ordered: K::Ordered) -> K::Ordered {
         self.total_order_limit(ordered.wrapping_sub(K::Ordered::from_shifted(1, 0)))
     }
 
-    /// The test for keys up to `limit`, a value in the total order. If that [is shifted](Self::has_nan_shift),
-    /// it errs as [`nan_shift_correction`](Self::nan_shift_correction) says.
+    /// Returns a test for whether a key's value in the total order is at most `limit`.
+    ///
+    /// If the order [has a NaN shift](Self::has_nan_shift), the test misjudges some keys.
+    /// [`nan_shift_correction`](Self::nan_shift_correction) identifies them.
     #[inline(always)]
     pub fn key_limit(self, limit: K::Ordered) -> KeyLimit<K> {
         self.unshifted_key_limit(self.undo_nan_shift(limit.min(K::ONES.zero_extended())))
     }
 
-    /// Which keys `limit` judges wrongly if the order is shifted: those within the result, or if that comes
-    /// with `true`, all others.
+    /// Identifies the keys that `limit` misjudges if the order has a NaN shift, and returns
+    /// `(correction_limit, is_inverted)`.
+    ///
+    /// The misjudged keys are those within `correction_limit`. If `is_inverted` is true, they are all other
+    /// keys instead.
     #[inline(always)]
     pub fn nan_shift_correction(self, limit: KeyLimit<K>) -> (KeyLimit<K>, bool) {
-        let last = self.unshifted_key_limit(self.undo_nan_shift(K::ONES.zero_extended()));
-        (last, limit.max <= last.max)
+        let correction_limit = self.unshifted_key_limit(self.undo_nan_shift(K::ONES.zero_extended()));
+        (correction_limit, limit.max <= correction_limit.max)
     }
 
+    /// Returns a test for whether a key's value in the total order, before the NaN shift, is at most `limit`.
     #[inline(always)]
-    fn unshifted_key_limit(self, greatest: K) -> KeyLimit<K> {
-        let (key, greatest) =
-            (K::from_ordered(greatest ^ self.direction_mask, self.masks), greatest.zero_extended());
-        let in_each_lane = |bits: K::Ordered| match K::BYTES {
+    fn unshifted_key_limit(self, limit: K) -> KeyLimit<K> {
+        let (key, limit) = (K::from_ordered(limit ^ self.direction_mask, self.masks), limit.zero_extended());
+        let repeat_per_key = |bits: K::Ordered| match K::BYTES {
             1 => K::Ordered::truncate(bits.widen() * 0x0101_0101),
             2 => K::Ordered::truncate(bits.widen() * 0x0001_0001),
             _ => bits,
         };
-        KeyLimit { flip_mask: in_each_lane(key.zero_extended() ^ greatest), max: in_each_lane(greatest) }
+        KeyLimit { flip_mask: repeat_per_key(key.zero_extended() ^ limit), max: repeat_per_key(limit) }
     }
 
-    /// The least that the ordered key of the [worst](Self::worst_key) key can be: the greatest value for
-    /// integers, and one less for floats, whose zeros share an ordered key.
+    /// Returns a lower bound on the ordered key of the [worst key](Self::worst_key), for any key type of this
+    /// width.
+    ///
+    /// For integers, that ordered key has all of the key's bits set. For floats it is one less, because the
+    /// zeros share an ordered key.
     #[inline(always)]
     pub fn min_ordered_of_worst() -> K::Ordered {
         K::ONES.zero_extended().wrapping_sub(K::Ordered::from_shifted(1, 0))
     }
 
-    /// A key that no other is worse than.
+    /// Returns the key that comes last in the call's order.
     #[inline(always)]
     pub fn worst_key(self) -> K {
         K::from_ordered(self.undo_nan_shift(K::ONES.zero_extended()) ^ self.direction_mask, self.masks)
     }
 
-    /// The key of an ordered key. `None` where the key must be loaded: for the zeros, whose sign is not
-    /// known, and for one value of an integer, which saves a test.
+    /// Recovers the key from its ordered key, or returns `None` if the caller must load the key from memory.
+    ///
+    /// The result is `None` for a float zero, whose sign is lost. It is also `None` for an integer whose
+    /// ordered key is [`OrderedKey::WORST`], because that saves a test of the key type.
     #[inline(always)]
     pub fn key(self, ordered: K::Ordered) -> Option<K> {
         let zero = self.ordered_zero();
@@ -438,35 +486,38 @@ impl<K: Key> KeyOrder<K> {
     }
 }
 
-/// A test of keys against a limit of the total order, in two instructions, or five for a word of narrow keys.
+/// Tests whether a key is within a limit in the total order, without converting the key. The test takes two
+/// instructions, or five for a whole word of 8-bit or 16-bit keys.
 ///
-/// The map to the total order flips some bits of a key: the same of all keys on the limit's side of zero.
-/// Flipped likewise, the keys of the other side are still all less than the limit, or all greater.
+/// The conversion to the total order is an XOR with a mask, which is the same for all keys that have the
+/// limit's sign. The test applies that mask to every key. This may reverse the order among the keys of the
+/// other sign, but all of them stay on the correct side of the limit.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyLimit<K: Key> {
-    /// For keys of less than 32 bits, in each lane of the word.
+    /// The XOR mask for keys with the limit's sign. For 8-bit and 16-bit keys, it is repeated to fill the
+    /// word.
     flip_mask: K::Ordered,
-    /// Likewise.
+    /// The largest flipped key within the limit. For 8-bit and 16-bit keys, it is repeated to fill the word.
     max: K::Ordered,
 }
 
 impl<K: Key> KeyLimit<K> {
-    /// Whether a key of 32 or 64 bits is within the limit.
+    /// Returns whether a 32-bit or 64-bit key is within the limit.
     #[inline(always)]
     pub fn admits(self, key: K) -> bool {
         key.zero_extended() ^ self.flip_mask <= self.max
     }
 
-    /// Which keys of a word of 8 or 16 bits each are within the limit: the highest bit of their lanes, and no
-    /// other.
+    /// Tests all 8-bit or 16-bit keys that are packed in the word `keys`. In the result, the highest bit of
+    /// each key's field is set if that key is within the limit. All other bits are 0.
     #[inline(always)]
     pub fn admits_packed(self, keys: u32) -> u32 {
-        let highest = const { if K::BYTES == 1 { 0x8080_8080u32 } else { 0x8000_8000 } };
-        let (keys, greatest) = (keys ^ self.flip_mask.low_u32(), self.max.low_u32());
-        // The highest bit of a lane of the difference says whether the other bits are within the limit, and
-        // no lane borrows from the next.
-        let others = (greatest | highest).wrapping_sub(keys & !highest);
-        ((greatest & !keys) | (!(greatest ^ keys) & others)) & highest
+        let top_bits = const { if K::BYTES == 1 { 0x8080_8080u32 } else { 0x8000_8000 } };
+        let (keys, max) = (keys ^ self.flip_mask.low_u32(), self.max.low_u32());
+        // In each key's field, the top bit of the difference shows whether the key's remaining bits are at
+        // most those of the limit. No field borrows from the next one.
+        let low_bits_within = (max | top_bits).wrapping_sub(keys & !top_bits);
+        ((max & !keys) | (!(max ^ keys) & low_bits_within)) & top_bits
     }
 }
 

@@ -1,4 +1,4 @@
-//! Limits and ordered keys agree with the order of `abi::key_order`.
+//! Tests that ordered keys and key limits agree with the order that `abi::key_order` defines.
 
 extern crate std;
 
@@ -9,13 +9,16 @@ use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::requirement::Contract;
 use std::vec::Vec;
 
-/// Whether `key` is within a limit, beside another key in its word if it is narrow.
+/// Returns whether `key` is within `limit`, after the correction for the NaN shift. An 8-bit or 16-bit key is
+/// tested in a word that also contains the key `other`.
 fn admits_with_nan_shift<K: Key>(order: KeyOrder<K>, limit: KeyLimit<K>, key: K, other: K) -> bool {
-    let (moved, are_others) = order.nan_shift_correction(limit);
+    let (correction_limit, is_inverted) = order.nan_shift_correction(limit);
     admits_uncorrected(limit, key, other)
-        ^ (order.has_nan_shift() && admits_uncorrected(moved, key, other) != are_others)
+        ^ (order.has_nan_shift() && admits_uncorrected(correction_limit, key, other) != is_inverted)
 }
 
+/// Returns whether `key` is within `limit`, without the correction for the NaN shift. An 8-bit or 16-bit key
+/// is tested at both ends of a word, with `other` at the opposite end.
 fn admits_uncorrected<K: Key>(limit: KeyLimit<K>, key: K, other: K) -> bool {
     if K::BYTES >= 4 {
         return limit.admits(key);
@@ -27,8 +30,8 @@ fn admits_uncorrected<K: Key>(limit: KeyLimit<K>, key: K, other: K) -> bool {
     low == 1
 }
 
-/// Limits around every key tell the keys up to it, and those before it, from the others, as the ordered keys
-/// do. So does the best of a vector.
+/// Checks, for every pair of `keys` in every order, that the inclusive and the exclusive limit of one key
+/// classify the other key as a comparison of ordered keys does. Also checks [`KeyOrder::best_in_vector`].
 fn check_limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
     let keys: Vec<K> = keys.iter().map(|&bits| <K as Scalar>::truncate(bits)).collect();
     for &key_type in types {
@@ -62,11 +65,11 @@ fn check_limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
                         "{}",
                         case()
                     );
-                    for place in 0..K::PER_VEC16 {
-                        let vector = Vec16::from_fn(|lane| if lane == place { key } else { other });
+                    for position in 0..K::PER_VEC16 {
+                        let vector = Vec16::from_fn(|i| if i == position { key } else { other });
                         assert!(
                             order.best_in_vector(vector) == ordered.min(cutoff),
-                            "{}, at {place}",
+                            "{}, at {position}",
                             case()
                         );
                     }
@@ -88,11 +91,12 @@ fn check_limits_agree<K: Key>(types: &[KeyType], keys: &[u64]) {
 fn limits_order_keys_as_ordered_keys_do() {
     use KeyType::{BF16, F16, F32, F64, I8, I16, I32, I64, U8, U16, U32, U64};
     check_limits_agree::<u8>(&[U8, I8], &(0..256).collect::<Vec<_>>());
-    /// Keys around zero, one, infinity and the ends of the type, of both signs.
-    fn keys_near(bits: u32, places: &[u64]) -> Vec<u64> {
+    /// Returns the keys around zero, around the ends of the type and around each of `centers`, with both
+    /// signs.
+    fn keys_near(bits: u32, centers: &[u64]) -> Vec<u64> {
         let sign = 1u64 << (bits - 1);
-        let near = |&place: &u64| [place.wrapping_sub(1), place, place + 1];
-        let positive: Vec<u64> = places.iter().chain(&[0, sign - 1]).flat_map(near).collect();
+        let near = |&center: &u64| [center.wrapping_sub(1), center, center + 1];
+        let positive: Vec<u64> = centers.iter().chain(&[0, sign - 1]).flat_map(near).collect();
         positive.iter().flat_map(|key| [*key, key ^ sign]).collect()
     }
     check_limits_agree::<u16>(&[U16, I16, F16, BF16], &keys_near(16, &[0x3c00, 0x7c00, 0x3f80, 0x7f80]));
