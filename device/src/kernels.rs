@@ -1,7 +1,7 @@
-//! The kernels: the entry point of each, the function that it runs with its compile-time parameters, and its
-//! launch bounds.
+//! The table of all kernels. For each kernel it gives the name of the entry point, the launch bounds, and the
+//! function that the kernel runs, with its generic arguments.
 
-#![allow(unused_imports, reason = "a build compiles a part of the entry points, or none")]
+#![allow(unused_imports, reason = "each build compiles only some of the entry points, or none")]
 
 use crate::apps::compact::{collect, kth, transpose, write_items};
 use crate::apps::{join_lists, map_indices, pack_mask, route, sampling, scatter_and_pack, shard_candidates};
@@ -14,44 +14,50 @@ use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;
 
-/// What the device build must know about an entry point.
+/// What `cargo xtask device build` needs to know about a kernel's entry point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kernel {
-    /// The symbol: the module, and what tells its kernels apart.
+    /// The entry point's symbol: the name of its module, plus a suffix that is unique within the module.
     pub entry: &'static str,
-    /// The module that it is stored in: the family and the bits of a key.
+    /// The name of the CUDA module that contains the kernel. It consists of the family, the form (if any) and
+    /// the key width in bits.
     pub module: &'static str,
-    /// The greatest number of threads of a block (`.maxntid`).
+    /// The maximum number of threads per block (`.maxntid`).
     pub max_threads: u32,
-    /// How many blocks fit a multiprocessor at once, as far as registers go (`.minnctapersm`).
+    /// The number of blocks that must fit on an SM at once, which limits the registers per thread
+    /// (`.minnctapersm`).
     pub min_blocks_per_sm: u32,
-    /// Whether it is a kernel of one of the planner's families, or a sort that follows these.
+    /// Whether the kernel is a selection kernel of one of the planner's families, or a sort that follows one.
     pub selects_or_sorts: bool,
-    /// Whether it needs sm_90. It is then compiled for sm_90, every other kernel for sm_80 alone.
+    /// Whether the kernel uses clusters. If so, it is compiled for sm_90, and otherwise only for sm_80.
     pub needs_cluster: bool,
-    /// Whether it is the options form of a plain kernel. It is then compiled with the feature `options`.
+    /// Whether this is the form of a kernel that is compiled with the feature `options`.
     pub has_options: bool,
-    /// Whether it is a serving kernel. It is then compiled with the feature `serving`.
+    /// Whether this is a serving kernel, which is compiled with the feature `serving`.
     pub is_serving: bool,
-    /// Whether it is the ascending form of one. It is then compiled with the feature `ascending`, too.
+    /// Whether this is the form of a serving kernel that writes its items by ascending index. That form is
+    /// compiled with the features `serving` and `ascending`.
     pub is_ascending: bool,
-    /// Whether it is a prefill kernel. It is then compiled with the feature `prefill`.
+    /// Whether this is a prefill kernel, which is compiled with the feature `prefill`.
     pub is_prefill: bool,
 }
 
-/// Defines entry points, and [`KERNELS`]. A line reads
+/// Defines the entry points and [`KERNELS`] from a table. Each entry of the table has this syntax:
 ///
 /// ```text
-/// target "family" "suffix", threads: function[parameter type],
-///     bits of a key => blocks of a multiprocessor, … | form: bits => blocks, …;
+/// target "family" "suffix", threads per block: function[parameter type],
+///     key bits => blocks per SM, … | form: key bits => blocks per SM, …;
 /// ```
 ///
-/// The target is `any` GPU, or one with a `cluster`. In the function, `K` is the key. The last part adds the
-/// kernels `family_options` or `family_ascending`, which are compiled with the feature of the form's name.
+/// The target is `cluster` if the kernel needs clusters, and otherwise `any`. One kernel is defined for each
+/// key width, and `function` can use `K` for the unsigned integer type of that width.
+///
+/// The part from `|` on is optional. Its form is `options` or `ascending`, and it adds kernels named
+/// `family_form`, which are compiled with the Cargo feature of the same name as the form.
 macro_rules! kernels {
     ($($target:ident $family:literal $suffix:literal, $threads:tt: $run:path[$params:ident], $($bits:tt => $blocks:tt),+
         $(| $form:ident: $($form_bits:tt => $form_blocks:tt),+)?;)*) => {
-        /// Every entry point.
+        /// All entry points, including those that the current build does not compile.
         pub const KERNELS: &[Kernel] = &[$(
             $(kernels!(@row $target concat!($family, "_", $bits), $suffix, $threads, $blocks, plain, $params),)+
             $($(kernels!(@row $target concat!($family, "_", stringify!($form), "_", $form_bits), $suffix, $threads, $form_blocks, $form, $params),)+)?
@@ -112,20 +118,21 @@ macro_rules! kernels {
     (@define $name:expr, $bits:tt, $run:path, $params:ident) => {
         #[cfg(all(target_arch = "nvptx64", feature = "entry-points"))]
         const _: () = {
-            #[allow(dead_code, reason = "some kernels are for one type")]
+            #[allow(dead_code, reason = "some kernels are not generic over the key type")]
             type K = kernels!(@key $bits);
 
             #[unsafe(export_name = $name)]
             unsafe extern "ptx-kernel" fn entry(params: $params) {
-                // SAFETY: the host launches with the table's bounds, the shared memory that the function
-                // asks for, and parameters that describe live device memory.
+                // SAFETY: the host launches the kernel within the table's launch bounds, with the shared
+                // memory that the function requires, and with parameters that describe live device memory.
                 unsafe { $run(kernels!(@argument $params, params, $name)) }
             }
         };
     };
 }
 
-/// [`kernels`] with the lines of the table of tiles in front.
+/// Calls [`kernels`] with one entry for each tile size in `cluster_topk_abi::with_tiles`, followed by the
+/// other entries.
 macro_rules! kernels_with_tiles {
     ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
         $($bits:tt => $blocks:tt),+ $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*] $($others:tt)*) => {
@@ -137,7 +144,7 @@ macro_rules! kernels_with_tiles {
     };
 }
 
-/// The function of each family of tiles.
+/// The kernel functions, under the family names that the table of tile sizes uses.
 mod tiled {
     pub(super) use crate::select::block::{run as Block, run as BlockOfMoreThreads};
     pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
@@ -151,7 +158,8 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
         8 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 16 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 32 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 64 => SAMPLED_CLUSTER_BLOCKS_PER_SM;
     any "sampled_cooperative" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, false>[KernelParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    // It writes its items as a plain kernel does, so it is compiled without the feature `options`.
+    // This form writes its items like a kernel without options, so it is compiled without the feature
+    // `options`.
     any "sampled_cooperative_options" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, true>[KernelParams],
         16 => 1, 32 => 1;
 
@@ -162,7 +170,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     cluster "radix_large_k" "", RADIX_THREADS: cluster_radix::run::<K, LargeKTuning<DefaultTuning>>[KernelParams],
         8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
 
-    // The threads of a block.
+    // The suffix is the number of threads per block.
     any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
     any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
@@ -172,7 +180,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     cluster "serving_cluster" "_t512", 512: serving::run::<K, 512, true>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     cluster "serving_cluster" "_t1024", 1024: serving::run::<K, 1024, true>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
 
-    // The threads of a block, and the vectors that each has in flight.
+    // The generic arguments after `K` are the threads per block, and the vector loads in flight per thread.
     any "prefill" "_t32", 32: prefill::run::<K, 32, 8>[PrefillParams], 16 => 32, 32 => 32;
     any "prefill" "_t64", 64: prefill::run::<K, 64, 4>[PrefillParams], 16 => 18, 32 => 20;
     any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
@@ -194,7 +202,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "compact" "_count_kth_t32", 32: kth::count_better_and_ties::<K, 32>[KthParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
     any "compact" "_write", 256: write_items::run::<K, 256>[WriteItemsParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "shard_candidates" "", 256: shard_candidates::run::<K, 256>[ShardCandidateParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    // The experts of a lane. Each kernel serves logits of any width.
+    // The number in the suffix is the number of experts per lane. Each kernel handles logits of any width.
     any "route" "x4", 128: route::by_warp::run::<4>[RouteParams], 32 => 10;
     any "route" "x8", 128: route::by_warp::run::<8>[RouteParams], 32 => 8;
     any "route" "x12", 128: route::by_warp::run::<12>[RouteParams], 32 => 6;
@@ -221,8 +229,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "place" "_count", 256: scatter_and_pack::count_items[CountItemsParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_list", 1024: scatter_and_pack::write_offsets_and_list[PackParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "place" "_pack", 256: scatter_and_pack::pack::<K, 256>[PackParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
-    // It reads no keys, and serves those of any width.
+    // These two kernels read no keys, so one version of each handles all key widths.
     any "map_indices" "", 256: map_indices::run::<256>[MapIndicesParams], 32 => 4;
-    // Nor does this one.
     any "pack_mask" "", 256: pack_mask::run[PackMaskParams], 32 => 6;
 });

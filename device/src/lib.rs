@@ -1,26 +1,30 @@
 //! The device code of cluster-topk.
 //!
-//! Start at [`select`], the eight algorithms. [`kernels`] lists the entry points. ARCHITECTURE.md describes
-//! the layers.
+//! Start reading at [`select`], which has the eight selection algorithms. [`kernels`] lists the entry points,
+//! and ARCHITECTURE.md describes how the modules are layered.
 //!
-//! # How it is compiled
+//! # How the crate is compiled
 //!
 //! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` several times. Kernels that need
-//! clusters are compiled for sm_90, with the feature `cluster`, and all others for sm_80, which every newer
-//! GPU runs. The serving kernels of each kind, the prefill kernel and the options forms have builds of their
-//! own. For any other target the crate is an ordinary library without entry points: the build tool reads
-//! [`KERNELS`] from it, and tests run the kernels' functions in a launch of the `cluster-topk-emulate` crate.
+//! clusters are compiled for sm_90, with the feature `cluster`. All other kernels are compiled for sm_80, and
+//! also run on every newer GPU. There are separate builds for each kind of serving kernel, for the prefill
+//! kernel, and for the forms of kernels that support options.
 //!
-//! # Rules for code above `arch`
+//! For any other target, the crate is an ordinary library without entry points. The build tool reads
+//! [`KERNELS`] from that library, and tests run the kernels' functions on the CPU with the crate
+//! `cluster-topk-emulate`.
 //!
-//! * An `unsafe fn` whose operations rest on its own `# Safety` has no `unsafe` blocks. A block marks an
-//!   operation that needs an argument of its own.
-//! * Shared memory, global memory, barriers and warp operations only through `arch`; no reference into shared
-//!   memory, ever: handles are `Copy` and give values.
-//! * No path to a panic: no slice indexing by a run-time index, no `unwrap`, no division by a run-time value
-//!   that the compiler cannot see to be non-zero. `cargo xtask device check` fails on one.
-//! * A kernel's by-value parameter block is read field by field; indexing an array in it at run time would
-//!   copy it to local memory. The check fails on that too.
+//! # Rules for all modules except `arch`
+//!
+//! * Inside an `unsafe fn`, an operation that the function's own `# Safety` section covers needs no `unsafe`
+//!   block. An `unsafe` block marks an operation that needs a further argument.
+//! * Use shared memory, global memory, barriers and warp operations only through `arch`. Never create a
+//!   reference into shared memory. Use the handles of `arch`, which are `Copy` and load and store by value.
+//! * Leave no path to a panic. Do not index a slice with a run-time index, call `unwrap`, or divide by a
+//!   run-time value that the compiler cannot prove to be nonzero. `cargo xtask device check` fails if a
+//!   kernel can panic.
+//! * Read a kernel's by-value parameters field by field. Indexing an array among them with a run-time index
+//!   makes the compiler copy them to local memory, which also fails that check.
 #![no_std]
 #![cfg_attr(
     target_arch = "nvptx64",
@@ -35,12 +39,13 @@
         stdarch_nvptx
     )
 )]
-// `core`'s intrinsics are the only way to dynamic shared memory; the crate is built with one known compiler.
+// Dynamic shared memory is accessible only through `core`'s intrinsics. Relying on internal features is
+// acceptable because the crate is built with one known compiler version.
 #![cfg_attr(target_arch = "nvptx64", allow(internal_features))]
 #![allow(
     unsafe_op_in_unsafe_fn,
     clippy::multiple_unsafe_ops_per_block,
-    reason = "a function whose operations rest on its own `# Safety` says that once"
+    reason = "an `unsafe fn` states its conditions once, in `# Safety`, instead of at every operation"
 )]
 
 pub mod apps;
@@ -57,7 +62,7 @@ pub mod top_k;
 
 pub use kernels::{KERNELS, Kernel};
 
-/// The handler that `no_std` demands. No kernel reaches it: the device check fails on a call to it.
+/// The panic handler that `no_std` requires. No kernel calls it, which `cargo xtask device check` verifies.
 #[cfg(target_arch = "nvptx64")]
 #[panic_handler]
 fn panic(_: &core::panic::PanicInfo<'_>) -> ! {

@@ -1,12 +1,12 @@
-//! Concatenates the items that several lists hold for a query into one row, from which an ordinary call then
-//! selects.
+//! Concatenates a query's items from several lists into one row, from which an ordinary call then selects.
+//! [`JoinParams`] describes the inputs, and defines the terms *slot*, *span* and *team*.
 //!
-//! The items keep their order, because the order breaks ties. Empty entries are dropped rather than padded,
+//! The items keep their order, because the order breaks ties. Empty slots are dropped rather than padded,
 //! since no key value is worse than every real key.
 //!
 //! A long row is divided into spans, with one block per span. Most lists are full, so the first launch writes
-//! each span as if there were no empty entries before it, and counts the span's items. In a second launch,
-//! only the blocks for which that assumption was wrong copy their spans again.
+//! each span as if there were no empty slots before it, and counts the span's items. In a second launch, only
+//! the blocks for which that assumption was wrong copy their spans again.
 
 use super::scatter_and_pack::thread_row_assignment;
 use crate::arch::global::Global;
@@ -21,20 +21,22 @@ use core::array::from_fn;
 const THREADS: u32 = JoinParams::THREADS;
 const WARPS: u32 = THREADS / WARP_SIZE;
 
-/// What a thread has loaded from its places.
+/// The keys and ids that a thread has loaded from `SLOTS` input slots. An empty slot has the id
+/// [`JoinParams::NO_ID`].
 #[derive(Clone, Copy)]
-struct LoadedItems<K, const PLACES: usize> {
-    keys: [K; PLACES],
-    ids: [i64; PLACES],
+struct LoadedItems<K, const SLOTS: usize> {
+    keys: [K; SLOTS],
+    ids: [i64; SLOTS],
 }
 
-/// Copies a span by each team.
+/// Concatenates the lists. Each team of threads copies one span of a query's slots.
 ///
 /// # Safety
 ///
-/// Launched with the [blocks](JoinTeams::blocks) of the teams, each of [`JoinParams::THREADS`] threads and
-/// [`JoinParams::SHARED_BYTES`] of dynamic shared memory; `params` describes live device memory. A launch
-/// that closes gaps follows one that does not.
+/// * The kernel must be launched with [`JoinTeams::blocks`] blocks of [`JoinParams::THREADS`] threads, and
+///   [`JoinParams::SHARED_BYTES`] of dynamic shared memory.
+/// * `params` must describe live device memory.
+/// * A launch with [`closes_gaps`](JoinParams::closes_gaps) set must follow a launch without it.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &JoinParams) {
     if params.teams.slots_per_thread == 1 {
@@ -44,70 +46,76 @@ pub unsafe fn run<K: Scalar>(params: &JoinParams) {
     }
 }
 
+/// The body of [`run`], in which each thread loads `SLOTS` slots per iteration.
+///
 /// # Safety
 ///
-/// As for [`run`], with teams whose threads take `LIST_CAPACITY` places at a time.
+/// The conditions of [`run`] apply, and `SLOTS` must equal `params.teams.slots_per_thread`.
 #[inline(always)]
-unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
+unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
     let JoinTeams { threads_log2, spans, slots_per_span, .. } = params.teams;
-    let (team, own, threads) = thread_row_assignment::<THREADS>(threads_log2);
+    let (team, thread_rank, threads) = thread_row_assignment::<THREADS>(threads_log2);
     let team = team as u32;
     let (query, span) = if spans > 1 { (team / spans, team % spans) } else { (team, 0) };
-    let places = params.prior_len + params.list_count * params.list_len;
-    // Teams behind the last query write nothing, but take part in votes and barriers.
+    let slot_count = params.prior_len + params.list_count * params.list_len;
+    // Teams past the last query write nothing, but must still take part in votes and barriers.
     let has_query = query < params.queries;
     let query = u64::from(query.min(params.queries - 1));
     let first = span * slots_per_span;
-    let end = if has_query { (first + slots_per_span).min(places) } else { 0 };
+    let end = if has_query { (first + slots_per_span).min(slot_count) } else { 0 };
     let span_lengths =
         Global::<u32>::new(params.span_lengths, u64::MAX).slice(query * u64::from(spans), spans.into());
     let scratch = Shared::<u32>::carve(0, WARPS);
 
     let mut written = first;
     if params.closes_gaps != 0 {
-        let own_sum = strided(own, span, THREADS).map(|before| span_lengths.load(before.into())).sum();
-        // Whatever the workspace holds, no access leaves the row.
-        written = block_reduce_add::<THREADS>(scratch, own_sum).min(first);
+        let thread_sum = strided(thread_rank, span, THREADS)
+            .map(|earlier_span| span_lengths.load(earlier_span.into()))
+            .sum();
+        // The clamp keeps all accesses within the row, even if the workspace holds garbage.
+        written = block_reduce_add::<THREADS>(scratch, thread_sum).min(first);
         if written == first {
             return;
         }
     }
 
-    let row = query * u64::from(places);
-    let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row, places.into());
-    let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row, places.into());
-    // The lanes that the team has in this warp take a run of places, `LIST_CAPACITY` times one each.
+    let row = query * u64::from(slot_count);
+    let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row, slot_count.into());
+    let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row, slot_count.into());
+    // In each iteration, the team's lanes in this warp load `SLOTS` consecutive runs of `lanes` slots.
     let lanes = threads.min(WARP_SIZE);
-    let own_lanes =
+    let team_lane_mask =
         warp::FULL_MASK.wrapping_shr(WARP_SIZE - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
-    let in_tile = (own & !(lanes - 1)) * PLACES as u32 + (own & (lanes - 1));
-    for tile in strided(0, slots_per_span, threads * PLACES as u32) {
-        let own_places: [u32; PLACES] = from_fn(|nth| first + tile + in_tile + nth as u32 * lanes);
-        // Beyond the end the last place is loaded again: without a branch all loads are in flight together.
-        let loaded = load_items::<K, PLACES>(params, query, own_places.map(|place| place.min(places - 1)));
-        let are_items: [bool; PLACES] =
-            from_fn(|nth| own_places[nth] < end && loaded.ids[nth] != JoinParams::NO_ID);
-        // SAFETY: the whole block is here, since `tile` is the same in all threads.
-        let votes = are_items.map(|is_item| unsafe { warp::ballot(warp::FULL_MASK, is_item) } & own_lanes);
-        let of_lanes = votes.iter().map(|vote| vote.count_ones()).sum();
-        let (before, of_team) = if threads > WARP_SIZE {
-            scan_warp_counts(scratch, threads / WARP_SIZE, of_lanes)
+    let offset_in_tile = (thread_rank & !(lanes - 1)) * SLOTS as u32 + (thread_rank & (lanes - 1));
+    for tile in strided(0, slots_per_span, threads * SLOTS as u32) {
+        let thread_slots: [u32; SLOTS] = from_fn(|i| first + tile + offset_in_tile + i as u32 * lanes);
+        // Slots past the end are clamped to the last slot. This avoids a branch, so all loads are in flight
+        // together.
+        let loaded = load_items::<K, SLOTS>(params, query, thread_slots.map(|slot| slot.min(slot_count - 1)));
+        let are_items: [bool; SLOTS] =
+            from_fn(|i| thread_slots[i] < end && loaded.ids[i] != JoinParams::NO_ID);
+        // SAFETY: the loop has the same trip count in all threads, so the whole warp is here.
+        let votes =
+            are_items.map(|is_item| unsafe { warp::ballot(warp::FULL_MASK, is_item) } & team_lane_mask);
+        let warp_count = votes.iter().map(|vote| vote.count_ones()).sum();
+        let (before, team_count) = if threads > WARP_SIZE {
+            scan_warp_counts(scratch, threads / WARP_SIZE, warp_count)
         } else {
-            (0, of_lanes)
+            (0, warp_count)
         };
         let mut next = written + before;
-        for nth in 0..PLACES {
-            let to = next + (votes[nth] & warp::lanes_below()).count_ones();
-            if are_items[nth] {
-                keys.store(to.into(), loaded.keys[nth]);
-                ids.store(to.into(), loaded.ids[nth] as u64);
+        for i in 0..SLOTS {
+            let out_slot = next + (votes[i] & warp::lanes_below()).count_ones();
+            if are_items[i] {
+                keys.store(out_slot.into(), loaded.keys[i]);
+                ids.store(out_slot.into(), loaded.ids[i] as u64);
             }
-            next += votes[nth].count_ones();
+            next += votes[i].count_ones();
         }
-        written += of_team;
+        written += team_count;
     }
 
-    if own == 0 && has_query {
+    if thread_rank == 0 && has_query {
         if span == spans - 1 {
             Global::<u32>::new(params.row_lengths, params.queries.into()).store(query, written);
         } else if params.closes_gaps == 0 {
@@ -116,153 +124,162 @@ unsafe fn copy_spans<K: Scalar, const PLACES: usize>(params: &JoinParams) {
     }
 }
 
-/// The sum of the `count`s of the team's warps before this one, and that of all its `warps`.
+/// Returns the exclusive prefix sum of `count` over the `warps` warps of this thread's team, and the total.
+/// Each warp contributes one `count`.
 ///
 /// # Safety
 ///
-/// The whole block calls it together. `scratch` has a word for each warp.
+/// All threads of the block must call this function together. `scratch` must have one word per warp of the
+/// block.
 #[inline(always)]
 unsafe fn scan_warp_counts(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u32) {
-    let (lane, own_warp) = (thread::lane(), thread::warp_index());
-    // Other warps may still read the last sums.
+    let (lane, warp_index) = (thread::lane(), thread::warp_index());
+    // Other warps may still be reading the counts of the previous call.
     block::sync();
     if lane == 0 {
-        scratch.store(own_warp, count);
+        scratch.store(warp_index, count);
     }
     block::sync();
-    let of_warp = if lane < warps { scratch.load((own_warp & !(warps - 1)) + lane) } else { 0 };
-    let if_before = if lane < own_warp & (warps - 1) { of_warp } else { 0 };
-    (warp::reduce_add(warp::FULL_MASK, if_before), warp::reduce_add(warp::FULL_MASK, of_warp))
+    let warp_count = if lane < warps { scratch.load((warp_index & !(warps - 1)) + lane) } else { 0 };
+    let count_if_earlier = if lane < warp_index & (warps - 1) { warp_count } else { 0 };
+    (warp::reduce_add(warp::FULL_MASK, count_if_earlier), warp::reduce_add(warp::FULL_MASK, warp_count))
 }
 
-/// The keys and ids at some places of a query, of which the held ones come first.
+/// Loads the keys and ids in `slots` of query `query`. The query's prior items have the first slots, and its
+/// entries in the lists follow.
 ///
 /// # Safety
 ///
-/// `params` describes live device memory, and has the query and the places.
+/// `params` must describe live device memory, and `query` and all `slots` must be in range.
 #[inline(always)]
-unsafe fn load_items<K: Scalar, const PLACES: usize>(
+unsafe fn load_items<K: Scalar, const SLOTS: usize>(
     params: &JoinParams,
     query: u64,
-    places: [u32; PLACES],
-) -> LoadedItems<K, PLACES> {
-    let (held, length) = (params.prior_len, params.list_len.max(1));
-    // Each place is looked for among the held items and in the lists, so that no branch parts the loads.
-    let among_held = places.map(|place| query * u64::from(held) + u64::from(place.min(held.wrapping_sub(1))));
-    let behind_held = places.map(|place| place.saturating_sub(held));
-    let parts = behind_held.map(|place| place / length);
-    let in_lists: [u64; PLACES] = from_fn(|nth| {
-        let list = u64::from(parts[nth]) * u64::from(params.queries) + query;
-        list * u64::from(length) + u64::from(behind_held[nth] - parts[nth] * length)
+    slots: [u32; SLOTS],
+) -> LoadedItems<K, SLOTS> {
+    let (prior_len, list_len) = (params.prior_len, params.list_len.max(1));
+    // Each slot is located both among the prior items and in the lists, and the right result is chosen later.
+    // This avoids branches between the loads.
+    let prior_elements =
+        slots.map(|slot| query * u64::from(prior_len) + u64::from(slot.min(prior_len.wrapping_sub(1))));
+    let slots_after_prior = slots.map(|slot| slot.saturating_sub(prior_len));
+    let lists = slots_after_prior.map(|slot| slot / list_len);
+    let list_elements: [u64; SLOTS] = from_fn(|i| {
+        let list_row = u64::from(lists[i]) * u64::from(params.queries) + query;
+        list_row * u64::from(list_len) + u64::from(slots_after_prior[i] - lists[i] * list_len)
     });
-    let keys = from_fn(|nth| {
-        let (keys, at) = if places[nth] < held {
-            (params.prior_keys, among_held[nth])
+    let keys = from_fn(|i| {
+        let (keys, element) = if slots[i] < prior_len {
+            (params.prior_keys, prior_elements[i])
         } else {
-            (params.keys, in_lists[nth])
+            (params.keys, list_elements[i])
         };
-        Global::<K>::new(keys, u64::MAX).load(at)
+        Global::<K>::new(keys, u64::MAX).load(element)
     });
-    let none = [JoinParams::NO_ID; PLACES];
-    let of_held = if held > 0 { load_integers(params.prior_ids, ScalarType::I64, among_held) } else { none };
+    let no_ids = [JoinParams::NO_ID; SLOTS];
+    let prior_ids =
+        if prior_len > 0 { load_integers(params.prior_ids, ScalarType::I64, prior_elements) } else { no_ids };
     let has_lists = params.list_count > 0 && params.list_len > 0;
-    let of_lists = if has_lists { load_list_ids(params, query, parts, in_lists) } else { none };
-    LoadedItems { keys, ids: from_fn(|nth| if places[nth] < held { of_held[nth] } else { of_lists[nth] }) }
+    let list_ids = if has_lists { load_list_ids(params, query, lists, list_elements) } else { no_ids };
+    LoadedItems { keys, ids: from_fn(|i| if slots[i] < prior_len { prior_ids[i] } else { list_ids[i] }) }
 }
 
-/// The ids of some elements of the lists, which belong to these `parts`.
+/// Loads the ids at `elements` of the lists' id buffer, and translates them by the lookup table or by the
+/// offset of their list. `lists` gives the list of each element. An empty slot yields [`JoinParams::NO_ID`].
 ///
 /// # Safety
 ///
-/// `params` describes live device memory, and has the query, the parts and the elements.
+/// `params` must describe live device memory, and `query`, `lists` and `elements` must be in range.
 #[inline(always)]
-unsafe fn load_list_ids<const PLACES: usize>(
+unsafe fn load_list_ids<const SLOTS: usize>(
     params: &JoinParams,
     query: u64,
-    parts: [u32; PLACES],
-    elements: [u64; PLACES],
-) -> [i64; PLACES] {
-    let listed = load_integers(params.ids, params.id_type, elements);
-    let ids: [i64; PLACES] = if params.table == 0 {
+    lists: [u32; SLOTS],
+    elements: [u64; SLOTS],
+) -> [i64; SLOTS] {
+    let raw_ids = load_integers(params.ids, params.id_type, elements);
+    let ids: [i64; SLOTS] = if params.table == 0 {
         let source = &params.offsets;
         let offsets = if source.form == ScalarForm::Immediate {
-            [source.immediate; PLACES]
+            [source.immediate; SLOTS]
         } else {
-            // One offset for all parts is a buffer of one.
+            // The buffer may hold a single offset for all lists, so the index is clamped.
             load_integers(
                 source.address,
                 source.element_type,
-                parts.map(|part| u64::from(part).min(source.len - 1)),
+                lists.map(|list| u64::from(list).min(source.len - 1)),
             )
         };
-        from_fn(|nth| listed[nth].wrapping_add(offsets[nth]))
+        from_fn(|i| raw_ids[i].wrapping_add(offsets[i]))
     } else {
         let table =
             Global::<u64>::new(params.table, u64::MAX).slice(query * params.table_pitch, params.table_len);
-        let found = listed.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
-        from_fn(|nth| if (listed[nth] as u64) < params.table_len { found[nth] } else { JoinParams::NO_ID })
+        let found = raw_ids.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
+        from_fn(|i| if (raw_ids[i] as u64) < params.table_len { found[i] } else { JoinParams::NO_ID })
     };
-    from_fn(|nth| if listed[nth] == params.empty_id { JoinParams::NO_ID } else { ids[nth] })
+    from_fn(|i| if raw_ids[i] == params.empty_id { JoinParams::NO_ID } else { ids[i] })
 }
 
-/// Some elements of the integers at `address`, modulo 2^64.
+/// Loads `elements` of the array of `scalar` integers at `address`, and converts them to `i64`. A `u64` above
+/// `i64::MAX` wraps around.
 ///
 /// # Safety
 ///
-/// They lie in live device memory.
+/// All of the elements must be in live device memory.
 #[inline(always)]
-unsafe fn load_integers<const PLACES: usize>(
+unsafe fn load_integers<const SLOTS: usize>(
     address: u64,
     scalar: ScalarType,
-    elements: [u64; PLACES],
-) -> [i64; PLACES] {
+    elements: [u64; SLOTS],
+) -> [i64; SLOTS] {
     #[inline(always)]
-    unsafe fn load_as<T: Scalar, const PLACES: usize>(
+    unsafe fn load_as<T: Scalar, const SLOTS: usize>(
         address: u64,
         is_signed: bool,
-        elements: [u64; PLACES],
-    ) -> [i64; PLACES] {
-        let unused = 64 - 8 * T::BYTES;
-        let bits = elements.map(|at| Global::<T>::new(address, u64::MAX).load(at).widen() as i64);
-        bits.map(|bits| if is_signed { bits << unused >> unused } else { bits })
+        elements: [u64; SLOTS],
+    ) -> [i64; SLOTS] {
+        let unused_bits = 64 - 8 * T::BYTES;
+        let bits = elements.map(|element| Global::<T>::new(address, u64::MAX).load(element).widen() as i64);
+        bits.map(|bits| if is_signed { bits << unused_bits >> unused_bits } else { bits })
     }
     match scalar.bytes() {
-        8 => load_as::<u64, PLACES>(address, scalar.is_signed(), elements),
-        4 => load_as::<u32, PLACES>(address, scalar.is_signed(), elements),
-        2 => load_as::<u16, PLACES>(address, scalar.is_signed(), elements),
-        _ => load_as::<u8, PLACES>(address, scalar.is_signed(), elements),
+        8 => load_as::<u64, SLOTS>(address, scalar.is_signed(), elements),
+        4 => load_as::<u32, SLOTS>(address, scalar.is_signed(), elements),
+        2 => load_as::<u16, SLOTS>(address, scalar.is_signed(), elements),
+        _ => load_as::<u8, SLOTS>(address, scalar.is_signed(), elements),
     }
 }
 
-/// Writes a mask that allows the keys of a chunk which have an id, and which the given mask allows. A thread
-/// writes a word at a time.
+/// Writes a bitmask that allows a key if its id is not [`JoinParams::NO_ID`] and the input mask, if there is
+/// one, allows it too. Each thread writes whole words of the mask.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`JoinParams::THREADS`] threads, at least as many threads as the rows take
-/// together; `params` describes live device memory.
+/// The kernel must be launched with blocks of [`JoinParams::THREADS`] threads, and with at least
+/// 2^`params.threads_log2` threads per row in total. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn write_id_mask(params: &IdMaskParams) {
-    let (row, own, threads) = thread_row_assignment::<THREADS>(params.threads_log2);
+    let (row, thread_rank, threads) = thread_row_assignment::<THREADS>(params.threads_log2);
     if row >= params.rows.into() {
         return;
     }
-    let count = params.length.div_ceil(32);
+    let word_count = params.length.div_ceil(32);
     let ids = Global::<u64>::new(params.ids + row * params.id_pitch * 8, params.length.into());
-    let words = Global::<u32>::new(params.mask_out + row * u64::from(count) * 4, count.into());
+    let output_words =
+        Global::<u32>::new(params.mask_out + row * u64::from(word_count) * 4, word_count.into());
     let (first_word, has_no_row) = table_row(&params.input_mask.rows, row);
-    let given =
+    let input_words =
         Global::<u32>::new(params.input_mask.mask + first_word * 4, params.input_mask.words_per_row.into());
     let allows_all = params.input_mask.mask == 0 || has_no_row;
-    for word in strided(own, count, threads) {
+    for word in strided(thread_rank, word_count, threads) {
         let mut bits = 0;
         for bit in 0..(params.length - 32 * word).min(32) {
             let has_id = ids.load((32 * word + bit).into()) as i64 != JoinParams::NO_ID;
             bits |= u32::from(has_id) << bit;
         }
         if !allows_all {
-            bits &= if word < params.input_mask.words_per_row { given.load(word.into()) } else { 0 };
+            bits &= if word < params.input_mask.words_per_row { input_words.load(word.into()) } else { 0 };
         }
-        words.store(word.into(), bits);
+        output_words.store(word.into(), bits);
     }
 }

@@ -8,30 +8,36 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{MapIndicesParams, ValueKind};
 
-/// Rewrites the indices of all segments, each by 2^[`threads_log2`](MapIndicesParams::threads_log2) threads.
+/// Translates the output indices of all segments in place.
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many threads as the segments take together;
-/// `params` describes live device memory. A selecting kernel has written the output; any index in it is safe.
+/// * The kernel must be launched with blocks of `THREADS` threads, and with at least
+///   2^[`threads_log2`](MapIndicesParams::threads_log2) threads per segment in total.
+/// * `params` must describe live device memory.
+/// * A selection kernel must have written the output. The indices in it may have any value.
 #[inline(always)]
 pub unsafe fn run<const THREADS: u32>(params: &MapIndicesParams) {
     let call = &params.call;
-    let own = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
-    let number = own.wrapping_shr(params.threads_log2);
-    if number >= call.num_segments.into() {
+    let global_thread = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
+    let segment_index = global_thread.wrapping_shr(params.threads_log2);
+    if segment_index >= call.num_segments.into() {
         return;
     }
     // Keys are not read, so their type does not matter.
-    let segment = Segment::<u8>::new(call, number);
+    let segment = Segment::<u8>::new(call, segment_index);
     let threads = 1u32.wrapping_shl(params.threads_log2);
-    let map = SegmentIndexMap::new(&call.options.index_map, number);
-    // An index of 64 bits has its low word first.
-    let words = if call.value_kind == ValueKind::IndexI64 { 2 } else { 1 };
-    // SAFETY: the host checked that every row lies within the buffer.
+    let map = SegmentIndexMap::new(&call.options.index_map, segment_index);
+    // Only the low word of a 64-bit index is read, and that word comes first in memory.
+    let words_per_index = if call.value_kind == ValueKind::IndexI64 { 2 } else { 1 };
+    // SAFETY: the host has checked that every output row is within the buffer.
     let indices = unsafe { Global::<u32>::new(call.values_out, u64::MAX) };
-    for offset in strided(own as u32 & threads.wrapping_sub(1), segment.selected_count(), threads) {
-        let at = segment.output_start() + u64::from(offset);
-        segment.set_index(call.values_out, at, map.map_indices([indices.load(at * words)])[0]);
+    for offset in strided(global_thread as u32 & threads.wrapping_sub(1), segment.selected_count(), threads) {
+        let element = segment.output_start() + u64::from(offset);
+        segment.set_index(
+            call.values_out,
+            element,
+            map.map_indices([indices.load(element * words_per_index)])[0],
+        );
     }
 }

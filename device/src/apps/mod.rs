@@ -1,4 +1,5 @@
-//! Kernels that run before a selection, after one, or instead of one.
+//! The kernels that apply top-k selection to a task, such as sampling or expert routing, and the auxiliary
+//! kernels that run before or after a selection.
 
 pub mod compact;
 pub mod join_lists;

@@ -5,8 +5,9 @@
 //! this rank's part of a row that is zero everywhere else, so an all-reduce by sum then gives every rank the
 //! whole row.
 //!
-//! The length of each prefix, and the offset of each rank's part, are computed from [`RegularSamples`], which are
-//! every n-th item of each list. The ranks exchange these samples first, and this kernel copies them too.
+//! The length of each prefix, and the offset of each rank's part, are computed from [`RegularSamples`], which
+//! are every n-th item of each list. The ranks exchange these samples first, and another launch of this
+//! kernel copies the samples for that exchange.
 
 use crate::arch::block;
 use crate::arch::global::Global;
@@ -17,155 +18,163 @@ use crate::primitives::segment::Segment;
 use crate::primitives::{block_reduce_add, block_reduce_scratch_words, strided};
 use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 
-/// Copies the candidates of a segment, by [`ShardCandidateParams::blocks_per_segment`] blocks.
+/// Copies this rank's candidates of each segment to their position in the segment's output row.
 ///
 /// # Safety
 ///
-/// Launched with so many blocks of `THREADS` threads for each segment, and [`ShardCandidateParams::SHARED_BYTES`]
-/// of dynamic shared memory; `params` describes live device memory.
+/// The kernel must be launched with [`ShardCandidateParams::blocks_per_segment`] blocks of `THREADS` threads
+/// per segment, and [`ShardCandidateParams::SHARED_BYTES`] of dynamic shared memory. `params` must describe
+/// live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
-    let number = u64::from(thread::block_index() / blocks_per_segment);
-    let list = Segment::<K>::new(&params.call, number);
+    let segment_index = u64::from(thread::block_index() / blocks_per_segment);
+    let list = Segment::<K>::new(&params.call, segment_index);
     let (first, items) = if params.sample_keys == 0 {
         (0, list.selected_count().into())
     } else {
-        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
+        // SAFETY: the branch depends only on the parameters, so the whole block is here.
         let ShardCandidateCounts { lower_ranks, this_rank, total } =
-            unsafe { count_candidates::<K, THREADS>(params, number) };
+            unsafe { count_candidates::<K, THREADS>(params, segment_index) };
         if thread::block_index().is_multiple_of(blocks_per_segment) && thread::index() == 0 {
-            // SAFETY: the host provides a number for each segment.
+            // SAFETY: the host provides one count per segment.
             unsafe { Global::<u32>::new(params.candidate_counts, list.num_segments().into()) }
-                .store(number, total);
+                .store(segment_index, total);
         }
-        // A row has room for the most candidates that sorted samples leave.
-        let room = params.samples.max_candidates();
-        let first = u64::from(lower_ranks).min(room);
-        (first, u64::from(this_rank.min(list.selected_count())).min(room - first))
+        // If the samples are sorted, the candidates of all ranks always fit in the row. The clamps keep the
+        // writes in bounds if they are not.
+        let capacity = params.samples.max_candidates();
+        let first = u64::from(lower_ranks).min(capacity);
+        (first, u64::from(this_rank.min(list.selected_count())).min(capacity - first))
     };
-    let own = thread::block_index() % blocks_per_segment * THREADS + thread::index();
-    for item in strided(own, items as u32, blocks_per_segment.saturating_mul(THREADS)) {
+    let thread_rank = thread::block_index() % blocks_per_segment * THREADS + thread::index();
+    for item in strided(thread_rank, items as u32, blocks_per_segment.saturating_mul(THREADS)) {
         list.write_at_element(list.output_start() + first + u64::from(item), item);
     }
 }
 
-/// The candidates of a segment.
+/// The numbers of candidates that the ranks contribute to one segment.
 struct ShardCandidateCounts {
-    /// Those of the ranks before this one.
+    /// The number of candidates of all lower ranks, which is the offset of this rank's part of the row.
     lower_ranks: u32,
-    /// Those of this rank.
+    /// The number of candidates of this rank.
     this_rank: u32,
-    /// Those of all ranks.
+    /// The number of candidates of all ranks.
     total: u32,
 }
 
-/// Counts the candidates of segment `number`, in every thread.
+/// Computes the candidate counts of segment `segment_index` from the samples. Every thread gets the result.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with what the launch has promised.
+/// All threads of the block must call this function together, and the conditions of [`run`] apply.
 #[inline(always)]
 unsafe fn count_candidates<K: Key, const THREADS: u32>(
     params: &ShardCandidateParams,
-    number: u64,
+    segment_index: u64,
 ) -> ShardCandidateCounts {
     let samples = params.samples;
-    let all = samples.lists * samples.max_per_list;
-    // SAFETY: the launch provides the samples of every segment.
-    let keys =
-        unsafe { Global::<K>::new(params.sample_keys, u64::from(all) * u64::from(params.call.num_segments)) };
+    let sample_slots = samples.lists * samples.max_per_list;
+    // SAFETY: the host provides the samples of every segment.
+    let keys = unsafe {
+        Global::<K>::new(params.sample_keys, u64::from(sample_slots) * u64::from(params.call.num_segments))
+    };
     let row = ShardSampleRow {
-        keys: keys.slice(number * u64::from(all), all.into()),
-        // SAFETY: as above, a number for each rank.
+        keys: keys.slice(segment_index * u64::from(sample_slots), sample_slots.into()),
+        // SAFETY: the host provides one list length per rank.
         list_lengths: unsafe { Global::new(params.list_lengths, samples.lists.into()) },
         samples,
         order: KeyOrder::from_params(&params.call),
     };
 
-    // Finds the last of the `samples_for_k` best samples of all lists: the only sample with `samples_for_k` − 1 others
-    // before it. SAFETY: the launch provides the memory.
-    let last = unsafe { Shared::<u32>::carve(0, 1) };
-    // If samples are not sorted, which another rank must have caused, there may be no such sample, and the
-    // first one is taken. The items are then any, but no access is out of bounds.
+    // Find the *cutoff sample*, which is the worst of the `samples_for_k` best samples of all lists. It is
+    // the only sample that has exactly `samples_for_k` − 1 samples before it.
+    // SAFETY: the launch provides the shared memory.
+    let cutoff_slot = unsafe { Shared::<u32>::carve(0, 1) };
+    // If another rank has sent unsorted samples, there may be no such sample, and slot 0 is used instead. The
+    // result is then meaningless, but no access is out of bounds.
     if thread::index() == 0 {
-        last.store(0, 0);
+        cutoff_slot.store(0, 0);
     }
-    // SAFETY: the whole block is here, by the caller's promise.
+    // SAFETY: the caller guarantees that the whole block is here.
     unsafe { block::sync() };
-    for at in strided(thread::index(), all, THREADS) {
-        let sample = row.sample(at);
+    for slot in strided(thread::index(), sample_slots, THREADS) {
+        let sample = row.sample(slot);
         if sample.index < row.sample_count(sample.list) {
-            let (mut up_to, mut list) = (0, 0);
-            while list < samples.lists && up_to <= samples.samples_for_k {
-                up_to += row.count_samples_through(&sample, list);
+            let (mut samples_through, mut list) = (0, 0);
+            while list < samples.lists && samples_through <= samples.samples_for_k {
+                samples_through += row.count_samples_through(&sample, list);
                 list += 1;
             }
-            if up_to == samples.samples_for_k && list == samples.lists {
-                last.store(0, at);
+            if samples_through == samples.samples_for_k && list == samples.lists {
+                cutoff_slot.store(0, slot);
             }
         }
     }
     block::sync();
-    let last = row.sample(last.load(0));
+    let cutoff = row.sample(cutoff_slot.load(0));
 
     let candidates = |list: u32| {
-        samples.candidates_in_list(row.list_lengths.load(list.into()), row.count_samples_through(&last, list))
+        samples
+            .candidates_in_list(row.list_lengths.load(list.into()), row.count_samples_through(&cutoff, list))
     };
-    let (mut before, mut all) = (0, 0);
+    let (mut thread_lower_ranks, mut thread_total) = (0, 0);
     for list in strided(thread::index(), samples.lists, THREADS) {
         let items = candidates(list);
-        all += items;
-        before += if list < params.rank { items } else { 0 };
+        thread_total += items;
+        thread_lower_ranks += if list < params.rank { items } else { 0 };
     }
     let words = const { block_reduce_scratch_words(THREADS) };
     const { assert!(4 * (1 + 2 * block_reduce_scratch_words(THREADS)) <= ShardCandidateParams::SHARED_BYTES) };
-    // SAFETY: the launch provides the memory.
+    // SAFETY: the launch provides the shared memory, as the assertion above checks.
     let scratch = unsafe { Shared::carve(4, words) };
-    // SAFETY: the whole block is here.
-    let lower_ranks = unsafe { block_reduce_add::<THREADS>(scratch, before) };
-    // SAFETY: as for `scratch`, behind it.
+    // SAFETY: the caller guarantees that the whole block is here.
+    let lower_ranks = unsafe { block_reduce_add::<THREADS>(scratch, thread_lower_ranks) };
+    // SAFETY: the launch provides the shared memory, and this region follows the first scratch region.
     let scratch = unsafe { Shared::carve(4 + 4 * words, words) };
-    let total = block_reduce_add::<THREADS>(scratch, all);
+    let total = block_reduce_add::<THREADS>(scratch, thread_total);
     ShardCandidateCounts { lower_ranks, this_rank: candidates(params.rank), total }
 }
 
-/// The samples of a segment: [`RegularSamples::max_per_list`] places for each list, of which a shorter list uses the
-/// first.
+/// The samples of all ranks for one segment. Each rank's list has [`RegularSamples::max_per_list`] slots, and
+/// a list with fewer samples uses only its first slots.
 struct ShardSampleRow<K: Key> {
     keys: Global<K>,
-    /// The items of each list.
+    /// The number of items in each rank's list.
     list_lengths: Global<u32>,
     samples: RegularSamples,
     order: KeyOrder<K>,
 }
 
-/// A sample, and its place.
+/// One sampled key of a rank's list.
 struct ShardSample<T> {
+    /// The rank whose list the sample comes from.
     list: u32,
+    /// The position of the sample among the samples of its list.
     index: u32,
     ordered_key: T,
 }
 
 impl<K: Key> ShardSampleRow<K> {
     #[inline(always)]
-    fn sample(&self, at: u32) -> ShardSample<K::Ordered> {
+    fn sample(&self, slot: u32) -> ShardSample<K::Ordered> {
         let max_per_list = self.samples.max_per_list.max(1);
         ShardSample {
-            list: at / max_per_list,
-            index: at % max_per_list,
-            ordered_key: self.order.ordered(self.keys.load(at.into())),
+            list: slot / max_per_list,
+            index: slot % max_per_list,
+            ordered_key: self.order.ordered(self.keys.load(slot.into())),
         }
     }
 
-    /// The number of samples of a list.
+    /// Returns the number of valid samples in list `list`.
     #[inline(always)]
     fn sample_count(&self, list: u32) -> u32 {
         self.samples.count_in_list(self.list_lengths.load(list.into()))
     }
 
-    /// How many samples of `list` come before `last` or are it. Of equal ones those of the lower rank come
-    /// first, since their items have the lower indices.
+    /// Returns the number of samples in list `list` that precede `last` in the combined order of all lists,
+    /// counting `last` itself if it is in that list. Among equal keys, lower ranks come first, because their
+    /// items have the lower indices.
     #[inline(always)]
     fn count_samples_through(&self, last: &ShardSample<K::Ordered>, list: u32) -> u32 {
         if list == last.list {

@@ -1,4 +1,4 @@
-//! One thread block as a [`Group`]. Larger groups are made of such blocks.
+//! A [`Group`] that consists of a single thread block. The larger groups use it for their block-local steps.
 
 use super::Group;
 use crate::arch::shared::Shared;
@@ -7,55 +7,59 @@ use crate::primitives::extremes::extremes_scratch_len;
 use crate::primitives::{HistogramBucket, clear_shared, find_bucket, find_bucket_scratch_words};
 use cluster_topk_abi::policy::GridMemory;
 
-/// A block of `THREADS` threads, whose histogram has `BUCKETS` buckets.
+/// A group of one block of `THREADS` threads, with a histogram of `BUCKETS` buckets in shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockGroup<const THREADS: u32, const BUCKETS: u32> {
-    /// Words through which its threads share results.
+    /// Shared memory through which one thread broadcasts results to the block.
     pub(crate) broadcast_words: Shared<u32>,
-    /// For scans and reductions, in turn.
+    /// Scratch memory that scans and reductions use, one at a time.
     pub(crate) scratch: Shared<u32>,
     pub(crate) histogram: Shared<u32>,
-    /// Where the scratch starts, in bytes.
+    /// Byte offset of `scratch` in shared memory.
     scratch_start: u32,
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> BlockGroup<THREADS, BUCKETS> {
-    /// This block.
+    /// Creates a group that consists of the calling block.
     ///
     /// # Safety
     ///
-    /// The launch provides `memory`.
+    /// The launch must provide the dynamic shared memory that `memory` describes.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
         Self::from_offsets(memory.scratch, memory.histogram)
     }
 
-    /// This block, with its scratch and its histogram from these bytes on.
+    /// Creates a group that consists of the calling block, given the byte offsets of its scratch memory and
+    /// of its histogram in shared memory.
     ///
     /// # Safety
     ///
-    /// The launch provides them.
+    /// The launch's dynamic shared memory must start with [`GridMemory::BROADCAST_WORDS`] words for this
+    /// group, and must have regions at both offsets that are as large as those of a [`GridMemory`].
     #[inline(always)]
-    pub unsafe fn from_offsets(scratch_start: u32, histogram: u32) -> Self {
+    pub unsafe fn from_offsets(scratch_start: u32, histogram_start: u32) -> Self {
         const { assert!(THREADS.is_power_of_two() && BUCKETS.is_power_of_two()) };
         let broadcast_words = Shared::carve(0, GridMemory::BROADCAST_WORDS);
         let scratch = Shared::carve(scratch_start, const { find_bucket_scratch_words(THREADS) });
-        let histogram = Shared::carve(histogram, BUCKETS);
+        let histogram = Shared::carve(histogram_start, BUCKETS);
         Self { broadcast_words, scratch, histogram, scratch_start }
     }
 
-    /// The scratch, for a step that rarely runs: the compiler does not compute its addresses in advance.
+    /// Returns the scratch memory for a step that rarely runs. The offset is hidden from the compiler, which
+    /// would otherwise compute the step's addresses in advance and keep them in registers.
     #[inline(always)]
     pub(crate) fn rematerialized_scratch(&self) -> Shared<u32> {
-        // SAFETY: the promise made with the memory.
+        // SAFETY: the caller of the constructor guarantees that the launch provides the scratch memory.
         unsafe { Shared::carve(opaque(self.scratch_start), self.scratch.len()) }
     }
 
-    /// The scratch, for [`block_extremes`](crate::primitives::extremes::block_extremes) of the keys that the
-    /// memory is for.
+    /// Returns the scratch memory as an array of `W`, for
+    /// [`block_extremes`](crate::primitives::extremes::block_extremes). `W` must not be wider than the
+    /// ordered keys for which the shared memory was laid out.
     #[inline(always)]
     pub(crate) fn extremes_scratch<W: Scalar>(&self) -> Shared<W> {
-        // SAFETY: the promise made with the memory.
+        // SAFETY: the caller of the constructor guarantees that the launch provides the scratch memory.
         unsafe { Shared::carve(self.scratch_start, const { extremes_scratch_len(THREADS) }) }
     }
 }
@@ -93,7 +97,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for BlockGroup<THREADS, BUCKE
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
-        // SAFETY: the histogram is complete, and nobody uses the scratch.
+        // SAFETY: after the barrier, the histogram is complete and no thread is using the scratch memory.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.histogram, self.scratch, k) }
     }
 

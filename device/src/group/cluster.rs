@@ -1,26 +1,26 @@
-//! The blocks of a thread-block cluster as a [`Group`]: they exchange results through distributed shared
-//! memory (sm_90).
+//! A [`Group`] that consists of the blocks of a thread-block cluster (sm_90). The blocks exchange results
+//! through distributed shared memory.
 
 use super::{BlockGroup, Group};
 use crate::arch::{block, cluster, thread};
 use crate::primitives::{HistogramBucket, clear_bucket_result, find_bucket, strided};
 use cluster_topk_abi::policy::GridMemory;
 
-/// A cluster of blocks of `THREADS` threads, whose histograms have `BUCKETS` buckets.
+/// A cluster of blocks of `THREADS` threads, each with a histogram of `BUCKETS` buckets.
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterGroup<const THREADS: u32, const BUCKETS: u32> {
-    /// This block alone.
+    /// The calling block as a group of its own, for block-local steps.
     pub block: BlockGroup<THREADS, BUCKETS>,
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> ClusterGroup<THREADS, BUCKETS> {
-    /// This block's cluster.
+    /// Creates a group that consists of the calling block's cluster.
     ///
     /// # Safety
     ///
-    /// The launch provides the memory of [`GridMemory`]. A barrier of the cluster has gone before, so that
-    /// all its blocks have started, and no block exits before another such barrier has followed the last
-    /// operation of the group.
+    /// * The launch must provide the dynamic shared memory that `memory` describes.
+    /// * The cluster must already have passed a cluster barrier, so that all of its blocks have started.
+    /// * Another cluster barrier must follow the group's last operation before any block exits.
     #[inline(always)]
     pub unsafe fn new(memory: &GridMemory) -> Self {
         let block = BlockGroup::new(memory);
@@ -57,13 +57,13 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
     #[inline(always)]
     unsafe fn sum_histograms(&mut self) {
         cluster::sync();
-        // A bucket belongs to one thread of the cluster, which alone reads it everywhere, and then writes it
-        // everywhere.
+        // Each bucket is assigned to one thread of the cluster. That thread reads the bucket in every block
+        // and then writes the sum to every block, so no barrier is needed between the reads and the writes.
         let (rank, size) = (self.rank(), self.size());
         for bucket in strided(rank * THREADS + thread::index(), BUCKETS, size * THREADS) {
             let mut sum = 0u32;
             for member in 0..size {
-                // SAFETY: the promise made with the group.
+                // SAFETY: the caller of `new` guarantees that every block of the cluster is running.
                 sum = sum.wrapping_add(unsafe { self.block.histogram.map_to_rank(member) }.load(bucket));
             }
             for member in 0..size {
@@ -80,7 +80,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
             clear_bucket_result::<THREADS>(self.block.scratch);
         }
         self.sum_histograms();
-        // SAFETY: the histogram is complete, and nobody uses the scratch.
+        // SAFETY: after the barriers above, the histogram is complete and no thread is using the scratch
+        // memory.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 
@@ -92,10 +93,10 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
         cluster::sync();
         let mut first = 0u32;
         for member in 0..self.rank() {
-            // SAFETY: the promise made with the group.
+            // SAFETY: the caller of `new` guarantees that every block of the cluster is running.
             first = first.wrapping_add(unsafe { self.block.broadcast_words.map_to_rank(member) }.load(0));
         }
-        // Another claim may follow.
+        // All blocks must have read the counts before a later call overwrites them.
         cluster::sync();
         first
     }

@@ -1,12 +1,15 @@
-//! Any number of blocks of one launch as a [`Group`]: they exchange results through global memory, on any
-//! GPU. A [`GridGroup`] is not the whole CUDA grid: a launch can have many such groups, each with its own segments
-//! and barriers.
+//! A [`Group`] of any number of blocks of one launch. The blocks exchange results through global memory, so
+//! this works on any GPU. A [`GridGroup`] need not be the whole CUDA grid: a launch can have many groups,
+//! each with its own segments and barriers.
 //!
-//! The blocks meet in a part of the workspace, the *exchange*, which is zero when the kernel starts. It has
-//! the word of the roll call, an arrival counter and three areas, each with a few counters and a histogram. Members add to the current
-//! area, wait at a barrier, and then read the sums. Every barrier moves the group on to the next area, so
-//! that an old one can be zeroed meanwhile. At a barrier each member increments the arrival counter and waits
-//! until all have. So all members must be resident at once, which a [`RollCall`] guarantees.
+//! The blocks communicate through the group's *exchange region* in the workspace, which is zero when the
+//! kernel starts. The region holds an arrival counter, the state of the roll call, and three *areas*. Each
+//! area has a few counters and a histogram. The blocks add to the current area, wait at a barrier, and then
+//! read the sums. Every barrier advances the group to the next area, so one area can be cleared while the
+//! other two are in use.
+//!
+//! At a barrier, each block increments the arrival counter and spins until all blocks have arrived. All
+//! blocks of the group must therefore be resident at the same time, which the [`RollCall`] guarantees.
 
 use super::{BlockGroup, Group, RollCall};
 use crate::arch::global::Global;
@@ -14,66 +17,75 @@ use crate::arch::{block, fence, thread};
 use crate::primitives::{HistogramBucket, clear_bucket_result, find_bucket, strided};
 use cluster_topk_abi::policy::{GridMemory, GridWorkspace};
 
-/// A counter of the group, which members add to.
+/// A counter in global memory to which the blocks of a [`GridGroup`] add. It starts at zero after each of the
+/// group's barriers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GridCounter {
-    /// Candidates of all members.
+    /// The total number of candidates of all blocks.
     Candidates = 0,
-    /// Members whose candidates overflow their buffer.
+    /// The number of blocks whose candidate buffer has overflowed.
     Overflows = 1,
-    /// Numbers that [`Group::reserve`] has reserved.
+    /// The number of slots that [`Group::reserve`] has handed out.
     Reserved = 2,
 }
 
-/// Where the limits of the first member's sample lie in an area, low words first.
+/// Word offset, within an area, of the two `u64` values that [`GridGroup::set_limits`] stores. Each value is
+/// stored with its low word first.
 const LIMITS_OFFSET: u64 = 4;
 
-/// Where the word of the roll call lies in the exchange, behind the arrival counter.
+/// Word offset of the roll call's state in the exchange region. Word 0 is the arrival counter.
 const ROLL_CALL_OFFSET: u64 = 1;
 
-/// Where the words of this block lie at the front of its shared memory.
+/// The broadcast word that tells a block's threads whether the block was the last to arrive at a barrier.
 const IS_LAST_WORD: u32 = 0;
+/// The broadcast word that tells a block's threads the first slot that the block has reserved.
 const RESERVED_START_WORD: u32 = 1;
 
-/// A group of blocks of `THREADS` threads, whose histograms have `BUCKETS` buckets.
+/// A group of blocks that synchronise through global memory. Each block has `THREADS` threads and a histogram
+/// of `BUCKETS` buckets.
 #[derive(Clone, Copy, Debug)]
 pub struct GridGroup<const THREADS: u32, const BUCKETS: u32> {
     rank: u32,
     size: u32,
-    /// The number of barriers that the group has passed.
     barriers_passed: u32,
+    /// The group's exchange region in the workspace.
     exchange: Global<u32>,
-    /// This block alone.
+    /// The calling block as a group of its own, for block-local steps.
     pub block: BlockGroup<THREADS, BUCKETS>,
 }
 
 impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
-    /// This block as a member of the group that answers the roll call, or `None` if it comes too late. The
-    /// group's exchange lies at `address`; it is unused if only one block is expected.
+    /// Takes part in `roll_call`, and returns the resulting group. Returns `None` if this block has started
+    /// too late to become a member.
+    ///
+    /// `address` is the device address of the group's exchange region. It is unused if only one block is
+    /// expected.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once. The launch provides the memory of [`GridMemory`], and the
-    /// exchange lies in memory of this GPU that only the expected blocks use. It was zero when the kernel started.
+    /// * All threads of the block must call this function together, and only once.
+    /// * The launch must provide the dynamic shared memory that `memory` describes.
+    /// * The exchange region must be in this GPU's memory, must have been zero when the kernel started, and
+    ///   must be used only by the blocks that the roll call expects.
     #[inline(always)]
     pub unsafe fn join(roll_call: RollCall, address: u64, memory: &GridMemory) -> Option<Self> {
         let words = const { GridWorkspace::exchange_words(BUCKETS) };
         let exchange = Global::new(address, words as u64);
         let block = BlockGroup::new(memory);
-        // `sync` writes that word next, and only behind a barrier of the block.
+        // The roll call can borrow `IS_LAST_WORD`, because `sync` writes it only after a block barrier.
         let (rank, size) = roll_call
             .answer(exchange.slice(ROLL_CALL_OFFSET, 1), block.broadcast_words.slice(IS_LAST_WORD, 1))?;
         Some(Self { rank, size, barriers_passed: 0, exchange, block })
     }
 
-    /// The same kind of group, of this block alone.
+    /// Returns a copy of this group in which the calling block is the only member.
     #[inline(always)]
     #[must_use]
     pub fn single_block_group(&self) -> Self {
         Self { rank: 0, size: 1, ..*self }
     }
 
-    /// The area between barrier `barrier` and the next one.
+    /// Returns the area to which the blocks write after they have passed `barrier` barriers.
     #[inline(always)]
     fn exchange_area(&self, barrier: u32) -> Global<u32> {
         let words = const { GridWorkspace::area_words(BUCKETS) };
@@ -81,58 +93,62 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         self.exchange.slice(first.into(), words.into())
     }
 
-    /// The histogram of the area between barrier `barrier` and the next one.
+    /// Returns the histogram to which the blocks add after they have passed `barrier` barriers.
     #[inline(always)]
     fn area_histogram(&self, barrier: u32) -> Global<u32> {
         self.exchange_area(barrier).slice(GridWorkspace::COUNTER_WORDS.into(), BUCKETS.into())
     }
 
-    /// Reserves `count` places of bucket `bucket` for this block and returns the first. The members' places
-    /// follow one another from 0 on, in any order. One thread for each bucket. Until the next barrier the
-    /// group adds up no histograms, which use the same memory.
+    /// Reserves `count` consecutive slots of bucket `bucket` for this block, and returns the first slot. The
+    /// blocks' ranges start at slot 0 and leave no gaps, but their order is unspecified.
+    ///
+    /// Only one thread per block should call this for each bucket. The group must not sum its histograms
+    /// before its next barrier, because the sums would use the same memory.
     #[inline(always)]
     pub fn reserve_in_bucket(&self, bucket: u32, count: u32) -> u32 {
         self.area_histogram(self.barriers_passed).fetch_add_in_grid(bucket.into(), count)
     }
 
-    /// Adds to a counter of the group. One thread.
+    /// Atomically adds `value` to `counter`. Normally one thread calls this for its whole block.
     #[inline(always)]
     pub fn add_to_counter(&self, counter: GridCounter, value: u32) {
         self.exchange_area(self.barriers_passed).add_in_grid(counter as u64, value);
     }
 
-    /// What a counter was at the last barrier. Any thread, before the next one.
+    /// Returns the value that `counter` had at the group's most recent barrier.
     #[inline(always)]
     pub fn read_counter(&self, counter: GridCounter) -> u32 {
         self.exchange_area(self.barriers_passed.wrapping_sub(1)).load(counter as u64)
     }
 
-    /// Stores the limits between which the k-th key is expected, for all members to read after the next
-    /// barrier. One thread of the group.
+    /// Publishes the range of ordered keys in which the k-th key is expected. All blocks can read the range
+    /// with [`limits`](Self::limits) after the next barrier. Only one thread of the group may call this.
     #[inline(always)]
-    pub fn set_limits(&self, least: u64, greatest: u64) {
+    pub fn set_limits(&self, min: u64, max: u64) {
         let area = self.exchange_area(self.barriers_passed);
-        let set = |first: u64, value: u64| {
-            area.store(first, value as u32);
-            area.store(first + 1, (value >> 32) as u32);
+        let store_u64 = |offset: u64, value: u64| {
+            area.store(offset, value as u32);
+            area.store(offset + 1, (value >> 32) as u32);
         };
-        set(LIMITS_OFFSET, least);
-        set(LIMITS_OFFSET + 2, greatest);
+        store_u64(LIMITS_OFFSET, min);
+        store_u64(LIMITS_OFFSET + 2, max);
     }
 
-    /// The limits that [`Self::set_limits`] stored before the last barrier. Any thread, before the next one.
+    /// Returns the `(min, max)` that [`set_limits`](Self::set_limits) published just before the group's most
+    /// recent barrier.
     #[inline(always)]
     pub fn limits(&self) -> (u64, u64) {
         let area = self.exchange_area(self.barriers_passed.wrapping_sub(1));
-        let wide = |first: u64| u64::from(area.load(first)) | u64::from(area.load(first + 1)) << 32;
-        (wide(LIMITS_OFFSET), wide(LIMITS_OFFSET + 2))
+        let load_u64 = |offset: u64| u64::from(area.load(offset)) | u64::from(area.load(offset + 1)) << 32;
+        (load_u64(LIMITS_OFFSET), load_u64(LIMITS_OFFSET + 2))
     }
 
-    /// [`Group::reserve`] by means of `counter`. The group has several members.
+    /// Reserves `count` consecutive slots for this block by adding to `counter`, and returns the first slot.
+    /// The group must have more than one block, since a single block has no exchange region.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     pub unsafe fn reserve_from_counter(&self, counter: GridCounter, count: u32) -> u32 {
         if thread::index() == 0 {
@@ -143,21 +159,23 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         self.block.broadcast_words.load(RESERVED_START_WORD)
     }
 
-    /// Which of two buffers, 0 or 1, is in use between the last barrier and the next one.
+    /// Returns 0 or 1, alternating at every barrier of the group. It selects the current half of a double
+    /// buffer.
     #[inline(always)]
     pub fn buffer_parity(&self) -> u32 {
         self.barriers_passed & 1
     }
 
-    /// Waits for all members, and makes what each has written visible to all. Whether this block was the last
-    /// to arrive, in every thread.
+    /// Waits for all blocks of the group, and makes each block's writes visible to the others. Returns, in
+    /// every thread, whether this block was the last to arrive.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     pub unsafe fn sync(&mut self) -> bool {
-        // All members have read the next area when they arrived at the last barrier, if it was in use.
+        // Clear the next area, if it has been used before. Every block had finished reading that area by
+        // the time it arrived at the previous barrier.
         if self.rank == 0 && self.barriers_passed >= GridWorkspace::AREA_COUNT - 1 {
             let next = self.exchange_area(self.barriers_passed + 1);
             for word in strided(thread::index(), const { GridWorkspace::area_words(BUCKETS) }, THREADS) {
@@ -167,14 +185,14 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         block::sync();
         self.barriers_passed += 1;
         if thread::index() == 0 {
-            let all = self.barriers_passed.wrapping_mul(self.size);
-            // This thread knows of all writes of the block by the barrier above; the fence releases them with
-            // its arrival.
+            let expected = self.barriers_passed.wrapping_mul(self.size);
+            // The block barrier above orders all writes of the block before this point. The fence makes
+            // those writes visible to any block that sees the arrival.
             fence::device();
             let arrived = self.exchange.fetch_add_in_grid(0, 1).wrapping_add(1);
-            self.block.broadcast_words.store(IS_LAST_WORD, u32::from(arrived == all));
-            if arrived != all {
-                self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(all) as i32 >= 0);
+            self.block.broadcast_words.store(IS_LAST_WORD, u32::from(arrived == expected));
+            if arrived != expected {
+                self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(expected) as i32 >= 0);
             }
             fence::device();
         }
@@ -219,7 +237,7 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for GridGroup<THREADS, BUCKET
                     sums.add_in_grid(bucket.into(), count);
                 }
             }
-            // SAFETY: the size is the same in the whole group.
+            // SAFETY: all threads of the group have the same `size`, so they all take this branch.
             unsafe { self.sync() };
             for bucket in strided(thread::index(), BUCKETS, THREADS) {
                 self.block.histogram.store(bucket, sums.load(bucket.into()));
@@ -235,7 +253,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for GridGroup<THREADS, BUCKET
             clear_bucket_result::<THREADS>(self.block.scratch);
         }
         self.sum_histograms();
-        // SAFETY: the histogram is complete, and nobody uses the scratch.
+        // SAFETY: after the barriers above, the histogram is complete and no thread is using the scratch
+        // memory.
         unsafe { find_bucket::<THREADS, BUCKETS>(self.block.histogram, self.block.scratch, k) }
     }
 

@@ -1,9 +1,9 @@
-//! Groups: the thread blocks that select from a segment together, each from its part of the keys. (These are
-//! not CUDA's cooperative groups.)
+//! A *group* is the set of thread blocks that work on a segment together, and each block is a *member* of the
+//! group. These groups are unrelated to CUDA's cooperative groups.
 //!
-//! Through the trait [`Group`] they add up their histograms and reserve output offsets. The
-//! [`stages`](crate::stages) use only this trait, so that the same code runs for one block, for a cluster and
-//! for any number of blocks.
+//! The members use the trait [`Group`] to add up their histograms and to reserve output slots. The
+//! [`stages`](crate::stages) depend only on this trait, so the same code runs on one block, on a cluster, or
+//! on any number of blocks.
 
 mod block;
 #[cfg(feature = "cluster")]
@@ -19,57 +19,60 @@ pub use roll_call::RollCall;
 
 use crate::primitives::HistogramBucket;
 
-/// The thread blocks that select from a segment together.
+/// The thread blocks that work on a segment together, each on its own portion of the keys.
 pub trait Group {
-    /// This block's rank among the members.
+    /// Returns this block's rank in the group, which is less than [`size`](Self::size).
     fn rank(&self) -> u32;
 
-    /// The number of members, at least 1.
+    /// Returns the number of blocks in the group, which is at least 1.
     fn size(&self) -> u32;
 
-    /// The number of buckets of a histogram, a power of two.
+    /// Returns the number of buckets in the histogram, which is a power of two.
     fn bucket_count(&self) -> u32;
 
-    /// Counts an item in bucket `bucket` of this block's histogram. Any thread.
+    /// Atomically adds 1 to bucket `bucket` of this block's histogram.
     fn count_in_bucket(&self, bucket: u32);
 
-    /// Empties this block's histogram, which all its threads may use afterwards.
+    /// Clears this block's histogram. It ends with a block barrier, so counting can start right afterwards.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     unsafe fn clear_histogram(&self);
 
-    /// Replaces this block's histogram by the sum of all members'.
+    /// Replaces this block's histogram by the sum of the histograms of all blocks in the group.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together; a barrier of the block has followed the last count.
+    /// All threads of the group must call this function together. A block barrier must separate it from the
+    /// last call to [`count_in_bucket`](Self::count_in_bucket).
     unsafe fn sum_histograms(&mut self);
 
-    /// Finds the bucket of the `k`-th item, counting from 1, in the sum of all members' histograms. The same
-    /// in every thread of the group.
+    /// Sums the histograms of all blocks, and returns the bucket that holds the `k`-th item, counting from 1.
+    /// Every thread of the group gets the same result.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together with the same `k`.
+    /// All threads of the group must call this function together, with the same `k`.
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket;
 
-    /// Whether `test` holds in every thread, if the group can tell that cheaply; otherwise false.
+    /// Returns whether `test` is true in every thread of the group. A group that cannot determine this
+    /// cheaply always returns `false`.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together.
+    /// All threads of the group must call this function together.
     #[inline(always)]
     unsafe fn is_known_true_for_all(&self, _test: impl FnOnce() -> bool) -> bool {
         false
     }
 
-    /// Reserves `count` consecutive numbers for this block and returns the first. The members' numbers follow
-    /// one another from 0 on, in any order.
+    /// Reserves `count` consecutive slots for this block, and returns the first slot. The blocks' ranges
+    /// start at slot 0 and leave no gaps, but their order is unspecified.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, at most once between two barriers of the group.
+    /// All threads of the group must call this function together, and at most once between two barriers of
+    /// the group.
     unsafe fn reserve(&mut self, count: u32) -> u32;
 }

@@ -1,98 +1,115 @@
-//! Finds out which blocks of an ordinary launch are running at the same time, so that they can wait for each
-//! other. This is the occupancy discovery protocol of Sorensen et al., "Portable inter-workgroup barrier
-//! synchronisation for GPUs" (OOPSLA 2016).
+//! Finds out which blocks of an ordinary launch are running at the same time, so that they can safely wait
+//! for each other. This is the occupancy discovery protocol of Sorensen et al., "Portable inter-workgroup
+//! barrier synchronisation for GPUs" (OOPSLA 2016).
 //!
-//! Each block takes a ticket, which becomes its rank. The roll call ends when all expected blocks have a ticket,
-//! or when the first block has waited long enough and closes it. Blocks that arrive after that exit. A block with a
-//! ticket is resident, so a barrier among the members ends whatever other kernels hold the remaining SMs.
+//! Each block takes a ticket from an atomic counter, and the ticket becomes the block's rank. The roll call
+//! ends when all expected blocks have a ticket, or when the first block times out and *closes* the roll call.
+//! Blocks that arrive after that exit. Every member is already resident, so a barrier among the members
+//! always completes, even if other kernels occupy the remaining SMs.
 //!
-//! The state is one word, which starts at zero and is only added to:
+//! The state is one word of global memory. It starts at zero, and is changed only by atomic additions:
 //!
 //! | bits | contents |
 //! | --- | --- |
-//! | 0 to 15 | the tickets taken, including those of late blocks |
-//! | 16 to 30 | the size of the group, once the first block has closed the roll call and counted |
+//! | 0 to 15 | the number of tickets taken, including those of blocks that arrived too late |
+//! | 16 to 30 | the size of the group, which the first block publishes after closing the roll call |
 //! | 31 | [`CLOSED`] |
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
 use crate::arch::{begin_stage, block, cycles, thread};
 
+/// The bit that the first block sets when it times out. Tickets that are taken afterwards are invalid.
 const CLOSED: u32 = 1 << 31;
 const SIZE_SHIFT: u32 = 16;
 const TICKET_MASK: u32 = (1 << SIZE_SHIFT) - 1;
 
-/// The blocks that a group hopes for, and the work that they would share.
+/// The parameters of a roll call, which forms a group from the blocks that are running at the same time.
 #[derive(Clone, Copy, Debug)]
 pub struct RollCall {
-    /// The blocks that the launch has for this group: at least 1, and below 2^15.
+    /// The number of blocks that were launched for this group: at least 1, and less than 2^15.
     pub expected_blocks: u32,
-    /// About how many clock cycles one block would need for all of the work.
+    /// An estimate of the clock cycles that a single block would need for all of the group's work. The
+    /// timeout grows with this estimate.
     pub single_block_cycles: f32,
 }
 
 impl RollCall {
-    /// Answers the roll call in `word`. Returns this block's rank and the size of its group, or `None` if it is
-    /// too late. The answer reaches the other threads through `message`.
+    /// Takes part in the roll call whose state is in `state_word`. Returns this block's rank and the size of
+    /// the group, or `None` if the block has arrived too late. Thread 0 passes the result to the other
+    /// threads through `broadcast_word`.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together, once. `word` was zero when the kernel started, and only the
-    /// expected blocks use it. Nothing else writes `message` before the next barrier of the block.
+    /// * All threads of the block must call this function together, and only once.
+    /// * `state_word` must have been zero when the kernel started, and only the expected blocks may use it.
+    /// * Nothing else may write `broadcast_word` before the block barrier that follows this call.
     #[inline(always)]
-    pub(super) unsafe fn answer(self, word: Global<u32>, message: Shared<u32>) -> Option<(u32, u32)> {
+    pub(super) unsafe fn answer(
+        self,
+        state_word: Global<u32>,
+        broadcast_word: Shared<u32>,
+    ) -> Option<(u32, u32)> {
         if self.expected_blocks <= 1 {
             return Some((0, 1));
         }
         begin_stage!("roll call");
         if thread::index() == 0 {
-            let ticket = word.fetch_add_in_grid(0, 1);
-            let size = if ticket & CLOSED == 0 { self.wait_for_size(word, ticket) } else { 0 };
-            message.store(0, size << SIZE_SHIFT | ticket & TICKET_MASK);
+            let ticket = state_word.fetch_add_in_grid(0, 1);
+            let size = if ticket & CLOSED == 0 { self.wait_for_size(state_word, ticket) } else { 0 };
+            broadcast_word.store(0, size << SIZE_SHIFT | ticket & TICKET_MASK);
         }
         block::sync();
-        let answer = message.load(0);
+        let answer = broadcast_word.load(0);
         let (rank, size) = (answer & TICKET_MASK, answer >> SIZE_SHIFT);
         (rank < size).then_some((rank, size))
     }
 
-    /// Waits until the size of the group is known. One thread of each block that was in time.
+    /// Waits until the size of the group is known, and returns it. One thread of each block with a valid
+    /// `ticket` calls this. The block with ticket 0 closes the roll call if it times out.
     #[inline(always)]
-    fn wait_for_size(self, word: Global<u32>, ticket: u32) -> u32 {
+    fn wait_for_size(self, state_word: Global<u32>, ticket: u32) -> u32 {
         let mut state = ticket + 1;
         if ticket == 0 {
             let start = cycles();
-            state = word.wait_until(0, |present| {
+            state = state_word.wait_until(0, |present| {
                 (present == self.expected_blocks)
                     | self.has_waited_enough(cycles().wrapping_sub(start), present)
             });
             if state != self.expected_blocks {
-                // Blocks that have arrived since the last load have a valid ticket, and must be counted.
-                state = word.fetch_add_in_grid(0, CLOSED);
-                word.add_in_grid(0, state << SIZE_SHIFT);
+                // Blocks that have arrived since the last poll have a valid ticket too, so the size must
+                // come from the same atomic operation that closes the roll call.
+                state = state_word.fetch_add_in_grid(0, CLOSED);
+                state_word.add_in_grid(0, state << SIZE_SHIFT);
             }
         } else if state != self.expected_blocks {
             let size = |state: u32| (state & !CLOSED) >> SIZE_SHIFT;
-            state = word.wait_until(0, |state| (state == self.expected_blocks) | (size(state) != 0));
+            state = state_word.wait_until(0, |state| (state == self.expected_blocks) | (size(state) != 0));
             state = if state == self.expected_blocks { state } else { size(state) };
         }
         state
     }
 
-    /// Whether the blocks that are `present` should start, after they have `waited` so many cycles.
+    /// Returns whether the `present` blocks should start without the others, after waiting for `waited`
+    /// clock cycles.
     ///
-    /// They cannot tell whether the other SMs are held for a moment or until this kernel ends. A fixed timeout of
-    /// a few microseconds would let one block do the work of a hundred, only because the kernel before it was a
-    /// little late. So the wait grows with what starting now would cost: it is a quarter of the time that the
-    /// missing blocks would save. With half of the SMs held for good, one row then takes 2.25 times as long as on an
-    /// idle GPU. And a call never takes much more than five times as long as it would by waiting for all.
+    /// The blocks cannot tell whether the other SMs are busy for a moment or until this kernel ends. With a
+    /// fixed timeout of a few microseconds, one block could end up doing the work of a hundred, only because
+    /// the previous kernel finished slightly late. The timeout therefore includes a quarter of the time that
+    /// the missing blocks would save.
+    ///
+    /// If `single_block_cycles` is accurate, this rule has two consequences. With half of the SMs occupied
+    /// throughout, a call with one row takes 2.25 times as long as on an idle GPU. And a call takes at most
+    /// about five times as long as it would by waiting for all blocks. The grid sort underestimates
+    /// `single_block_cycles`, so for long sorts that bound is about eight.
     #[inline(always)]
     fn has_waited_enough(self, waited: u32, present: u32) -> bool {
-        /// About 4 µs. On an idle H200 all blocks of a launch arrive within an eighth of that.
+        /// About 4 µs. On an idle H200, all blocks of a launch arrive within an eighth of that time.
         const MIN_WAIT_CYCLES: f32 = 8192.0;
         const SAVING_FRACTION: f32 = 0.25;
         let (present, expected) = (present as f32, self.expected_blocks as f32);
-        // The saving is `single_block_cycles × (1 / present − 1 / expected)`. Products avoid the divisions.
+        // The missing blocks would save `single_block_cycles × (1 / present − 1 / expected)` cycles. Both
+        // sides of the comparison are multiplied by `present × expected`, to avoid the divisions.
         (waited as f32 - MIN_WAIT_CYCLES) * present * expected
             >= SAVING_FRACTION * self.single_block_cycles * (expected - present)
     }
@@ -108,8 +125,9 @@ mod tests {
     use std::rc::Rc;
     use std::vec::Vec;
 
-    /// Runs a roll call of three blocks, of which the last arrives after about `delay` polls of the first. Returns the
-    /// ranks and group sizes of the members, and whether the first block had to close the roll call.
+    /// Runs a roll call of three blocks, in which the last block arrives after the first has polled about
+    /// `delay` times. Returns each member's rank and group size, and whether the first block closed the roll
+    /// call.
     fn with_a_late_block(delay: u32, seed: u64) -> (Vec<(u32, u32)>, bool) {
         let mut memory = Memory::new();
         let state = memory.add("roll call", Use::Scratch, &[0; 8]);
@@ -135,7 +153,8 @@ mod tests {
         (answers, word & CLOSED != 0)
     }
 
-    /// A block that takes its ticket after the first block's last poll, but before the roll call is closed, is a member.
+    /// A block is a member if it takes its ticket after the first block's last poll, but before the roll call
+    /// is closed.
     #[test]
     fn a_block_that_arrives_while_the_roll_call_closes_is_counted() {
         let mut outcomes = std::collections::BTreeSet::new();
@@ -150,7 +169,8 @@ mod tests {
             );
             outcomes.insert((size, was_closed));
         }
-        // The late block was too late, in time, and just in time.
+        // All three cases occurred: the late block missed the roll call, arrived before the timeout, or
+        // arrived between the timeout and the closing.
         assert_eq!(Vec::from_iter(outcomes), [(2, true), (3, false), (3, true)]);
     }
 

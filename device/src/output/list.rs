@@ -1,13 +1,17 @@
-//! The last step of a selecting kernel with [options](crate::primitives::options). It has left the indices of
-//! its items in a list in shared memory, and needs its keys no more. So options can be branches here without
-//! taking a register from the loops over keys.
+//! The last step of a selection kernel with [options](crate::primitives::options).
 //!
-//! ```text
-//! if some of the items may be absent keys: drop the absent ones
-//! if the k-th key is wanted:               it is the worst item
-//! if items go by index:                    sort the list
-//! write the row
-//! ```
+//! At this point the kernel has left the indices of the selected items in a list in shared memory, and no
+//! longer holds its keys in registers. The options can therefore be run-time branches here, without taking
+//! registers from the loops over the keys.
+//!
+//! 1. Remove any *absent* keys from the list. These are the keys that the call masks out or skips. The kernel
+//!    treats them as the worst possible key, so it selects them if there are too few other keys.
+//! 2. If the call asks for the k-th key, write the worst key of the list.
+//! 3. If the call asks for index order, sort the list.
+//! 4. Write the output row.
+//!
+//! The indices in the list are relative to the segment's *window*, which is the segment without its
+//! [forced keys](cluster_topk_abi::params::Eligibility).
 
 use super::row::{OutputPart, OutputRowLayout};
 use super::team::OutputTeam;
@@ -23,31 +27,40 @@ use crate::primitives::ties::TiePreference;
 use cluster_topk_abi::params::{Flags, KernelParams};
 
 impl<K: Key> Segment<'_, K> {
-    /// The indices of its items in the window.
+    /// Returns the list in shared memory in which a kernel with options collects the selected indices.
     #[inline(always)]
     pub(super) fn index_list(&self) -> Shared<u32> {
-        // SAFETY: a launch with options provides the memory for k items.
+        // SAFETY: the launch of a kernel with options provides shared memory for k indices at `list_offset`.
         unsafe { Shared::carve(self.list_offset, self.selected_count()) }
     }
 }
 
-/// Writes the row of segment `number` from a warp's list, if the kernel has options and there is such a
-/// segment. The warp's memory starts at byte `front`, and has the list at byte `list`.
+/// Writes the output row of segment `segment_index` from the warp's list of selected indices. It does nothing
+/// if the kernel has no options, or if the segment does not exist.
+///
+/// The warp's shared memory starts at byte `base_offset`, and its list starts at byte `list_offset`.
 ///
 /// # Safety
 ///
-/// All lanes of the warp that has selected call it together. `params` describes live device memory. The
-/// shared memory from `front` up to `list` is free once all lanes are here.
+/// * All lanes of the warp that selected the items must call this function together.
+/// * `params` must describe live device memory.
+/// * Once all lanes have arrived, nothing else may use the shared memory in `base_offset..list_offset`.
 #[inline(always)]
-pub unsafe fn write_warp_list<K: Key>(params: &KernelParams, number: u32, front: u32, list_offset: u32) {
-    if !has_options(params) || number >= params.num_segments {
+pub unsafe fn write_warp_list<K: Key>(
+    params: &KernelParams,
+    segment_index: u32,
+    base_offset: u32,
+    list_offset: u32,
+) {
+    if !has_options(params) || segment_index >= params.num_segments {
         return;
     }
     begin_stage!("write list");
-    // Computed again, since keeping it would take registers that the steps before need.
-    // SAFETY: what is branched on is the same in the whole team.
-    let whole = unsafe { Segment::<K>::without_window(params, opaque(number).into()) };
-    let window = Segment { list_offset, ..whole.window() };
+    // The segment is recomputed, because keeping it would take registers from the selection. `opaque` stops
+    // the compiler from reusing the earlier result.
+    // SAFETY: `params` describes live device memory, and the early return is uniform across the warp.
+    let segment = unsafe { Segment::<K>::without_window(params, opaque(segment_index).into()) };
+    let window = Segment { list_offset, ..segment.window() };
     let team = OutputTeam::new();
     let mut items = WarpIndexList { team, window, count: window.selected_count() };
     items.team.sync();
@@ -57,19 +70,25 @@ pub unsafe fn write_warp_list<K: Key>(params: &KernelParams, number: u32, front:
         items.drop_absent();
     }
     if options.kth_keys | options.better_counts != 0 && items.count > 0 {
-        items.team.write_kth(&window, items.count, |at| items.index(at), |index| items.load_ordered(index));
+        items.team.write_kth(
+            &window,
+            items.count,
+            |slot| items.index(slot),
+            |index| items.load_ordered(index),
+        );
     }
     if params.flags.contains(Flags::BY_INDEX) {
-        items.sort_by_index(Shared::carve(front, (list_offset - front) / 4));
+        items.sort_by_index(Shared::carve(base_offset, (list_offset - base_offset) / 4));
     }
-    let row = OutputRowLayout { start: whole.output_start(), stride: 1 };
+    let row = OutputRowLayout { start: segment.output_start(), stride: 1 };
     let thread_index = items.team.thread_index();
-    let index_of = |nth| window.index_list().load(nth).wrapping_add(options.eligibility.forced_first);
-    whole.write_row::<1>(row, thread_index, WARP_SIZE, OutputPart::whole(items.count), index_of);
-    whole.finish_row(row, thread_index, WARP_SIZE, items.count);
+    let index_of = |slot| window.index_list().load(slot).wrapping_add(options.eligibility.forced_first);
+    segment.write_row::<1>(row, thread_index, WARP_SIZE, OutputPart::whole(items.count), index_of);
+    segment.finish_row(row, thread_index, WARP_SIZE, items.count);
 }
 
-/// The first `count` items of a window's list. A barrier has followed the last write to it.
+/// A warp's list of selected indices in shared memory, which has `count` valid entries. The methods expect a
+/// warp barrier since the last write to the list.
 struct WarpIndexList<'p, K> {
     team: OutputTeam<WARP_SIZE, true>,
     window: Segment<'p, K>,
@@ -77,10 +96,11 @@ struct WarpIndexList<'p, K> {
 }
 
 impl<K: Key> WarpIndexList<'_, K> {
-    /// The index of item `at`. If keys have changed while the kernel ran, the list may hold anything.
+    /// Returns the index in slot `slot` of the list. It is clamped to the window, because the list may hold
+    /// garbage if the keys have changed while the kernel ran.
     #[inline(always)]
-    fn index(&self, at: u32) -> u32 {
-        self.window.index_list().load(at).min(self.window.len() - 1)
+    fn index(&self, slot: u32) -> u32 {
+        self.window.index_list().load(slot).min(self.window.len() - 1)
     }
 
     #[inline(always)]
@@ -88,20 +108,20 @@ impl<K: Key> WarpIndexList<'_, K> {
         self.window.load_ordered(index, KeyOrder::from_params(self.window.params))
     }
 
-    /// The ordered key that absent keys have.
+    /// Returns the ordered key that stands for an absent key, which is that of the worst possible key.
     #[inline(always)]
     fn absent_ordered_key(&self) -> K::Ordered {
         let key_order = KeyOrder::<K>::from_params(self.window.params);
         key_order.ordered(key_order.worst_key())
     }
 
-    /// This thread's indices.
+    /// Returns the indices in this lane's slots of the list, which are every 32nd slot.
     #[inline(always)]
     fn lane_indices(&self) -> impl Iterator<Item = u32> {
-        strided(self.team.thread_index(), self.count, WARP_SIZE).map(|at| self.index(at))
+        strided(self.team.thread_index(), self.count, WARP_SIZE).map(|slot| self.index(slot))
     }
 
-    /// The worst ordered key.
+    /// Returns the worst ordered key of all listed items, in every lane.
     #[inline(always)]
     fn worst_ordered_key(&self) -> K::Ordered {
         self.team.max(
@@ -109,18 +129,18 @@ impl<K: Key> WarpIndexList<'_, K> {
         )
     }
 
-    /// Drops the absent keys, and keeps the order of the others.
+    /// Removes the absent keys from the list, and preserves the order of the other items.
     #[inline(always)]
     fn drop_absent(&mut self) {
         let (list, mut kept) = (self.window.index_list(), 0);
         for first in strided(0, self.count, WARP_SIZE) {
-            let at = first + self.team.thread_index();
-            let index = (at < self.count)
-                .then(|| self.index(at))
+            let slot = first + self.team.thread_index();
+            let index = (slot < self.count)
+                .then(|| self.index(slot))
                 .filter(|&index| self.load_ordered(index) != self.absent_ordered_key());
-            let (before, all) = self.team.exclusive_sum(index.is_some().into());
-            index.inspect(|&index| list.store(kept + before, index));
-            kept += all;
+            let (kept_in_lower_lanes, kept_in_warp) = self.team.exclusive_sum(index.is_some().into());
+            index.inspect(|&index| list.store(kept + kept_in_lower_lanes, index));
+            kept += kept_in_warp;
         }
         self.count = kept;
         if !self.window.rewrites_keys() {
@@ -129,84 +149,90 @@ impl<K: Key> WarpIndexList<'_, K> {
         self.team.sync();
     }
 
-    /// Unless keys are rewritten, one that the mask allows may be the worst there can be. It has then tied
-    /// with the absent ones, so all such are found again. Since no other keys are left, that loads few
-    /// but these.
+    /// Appends the keys that the mask allows but that equal the worst possible key, until the list is full.
+    ///
+    /// Unless keys are rewritten, such keys are indistinguishable from absent keys, so
+    /// [`drop_absent`](Self::drop_absent) has removed them too. The search loads only keys that the mask
+    /// allows. It loads few other keys, because every better key is already in the list.
     #[inline(always)]
     fn add_worst_keys(&mut self) {
-        let (window, wanted) = (&self.window, self.window.selected_count() - self.count);
+        let (window, needed) = (&self.window, self.window.selected_count() - self.count);
         let is_reversed = TiePreference::from_flags(window.flags(), window.len()).is_reversed();
-        let lines = window.len().div_ceil(WARP_SIZE);
-        let share = lines.div_ceil(WARP_SIZE);
-        // This thread's keys in the order of their preference, as long as `act` says so.
-        let each = |act: &mut dyn FnMut(u32) -> bool| {
-            for line in strided(
-                self.team.thread_index() * share,
-                lines.min((self.team.thread_index() + 1) * share),
+        let words = window.len().div_ceil(WARP_SIZE);
+        let words_per_lane = words.div_ceil(WARP_SIZE);
+        // Calls `visit` with the index of each worst key in this lane's mask words, in order of tie-break
+        // preference, until `visit` returns false.
+        let for_each_worst_key = |visit: &mut dyn FnMut(u32) -> bool| {
+            for word in strided(
+                self.team.thread_index() * words_per_lane,
+                words.min((self.team.thread_index() + 1) * words_per_lane),
                 1,
             ) {
-                let first = WARP_SIZE * if is_reversed { lines - 1 - line } else { line };
+                let first = WARP_SIZE * if is_reversed { words - 1 - word } else { word };
                 let count = window.remaining_from(first).min(WARP_SIZE);
                 let mut bits = window.mask.load_bits(first, count) & u32::MAX.wrapping_shr(WARP_SIZE - count);
                 while bits != 0 {
                     let bit = if is_reversed { 31 - bits.leading_zeros() } else { bits.trailing_zeros() };
                     bits ^= 1 << bit;
-                    if self.load_ordered(first + bit) == self.absent_ordered_key() && !act(first + bit) {
+                    if self.load_ordered(first + bit) == self.absent_ordered_key() && !visit(first + bit) {
                         return;
                     }
                 }
             }
         };
-        let mut own = 0;
-        each(&mut |_| {
-            own += 1;
-            own < wanted
+        let mut lane_count = 0;
+        for_each_worst_key(&mut |_| {
+            lane_count += 1;
+            lane_count < needed
         });
-        let (mut nth, all) = self.team.exclusive_sum(own);
-        let added = all.min(wanted);
-        if own > 0 && nth < added {
-            each(&mut |index| {
-                // Equal keys are written in the order of their indices.
+        let (mut rank, warp_count) = self.team.exclusive_sum(lane_count);
+        let added = warp_count.min(needed);
+        if lane_count > 0 && rank < added {
+            for_each_worst_key(&mut |index| {
+                // Equal keys are listed by ascending index, even if higher indices are preferred.
                 window
                     .index_list()
-                    .store(self.count + if is_reversed { added - 1 - nth } else { nth }, index);
-                nth += 1;
-                nth < added
+                    .store(self.count + if is_reversed { added - 1 - rank } else { rank }, index);
+                rank += 1;
+                rank < added
             });
         }
         self.count += added;
     }
 
-    /// Sorts the list: by a bit for each key if these fit the `free` words, otherwise by a network.
+    /// Sorts the list by ascending index. If `scratch` is large enough, the sort builds a bitmap with one bit
+    /// per key of the window, and reads it back in order. Otherwise it is a bitonic sort.
     #[inline(always)]
-    fn sort_by_index(&self, free: Shared<u32>) {
+    fn sort_by_index(&self, scratch: Shared<u32>) {
         let list = self.window.index_list();
         let words = self.window.len().div_ceil(32);
         let thread_index = self.team.thread_index();
-        // For few items the network takes fewer steps, too.
-        if words > free.len().min(32 * self.count) {
+        // The bitonic sort is also used for very few items, for which it takes fewer steps than the bitmap.
+        if words > scratch.len().min(32 * self.count) {
             let exchange = |low, high| {
-                let (one, other) = (list.load(low), list.load(high));
-                list.store(low, one.min(other));
-                list.store(high, one.max(other));
+                let (low_index, high_index) = (list.load(low), list.load(high));
+                list.store(low, low_index.min(high_index));
+                list.store(high, low_index.max(high_index));
             };
-            // SAFETY: the promise made with the team.
+            // SAFETY: the caller of `OutputTeam::new` guarantees that all lanes are here.
             return unsafe { bitonic_sort::<WARP_SIZE>(self.count, exchange) };
         }
-        strided(thread_index, words, WARP_SIZE).for_each(|word| free.store(word, 0));
+        strided(thread_index, words, WARP_SIZE).for_each(|word| scratch.store(word, 0));
         self.team.sync();
-        // Indices differ, so the sum sets a bit.
-        self.lane_indices().for_each(|index| free.add(index / 32, 1 << (index % 32)));
+        // The indices are distinct, so an atomic addition sets a bit without a carry.
+        self.lane_indices().for_each(|index| scratch.add(index / 32, 1 << (index % 32)));
         self.team.sync();
-        // An odd number, so that the lanes use different banks.
-        let share = words.div_ceil(WARP_SIZE) | 1;
-        let own_words = || strided(thread_index * share, words.min((thread_index + 1) * share), 1);
-        let (mut at, _) = self.team.exclusive_sum(own_words().map(|word| free.load(word).count_ones()).sum());
-        for word in own_words() {
-            let mut bits = free.load(word);
+        // An odd number of words per lane avoids bank conflicts.
+        let words_per_lane = words.div_ceil(WARP_SIZE) | 1;
+        let lane_words =
+            || strided(thread_index * words_per_lane, words.min((thread_index + 1) * words_per_lane), 1);
+        let (mut slot, _) =
+            self.team.exclusive_sum(lane_words().map(|word| scratch.load(word).count_ones()).sum());
+        for word in lane_words() {
+            let mut bits = scratch.load(word);
             while bits != 0 {
-                list.store(at, 32 * word + bits.trailing_zeros());
-                (at, bits) = (at + 1, bits & (bits - 1));
+                list.store(slot, 32 * word + bits.trailing_zeros());
+                (slot, bits) = (slot + 1, bits & (bits - 1));
             }
         }
         self.team.sync();

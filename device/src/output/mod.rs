@@ -1,5 +1,7 @@
-//! What is written for a segment. A plain kernel writes each item where it finds it, by the [`writer`]. One
-//! with options leaves them in a [`list`], and then writes the whole [`row`].
+//! Writes the results of a selection to the output buffers.
+//!
+//! A kernel without options writes each selected item directly, with the methods in [`writer`]. A kernel with
+//! options first collects the items' indices in a [`list`], and then writes the whole output [`row`].
 
 pub mod index_map;
 pub mod list;

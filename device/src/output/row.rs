@@ -1,4 +1,5 @@
-//! Writes a whole output row, with all that the options of a call add to it.
+//! Writes a whole output row for a call with options, including its forced keys, translated indices, padding
+//! and counts.
 
 use super::index_map::SegmentIndexMap;
 use crate::arch::global::Global;
@@ -7,27 +8,29 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, ValueKind};
 
-/// Where the items of a row lie in the outputs.
+/// The position of one output row, which is the same in the output buffers of keys and of values.
 #[derive(Clone, Copy, Debug)]
 pub struct OutputRowLayout {
-    /// The element of the first.
+    /// The offset of the row's first item, in elements.
     pub start: u64,
-    /// Elements from one to the next.
+    /// The distance between consecutive items of the row, in elements.
     pub stride: u64,
 }
 
-/// The items that a team writes, among `total` that were selected by their keys: `len` from number `first` on.
-/// The team of the first item also writes the keys that are always selected.
+/// The range of a segment's selected items that one set of threads writes. It does not count
+/// [forced keys](cluster_topk_abi::params::Eligibility), which are written with the part whose `first` is 0.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "see above")]
 pub struct OutputPart {
+    /// The position of the part's first item among the selected items.
     pub first: u32,
+    /// The number of items in the part.
     pub len: u32,
+    /// The number of selected items in all parts together.
     pub total: u32,
 }
 
 impl OutputPart {
-    /// All of `count` items.
+    /// Returns the part that consists of all `count` selected items.
     #[inline(always)]
     pub const fn whole(count: u32) -> Self {
         Self { first: 0, len: count, total: count }
@@ -35,9 +38,14 @@ impl OutputPart {
 }
 
 impl<K: Key> Segment<'_, K> {
-    /// Writes the row of a whole segment: a `part` by thread `thread_index` of `threads`, `N` items at a
-    /// time. `index_of` gives the indices of the part's items. The keys that are always selected come
-    /// first, unless items are written by index.
+    /// Writes this thread's items of `part` to the output row. `self` must be the whole segment, not its
+    /// window.
+    ///
+    /// The caller is thread `thread_index` of the `threads` threads that write the part, and it handles `N`
+    /// items per iteration. `index_of(i)` returns the segment index of the part's `i`-th item.
+    ///
+    /// All [forced keys](cluster_topk_abi::params::Eligibility) precede the selected items in the row. The
+    /// exception is output in index order, where the forced keys from the end of the segment come last.
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
@@ -48,31 +56,36 @@ impl<K: Key> Segment<'_, K> {
         index_of: impl Fn(u32) -> u32,
     ) {
         let (params, options) = (self.params, &self.params.options);
-        let (first, last) = options.eligibility.forced_counts(self.len());
-        let first = first.min(self.output_len);
-        let last = last.min(self.output_len - first);
-        let (end, to) =
-            (first + last + part.total, |at: u64| row.start.wrapping_add(at.wrapping_mul(row.stride)));
-        let before = if params.flags.contains(Flags::BY_INDEX) { first } else { first + last };
-        let from = if part.first == 0 { 0 } else { before + part.first };
-        let until = if part.len == part.total { end } else { before + part.first + part.len };
-        let index_at = |at: u32| match at.wrapping_sub(before + part.first) {
-            // Whatever a list holds, no access leaves the segment.
-            nth if nth < part.len => index_of(nth).min(self.len().wrapping_sub(1)),
-            _ if at < first => at,
-            _ => self.len() - (if at < before { before } else { end } - at),
+        let (forced_first, forced_last) = options.eligibility.forced_counts(self.len());
+        let forced_first = forced_first.min(self.output_len);
+        let forced_last = forced_last.min(self.output_len - forced_first);
+        let (item_count, element_of) = (forced_first + forced_last + part.total, |slot: u64| {
+            row.start.wrapping_add(slot.wrapping_mul(row.stride))
+        });
+        let forced_before =
+            if params.flags.contains(Flags::BY_INDEX) { forced_first } else { forced_first + forced_last };
+        let start_slot = if part.first == 0 { 0 } else { forced_before + part.first };
+        let end_slot =
+            if part.len == part.total { item_count } else { forced_before + part.first + part.len };
+        let index_at = |slot: u32| match slot.wrapping_sub(forced_before + part.first) {
+            // A selected item. The clamp keeps all accesses in bounds, even if `index_of` returns garbage.
+            i if i < part.len => index_of(i).min(self.len().wrapping_sub(1)),
+            // A forced key at the beginning of the segment.
+            _ if slot < forced_first => slot,
+            // A forced key at the end of the segment.
+            _ => self.len() - (if slot < forced_before { forced_before } else { item_count } - slot),
         };
-        if from + thread_index < until {
+        if start_slot + thread_index < end_slot {
             let map = SegmentIndexMap::new(&options.index_map, self.id);
-            for next in strided(from + thread_index, until, threads.saturating_mul(N as u32)) {
-                // Beyond the end the last item is loaded again: without a branch all loads are in flight
-                // together.
-                let offsets: [u32; N] = core::array::from_fn(|nth| next + nth as u32 * threads);
-                let indices = offsets.map(|at| index_at(at.min(until - 1)));
-                let each = |act: &dyn Fn(u64, usize)| {
+            for next in strided(start_slot + thread_index, end_slot, threads.saturating_mul(N as u32)) {
+                // Slots past the end are clamped to the last item. This avoids a branch, so all loads are in
+                // flight together.
+                let slots: [u32; N] = core::array::from_fn(|i| next + i as u32 * threads);
+                let indices = slots.map(|slot| index_at(slot.min(end_slot - 1)));
+                let for_each_item = |store: &dyn Fn(u64, usize)| {
                     (0..N)
-                        .filter(|&nth| offsets[nth] < until)
-                        .for_each(|nth| act(to(offsets[nth].into()), nth))
+                        .filter(|&i| slots[i] < end_slot)
+                        .for_each(|i| store(element_of(slots[i].into()), i))
                 };
                 let writes_keys = params.flags.contains(Flags::WRITE_KEYS);
                 let keys = if writes_keys {
@@ -82,72 +95,78 @@ impl<K: Key> Segment<'_, K> {
                 };
                 let mapped = map.map_indices(indices);
                 if writes_keys {
-                    each(&|to, nth| self.keys_out().store(to, keys[nth]));
+                    for_each_item(&|element, i| self.keys_out().store(element, keys[i]));
                 }
                 if options.raw_indices != 0 {
-                    each(&|to, nth| self.set_index(options.raw_indices, to, indices[nth].into()));
+                    for_each_item(&|element, i| {
+                        self.set_index(options.raw_indices, element, indices[i].into())
+                    });
                 }
                 if !matches!(params.value_kind, ValueKind::None | ValueKind::Payload) {
-                    each(&|to, nth| self.set_index(params.values_out, to, mapped[nth]));
+                    for_each_item(&|element, i| self.set_index(params.values_out, element, mapped[i]));
                 }
             }
             if params.value_kind == ValueKind::Payload {
-                strided(from + thread_index, until, threads)
-                    .for_each(|at| self.copy_payload(to(at.into()), self.range.element(index_at(at))));
+                strided(start_slot + thread_index, end_slot, threads).for_each(|slot| {
+                    self.copy_payload(element_of(slot.into()), self.range.element(index_at(slot)))
+                });
             }
         }
     }
 
-    /// Fills the row behind its items, of which `selected` were selected by their keys, and writes their
-    /// number.
+    /// Writes the padding after the row's items and the number of items, if the call asks for them.
+    /// `selected` is the number of items without the forced keys. The caller is thread `thread_index` of the
+    /// `threads` threads that write the row.
     #[inline(always)]
     pub fn finish_row(&self, row: OutputRowLayout, thread_index: u32, threads: u32, selected: u32) {
         let (params, options) = (self.params, &self.params.options);
-        let (first, last) = options.eligibility.forced_counts(self.len());
-        let end = (first + last).min(self.output_len) + selected;
-        let to = |at: u64| row.start.wrapping_add(at.wrapping_mul(row.stride));
+        let (forced_first, forced_last) = options.eligibility.forced_counts(self.len());
+        let item_count = (forced_first + forced_last).min(self.output_len) + selected;
+        let element_of = |slot: u64| row.start.wrapping_add(slot.wrapping_mul(row.stride));
         if params.flags.contains(Flags::FILL) {
-            let mut at = u64::from(end) + u64::from(thread_index);
-            while at < options.fill_len.max(self.output_len.into()) {
-                self.fill_element(to(at));
+            let mut slot = u64::from(item_count) + u64::from(thread_index);
+            while slot < options.fill_len.max(self.output_len.into()) {
+                self.fill_element(element_of(slot));
                 if options.raw_indices != 0 {
-                    self.set_index(options.raw_indices, to(at), params.fill_index);
+                    self.set_index(options.raw_indices, element_of(slot), params.fill_index);
                 }
-                at += u64::from(threads);
+                slot += u64::from(threads);
             }
         }
         if thread_index == 0 {
-            self.set_count(options.item_counts, end);
+            self.set_count(options.item_counts, item_count);
         }
     }
 
-    /// Writes element `at` of the output of indices at `address`, cut to the call's type.
+    /// Stores `index` in element `element` of the index output at `address`. The index is truncated to 32
+    /// bits unless the call has 64-bit indices.
     #[inline(always)]
-    pub fn set_index(&self, address: u64, at: u64, index: i64) {
+    pub fn set_index(&self, address: u64, element: u64, index: i64) {
         if self.params.value_kind == ValueKind::IndexI64 {
-            // SAFETY: the host checked that every row lies within the buffer, here and below.
-            unsafe { Global::<u64>::new(address, u64::MAX) }.store(at, index as u64);
+            // SAFETY: the host has checked that every output row is within the buffer.
+            unsafe { Global::<u64>::new(address, u64::MAX) }.store(element, index as u64);
         } else {
-            // SAFETY: as above.
-            unsafe { Global::<u32>::new(address, u64::MAX) }.store(at, index as u32);
+            // SAFETY: the host has checked that every output row is within the buffer.
+            unsafe { Global::<u32>::new(address, u64::MAX) }.store(element, index as u32);
         }
     }
 
-    /// Writes the segment's element of the counts at `address`, unless that is 0.
+    /// Stores `count` as this segment's entry in the array of counts at `address`. It does nothing if
+    /// `address` is 0.
     #[inline(always)]
     pub fn set_count(&self, address: u64, count: u32) {
         if address != 0 {
-            // SAFETY: the host checked that the output holds a number for each segment.
+            // SAFETY: the host has checked that the output has one count per segment.
             unsafe { Global::new(address, self.num_segments().into()) }.store(self.id, count);
         }
     }
 
-    /// Writes key `index` as the k-th, if the call asks for the k-th key.
+    /// Writes the key at `index` as this segment's k-th key, if the call asks for the k-th key.
     #[inline(always)]
     pub fn set_kth_key(&self, index: u32) {
         if self.params.options.kth_keys != 0 {
             let key = self.keys.load(self.range.element(index.min(self.len().wrapping_sub(1))));
-            // SAFETY: the host checked that the output holds a key for each segment.
+            // SAFETY: the host has checked that the output has one key per segment.
             unsafe { Global::new(self.params.options.kth_keys, self.num_segments().into()) }
                 .store(self.id, key);
         }

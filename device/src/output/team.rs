@@ -1,4 +1,4 @@
-//! The threads that write a list: a block, or a warp that has a segment to itself.
+//! Collective operations for the threads that write an output row together, which are a block or a warp.
 
 use crate::arch::shared::Shared;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -8,24 +8,26 @@ use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::segment::Segment;
 use crate::primitives::{block_exclusive_sum, strided, warp_exclusive_sum};
 
-/// A block of `THREADS` threads, or with `IS_WARP` one of its warps. Every operation includes a barrier, and
-/// may follow any other.
+/// The threads that write an output row together: a block of `THREADS` threads, or one warp if `IS_WARP` is
+/// true. Every collective operation starts with a barrier, so the operations can be called in any sequence.
 pub(crate) struct OutputTeam<const THREADS: u32, const IS_WARP: bool>(());
 
 impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
-    /// Bytes at the front of a block's shared memory that it takes.
+    /// The number of bytes at the start of the block's shared memory that the operations use as scratch.
     pub(crate) const SCRATCH_BYTES: u32 = if IS_WARP { 0 } else { 8 * extremes_scratch_len(THREADS) };
 
+    /// Creates the team of the calling thread.
+    ///
     /// # Safety
     ///
-    /// All threads of the team call every operation together. Nobody else uses the scratch.
+    /// All threads of the team must call each collective operation together. Nothing else may use the first
+    /// [`SCRATCH_BYTES`](Self::SCRATCH_BYTES) bytes of shared memory while the team exists.
     #[inline(always)]
     pub(crate) unsafe fn new() -> Self {
         const { assert!(!IS_WARP || THREADS == WARP_SIZE) };
         Self(())
     }
 
-    /// This thread's index in the team.
     #[inline(always)]
     pub(crate) fn thread_index(&self) -> u32 {
         if IS_WARP { thread::lane() } else { thread::index() }
@@ -34,64 +36,68 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
     #[inline(always)]
     pub(crate) fn sync(&self) {
         if IS_WARP {
-            // SAFETY: the promise made with the team, here and below.
+            // SAFETY: the caller of `new` guarantees that all threads of the team are here.
             unsafe { warp::sync(warp::FULL_MASK) };
         } else {
-            // SAFETY: as above.
+            // SAFETY: the caller of `new` guarantees that all threads of the team are here.
             unsafe { block::sync() };
         }
     }
 
-    /// The sum of the values of the threads before this one, and that of all.
+    /// Returns the exclusive prefix sum of `value` over the team's threads, and the total.
     #[inline(always)]
     pub(crate) fn exclusive_sum(&self, value: u32) -> (u32, u32) {
         self.sync();
         if IS_WARP {
-            // SAFETY: the promise made with the team, here and below.
+            // SAFETY: the caller of `new` guarantees that all lanes are here.
             let before = unsafe { warp_exclusive_sum(value) };
-            // SAFETY: as above.
+            // SAFETY: the caller of `new` guarantees that all lanes are here.
             return (before, unsafe { warp::reduce_add(warp::FULL_MASK, value) });
         }
-        // SAFETY: as above.
+        // SAFETY: the caller of `new` guarantees that the scratch memory is reserved for the team.
         let scratch = unsafe { Shared::carve(0, extremes_scratch_len(THREADS)) };
-        // SAFETY: as above.
+        // SAFETY: all threads of the block are here, and the barrier above has ended the last use of
+        // `scratch`.
         unsafe { block_exclusive_sum::<THREADS>(scratch, value) }
     }
 
-    /// The greatest value.
+    /// Returns the maximum of `value` over the team's threads, in every thread.
     #[inline(always)]
     pub(crate) fn max<W: OrderedKey>(&self, value: W) -> W {
         self.sync();
         if IS_WARP {
-            // SAFETY: the promise made with the team, here and below.
+            // SAFETY: the caller of `new` guarantees that all lanes are here.
             return unsafe { value.warp_max() };
         }
-        // SAFETY: as above.
+        // SAFETY: the caller of `new` guarantees that the scratch memory is reserved for the team.
         let scratch = unsafe { Shared::carve(0, extremes_scratch_len(THREADS)) };
-        // SAFETY: as above.
+        // SAFETY: all threads of the block are here, and the barrier above has ended the last use of
+        // `scratch`.
         unsafe { block_extremes::<W, THREADS>(scratch, value, value) }.1
     }
 
-    /// Writes the k-th key of a window, which is the worst of its `count` items, and the number of better
-    /// ones.
+    /// Writes the k-th key of `window`, which is the worst of its `count` selected items, and the number of
+    /// items that are better. `index_of(i)` returns the index of the `i`-th item, and `ordered_key_at(index)`
+    /// returns the ordered key at an index.
     #[inline(always)]
     pub(crate) fn write_kth<K: Key, W: OrderedKey>(
         &self,
         window: &Segment<'_, K>,
         count: u32,
-        index: impl Fn(u32) -> u32,
-        ordered: impl Fn(u32) -> W,
+        index_of: impl Fn(u32) -> u32,
+        ordered_key_at: impl Fn(u32) -> W,
     ) {
-        let own_items = || strided(self.thread_index(), count, THREADS).map(&index);
-        let worst = self.max(own_items().map(&ordered).fold(W::BEST, Ord::max));
-        // Zeros of both signs tie: the first one counts.
-        let (mut better, mut first) = (0, u32::MAX);
-        for index in own_items() {
-            if ordered(index) < worst { better += 1 } else { first = first.min(index) }
+        let thread_indices = || strided(self.thread_index(), count, THREADS).map(&index_of);
+        let worst = self.max(thread_indices().map(&ordered_key_at).fold(W::BEST, Ord::max));
+        // −0.0 and +0.0 tie, so it matters which tie is written. Take the one with the lowest index.
+        let (mut better, mut first_tie) = (0, u32::MAX);
+        for index in thread_indices() {
+            if ordered_key_at(index) < worst { better += 1 } else { first_tie = first_tie.min(index) }
         }
-        let (first, (_, better)) = (!self.max(!first), self.exclusive_sum(better));
+        // The complement of the maximum of the complements is the minimum.
+        let (first_tie, (_, better)) = (!self.max(!first_tie), self.exclusive_sum(better));
         if self.thread_index() == 0 {
-            window.set_kth_key(first);
+            window.set_kth_key(first_tie);
             window.set_count(window.params.options.better_counts, better);
         }
     }

@@ -1,6 +1,8 @@
-//! Writing the selected items of a segment to its output row: keys, and beside them payloads or indices.
+//! Writes the selected items of a segment to its output row. The output for an item is its key, its index or
+//! payload, or both.
 //!
-//! An item's *offset* is its place in the row, below min(k, length).
+//! An item's *offset* is its position in the output row, which is less than min(k, length). Any thread may
+//! write an item, but each offset must be written by only one thread.
 
 use crate::arch::global::Global;
 use crate::arch::thread::WARP_SIZE;
@@ -11,61 +13,65 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{Flags, ValueKind};
 
-/// Items that a thread loads before it writes them.
+/// The number of items that a thread loads before it writes any of them.
 const ITEMS_PER_BATCH: usize = 4;
 
-/// Writes what rows are filled with to element `$to` of the outputs. A macro, since the compiler spends more
-/// registers of the large kernels on a function.
+/// Writes the fill key and the fill value to element `$out_element` of the outputs. This is a macro because
+/// the large kernels need more registers if it is a function.
 macro_rules! fill_element {
-    ($segment:ident, $to:ident) => {
+    ($segment:ident, $out_element:ident) => {
         if $segment.params.flags.contains(Flags::WRITE_KEYS) {
-            $segment.keys_out().store($to, <K as Scalar>::truncate($segment.params.fill_key));
+            $segment.keys_out().store($out_element, <K as Scalar>::truncate($segment.params.fill_key));
         }
         match $segment.params.value_kind {
             ValueKind::None => {}
-            ValueKind::Payload => $segment.fill_payload($to),
+            ValueKind::Payload => $segment.fill_payload($out_element),
             ValueKind::IndexU32 | ValueKind::IndexI32 => {
-                $segment.values_out::<u32>().store($to, $segment.params.fill_index as u32);
+                $segment.values_out::<u32>().store($out_element, $segment.params.fill_index as u32);
             }
             ValueKind::IndexI64 => {
-                $segment.values_out::<u64>().store($to, $segment.params.fill_index as u64);
+                $segment.values_out::<u64>().store($out_element, $segment.params.fill_index as u64);
             }
         }
     };
 }
 
 impl<K: Key> Segment<'_, K> {
-    /// Writes the item of key `index`, which is loaded again. Any thread, one for each offset.
+    /// Writes the item with index `index` at `offset` in the output row, reloading its key from the input.
     #[inline(always)]
     pub fn write_by_index(&self, offset: u32, index: u32) {
         self.write_with_optional_key(offset, index, || None);
     }
 
-    /// Writes the item of key `index`. Its ordered key gives the key, unless that is a zero, whose sign it
-    /// does not tell.
+    /// Writes the item with index `index` at `offset` in the output row. The key is rebuilt from `ordered`
+    /// where possible. A zero is reloaded from the input, because its ordered key has lost the sign.
     #[inline(always)]
     pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
         self.write_with_optional_key(offset, index, || key_order.key(ordered));
     }
 
-    /// Writes the item of key `index`, which is `key`.
+    /// Writes the item with index `index` and key `key` at `offset` in the output row.
     #[inline(always)]
     pub fn write_key(&self, offset: u32, index: u32, key: K) {
         self.write_with_optional_key(offset, index, || Some(key));
     }
 
-    /// Writes the item of key `index`, which is loaded again if `known` does not give it.
+    /// Writes the item with index `index` at `offset` in the output row. If `known_key` returns `None`, the
+    /// key is reloaded from the input.
+    ///
+    /// A kernel with options only stores the index in its [list](super::list), and writes the row later.
     #[inline(always)]
-    pub fn write_with_optional_key(&self, offset: u32, index: u32, known: impl FnOnce() -> Option<K>) {
+    pub fn write_with_optional_key(&self, offset: u32, index: u32, known_key: impl FnOnce() -> Option<K>) {
         if has_options(self.params) {
             return self.index_list().store(offset, index);
         }
         let element = self.range.element(index);
-        let to = self.output_start().wrapping_add(u64::from(offset));
-        self.write_element(to, element, index, known);
+        let out_element = self.output_start().wrapping_add(u64::from(offset));
+        self.write_element(out_element, element, index, known_key);
     }
 
-    /// Key `index` of an ordered key, which gives it unless it is a zero.
+    /// Returns the key at `index`, given its ordered key. The key is reloaded from the input only if
+    /// [`KeyOrder::key`] cannot rebuild it, as for a zero.
     #[inline(always)]
     pub fn recover_key(&self, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) -> K {
         match key_order.key(ordered) {
@@ -74,123 +80,130 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes the items at the offsets `first`, `first + step`, … below `count`, whose keys are loaded again:
-    /// `index(offset)` is the index of an item. Any thread, one for each offset.
+    /// Writes the items at the offsets `first`, `first + step`, … below `count`, reloading their keys from
+    /// the input. `index_of(offset)` returns the index of the item at an offset.
     #[inline(always)]
-    pub fn write_from_indices(&self, first: u32, step: u32, count: u32, index: impl Fn(u32) -> u32) {
+    pub fn write_from_indices(&self, first: u32, step: u32, count: u32, index_of: impl Fn(u32) -> u32) {
         let row = if count > step { self.key_index_row() } else { None };
         let Some(row) = row else {
-            strided(first, count, step).for_each(|offset| self.write_by_index(offset, index(offset)));
+            strided(first, count, step).for_each(|offset| self.write_by_index(offset, index_of(offset)));
             return;
         };
         for first in strided(first, count, ITEMS_PER_BATCH as u32 * step) {
-            // All indices are loaded before the first key, and all keys before the first is stored, so that
-            // the loads are in flight together.
-            let (mut items, mut keys) = ([0u32; ITEMS_PER_BATCH], [K::ZERO; ITEMS_PER_BATCH]);
-            for (nth, item) in items.iter_mut().enumerate() {
-                *item = index((first + nth as u32 * step).min(count - 1));
+            // Load all indices, then all keys, and only then store, so that the loads are in flight together.
+            let (mut indices, mut keys) = ([0u32; ITEMS_PER_BATCH], [K::ZERO; ITEMS_PER_BATCH]);
+            for (i, index) in indices.iter_mut().enumerate() {
+                *index = index_of((first + i as u32 * step).min(count - 1));
             }
-            for (key, &item) in keys.iter_mut().zip(&items) {
-                *key = self.keys.load(self.range.element(item));
+            for (key, &index) in keys.iter_mut().zip(&indices) {
+                *key = self.keys.load(self.range.element(index));
             }
-            for (nth, (&key, &item)) in keys.iter().zip(&items).enumerate() {
-                let offset = first + nth as u32 * step;
+            for (i, (&key, &index)) in keys.iter().zip(&indices).enumerate() {
+                let offset = first + i as u32 * step;
                 if offset < count {
-                    row.write(offset, item, key);
+                    row.write(offset, index, key);
                 }
             }
         }
     }
 
-    /// Writes those of a thread's `keys` whose offsets lie within the row. Their indices are [`WARP_SIZE`] apart,
-    /// from `first` on. It asks for the kind of output once, and not for each item.
+    /// Writes each of this thread's `keys` at the corresponding entry of `offsets`, and skips the keys whose
+    /// offset is not below min(k, length). `keys[i]` has the index `first + i × WARP_SIZE`. This method
+    /// branches on the kind of output once, instead of once per item.
     #[inline(always)]
     pub fn write_tile<const N: usize>(&self, mut offsets: [u32; N], first: u32, keys: &[K; N]) {
         #[inline(always)]
         fn store<T: Scalar>(row: Global<T>, offsets: &[u32], value: impl Fn(usize) -> T) {
-            for (nth, &offset) in offsets.iter().enumerate() {
-                row.store_if(offset, offset < row.len() as u32, value(nth));
+            for (i, &offset) in offsets.iter().enumerate() {
+                row.store_if(offset, offset < row.len() as u32, value(i));
             }
         }
         let (row, len) = (self.output_start(), self.selected_count().into());
-        let index = |nth: usize| first + nth as u32 * WARP_SIZE;
+        let index = |i: usize| first + i as u32 * WARP_SIZE;
         if self.params.flags.contains(Flags::WRITE_KEYS) {
-            store(self.keys_out().slice(row, len), &offsets, |nth| keys[nth]);
+            store(self.keys_out().slice(row, len), &offsets, |i| keys[i]);
         }
         match self.params.value_kind {
             ValueKind::None => {}
             ValueKind::IndexU32 | ValueKind::IndexI32 => {
                 store(self.values_out().slice(row, len), &offsets, index)
             }
-            ValueKind::IndexI64 => {
-                store(self.values_out().slice(row, len), &offsets, |nth| index(nth) as u64)
-            }
-            // The loop stays rolled, so it rotates the offsets: only constants can index registers.
+            ValueKind::IndexI64 => store(self.values_out().slice(row, len), &offsets, |i| index(i) as u64),
+            // `opaque` keeps this loop from being unrolled. An array in registers can be indexed only by
+            // constants, so each iteration reads `offsets[0]` and then rotates the array.
             ValueKind::Payload => {
-                for nth in 0..opaque(N as u32) as usize {
-                    if offsets[0] < self.selected_count() && index(nth) < self.len() {
-                        self.copy_payload(row + u64::from(offsets[0]), self.range.element(index(nth)));
+                for i in 0..opaque(N as u32) as usize {
+                    if offsets[0] < self.selected_count() && index(i) < self.len() {
+                        self.copy_payload(row + u64::from(offsets[0]), self.range.element(index(i)));
                     }
-                    offsets = core::array::from_fn(|at| offsets[(at + 1) % N]);
+                    offsets = core::array::from_fn(|j| offsets[(j + 1) % N]);
                 }
             }
         }
     }
 
-    /// Writes the item of key `index` to element `to` of the outputs.
+    /// Writes the item with index `index` to element `out_element` of the output buffers, reloading its key
+    /// from the input.
     #[inline(always)]
-    pub fn write_at_element(&self, to: u64, index: u32) {
-        self.write_element(to, self.range.element(index), index, || None);
+    pub fn write_at_element(&self, out_element: u64, index: u32) {
+        self.write_element(out_element, self.range.element(index), index, || None);
     }
 
-    /// Writes the item of key `index`, which is element `element` of the key buffer, to element `to` of the
-    /// outputs.
+    /// Writes the item with index `index`, whose key is element `in_element` of the input buffer, to element
+    /// `out_element` of the output buffers. The key is loaded only if `known_key` returns `None`.
     #[inline(always)]
-    fn write_element(&self, to: u64, element: u64, index: u32, known: impl FnOnce() -> Option<K>) {
+    fn write_element(
+        &self,
+        out_element: u64,
+        in_element: u64,
+        index: u32,
+        known_key: impl FnOnce() -> Option<K>,
+    ) {
         if self.params.flags.contains(Flags::WRITE_KEYS) {
-            let key = match known() {
+            let key = match known_key() {
                 Some(key) => key,
-                None => self.keys.load(element),
+                None => self.keys.load(in_element),
             };
-            self.keys_out().store(to, key);
+            self.keys_out().store(out_element, key);
         }
         match self.params.value_kind {
             ValueKind::None => {}
-            ValueKind::Payload => self.copy_payload(to, element),
-            ValueKind::IndexU32 | ValueKind::IndexI32 => self.values_out::<u32>().store(to, index),
-            ValueKind::IndexI64 => self.values_out::<u64>().store(to, u64::from(index)),
+            ValueKind::Payload => self.copy_payload(out_element, in_element),
+            ValueKind::IndexU32 | ValueKind::IndexI32 => self.values_out::<u32>().store(out_element, index),
+            ValueKind::IndexI64 => self.values_out::<u64>().store(out_element, u64::from(index)),
         }
     }
 
-    /// Fills the row from min(k, length) up to k, if the call asks for it: the part of thread `first` of
-    /// `step` threads.
+    /// Pads the output row from offset min(k, length) up to k, if the call asks for padding. The caller is
+    /// thread `first` of the `step` threads that share this work. In a kernel with options it does nothing,
+    /// because [`finish_row`](Self::finish_row) writes the padding.
     #[inline(always)]
     pub fn fill_padding(&self, first: u32, step: u32) {
         if !self.params.flags.contains(Flags::FILL) || has_options(self.params) {
             return;
         }
-        // 64 bits, since the last offset plus the step may exceed 32.
+        // The offset has 64 bits, because the last offset plus `step` may overflow 32 bits.
         let mut offset = u64::from(self.selected_count()) + u64::from(first);
         while offset < u64::from(self.output_len) {
-            let to = self.output_start().wrapping_add(offset);
-            fill_element!(self, to);
+            let out_element = self.output_start().wrapping_add(offset);
+            fill_element!(self, out_element);
             offset += u64::from(step);
         }
     }
 
-    /// Writes what rows are filled with to element `to` of the outputs.
+    /// Writes the fill key and the fill value to element `out_element` of the output buffers.
     #[inline(always)]
-    pub fn fill_element(&self, to: u64) {
-        fill_element!(self, to);
+    pub fn fill_element(&self, out_element: u64) {
+        fill_element!(self, out_element);
     }
 
-    /// The row in the outputs, if these are keys and indices of 32 bits: the common case, which takes no
-    /// branch for each item.
+    /// Returns a writer for the output row that needs no branch per item. It exists only in the common case
+    /// that the call writes keys and 32-bit indices, and that the kernel has no options.
     #[inline(always)]
     pub fn key_index_row(&self) -> Option<KeyIndexRow<K>> {
         let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
-        // Computed even if it is not returned: the assembler reserves the registers of an undefined value
-        // from the start of the kernel.
+        // Compute the row even if `None` is returned. Otherwise its value would be undefined on that path,
+        // and the assembler reserves the registers of an undefined value from the start of the kernel.
         let (row, k) = (self.output_start(), self.selected_count().into());
         let row =
             KeyIndexRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
@@ -198,8 +211,8 @@ impl<K: Key> Segment<'_, K> {
             .then_some(row)
     }
 
-    /// Writes the item of key `index` to its output offset, given its ordered key, and the
-    /// [`key_index_row`](Self::key_index_row) if there is one.
+    /// Writes the item with index `index` and ordered key `ordered` at `offset` in the output row. `row` is
+    /// the result of [`key_index_row`](Self::key_index_row), which the caller computes once for all items.
     #[inline(always)]
     pub fn write_item(
         &self,
@@ -215,75 +228,79 @@ impl<K: Key> Segment<'_, K> {
 
     #[inline(always)]
     pub(crate) fn keys_out(&self) -> Global<K> {
-        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the
-        // kernel runs.
+        // SAFETY: the host has checked that every output row is within the buffer, which stays alive while
+        // the kernel runs.
         unsafe { Global::new(self.params.keys_out, u64::MAX) }
     }
 
     #[inline(always)]
     pub(crate) fn values_out<T: Scalar>(&self) -> Global<T> {
-        // SAFETY: the host checked that every row of the output lies within the buffer, which lives while the
-        // kernel runs, and that it is aligned to its elements.
+        // SAFETY: the host has checked that the buffer is aligned to its elements and contains every output
+        // row. The buffer stays alive while the kernel runs.
         unsafe { Global::new(self.params.values_out, u64::MAX) }
     }
 
-    /// The widest access, in bytes, that payloads and their addresses are multiples of: 1, 2, 4 or 8.
+    /// Returns the widest access (1, 2, 4 or 8 bytes) that divides the payload size and the addresses of both
+    /// payload buffers.
     #[inline(always)]
     fn payload_access_bytes(&self) -> u32 {
-        // Opaque, so that the compiler does not compute this in advance and keep it in registers: few calls
-        // have payloads.
-        let (to, from) = (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
-        let bits = to | from | opaque(self.params.payload_bytes.into()) | 8;
+        // Few calls have payloads, so `opaque` keeps the compiler from computing this in advance and holding
+        // it in a register.
+        let (destination, source) =
+            (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
+        let bits = destination | source | opaque(self.params.payload_bytes.into()) | 8;
         bits.isolate_lowest_one()
     }
 
-    /// Copies the payload of an element. One loop for all widths keeps the code small, which is inlined
-    /// wherever items are written.
+    /// Copies the payload of input element `in_element` to output element `out_element`. This method is
+    /// inlined wherever items are written, so it uses one loop for all access widths to keep the code small.
     #[inline(always)]
-    pub(super) fn copy_payload(&self, to: u64, element: u64) {
+    pub(super) fn copy_payload(&self, out_element: u64, in_element: u64) {
         #[inline(always)]
-        fn copy<T: Scalar>(to: u64, from: u64) {
-            // SAFETY: the host checked every row of the output against its buffer, which is aligned to the
-            // unit, and payloads are whole units.
-            let to = unsafe { Global::<T>::new(to, 1) };
-            // SAFETY: the host checked the value buffer against the same elements as the key buffer; the rest
-            // is as above.
-            let from = unsafe { Global::<T>::new(from, 1) };
-            to.store(0, from.load(0));
+        fn copy<T: Scalar>(destination: u64, source: u64) {
+            // SAFETY: the host has checked that every output row is within its buffer. The buffer's address
+            // and the payload size are multiples of the size of `T`.
+            let destination = unsafe { Global::<T>::new(destination, 1) };
+            // SAFETY: the host has checked that the input payloads cover the same elements as the keys. The
+            // buffer's address and the payload size are multiples of the size of `T`.
+            let source = unsafe { Global::<T>::new(source, 1) };
+            destination.store(0, source.load(0));
         }
-        let (unit, bytes) = (self.payload_access_bytes(), u32::from(self.params.payload_bytes));
-        let mut to = self.params.values_out.wrapping_add(to.wrapping_mul(bytes.into()));
-        let mut from = self.params.values_in.wrapping_add(element.wrapping_mul(bytes.into()));
-        let mut left = bytes;
-        while left > 0 {
-            match unit {
-                8 => copy::<u64>(to, from),
-                4 => copy::<u32>(to, from),
-                2 => copy::<u16>(to, from),
-                _ => copy::<u8>(to, from),
+        let (access_bytes, bytes) = (self.payload_access_bytes(), u32::from(self.params.payload_bytes));
+        let mut destination = self.params.values_out.wrapping_add(out_element.wrapping_mul(bytes.into()));
+        let mut source = self.params.values_in.wrapping_add(in_element.wrapping_mul(bytes.into()));
+        let mut remaining = bytes;
+        while remaining > 0 {
+            match access_bytes {
+                8 => copy::<u64>(destination, source),
+                4 => copy::<u32>(destination, source),
+                2 => copy::<u16>(destination, source),
+                _ => copy::<u8>(destination, source),
             }
-            to = to.wrapping_add(unit.into());
-            from = from.wrapping_add(unit.into());
-            left -= unit.min(left);
+            destination = destination.wrapping_add(access_bytes.into());
+            source = source.wrapping_add(access_bytes.into());
+            remaining -= access_bytes.min(remaining);
         }
     }
 
-    /// Writes the fill value as the payload of element `to` of the output.
+    /// Writes the fill value as the payload of output element `out_element`.
     #[inline(always)]
-    fn fill_payload(&self, to: u64) {
+    fn fill_payload(&self, out_element: u64) {
         let bytes = u64::from(self.params.payload_bytes);
         let out = self.values_out::<u8>();
         let mut byte = 0u64;
         while byte < bytes {
             let word = if byte < 8 { self.params.fill_value_lo } else { self.params.fill_value_hi };
-            out.store(to.wrapping_mul(bytes) + byte, word.wrapping_shr(8 * (byte as u32 & 7)) as u8);
+            out.store(out_element.wrapping_mul(bytes) + byte, word.wrapping_shr(8 * (byte as u32 & 7)) as u8);
             byte += 1;
         }
     }
 }
 
-/// The selected part of an output row of keys and 32-bit indices. (It has no reference to the parameters: the
-/// compiler copies these to local memory if it may be there or not.)
+/// The first min(k, length) slots of an output row that consists of keys and 32-bit indices.
+///
+/// It deliberately holds no reference to the kernel's parameters. If such a reference were inside an
+/// `Option`, the compiler would copy the parameters to local memory.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyIndexRow<K> {
     keys: Global<K>,
@@ -291,7 +308,7 @@ pub struct KeyIndexRow<K> {
 }
 
 impl<K: Key> KeyIndexRow<K> {
-    /// Writes the item of key `index`, which is `key`. Any thread, one for each offset.
+    /// Writes `key` and `index` at `offset` in the output row.
     #[inline(always)]
     pub fn write(&self, offset: u32, index: u32, key: K) {
         self.keys.store(offset.into(), key);

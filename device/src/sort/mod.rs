@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | [`segment`] | a large fraction of a segment that fits in one block. It also selects the items |
 //! | [`block`] | the items that another kernel has selected, with one block per segment |
-//! | [`grid`] | the same with several blocks, if the items do not fit in one block or many SMs would be idle |
+//! | [`grid`] | the items that another kernel has selected, with several blocks per segment. It is used if the items do not fit in one block, or if many SMs would be idle |
 
 pub mod block;
 pub mod grid;
@@ -16,10 +16,11 @@ use crate::arch::Scalar;
 use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::policy::InterpolationSortLayout;
 
-/// The items that a thread of these kernels holds.
+/// Returns the number of items that each thread of a sort kernel holds in registers, for keys of type `K`.
 pub const fn items_per_thread<K: Key>() -> usize {
     InterpolationSortLayout::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
 }
 
-/// The same for a grid whose blocks have small shares.
+/// The number of items per thread in the form of the [`grid`] sort for calls in which each block gets few
+/// items.
 pub const SMALL_ITEMS_PER_THREAD: usize = InterpolationSortLayout::SMALL_KERNEL_ITEMS_PER_THREAD as usize;

@@ -12,20 +12,22 @@ use cluster_topk_abi::params::{Flags, KernelParams, LaunchParams};
 use cluster_topk_abi::policy::InterpolationSortLayout;
 use cluster_topk_abi::sanitize::SegmentRange;
 
-/// Selects from segment `block index`.
+/// Selects, sorts and writes the k best keys of one segment per block.
 ///
 /// # Safety
 ///
-/// Launched with one block per segment, with the threads and the [`InterpolationSortLayout`] that the [`LaunchParams`]
-/// state. `params` describes live device memory, and no segment is longer than the capacity.
+/// * The kernel must be launched with one block per segment. The call's [`LaunchParams`] must state the
+///   number of threads per block, and the capacity of the [`InterpolationSortLayout`] that the launch
+///   provides as dynamic shared memory. No segment may be longer than that capacity.
+/// * `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
-    let number = thread::block_index();
-    if number >= params.num_segments {
+    let segment_index = thread::block_index();
+    if segment_index >= params.num_segments {
         return;
     }
     let LaunchParams { threads, list_capacity: capacity, .. } = params.launch;
-    let segment = Segment::<K>::new(params, number.into());
+    let segment = Segment::<K>::new(params, segment_index.into());
     segment.fill_padding(thread::index(), threads);
     let (len, k) = (segment.len(), segment.selected_count());
     if k == 0 {
@@ -38,29 +40,31 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
     let step = if preference.is_reversed() { WARP_SIZE.wrapping_neg() } else { WARP_SIZE };
     begin_stage!("load");
     let keys = load_thread_keys::<K, ITEMS>(&segment);
-    let first = preference.for_index(InterpolationSorter::<K::Ordered, ITEMS>::position(0));
-    let item = |nth: usize| (keys[nth], opaque(first).wrapping_add(step.wrapping_mul(nth as u32)));
+    let first_preference = preference.for_index(InterpolationSorter::<K::Ordered, ITEMS>::position(0));
+    let item = |i: usize| (keys[i], opaque(first_preference).wrapping_add(step.wrapping_mul(i as u32)));
     sorter.sort(len, k, preference.max_value(), item);
     let write = segment.sorted_writer();
     if !preference.is_reversed() {
         sorter.for_each_best(k, write);
         return;
     }
-    sorter.for_each_best(k, |mut place, ordered, preferred| {
+    sorter.for_each_best(k, |mut rank, ordered, item_preference| {
         if params.flags.contains(Flags::STABLE) {
-            // Equal keys are written by ascending index, which is the reverse of their order in the sort.
+            // Stable output lists equal keys by ascending index, but the sort has put them in descending
+            // order. Reverse each run of equal keys.
             let (start, end) = (sorter.rank_of(ordered, 0), sorter.rank_of(ordered, u32::MAX).min(k));
-            place = start + (end - 1 - place);
+            rank = start + (end - 1 - rank);
         }
-        write(place, ordered, preference.index_of(preferred));
+        write(rank, ordered, preference.index_of(item_preference));
     });
 }
 
-/// The ordered keys that this thread [holds](InterpolationSorter::position). Beyond the end its first one is repeated.
+/// Loads the ordered keys at this thread's [positions](InterpolationSorter::position). Positions past the end
+/// of the segment repeat the thread's first key, so that they do not widen the range of the keys.
 ///
 /// # Safety
 ///
-/// All lanes of the warp call it together.
+/// All lanes of the warp must call this function together.
 #[inline(always)]
 unsafe fn load_thread_keys<K: Key, const ITEMS: usize>(segment: &Segment<'_, K>) -> [K::Ordered; ITEMS] {
     let first = thread::warp_index() * const { WARP_SIZE * ITEMS as u32 };
@@ -72,9 +76,9 @@ unsafe fn load_thread_keys<K: Key, const ITEMS: usize>(segment: &Segment<'_, K>)
         len: segment.remaining_from(first),
         ..segment.range
     };
-    let of_warp = Segment { range, ..*segment };
-    let mut keys =
-        of_warp.load_ordered_tile::<ITEMS, WARP_SIZE>(thread::lane(), KeyOrder::from_params(segment.params));
-    InterpolationSorter::<K::Ordered, ITEMS>::for_each_unused_item(segment.len(), |nth| keys[nth] = keys[0]);
+    let warp_segment = Segment { range, ..*segment };
+    let mut keys = warp_segment
+        .load_ordered_tile::<ITEMS, WARP_SIZE>(thread::lane(), KeyOrder::from_params(segment.params));
+    InterpolationSorter::<K::Ordered, ITEMS>::for_each_unused_item(segment.len(), |i| keys[i] = keys[0]);
     keys
 }

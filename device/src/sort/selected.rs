@@ -1,53 +1,57 @@
-//! The items that a selecting kernel has left to a sort: their indices lie at the front of the segment's row
-//! of the workspace, in any order.
+//! The input of a sort kernel that follows a selection kernel. The selection kernel has left the indices of
+//! the selected items, in any order, at the start of each segment's row of the workspace.
 
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::SortParams;
 
-/// The selected items of a segment.
+/// The selected items of one segment, which are waiting in the workspace to be sorted.
 #[derive(Clone, Copy)]
 pub(super) struct SortInput<'p, K: Key> {
     pub(super) segment: Segment<'p, K>,
-    /// Their number.
+    /// The number of selected items.
     pub(super) count: u32,
-    /// The address of the row.
+    /// Device address of the segment's row of the workspace.
     pub(super) row_address: u64,
 }
 
 impl<'p, K: Key> SortInput<'p, K> {
-    /// Those of segment `number`.
+    /// Locates the selected items of segment `segment_index`.
     ///
     /// # Safety
     ///
-    /// `params` describes live device memory with such a segment, and the selecting kernel has run with the
-    /// parameters [`selection`](SortParams::selection) on the same memory.
+    /// `params` must describe live device memory, and the segment must exist. A selection kernel must have
+    /// run on the same memory, with [`SortParams::selection_params`].
     #[inline(always)]
-    pub(super) unsafe fn new(params: &'p SortParams, number: u32) -> Self {
-        let segment = Segment::<K>::new(&params.call, number.into());
-        // Never more than a row of the workspace holds, whatever the numbers in device memory are.
+    pub(super) unsafe fn new(params: &'p SortParams, segment_index: u32) -> Self {
+        let segment = Segment::<K>::new(&params.call, segment_index.into());
+        // Clamp to the workspace row, because a k or a length that is read from device memory can be
+        // anything.
         let count = segment.selected_count().min(params.row_capacity);
-        let row_address = params.workspace.wrapping_add(u64::from(number).wrapping_mul(params.row_bytes));
+        let row_address =
+            params.workspace.wrapping_add(u64::from(segment_index).wrapping_mul(params.row_bytes));
         Self { segment, count, row_address }
     }
 
-    /// The greatest index. An index beyond it, which somebody else must have written to the workspace, is cut
-    /// to it: no access leaves the keys.
+    /// Returns the largest valid index in the segment. Indices from the workspace are clamped to it, so all
+    /// accesses stay in bounds even if something else has overwritten the workspace.
     #[inline(always)]
     pub(super) fn last_index(&self) -> u32 {
         self.segment.len().wrapping_sub(1)
     }
 
-    /// Loads the ordered keys and the indices of the items at `positions`, all in flight together. Any
-    /// thread.
+    /// Returns the ordered keys and the indices of the items at `positions` in the workspace row. The loads
+    /// for all positions are in flight together.
     #[inline(always)]
     pub(super) fn load<const N: usize>(&self, positions: [u32; N]) -> [(K::Ordered, u32); N] {
-        // SAFETY: so many indices fit the row.
-        let listed = unsafe { Global::<u32>::new(self.row_address, self.count.into()) };
-        let indices = positions.map(|at| listed.load(at.into())).map(|index| index.min(self.last_index()));
+        // SAFETY: `new` has clamped `count` to the capacity of the row.
+        let selected_indices = unsafe { Global::<u32>::new(self.row_address, self.count.into()) };
+        let indices = positions
+            .map(|position| selected_indices.load(position.into()))
+            .map(|index| index.min(self.last_index()));
         let keys = indices.map(|index| self.segment.load_key(index));
         let ordered = KeyOrder::from_params(self.segment.params).ordered_array(&keys);
-        core::array::from_fn(|nth| (ordered[nth], indices[nth]))
+        core::array::from_fn(|i| (ordered[i], indices[i]))
     }
 }

@@ -1,106 +1,108 @@
-//! Marks: one flag bit for each key of a batch of vectors, set if the key passes a comparison.
+//! Bitmasks that have one bit for each key in a batch of vectors. A set bit *flags* its key, for example
+//! because the key has passed a bound.
 //!
-//! A word of marks is divided into lanes like a word of packed keys: into 4 lanes for 8-bit keys, 2 for
-//! 16-bit keys, else 1. (These are not the lanes of a warp.) The key in lane `l` of word `w` of vector `v`
-//! has its mark in lane `l`, `4 v + w` bits below the highest. A comparison of packed keys leaves its results
-//! in the highest bit of each lane, so one shift moves those of a word to their marks.
+//! A mask word is divided into *lanes* in the same way as a 32-bit word of packed keys: it has 4 lanes for
+//! 8-bit keys, 2 for 16-bit keys, and otherwise 1. These are SIMD lanes, not the lanes of a warp. The key in
+//! lane `l` of word `w` of vector `v` has its bit in lane `l` of the mask, `4 × v + w` bits below the lane's
+//! top bit. A comparison of packed keys leaves its results in the top bit of each lane, so a single shift
+//! moves all results of a word into position.
+//!
+//! A *vector mask* has the bits of a single vector, positioned as for `v` = 0.
 
 use super::VECTORS_PER_BATCH;
 use crate::arch::Vec16;
 use crate::primitives::ordered_key::{Key, KeyLimit};
 
-/// Marks of a batch.
+/// One bit for each key in a batch of vectors, in the layout that the [module](self) describes.
 pub type BatchMask = [u32; 2];
 
-/// Bits of a lane.
+/// Returns the width of one SIMD lane of a mask word, in bits.
 const fn lane_bits<K: Key>() -> u32 {
     if K::BYTES < 4 { 8 * K::BYTES } else { 32 }
 }
 
-/// Vectors that a word has marks for.
+/// Returns the number of vectors whose bits fit in one mask word.
 const fn vectors_per_word<K: Key>() -> usize {
     (lane_bits::<K>() / 4) as usize
 }
 
-/// The bit of key `number` of a vector, if it is the first.
-const fn bit_of_key<K: Key>(number: u32) -> u32 {
-    let byte = number * K::BYTES;
+/// Returns the position of the bit that key `key_in_vector` has in a vector mask.
+const fn bit_of_key<K: Key>(key_in_vector: u32) -> u32 {
+    let byte = key_in_vector * K::BYTES;
     byte % 4 * 8 + lane_bits::<K>() - 1 - byte / 4
 }
 
-/// The marks of the keys of a vector, as if it were the first of its batch: a key is marked if `marks` says
-/// so for its number.
+/// Returns the vector mask that flags key `i` of a vector if `is_flagged(i)` is true.
 #[inline(always)]
-pub fn vector_mask<K: Key>(marks: impl Fn(usize) -> bool) -> u32 {
-    let mut out = 0u32;
-    for number in 0..K::PER_VEC16 {
-        out |= u32::from(marks(number)) << bit_of_key::<K>(number as u32);
+pub fn vector_mask<K: Key>(is_flagged: impl Fn(usize) -> bool) -> u32 {
+    let mut mask = 0u32;
+    for key_in_vector in 0..K::PER_VEC16 {
+        mask |= u32::from(is_flagged(key_in_vector)) << bit_of_key::<K>(key_in_vector as u32);
     }
-    out
+    mask
 }
 
-/// The marks of all keys of a vector, as if it were the first.
+/// Returns the vector mask that flags all keys of a vector.
 pub const fn full_vector_mask<K: Key>() -> u32 {
-    let (mut out, mut number) = (0, 0);
-    while number < K::PER_VEC16 as u32 {
-        out |= 1 << bit_of_key::<K>(number);
-        number += 1;
+    let (mut mask, mut key_in_vector) = (0, 0);
+    while key_in_vector < K::PER_VEC16 as u32 {
+        mask |= 1 << bit_of_key::<K>(key_in_vector);
+        key_in_vector += 1;
     }
-    out
+    mask
 }
 
-/// The marks of the keys of a vector within a limit, as if it were the first.
+/// Returns the vector mask that flags the keys of `vector` that `limit` admits.
 #[inline(always)]
 pub fn within_limit<K: Key>(vector: Vec16, limit: KeyLimit<K>) -> u32 {
     if K::BYTES < 4 {
-        let mut out = 0;
+        let mut mask = 0;
         for (word, packed) in vector.0.into_iter().enumerate() {
-            out |= limit.admits_packed(packed) >> word;
+            mask |= limit.admits_packed(packed) >> word;
         }
-        out
+        mask
     } else {
-        vector_mask::<K>(|number| limit.admits(vector.get(number)))
+        vector_mask::<K>(|key_in_vector| limit.admits(vector.get(key_in_vector)))
     }
 }
 
-/// Puts the marks of the vectors of a batch together.
+/// Combines the vector masks of a batch into one mask. `mask_of_vector(i)` returns the mask of vector `i`.
 #[inline(always)]
-pub fn from_vector_masks<K: Key>(of: impl Fn(usize) -> u32) -> BatchMask {
+pub fn from_vector_masks<K: Key>(mask_of_vector: impl Fn(usize) -> u32) -> BatchMask {
     const { assert!(VECTORS_PER_BATCH <= 2 * vectors_per_word::<K>()) };
-    let mut marks = [0; 2];
-    for nth in 0..VECTORS_PER_BATCH {
-        marks[nth / const { vectors_per_word::<K>() }] |=
-            of(nth) >> (4 * (nth % const { vectors_per_word::<K>() }));
+    let mut mask = [0; 2];
+    for i in 0..VECTORS_PER_BATCH {
+        mask[i / const { vectors_per_word::<K>() }] |=
+            mask_of_vector(i) >> (4 * (i % const { vectors_per_word::<K>() }));
     }
-    marks
+    mask
 }
 
-/// Calls `each` with the number of the vector in its batch, and that of the key in the vector, for every
-/// mark.
+/// Calls `visit(vector_in_batch, key_in_vector)` for each key that `mask` flags.
 #[inline(always)]
-#[allow(clippy::needless_range_loop, reason = "an iterator over the words puts them into local memory")]
-pub fn for_each_set_bit<K: Key>(marks: BatchMask, mut each: impl FnMut(u32, u32)) {
+#[allow(clippy::needless_range_loop, reason = "an iterator would move the mask to local memory")]
+pub fn for_each_set_bit<K: Key>(mask: BatchMask, mut visit: impl FnMut(u32, u32)) {
     for word in 0..const { VECTORS_PER_BATCH.div_ceil(vectors_per_word::<K>()) } {
-        let mut left = marks[word];
-        while left != 0 {
-            let bit = left.trailing_zeros();
-            let (lane, place) = const { (lane_bits::<K>(), lane_bits::<K>() - 1) };
-            let (lane, place) = (bit / lane, place - bit % lane);
-            let vector = place / 4 + const { vectors_per_word::<K>() as u32 } * word as u32;
-            let byte = place % 4 * 4 + lane * const { lane_bits::<K>() / 8 };
-            each(vector, byte / K::BYTES);
-            left &= left - 1;
+        let mut remaining = mask[word];
+        while remaining != 0 {
+            let bit = remaining.trailing_zeros();
+            let (lane_width, top_bit) = const { (lane_bits::<K>(), lane_bits::<K>() - 1) };
+            let (lane, bits_below_top) = (bit / lane_width, top_bit - bit % lane_width);
+            let vector = bits_below_top / 4 + const { vectors_per_word::<K>() as u32 } * word as u32;
+            let byte = bits_below_top % 4 * 4 + lane * const { lane_bits::<K>() / 8 };
+            visit(vector, byte / K::BYTES);
+            remaining &= remaining - 1;
         }
     }
 }
 
-/// The number of marks.
+/// Returns the number of keys that `mask` flags.
 #[inline(always)]
-pub fn count<K: Key>(marks: BatchMask) -> u32 {
+pub fn count<K: Key>(mask: BatchMask) -> u32 {
     if const { VECTORS_PER_BATCH > vectors_per_word::<K>() } {
-        marks[0].count_ones() + marks[1].count_ones()
+        mask[0].count_ones() + mask[1].count_ones()
     } else {
-        marks[0].count_ones()
+        mask[0].count_ones()
     }
 }
 
@@ -111,13 +113,23 @@ mod tests {
     use super::*;
     use std::vec::Vec;
 
-    /// Each key of a batch has a mark of its own, which leads back to it.
+    /// Checks that each key of a batch has its own bit, and that the bit is decoded to the same key.
     fn check_bits_round_trip<K: Key>() {
-        for (vector, number) in (0..VECTORS_PER_BATCH).flat_map(|v| (0..K::PER_VEC16).map(move |n| (v, n))) {
-            let marks = from_vector_masks::<K>(|nth| vector_mask::<K>(|key| (nth, key) == (vector, number)));
+        for (vector, key_in_vector) in
+            (0..VECTORS_PER_BATCH).flat_map(|v| (0..K::PER_VEC16).map(move |n| (v, n)))
+        {
+            let mask =
+                from_vector_masks::<K>(|i| vector_mask::<K>(|key| (i, key) == (vector, key_in_vector)));
             let mut found = Vec::new();
-            for_each_set_bit::<K>(marks, |vector, number| found.push((vector as usize, number as usize)));
-            assert_eq!((found, count::<K>(marks)), (std::vec![(vector, number)], 1), "{} bytes", K::BYTES);
+            for_each_set_bit::<K>(mask, |vector, key_in_vector| {
+                found.push((vector as usize, key_in_vector as usize))
+            });
+            assert_eq!(
+                (found, count::<K>(mask)),
+                (std::vec![(vector, key_in_vector)], 1),
+                "{} bytes",
+                K::BYTES
+            );
         }
         let all = from_vector_masks::<K>(|_| vector_mask::<K>(|_| true));
         assert_eq!(count::<K>(all) as usize, VECTORS_PER_BATCH * K::PER_VEC16);

@@ -1,9 +1,11 @@
-//! The keys of a segment in global memory, divided among the blocks of a group.
+//! An [`ItemSource`] for the keys of a segment in global memory, divided among the blocks of a group.
 //!
-//! The blocks take turns: each warp reads a vector of 16 bytes per thread, and then skips the vectors that
-//! the same warp of every other block reads. So each block has keys from everywhere in the segment: if the
-//! best keys lie side by side, as in sorted input, no block gets them all. Keys before the first
-//! 16-byte-aligned address and after the last whole vector are the *edges*, which the first block takes.
+//! The segment is read in vectors of 16 bytes. A warp reads a *run* of 32 consecutive vectors, one per lane,
+//! and consecutive runs go to different blocks. Every block therefore gets keys from all over the segment,
+//! and no block gets all of the best keys if they are adjacent, as they are in sorted input.
+//!
+//! The *edge keys* are the keys before the first 16-byte-aligned address and after the last whole vector. The
+//! block of rank 0 reads them one by one.
 
 use super::batch_mask::{self, BatchMask};
 use super::{ItemSource, VECTORS_PER_BATCH};
@@ -17,27 +19,27 @@ use crate::primitives::segment::Segment;
 use crate::primitives::signs::SignMode;
 use cluster_topk_abi::hash_u32;
 
-/// A vector in registers.
+/// A vector of keys that has been loaded into registers, with its position in the segment.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadedVector {
-    /// The keys.
+    /// The 16 bytes of keys, not yet converted to ordered keys.
     pub vector: Vec16,
-    /// Its number among the vectors of the segment; beyond the last if it is none.
+    /// The vector's index in the segment. If it is past the last vector, `vector` is only a placeholder.
     pub vector_index: u32,
 }
 
-/// The part of a segment's keys that a block of `THREADS` threads reads.
+/// The portion of a segment's keys that one block of `THREADS` threads reads from global memory.
 #[derive(Clone, Copy, Debug)]
 pub struct GlobalKeys<'p, K: Key, const THREADS: u32> {
     segment: Segment<'p, K>,
-    /// The keys from the first vector on, if they are contiguous.
+    /// The segment's keys from the first whole vector on. Used only if the segment is contiguous.
     aligned_keys: Global<K>,
-    /// The map to ordered keys.
+    /// The mapping from keys to ordered keys.
     pub key_order: KeyOrder<K>,
     sign_mode: SignMode,
-    /// Keys in front of the first vector.
+    /// The number of edge keys before the first vector.
     head_len: u32,
-    /// Vectors of the segment.
+    /// The number of whole vectors in the segment.
     vector_count: u32,
     rank: u32,
     group_size: u32,
@@ -47,11 +49,12 @@ pub struct GlobalKeys<'p, K: Key, const THREADS: u32> {
 impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
     const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
 
-    /// The part of member `rank` of `members`.
+    /// Returns the portion of `segment` that block `rank` of a group of `group_size` blocks reads.
     #[inline(always)]
     pub fn new(segment: &Segment<'p, K>, key_order: KeyOrder<K>, rank: u32, group_size: u32) -> Self {
-        let aligned = if segment.is_contiguous() { segment.keys().elements_to_align16() } else { 0 };
-        let head_len = aligned.min(segment.len());
+        let keys_to_alignment =
+            if segment.is_contiguous() { segment.keys().elements_to_align16() } else { 0 };
+        let head_len = keys_to_alignment.min(segment.len());
         let vector_count = (segment.len() - head_len) / Self::KEYS_PER_VECTOR;
         let aligned_keys = segment.keys().slice(head_len.into(), (segment.len() - head_len).into());
         let (segment, sign_mode) = (*segment, SignMode::KEEP);
@@ -68,59 +71,62 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         }
     }
 
-    /// The same keys, which are loaded with or without their signs.
+    /// Makes all loads apply `sign_mode`, which drops the keys' signs if the call selects by magnitude.
     #[inline(always)]
     pub fn with_sign_mode(self, sign_mode: SignMode) -> Self {
         Self { sign_mode, ..self }
     }
 
-    /// The part of the same member if the order of the turns changes, so that no period of the keys puts the
-    /// best ones into one block. The number of members is a power of two.
+    /// Assigns the runs of vectors to the blocks in a pseudorandom order instead of round-robin, so that
+    /// periodic input does not put all of the best keys in one block. The size of the group must be a power
+    /// of two.
     #[inline(always)]
     pub fn shuffled(self) -> Self {
         Self { is_shuffled: true, ..self }
     }
 
-    /// The number of vectors of the whole segment.
+    /// Returns the number of whole vectors in the segment, over all blocks.
     #[inline(always)]
     pub fn vector_count(&self) -> u32 {
         self.vector_count
     }
 
-    /// The index of the first key of vector `vector` of the segment.
+    /// Returns the index in the segment of the first key of vector `vector`.
     #[inline(always)]
     pub fn first_key_index(&self, vector: u32) -> u32 {
         self.head_len + vector * Self::KEYS_PER_VECTOR
     }
 
-    /// Loads the vectors with these numbers, each below [`Self::vectors`]. All loads are in flight together.
-    /// Any thread.
+    /// Loads the vectors at `vector_indices`, with all loads in flight together. Each index must be less than
+    /// [`vector_count`](Self::vector_count).
     #[inline(always)]
-    pub fn load_vectors<const N: usize>(&self, numbers: [u32; N]) -> [Vec16; N] {
+    pub fn load_vectors<const N: usize>(&self, vector_indices: [u32; N]) -> [Vec16; N] {
         let vectors = if self.segment.is_contiguous() {
-            let first = |number: u32| u64::from(number) * const { K::PER_VEC16 as u64 };
-            numbers.map(|number| self.aligned_keys.load16_once(first(number)))
+            let key_offset = |vector_index: u32| u64::from(vector_index) * const { K::PER_VEC16 as u64 };
+            vector_indices.map(|vector_index| self.aligned_keys.load16_once(key_offset(vector_index)))
         } else {
-            numbers.map(|number| {
-                Vec16::from_fn(|lane| self.segment.load_key(self.first_key_index(number) + lane as u32))
+            vector_indices.map(|vector_index| {
+                Vec16::from_fn(|lane| self.segment.load_key(self.first_key_index(vector_index) + lane as u32))
             })
         };
         self.sign_mode.apply_to_vectors::<K, N>(vectors)
     }
 
-    /// The number of this thread's first vector.
+    /// Returns the index of this thread's first vector, before any shuffling.
     #[inline(always)]
     fn first_thread_vector(&self) -> u32 {
         (thread::index() & !(WARP_SIZE - 1)) * self.group_size + self.rank * WARP_SIZE + thread::lane()
     }
 
-    /// Calls `each` with this thread's vectors, [`VECTORS_PER_BATCH`] at a time. Any thread.
+    /// Calls `visit` with each batch of this thread's vectors. The last batch may end with placeholders,
+    /// which [`LoadedVector::vector_index`] identifies.
     #[inline(always)]
-    pub fn for_each_batch(&self, mut each: impl FnMut(&[LoadedVector; VECTORS_PER_BATCH])) {
+    pub fn for_each_batch(&self, mut visit: impl FnMut(&[LoadedVector; VECTORS_PER_BATCH])) {
         let (step, last) = (self.group_size * THREADS, self.vector_count.wrapping_sub(1));
         let mut next = self.first_thread_vector();
-        // The lanes of a warp have the same turn.
-        let turn = |next: u32| {
+        // Shuffling changes only the bits of the index that select the block, and changes them in the same
+        // way for all lanes of a warp.
+        let permute = |next: u32| {
             if self.is_shuffled {
                 next ^ ((hash_u32(next & !(self.group_size * WARP_SIZE - 1)) >> 28 & (self.group_size - 1))
                     * WARP_SIZE)
@@ -128,67 +134,70 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
                 next
             }
         };
-        while turn(next) < self.vector_count {
-            let numbers: [u32; VECTORS_PER_BATCH] =
-                core::array::from_fn(|nth| turn(next) + nth as u32 * step);
-            // Beyond the end the last vector is loaded again: without a branch all loads are in flight
-            // together.
-            let vectors = self.load_vectors(numbers.map(|number| number.min(last)));
-            let batch =
-                core::array::from_fn(|nth| LoadedVector { vector: vectors[nth], vector_index: numbers[nth] });
+        while permute(next) < self.vector_count {
+            let vector_indices: [u32; VECTORS_PER_BATCH] =
+                core::array::from_fn(|i| permute(next) + i as u32 * step);
+            // Indices past the end are clamped to the last vector. This avoids a branch, so all loads are in
+            // flight together.
+            let vectors = self.load_vectors(vector_indices.map(|vector_index| vector_index.min(last)));
+            let batch = core::array::from_fn(|i| LoadedVector {
+                vector: vectors[i],
+                vector_index: vector_indices[i],
+            });
             next += const { VECTORS_PER_BATCH as u32 } * step;
-            each(&batch);
+            visit(&batch);
         }
     }
 
-    /// The marks of a batch: those that `mark` gives for each vector, as far as there are vectors.
+    /// Returns the mask for `batch` that combines the [vector masks](batch_mask) from `mask_of_vector`.
+    /// Placeholder vectors past the end of the segment are never flagged.
     #[inline(always)]
     pub fn batch_mask(
         &self,
         batch: &[LoadedVector; VECTORS_PER_BATCH],
-        mark: impl Fn(&LoadedVector) -> u32,
+        mask_of_vector: impl Fn(&LoadedVector) -> u32,
     ) -> BatchMask {
-        let mut all = batch_mask::from_vector_masks::<K>(|nth| mark(&batch[nth]));
+        let mut mask = batch_mask::from_vector_masks::<K>(|i| mask_of_vector(&batch[i]));
         if batch[VECTORS_PER_BATCH - 1].vector_index >= self.vector_count {
             let all_keys = const { batch_mask::full_vector_mask::<K>() };
-            let valid = batch_mask::from_vector_masks::<K>(|nth| {
-                if batch[nth].vector_index < self.vector_count { all_keys } else { 0 }
+            let valid = batch_mask::from_vector_masks::<K>(|i| {
+                if batch[i].vector_index < self.vector_count { all_keys } else { 0 }
             });
-            all = [all[0] & valid[0], all[1] & valid[1]];
+            mask = [mask[0] & valid[0], mask[1] & valid[1]];
         }
-        all
+        mask
     }
 
-    /// Calls `act` with the index of each marked key of a batch. Any thread.
+    /// Calls `visit` with the segment index of each key of `batch` that `mask` flags.
     #[inline(always)]
     pub fn for_each_flagged(
         &self,
         batch: &[LoadedVector; VECTORS_PER_BATCH],
-        marks: BatchMask,
-        mut act: impl FnMut(u32),
+        mask: BatchMask,
+        mut visit: impl FnMut(u32),
     ) {
-        batch_mask::for_each_set_bit::<K>(marks, |vector, number| {
+        batch_mask::for_each_set_bit::<K>(mask, |vector, key_in_vector| {
             let vector = batch[0].vector_index + vector * (self.group_size * THREADS);
-            act(self.first_key_index(vector) + number);
+            visit(self.first_key_index(vector) + key_in_vector);
         });
     }
 
-    /// Loads the key at `index` once more, and returns its ordered key. (A vector in registers can only be
-    /// indexed by constants.) Any thread.
+    /// Loads the key at `index`, and returns its ordered key. Callers reload a flagged key this way because a
+    /// vector in registers can be indexed only by constants.
     #[inline(always)]
     pub fn load_ordered(&self, index: u32) -> K::Ordered {
         self.key_order.ordered(self.sign_mode.apply_to_key(self.segment.load_key(index)))
     }
 
-    /// Asks for a part of the segment to be brought to the L2 cache: block `rank` of the group for the
-    /// `rank`-th `bytes` bytes, a multiple of 16. One thread.
+    /// Prefetches `bytes` bytes of the segment's vectors into the L2 cache, starting at byte `rank × bytes`.
+    /// `bytes` must be a multiple of 16. One thread per block should call this.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {
         let (vectors, first) = (bytes / 16, self.rank.wrapping_mul(bytes / 16));
         if self.segment.is_contiguous() && first < self.vector_count {
             let (first, vectors) = (first * Self::KEYS_PER_VECTOR, vectors.min(self.vector_count - first));
-            // SAFETY: whole vectors, which begin at addresses that are multiples of 16.
+            // SAFETY: the slice consists of whole vectors, so its address and size are multiples of 16.
             unsafe {
                 bulk::prefetch(
                     self.aligned_keys.slice(first.into(), (vectors * Self::KEYS_PER_VECTOR).into()),
@@ -197,28 +206,28 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         }
     }
 
-    /// Calls `each` with this thread's key of the edges, if it has one, and its index. Any thread.
+    /// Calls `visit(ordered_key, index)` for this thread's edge key, if it has one.
     #[inline(always)]
-    pub fn for_each_edge_key(&self, mut each: impl FnMut(K::Ordered, u32)) {
-        // Both edges together have fewer keys than a warp has lanes.
+    pub fn for_each_edge_key(&self, mut visit: impl FnMut(K::Ordered, u32)) {
+        // Each edge is shorter than a vector, so the block has a thread for every edge key.
         const { assert!(2 * (K::PER_VEC16 - 1) <= THREADS as usize) };
         let thread = thread::index();
         let index =
             if thread < self.head_len { thread } else { thread + self.vector_count * Self::KEYS_PER_VECTOR };
         if self.rank == 0 && index < self.segment.len() && thread < 2 * Self::KEYS_PER_VECTOR {
-            each(self.load_ordered(index), index);
+            visit(self.load_ordered(index), index);
         }
     }
 }
 
 impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, THREADS> {
     #[inline(always)]
-    fn for_each(&self, mut each: impl FnMut(K::Ordered, u32)) {
+    fn for_each(&self, mut visit: impl FnMut(K::Ordered, u32)) {
         self.for_each_batch(|batch| {
             for LoadedVector { vector, vector_index } in batch {
                 if *vector_index < self.vector_count {
                     for lane in 0..K::PER_VEC16 {
-                        each(
+                        visit(
                             self.key_order.ordered(vector.get(lane)),
                             self.first_key_index(*vector_index) + lane as u32,
                         );
@@ -226,16 +235,16 @@ impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, TH
                 }
             }
         });
-        self.for_each_edge_key(each);
+        self.for_each_edge_key(visit);
     }
 
     #[inline(always)]
     fn for_each_matching(
         &self,
         test: impl Fn(K::Ordered, u32) -> bool,
-        mut act: impl FnMut(K::Ordered, u32),
+        mut visit: impl FnMut(K::Ordered, u32),
     ) {
-        let mark = &|LoadedVector { vector, vector_index }: &LoadedVector| {
+        let mask_of_vector = &|LoadedVector { vector, vector_index }: &LoadedVector| {
             batch_mask::vector_mask::<K>(|lane| {
                 test(
                     self.key_order.ordered(vector.get(lane)),
@@ -244,13 +253,13 @@ impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, TH
             })
         };
         self.for_each_batch(|batch| {
-            self.for_each_flagged(batch, self.batch_mask(batch, mark), |index| {
-                act(self.load_ordered(index), index)
+            self.for_each_flagged(batch, self.batch_mask(batch, mask_of_vector), |index| {
+                visit(self.load_ordered(index), index)
             });
         });
         self.for_each_edge_key(|ordered, index| {
             if test(ordered, index) {
-                act(ordered, index);
+                visit(ordered, index);
             }
         });
     }

@@ -1,8 +1,8 @@
-//! Sources: where a block reads its items from.
+//! The *sources* from which a block reads its items.
 //!
-//! The [`stages`](crate::stages) read items through the trait [`ItemSource`], so that the same code works on all
-//! keys of the block's part of the segment, in global memory ([`GlobalKeys`]), and on the candidates that a filter
-//! has kept, in shared memory ([`CandidateSource`]).
+//! The [`stages`](crate::stages) read items through the trait [`ItemSource`]. The same code therefore works
+//! on a block's whole portion of a segment in global memory ([`GlobalKeys`]), and on the candidates that a
+//! filter has kept in shared memory ([`CandidateSource`]).
 
 pub mod batch_mask;
 mod global;
@@ -14,21 +14,23 @@ pub use global::{GlobalKeys, LoadedVector};
 pub use list::CandidateSource;
 pub use remaining::CandidatesOrKeys;
 
-/// The vectors of a thread that are loaded before the first is used.
+/// The number of 16-byte vectors in a *batch*. A thread loads a whole batch before it uses any of the
+/// vectors, so that the loads are in flight together.
 pub const VECTORS_PER_BATCH: usize = 4;
 
-/// Items that a block can iterate over, any number of times.
+/// A set of items that is divided among the threads of a block, and that can be read any number of times.
+/// The methods have no barriers, so threads may call them independently.
 pub trait ItemSource<W: Copy> {
-    /// Calls `each` with the ordered key and the index of each item of this thread. Any thread.
-    fn for_each(&self, each: impl FnMut(W, u32));
+    /// Calls `visit(ordered_key, index)` for each of this thread's items.
+    fn for_each(&self, visit: impl FnMut(W, u32));
 
-    /// Calls `act` with each item of this thread that passes `test`. For an `act` that is too large to be
-    /// inlined for each key of a vector. Any thread.
+    /// Calls `visit(ordered_key, index)` for each of this thread's items that passes `test`. Use this instead
+    /// of [`for_each`](Self::for_each) if `visit` is too large to be inlined once for each key of a vector.
     #[inline(always)]
-    fn for_each_matching(&self, test: impl Fn(W, u32) -> bool, mut act: impl FnMut(W, u32)) {
+    fn for_each_matching(&self, test: impl Fn(W, u32) -> bool, mut visit: impl FnMut(W, u32)) {
         self.for_each(|ordered, index| {
             if test(ordered, index) {
-                act(ordered, index);
+                visit(ordered, index);
             }
         });
     }

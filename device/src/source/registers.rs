@@ -1,4 +1,4 @@
-//! The keys that a thread holds in registers, and how they are loaded.
+//! Loads a *tile* of keys from a segment into the registers of a warp or a block.
 
 use crate::arch::thread;
 use crate::primitives::options::has_options;
@@ -6,12 +6,13 @@ use crate::primitives::ordered_key::{Key, KeyOrder};
 use crate::primitives::segment::Segment;
 
 impl<K: Key> Segment<'_, K> {
-    /// The ordered keys of keys `first`, `first + STEP`, …, and beyond the last key that of the worst key
-    /// there can be.
+    /// Loads the keys at the indices `first`, `first + STEP`, …, and returns their ordered keys. An index
+    /// past the end of the segment yields the worst possible key.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, each with the `first` behind that of the lane before.
+    /// All 32 lanes must call this function together, and consecutive lanes must pass consecutive values of
+    /// `first`.
     #[inline(always)]
     pub unsafe fn load_ordered_tile<const ITEMS: usize, const STEP: u32>(
         &self,
@@ -26,40 +27,42 @@ impl<K: Key> Segment<'_, K> {
         self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| key_order.ordered_array(keys))
     }
 
-    /// All keys are loaded before the first is used, without a branch for each, so that the loads are in
-    /// flight together. Those of a whole tile stay in the L1 cache, from where the selected ones are
-    /// loaded again, but for warps and small blocks: 65,536 segments of 256 keys take 2 % less time without
-    /// that.
+    /// Loads the keys at the indices `first`, `first + STEP`, …, and returns `convert(&keys)`. `first` must
+    /// be less than `STEP`. An index past the end of the segment yields the worst possible key.
+    ///
+    /// No load has a branch of its own, so all loads are in flight together.
     #[inline(always)]
     pub(crate) fn load_tile<const ITEMS: usize, const STEP: u32, T>(
         &self,
         first: u32,
         key_order: KeyOrder<K>,
-        then: impl Fn(&[K; ITEMS]) -> T,
+        convert: impl Fn(&[K; ITEMS]) -> T,
     ) -> T {
         let mut keys = [K::ZERO; ITEMS];
         let start = self.range.element(first);
-        let from = self.keys.slice(start, self.keys.len().wrapping_sub(start));
+        let source = self.keys.slice(start, self.keys.len().wrapping_sub(start));
         if self.range.stride == 1 && self.range.len >= const { ITEMS as u32 * STEP } {
-            // A whole tile.
+            // The tile is full, so no load needs a bounds check. Large blocks keep the keys in the L1 cache,
+            // because they reload the selected keys later. Warps and small blocks do not, which takes 2%
+            // less time for 65,536 segments of 256 keys.
             for (item, key) in keys.iter_mut().enumerate() {
-                let at = u64::from(item as u32 * STEP);
-                *key = if const { STEP < 256 } { from.load_once(at) } else { from.load(at) };
+                let offset = u64::from(item as u32 * STEP);
+                *key = if const { STEP < 256 } { source.load_once(offset) } else { source.load(offset) };
             }
-            return then(&keys);
+            return convert(&keys);
         }
-        let (left, worst) = (self.remaining_from(first), key_order.worst_key());
+        let (remaining, worst) = (self.remaining_from(first), key_order.worst_key());
         let mut load = |step: u64| {
             for (item, key) in keys.iter_mut().enumerate() {
-                *key = from.load_once_if_below(item as u64 * step, item as u32 * STEP, left, worst);
+                *key = source.load_once_if_below(item as u64 * step, item as u32 * STEP, remaining, worst);
             }
         };
         if self.range.stride == 1 {
-            // One address and constant offsets, as above.
+            // With a constant step, all loads use one base address and constant offsets.
             load(STEP.into());
         } else {
             load(self.range.stride.wrapping_mul(STEP.into()));
         }
-        then(&keys)
+        convert(&keys)
     }
 }

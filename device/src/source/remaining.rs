@@ -1,12 +1,14 @@
+//! An [`ItemSource`] that chooses at run time between a block's candidates and all of its keys.
 use super::{GlobalKeys, ItemSource};
 use crate::primitives::ordered_key::Key;
 
-/// What is left of a block's part of a segment: its candidates, or all of its keys.
+/// The items from which a block still has to select: its candidates if it has them, and otherwise all keys in
+/// its portion of the segment.
 #[derive(Debug)]
 pub struct CandidatesOrKeys<'s, 'p, K: Key, S, const THREADS: u32> {
-    /// The candidates; `None` if all keys are left.
+    /// The block's candidates, or `None` if all of its keys must be read.
     pub candidates: Option<S>,
-    /// The keys.
+    /// The block's portion of the segment, which is read only if `candidates` is `None`.
     pub keys: &'s GlobalKeys<'p, K, THREADS>,
 }
 
@@ -15,18 +17,18 @@ where
     S: ItemSource<K::Ordered>,
 {
     #[inline(always)]
-    fn for_each(&self, each: impl FnMut(K::Ordered, u32)) {
+    fn for_each(&self, visit: impl FnMut(K::Ordered, u32)) {
         match &self.candidates {
-            Some(candidates) => candidates.for_each(each),
-            None => self.keys.for_each(each),
+            Some(candidates) => candidates.for_each(visit),
+            None => self.keys.for_each(visit),
         }
     }
 
     #[inline(always)]
-    fn for_each_matching(&self, test: impl Fn(K::Ordered, u32) -> bool, act: impl FnMut(K::Ordered, u32)) {
+    fn for_each_matching(&self, test: impl Fn(K::Ordered, u32) -> bool, visit: impl FnMut(K::Ordered, u32)) {
         match &self.candidates {
-            Some(candidates) => candidates.for_each_matching(test, act),
-            None => self.keys.for_each_matching(test, act),
+            Some(candidates) => candidates.for_each_matching(test, visit),
+            None => self.keys.for_each_matching(test, visit),
         }
     }
 }

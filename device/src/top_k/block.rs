@@ -1,6 +1,5 @@
-//! [`BlockTopK`]: the k best of the items that the threads of a block insert, one per thread and call.
-//! They are collected in shared memory. When the buffer is full, all but the k best are dropped. The blocks
-//! of a cluster can combine their items at the end.
+//! [`BlockTopK`], a running top-k that a block keeps in shared memory. The blocks of a cluster can combine
+//! their results at the end.
 
 use crate::arch::block;
 #[cfg(feature = "cluster")]
@@ -23,23 +22,25 @@ use crate::stages::refine::{KthSearch, refine};
 use crate::stages::scatter::scatter;
 use cluster_topk_abi::policy::{GridMemory, GridPolicy};
 
-/// The `k` best of the items that a block of `THREADS` threads inserts, in a buffer of `ITEMS` for each
-/// thread. Of equal keys those with the smaller index are better.
+/// Keeps the `k` best of the items that a block of `THREADS` threads inserts. Ties go to the smaller index.
 ///
-/// An item worse than the k-th of those before is dropped at once. When the buffer is full, it is pruned to
-/// `k` items. `THREADS` and `BUCKETS` are powers of two, `THREADS` at least 32. `BUCKETS` is the size of the
-/// radix histogram. `ITEMS` is at most 32.
+/// The items are appended to a buffer of `THREADS × ITEMS` slots in shared memory. When the buffer is nearly
+/// full, a radix selection with `BUCKETS` buckets *prunes* it to the `k` best items. From then on, an item
+/// that is worse than all of those `k` is dropped at once.
+///
+/// `THREADS` and `BUCKETS` must be powers of two. `THREADS` must be at least 32, and `ITEMS` at most 32.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize> {
     k: u32,
-    /// Items in the buffer.
+    /// The number of items in the buffer.
     len: u32,
-    /// No item beyond it is among the best.
+    /// The cutoff from the most recent pruning. An item that it rejects cannot be among the `k` best.
     cutoff: Cutoff<W>,
     items: SharedItems<W, u32>,
     group: BlockGroup<THREADS, BUCKETS>,
-    /// Two areas that prefix sums use alternately, and the one that was used last.
+    /// Two scratch areas, which consecutive prefix sums use alternately.
     scan_scratch: [Shared<u32>; 2],
+    /// The index in `scan_scratch` of the area that was used last.
     last_scratch_index: usize,
 }
 
@@ -47,59 +48,61 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     BlockTopK<W, THREADS, BUCKETS, ITEMS>
 {
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
-    /// Places of the buffer.
+    /// The number of slots in the buffer.
     const CAPACITY: u32 = THREADS * ITEMS as u32;
     const MEMORY: GridMemory = GridMemory::new(Self::POLICY, W::BYTES, Self::CAPACITY, 0);
-    /// The largest `k`: the buffer must hold `k` items and one more of every thread.
+    /// The largest supported `k`. The buffer must hold `k` items plus one new item per thread.
     pub const MAX_K: u32 = Self::CAPACITY - THREADS;
-    /// Bytes of dynamic shared memory that it takes, from the front.
+    /// The number of bytes that this type uses, at the start of the block's dynamic shared memory.
     pub const SHARED_BYTES: u32 =
         Self::MEMORY.bytes.next_multiple_of(16) + 8 * block_scan_scratch_words(THREADS);
 
-    /// An empty selection of the `k` best items. A `k` above [`MAX_K`](Self::MAX_K) is cut to that. Choose
-    /// `ITEMS` so that `k` is at most half of the buffer, `THREADS × ITEMS / 2`: for a greater `k` the
-    /// buffer is pruned often.
+    /// Creates an empty selection of the `k` best items. `k` is clamped to [`MAX_K`](Self::MAX_K).
+    ///
+    /// Choose `ITEMS` so that `k` is at most half of the buffer, `THREADS × ITEMS / 2`. With a larger `k`,
+    /// the buffer has to be pruned often.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it, and each method, together and with the same `k`. The launch provides
-    /// [`SHARED_BYTES`](Self::SHARED_BYTES), which nobody else uses until [`finish`](Self::finish) has
-    /// returned and a barrier of the block has followed.
+    /// * All threads of the block must call this function together, with the same `k`. They must also call
+    ///   each method together.
+    /// * The launch must provide [`SHARED_BYTES`](Self::SHARED_BYTES) of dynamic shared memory. Nothing else
+    ///   may use that memory until [`finish`](Self::finish) has returned and a block barrier has followed.
     #[inline(always)]
     pub unsafe fn new(k: u32) -> Self {
-        const { assert!(ITEMS <= 32, "a word has a bit for each item of a thread") };
+        const { assert!(ITEMS <= 32, "`prune` needs one bit of a `u32` for each of a thread's items") };
         let memory = const { Self::MEMORY };
-        let sums = const { Self::MEMORY.bytes.next_multiple_of(16) };
+        let scratch_offset = const { Self::MEMORY.bytes.next_multiple_of(16) };
         let words = const { block_scan_scratch_words(THREADS) };
         let items = SharedItems::carve(memory.candidates, memory.indices, const { Self::CAPACITY });
-        // SAFETY: a group of one block does not use the exchange.
+        // SAFETY: the caller guarantees that the launch provides `SHARED_BYTES`, which includes `memory`.
         let group = unsafe { BlockGroup::new(&memory) };
-        let one = Shared::carve(sums, words);
-        let other = Shared::carve(sums + 4 * words, words);
+        let first_scratch = Shared::carve(scratch_offset, words);
+        let second_scratch = Shared::carve(scratch_offset + 4 * words, words);
         Self {
             k: k.min(const { Self::MAX_K }),
             len: 0,
             cutoff: Cutoff::ALL,
             items,
             group,
-            scan_scratch: [one, other],
+            scan_scratch: [first_scratch, second_scratch],
             last_scratch_index: 0,
         }
     }
 
-    /// Inserts an item of each thread: its ordered key, and its index or any other number below 2^32 − 1 that
-    /// tells equal keys apart. Indices may come in any order. If items have the same key and the same
-    /// number, it is unspecified which `k` items are selected.
+    /// Inserts up to one item per thread. An item is an ordered key and an index. The index may be any number
+    /// below 2^32 − 1 that distinguishes equal keys, and indices may be inserted in any order. If several
+    /// items have the same key and the same index, it is unspecified which `k` items are selected.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     pub unsafe fn insert(&mut self, item: Option<(W, u32)>) {
         if self.k == 0 {
             return;
         }
-        // The greatest number would not be counted.
+        // The radix selection would not count an item whose index is `u32::MAX`.
         let item = item.map(|(ordered, index)| (ordered, index.min(u32::MAX - 1)));
         let kept = item.filter(|&(ordered, index)| self.cutoff.admits(ordered, index));
         let (before, total) = self.prefix_sum(u32::from(kept.is_some()));
@@ -108,62 +111,63 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         }
         self.len += total;
         if self.len > const { Self::MAX_K } {
-            // SAFETY: the number is the same in all threads.
+            // SAFETY: `len` is the same in all threads, so the whole block takes this branch.
             unsafe { self.prune() };
         }
     }
 
-    /// Calls `write(rank, ordered key, index)` once for each selected item, from one thread each; the best
-    /// has rank 0. Returns the number of items in every thread.
+    /// Calls `write(rank, ordered_key, index)` exactly once for each selected item, from some thread of the
+    /// block. The best item has rank 0. Returns the number of selected items, in every thread.
     ///
-    /// The ranks take `k` × `k` comparisons by the block.
-    /// [`KeyOrder::key`](crate::primitives::ordered_key::KeyOrder::key) leads back from an ordered key to
-    /// the key, except for zeros.
+    /// Ranking the items takes `k × k` comparisons, which are divided among the threads.
+    /// [`KeyOrder::key`](crate::primitives::ordered_key::KeyOrder::key) converts an ordered key back to its
+    /// key, except for zeros.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     pub unsafe fn finish(mut self, mut write: impl FnMut(u32, W, u32)) -> u32 {
         if self.len > self.k {
-            // SAFETY: the number is the same in all threads.
+            // SAFETY: `len` and `k` are the same in all threads, so the whole block takes this branch.
             unsafe { self.prune() };
         }
         block::sync();
-        for own in strided(thread::index(), self.len, THREADS) {
-            let (ordered, index) = (self.items.ordered(own), self.items.index(own));
-            let mut offset = 0;
-            for other in 0..self.len {
-                // Equal items, which a caller should not insert, are ranked by their places.
-                let item = (self.items.ordered(other), self.items.index(other), other);
-                offset += u32::from(item < (ordered, index, own));
+        for slot in strided(thread::index(), self.len, THREADS) {
+            let (ordered, index) = (self.items.ordered(slot), self.items.index(slot));
+            let mut rank = 0;
+            for other_slot in 0..self.len {
+                // A caller should not insert identical items. If it does, their slots break the tie.
+                let other_item = (self.items.ordered(other_slot), self.items.index(other_slot), other_slot);
+                rank += u32::from(other_item < (ordered, index, slot));
             }
-            write(offset, ordered, index);
+            write(rank, ordered, index);
         }
         self.len
     }
 
-    /// Calls `write(place, ordered key, index)` once for each of the `k` best items of all blocks of the
-    /// cluster, from one thread each. The places follow one another from 0 on, in no particular order.
-    /// Returns the number of items in every thread.
+    /// Selects the `k` best items over all blocks of the cluster, and calls `write(slot, ordered_key, index)`
+    /// exactly once for each of them, from some thread. The slots are consecutive from 0, but the items are
+    /// not sorted. Returns the number of selected items, in every thread.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new), for all threads of the cluster.
+    /// The conditions of [`new`](Self::new) apply. In addition, all threads of the cluster must call this
+    /// function together, with the same `k`.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub unsafe fn finish_in_cluster(mut self, mut write: impl FnMut(u32, W, u32)) -> u32 {
         if self.len > self.k {
-            // SAFETY: the number is the same in all threads of the block.
+            // SAFETY: `len` and `k` are the same in all threads, so the whole block takes this branch.
             unsafe { self.prune() };
         }
-        // SAFETY: what is branched on is the same in the whole cluster.
+        // SAFETY: the caller guarantees that all threads of the cluster are here.
         unsafe { cluster::sync() };
-        // SAFETY: all blocks have started, and another barrier follows at the end.
+        // SAFETY: the barrier above shows that all blocks have started, and another one ends this function.
         let mut group = unsafe { ClusterGroup::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
         let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
-        // The number of all items: each counts in bucket 0, whose size `find_bucket` returns. One more is
-        // counted, since an empty histogram has no first item to find.
+        // Count the items of all blocks by adding them to bucket 0, whose size `find_bucket` returns. One
+        // extra item is added, because `find_bucket` cannot search an empty histogram.
         group.clear_histogram();
         source.for_each(|_, _| group.count_in_bucket(0));
         if group.rank() == 0 && thread::index() == 0 {
@@ -183,14 +187,14 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             cutoff = refine(&mut group, &source, preference, search);
         }
         let selected = total.min(self.k);
-        // The cutoff admits more items if several are equal.
-        let write = |place: u32, ordered: W, index: u32| {
-            if place < selected {
-                write(place, ordered, index);
+        // The cutoff admits more than `selected` items if some of them are identical.
+        let write = |slot: u32, ordered: W, index: u32| {
+            if slot < selected {
+                write(slot, ordered, index);
             }
         };
         if selected > 0 {
-            // SAFETY: nobody uses these sums now.
+            // SAFETY: `selected` is the same in the whole cluster, and no thread is using the scan scratch.
             unsafe {
                 scatter::<_, _, _, THREADS>(
                     &mut group,
@@ -206,11 +210,12 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         selected
     }
 
-    /// Keeps the `k` best items only, of which there are more.
+    /// Removes all but the `k` best items from the buffer, which must hold more than `k`, and updates the
+    /// cutoff.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     unsafe fn prune(&mut self) {
         let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
@@ -219,36 +224,36 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             KthSearch { k: self.k, min_key: W::BEST, max_key: W::WORST, slack: 0, may_have_better: false };
         block::sync();
         self.cutoff = refine(&mut self.group, &source, preference, search);
-        // The items of this thread, and a bit for each that is kept.
+        // Load this thread's items into registers, and flag the ones that pass the cutoff.
         let mut items = [(W::WORST, 0); ITEMS];
-        let mut kept = 0u32;
-        for (nth, item) in items.iter_mut().enumerate() {
-            let at = thread::index() + nth as u32 * THREADS;
-            if at < self.len {
-                *item = (self.items.ordered(at), self.items.index(at));
-                kept |= u32::from(self.cutoff.admits(item.0, item.1)) << nth;
+        let mut kept_mask = 0u32;
+        for (i, item) in items.iter_mut().enumerate() {
+            let old_slot = thread::index() + i as u32 * THREADS;
+            if old_slot < self.len {
+                *item = (self.items.ordered(old_slot), self.items.index(old_slot));
+                kept_mask |= u32::from(self.cutoff.admits(item.0, item.1)) << i;
             }
         }
-        // Its barrier also ends the reads above, before others write there.
-        let (mut place, total) = self.prefix_sum(kept.count_ones());
-        for (nth, (ordered, index)) in items.iter().enumerate() {
-            // The cutoff admits more than `k` items if several are equal.
-            if kept >> nth & 1 != 0 && place < self.k {
-                self.items.set(place, *ordered, *index);
-                place += 1;
+        // The barrier in the prefix sum also separates the reads above from the writes below.
+        let (mut slot, total) = self.prefix_sum(kept_mask.count_ones());
+        for (i, (ordered, index)) in items.iter().enumerate() {
+            // The cutoff admits more than `k` items if some of them are identical.
+            if kept_mask >> i & 1 != 0 && slot < self.k {
+                self.items.set(slot, *ordered, *index);
+                slot += 1;
             }
         }
         self.len = total.min(self.k);
     }
 
-    /// The sum of `value` over the threads before this one, and over all threads.
+    /// Returns the exclusive prefix sum of `value` over the block's threads, and the total.
     ///
     /// # Safety
     ///
-    /// As for [`new`](Self::new).
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     unsafe fn prefix_sum(&mut self, value: u32) -> (u32, u32) {
-        // Some threads may still be reading the area that was used before.
+        // Switch scratch areas, because some threads may still be reading the previous one.
         self.last_scratch_index ^= 1;
         let scratch = if self.last_scratch_index == 0 { self.scan_scratch[0] } else { self.scan_scratch[1] };
         block_exclusive_sum::<THREADS>(scratch, value)

@@ -1,14 +1,14 @@
-//! Top-k for kernels in this crate: the `k` best of any number of items that threads compute, such as scores
-//! that need never be written to global memory.
+//! Top-k building blocks for kernels in this crate. They keep the `k` best of any number of items that the
+//! threads compute on the fly, so the items need never be written to global memory.
 //!
-//! | items of | type | `k` | the items come out |
+//! | scope | type | maximum `k` | order of the results |
 //! | --- | --- | --- | --- |
-//! | a warp | [`WarpTopK`] | up to 32 | sorted, one in each lane |
-//! | a thread block | [`BlockTopK`] | up to 31 for each thread | sorted |
-//! | a cluster | [`BlockTopK`] in each block, with `finish_in_cluster` | the same | in any order |
+//! | a warp | [`WarpTopK`] | 32 | sorted, one item per lane |
+//! | a thread block | [`BlockTopK`] | 31 × the number of threads | sorted |
+//! | a cluster | a [`BlockTopK`] in each block, then `finish_in_cluster` | 31 × the threads per block | unspecified |
 //!
-//! The kernel in `examples/nearest.rs` shows how. It scores vectors against queries, and keeps the best of
-//! each query:
+//! The kernel in `examples/nearest.rs` scores vectors against queries, and keeps the best vectors for each
+//! query. In outline:
 //!
 //! ```text
 //! let mut best = unsafe { BlockTopK::<u32, 256, 1024, 8>::new(k) };
@@ -18,10 +18,11 @@
 //! unsafe { best.finish(|rank, ordered, index| ...) };
 //! ```
 //!
-//! Keys are compared as [ordered keys](crate::primitives::ordered_key), the best being the least;
-//! [`KeyOrder::by`] makes them. Of equal keys those with the smaller index are better. If the items are
-//! already in memory, use the [stages](crate::stages) on a [group](crate::group) and a
-//! [source](crate::source) of your own.
+//! Keys are passed as [ordered keys](crate::primitives::ordered_key), in which the best key is the smallest
+//! integer. [`KeyOrder::by`] creates the mapping. Ties go to the smaller index.
+//!
+//! If the items are already in memory, use the [stages](crate::stages) instead, with a [group](crate::group)
+//! and your own [source](crate::source).
 //!
 //! [`KeyOrder::by`]: crate::primitives::ordered_key::KeyOrder::by
 

@@ -18,135 +18,145 @@ use crate::primitives::{block_exclusive_sum, block_reduce_add, strided, warps_pe
 use cluster_topk_abi::params::{CollectParams, Eligibility};
 use cluster_topk_abi::policy::CollectMemory;
 
-/// The words of a mask whose keys a warp loads before it stores the first.
+/// The number of mask words for which a warp loads the keys before it stores any of them.
 const WORDS_PER_BATCH: usize = 4;
 
-/// Compacts the eligible keys of a segment, or only counts those of each part.
+/// Copies the eligible keys of each block's part of a segment to the workspace. If
+/// [`is_count_only`](CollectParams::is_count_only) is set, it only writes the number of those keys.
 ///
 /// # Safety
 ///
-/// Launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads for each segment, and the
-/// dynamic shared memory of [`CollectMemory`]. `THREADS` is a multiple of 32. `params` describes live device
-/// memory.
+/// * The kernel must be launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads per
+///   segment, and with the dynamic shared memory of [`CollectMemory`]. `THREADS` must be a multiple of 32.
+/// * `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
-    let number = u64::from(thread::block_index() / blocks_per_segment);
-    let segment = Segment::<K>::for_any_call(&params.call, number).along_axis(params.axis);
+    let segment_index = u64::from(thread::block_index() / blocks_per_segment);
+    let segment = Segment::<K>::for_any_call(&params.call, segment_index).along_axis(params.axis);
     let mask = EligibilityMask::for_segment(segment);
 
-    // A tile has a word of the mask for each thread. An empty segment has one, too: its block writes that
-    // there are no keys.
+    // A *tile* covers one mask word (32 keys) per thread. An empty segment still has one tile, so that a
+    // block records that it has no keys.
     let tiles = segment.len().div_ceil(const { CollectMemory::keys_per_tile(THREADS) }).max(1);
-    let tiles_of_part = tiles.div_ceil(blocks_per_segment);
+    let tiles_per_part = tiles.div_ceil(blocks_per_segment);
     let part = thread::block_index() % blocks_per_segment;
-    let first = part * tiles_of_part;
-    let end = (first + tiles_of_part).min(tiles);
-    if first >= end {
+    let first_tile = part * tiles_per_part;
+    let end_tile = (first_tile + tiles_per_part).min(tiles);
+    if first_tile >= end_tile {
         return;
     }
-    // SAFETY: the launch provides the memory.
-    let sums = unsafe {
+    // SAFETY: the launch provides the shared memory.
+    let warp_sums = unsafe {
         Shared::carve(const { CollectMemory::new(THREADS) }.warp_sums, const { warps_per_block(THREADS) })
     };
-    // SAFETY: there is a number for each block, if the address is not 0.
+    // SAFETY: `counts` is accessed only if its address is not 0, and it then has one entry per block.
     let counts = unsafe { Global::<u32>::new(params.counts, u64::MAX) };
     if params.is_count_only != 0 {
-        let own = mask.count_eligible(first * THREADS + thread::index(), end * THREADS, THREADS);
-        // SAFETY: the whole block is here: what was branched on is the same for all its threads.
-        let count = unsafe { block_reduce_add::<THREADS>(sums, own) };
+        let thread_count =
+            mask.count_eligible(first_tile * THREADS + thread::index(), end_tile * THREADS, THREADS);
+        // SAFETY: the branches above are uniform across the block, so the whole block is here.
+        let count = unsafe { block_reduce_add::<THREADS>(warp_sums, thread_count) };
         if thread::index() == 0 {
             counts.store(thread::block_index().into(), count);
         }
         return;
     }
 
-    let mut before = 0;
+    let mut keys_before = 0;
     if !mask.mask.is_present && params.call.options.rewrite.skipped_key == 0 {
         if thread::index() == 0 {
-            before = (first * const { CollectMemory::keys_per_tile(THREADS) }).min(mask.end).max(mask.first)
-                - mask.first;
+            keys_before =
+                (first_tile * const { CollectMemory::keys_per_tile(THREADS) }).min(mask.end).max(mask.first)
+                    - mask.first;
         }
     } else if params.counts != 0 {
         for block in strided(thread::block_index() - part + thread::index(), thread::block_index(), THREADS) {
-            before += counts.load(block.into());
+            keys_before += counts.load(block.into());
         }
     } else {
-        before = mask.count_eligible(thread::index(), first * THREADS, THREADS);
+        keys_before = mask.count_eligible(thread::index(), first_tile * THREADS, THREADS);
     }
-    let mut before = block_reduce_add::<THREADS>(sums, before);
-    for tile in first..end {
-        // Some threads may still be reading what the last tile, or the sum, has left in shared memory.
+    let mut keys_before = block_reduce_add::<THREADS>(warp_sums, keys_before);
+    for tile in first_tile..end_tile {
+        // Some threads may still be reading the shared memory of the previous tile, or of the reduction.
         block::sync();
-        before += collect_tile::<K, THREADS>(params, &segment, &mask, number, tile, before);
+        keys_before += collect_tile::<K, THREADS>(params, &segment, &mask, segment_index, tile, keys_before);
     }
 }
 
-/// Collects the eligible keys of a tile of a segment, 32 for each thread: `before` precede them. Returns
-/// their number.
+/// Copies the eligible keys of tile `tile` of a segment, and returns their number. `keys_before` is the
+/// number of eligible keys in all earlier tiles. The last tile also records the range of the segment's
+/// collected keys, and how many of them are to be selected.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, with what the launch has promised. Nobody uses the shared
-/// memory.
+/// All threads of the block must call this function together, and the conditions of [`run`] apply. No thread
+/// may still be using the shared memory.
 #[inline(always)]
 unsafe fn collect_tile<K: Key, const THREADS: u32>(
     params: &CollectParams,
     segment: &Segment<'_, K>,
     mask: &EligibilityMask<'_, K>,
-    number: u64,
+    segment_index: u64,
     tile: u32,
-    before: u32,
+    keys_before: u32,
 ) -> u32 {
-    let (call, to) = (&params.call, &params.destination);
+    let (call, destination) = (&params.call, &params.destination);
     let first_word = tile * THREADS;
-    let own = mask.eligible_bits(first_word + thread::index());
+    let thread_bits = mask.eligible_bits(first_word + thread::index());
 
     let memory = const { CollectMemory::new(THREADS) };
-    // SAFETY: the launch provides the memory.
+    // SAFETY: the launch provides the shared memory.
     let words = unsafe { Shared::carve(CollectMemory::MASK_WORDS_OFFSET, THREADS) };
-    let places = Shared::carve(memory.output_offsets, THREADS);
-    let sums = Shared::carve(memory.warp_sums, const { warps_per_block(THREADS) });
-    // SAFETY: what was branched on is the same in the whole block.
-    let (own_before, total) = unsafe { block_exclusive_sum::<THREADS>(sums, own.count_ones()) };
-    words.store(thread::index(), own);
-    places.store(thread::index(), before + own_before);
+    let output_offsets = Shared::carve(memory.output_offsets, THREADS);
+    let warp_sums = Shared::carve(memory.warp_sums, const { warps_per_block(THREADS) });
+    // SAFETY: the caller guarantees that the whole block is here, and that `warp_sums` is not in use.
+    let (offset_in_tile, total) =
+        unsafe { block_exclusive_sum::<THREADS>(warp_sums, thread_bits.count_ones()) };
+    words.store(thread::index(), thread_bits);
+    output_offsets.store(thread::index(), keys_before + offset_in_tile);
     block::sync();
 
-    let start = if to.pitch == 0 { segment.start_in_buffer() } else { number.wrapping_mul(to.pitch) };
+    let start = if destination.pitch == 0 {
+        segment.start_in_buffer()
+    } else {
+        segment_index.wrapping_mul(destination.pitch)
+    };
     if thread::index() == 0 && (first_word + THREADS) * WARP_SIZE >= segment.len() {
         let segments = u64::from(call.num_segments);
-        // SAFETY: the launch provides two numbers for each segment.
-        let spans = unsafe { Global::new(to.spans, 2 * segments) };
-        // SAFETY: and one `k`.
-        let ks = unsafe { Global::new(to.ks, segments) };
-        spans.store(number, start);
-        spans.store(segments + number, start + u64::from(before + total));
-        let (first, last) = call.options.eligibility.forced_counts(segment.len());
-        ks.store(number, segment.output_len().saturating_sub(first + last));
+        // SAFETY: the workspace has a start and an end for each segment.
+        let spans = unsafe { Global::new(destination.spans, 2 * segments) };
+        // SAFETY: the workspace has one `k` for each segment.
+        let ks = unsafe { Global::new(destination.ks, segments) };
+        spans.store(segment_index, start);
+        spans.store(segments + segment_index, start + u64::from(keys_before + total));
+        let (forced_first, forced_last) = call.options.eligibility.forced_counts(segment.len());
+        ks.store(segment_index, segment.output_len().saturating_sub(forced_first + forced_last));
     }
 
     let rewrite = &call.options.rewrite;
-    // SAFETY: there is a place for every key of every segment.
-    let keys = unsafe { Global::<K>::new(to.keys, u64::MAX) };
-    let indices = Global::<u32>::new(to.indices, u64::MAX);
+    // SAFETY: the workspace has a slot for every key of every segment.
+    let keys = unsafe { Global::<K>::new(destination.keys, u64::MAX) };
+    let indices = Global::<u32>::new(destination.indices, u64::MAX);
     let mut word = thread::warp_index() * WORDS_PER_BATCH as u32;
     while word < THREADS {
-        let bits: [u32; WORDS_PER_BATCH] = core::array::from_fn(|nth| words.load(word + nth as u32));
-        // The same in the whole warp.
+        let bits: [u32; WORDS_PER_BATCH] = core::array::from_fn(|i| words.load(word + i as u32));
+        // This condition is uniform across the warp.
         if bits != [0; WORDS_PER_BATCH] {
-            let index = |nth: usize| (first_word + word + nth as u32) * WARP_SIZE + thread::lane();
-            // Also keys that are not eligible: without a branch all loads are in flight together.
+            let index = |i: usize| (first_word + word + i as u32) * WARP_SIZE + thread::lane();
+            // Ineligible keys are loaded too. This avoids a branch, so all loads are in flight together.
             let loaded: [K; WORDS_PER_BATCH] =
-                core::array::from_fn(|nth| segment.load_key(index(nth).min(segment.len().wrapping_sub(1))));
-            for nth in 0..WORDS_PER_BATCH {
-                if bits[nth].wrapping_shr(thread::lane()) & 1 != 0 {
-                    let below = (bits[nth] & warp::lanes_below()).count_ones();
-                    let place = start + u64::from(places.load(word + nth as u32) + below);
-                    let key = params.magnitude.apply(loaded[nth]);
-                    keys.store(place, if rewrite.is_identity() { key } else { rewrite.apply(key) });
-                    if to.indices != 0 {
-                        indices.store(place, index(nth));
+                core::array::from_fn(|i| segment.load_key(index(i).min(segment.len().wrapping_sub(1))));
+            for i in 0..WORDS_PER_BATCH {
+                if bits[i].wrapping_shr(thread::lane()) & 1 != 0 {
+                    let eligible_in_lower_lanes = (bits[i] & warp::lanes_below()).count_ones();
+                    let slot =
+                        start + u64::from(output_offsets.load(word + i as u32) + eligible_in_lower_lanes);
+                    let key = params.magnitude.apply(loaded[i]);
+                    keys.store(slot, if rewrite.is_identity() { key } else { rewrite.apply(key) });
+                    if destination.indices != 0 {
+                        indices.store(slot, index(i));
                     }
                 }
             }
@@ -156,18 +166,23 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
     total
 }
 
-/// The keys of a segment between those that are always selected, as far as they are not absent.
+/// Determines which keys of a segment are eligible. A key is eligible if the call's mask allows it, and it is
+/// neither [forced](Eligibility) nor equal to the call's skipped key.
 struct EligibilityMask<'p, K> {
     segment: Segment<'p, K>,
     mask: SegmentMask,
+    /// The index of the first key after the forced keys at the beginning of the segment.
     first: u32,
+    /// The index at which the forced keys at the end of the segment begin.
     end: u32,
 }
 
 impl<'p, K: Key> EligibilityMask<'p, K> {
+    /// Locates the mask row and the forced keys of `segment`.
+    ///
     /// # Safety
     ///
-    /// The parameters describe live device memory.
+    /// The segment's parameters must describe live device memory.
     #[inline(always)]
     unsafe fn for_segment(segment: Segment<'p, K>) -> Self {
         let (first, last) = segment.params.options.eligibility.forced_counts(segment.len());
@@ -175,13 +190,13 @@ impl<'p, K: Key> EligibilityMask<'p, K> {
         Self { segment, mask, first, end: segment.len() - last }
     }
 
-    /// The number of eligible keys in the words `first`, `first + step`, … below `end`.
+    /// Returns the number of eligible keys in the mask words `first`, `first + step`, … below `end`.
     #[inline(always)]
     fn count_eligible(&self, first: u32, end: u32, step: u32) -> u32 {
         strided(first, end, step).map(|word| self.eligible_bits(word).count_ones()).sum()
     }
 
-    /// The eligible ones of keys `32 * word` and the next 31, a bit each.
+    /// Returns a word in which bit `i` is set if key `32 × word + i` is eligible.
     #[inline(always)]
     fn eligible_bits(&self, word: u32) -> u32 {
         let bits = match self.mask {
@@ -190,14 +205,15 @@ impl<'p, K: Key> EligibilityMask<'p, K> {
             SegmentMask { .. } => 0,
         };
         let mut bits = Eligibility::clip_mask_word(bits, word, self.first, self.end);
-        let skipped = self.segment.params.options.rewrite.skipped_key;
-        let mut left = if skipped == 0 { 0 } else { bits };
-        while left != 0 {
-            let bit = left.trailing_zeros();
+        let skipped_key = self.segment.params.options.rewrite.skipped_key;
+        let mut unchecked = if skipped_key == 0 { 0 } else { bits };
+        while unchecked != 0 {
+            let bit = unchecked.trailing_zeros();
             bits ^= u32::from(
-                self.segment.keys.load(self.segment.range.element(word * WARP_SIZE + bit)).widen() == skipped,
+                self.segment.keys.load(self.segment.range.element(word * WARP_SIZE + bit)).widen()
+                    == skipped_key,
             ) << bit;
-            left &= left - 1;
+            unchecked &= unchecked - 1;
         }
         bits
     }

@@ -1,6 +1,8 @@
-//! Applies the options that the selection kernel does not support itself. A first launch [`collect`]s the
-//! eligible keys in the workspace, or [`transpose`]s all keys into rows there. An ordinary call selects from
-//! that copy. Further launches then find the [`kth`] key, and write the output ([`write_items`]).
+//! *Compaction* applies the options that a selection kernel does not support itself.
+//!
+//! A first launch copies the eligible keys to the workspace ([`collect`]), or copies columns to rows there
+//! ([`transpose`]). An ordinary call then selects from the copy. Further launches find the k-th key
+//! ([`kth`]) and write the output ([`write_items`]).
 
 pub mod collect;
 pub mod kth;

@@ -1,67 +1,68 @@
-//! The items that a selecting kernel has left in the workspace, each as its position among the
-//! [collected](super::collect) keys.
+//! Reads the result that a selection kernel has left in the workspace. Each selected item is stored as its
+//! *position* among the segment's [collected](super::collect) keys.
 
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::CollectedKeys;
 
-/// The items of a segment that were selected by their keys.
+/// The selected items of one segment, not counting its forced keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SelectedPositions {
-    /// The place of the segment's first collected key.
+    /// The offset of the segment's first key in the buffer of collected keys.
     pub(super) collected_start: u64,
-    /// The number of its collected keys.
+    /// The number of keys that were collected from the segment.
     pub(super) collected_count: u32,
-    /// The items that were selected by their keys: the place of each among the collected keys of the
-    /// segment.
+    /// The position of each selected item, relative to `collected_start`.
     pub(super) positions: Global<u32>,
+    /// The original index of each collected key. It is valid only if `has_indices` is true.
     original_indices: Global<u32>,
     has_indices: bool,
 }
 
 impl SelectedPositions {
-    /// The items of segment `number`. Those selected by their keys are in row `number` of `rows`, and rows
-    /// are `pitch` places apart. Any thread.
+    /// Locates the selected items of segment `segment_index`. `rows` is the device address of the positions,
+    /// which have one row per segment, and `pitch` is the distance between rows in elements.
     ///
     /// # Safety
     ///
-    /// The numbers are those of a call that has selected from `from`.
+    /// A selection from `collected` must have written its positions to `rows`, with this pitch.
     #[inline(always)]
     pub(super) unsafe fn for_segment<K: Key>(
         segment: &Segment<'_, K>,
-        number: u64,
-        from: &CollectedKeys,
+        segment_index: u64,
+        collected: &CollectedKeys,
         (rows, pitch): (u64, u64),
     ) -> Self {
         let segments = u64::from(segment.num_segments());
-        let (collected_start, end) = if from.spans == 0 {
-            let start = number.wrapping_mul(from.pitch);
+        let (collected_start, end) = if collected.spans == 0 {
+            let start = segment_index.wrapping_mul(collected.pitch);
             (start, start.wrapping_add(segment.len().into()))
         } else {
-            // SAFETY: the collecting kernel has written two numbers for each segment.
-            let spans = unsafe { Global::<u64>::new(from.spans, 2 * segments) };
-            (spans.load(number), spans.load(segments + number))
+            // SAFETY: `collect` has written a start and an end for each segment.
+            let spans = unsafe { Global::<u64>::new(collected.spans, 2 * segments) };
+            (spans.load(segment_index), spans.load(segments + segment_index))
         };
-        let (count, row_len) = (end.wrapping_sub(collected_start) as u32, segment.output_len());
-        let (first, last) = segment.params.options.eligibility.forced_counts(segment.len());
-        let by_key = count.min(row_len.saturating_sub(first + last));
-        let row = rows.wrapping_add(number.wrapping_mul(pitch).wrapping_mul(4));
-        // SAFETY: the selecting kernel has written so many places.
-        let positions = unsafe { Global::new(row, by_key.into()) };
-        // SAFETY: the collecting kernel has written an index beside each key, if the address is not 0.
-        let original_indices = unsafe { Global::new(from.indices, u64::MAX) };
-        let has_indices = from.indices != 0;
-        Self { collected_start, collected_count: count, positions, original_indices, has_indices }
+        let (collected_count, row_len) = (end.wrapping_sub(collected_start) as u32, segment.output_len());
+        let (forced_first, forced_last) = segment.params.options.eligibility.forced_counts(segment.len());
+        let selected_count = collected_count.min(row_len.saturating_sub(forced_first + forced_last));
+        let row = rows.wrapping_add(segment_index.wrapping_mul(pitch).wrapping_mul(4));
+        // SAFETY: the selection kernel has written `selected_count` positions to this row.
+        let positions = unsafe { Global::new(row, selected_count.into()) };
+        // SAFETY: the array is read only if its address is not 0, and it then has one index per collected
+        // key.
+        let original_indices = unsafe { Global::new(collected.indices, u64::MAX) };
+        let has_indices = collected.indices != 0;
+        Self { collected_start, collected_count, positions, original_indices, has_indices }
     }
 
-    /// The index of the key that was collected at place `place` of the segment.
+    /// Returns the index in the original segment of the collected key at `position`.
     #[inline(always)]
-    pub(super) fn original_index(&self, place: u32) -> u32 {
+    pub(super) fn original_index(&self, position: u32) -> u32 {
         if self.has_indices {
-            self.original_indices.load(self.collected_start.wrapping_add(place.into()))
+            self.original_indices.load(self.collected_start.wrapping_add(position.into()))
         } else {
-            place
+            position
         }
     }
 }

@@ -13,59 +13,64 @@ use crate::primitives::ties::TiePreference;
 use cluster_topk_abi::key_order::Magnitude;
 use cluster_topk_abi::params::{Flags, WriteItemsParams};
 
-/// The places of this thread's segment in shared memory.
+/// The slots in shared memory in which this thread's column (segment) is sorted.
 #[derive(Clone, Copy)]
 pub(super) struct ShortColumn<W> {
+    /// The slots of all columns of the block.
     items: SharedItems<W>,
     first_slot: u32,
-    /// A power of two.
+    /// The number of slots per column, which is a power of two.
     slot_count: u32,
 }
 
 impl<W: OrderedKey> ShortColumn<W> {
+    /// Returns the slots of this thread's column.
+    ///
     /// # Safety
     ///
-    /// It is used only in a launch that [`sorts`](WriteItemsParams::sorts).
+    /// The result may be used only in a launch with [`sorts_in_block`](WriteItemsParams::sorts_in_block) set,
+    /// because other launches do not provide the shared memory.
     #[inline(always)]
     pub(super) unsafe fn for_thread(params: &WriteItemsParams) -> Self {
         let slot_count = 2u32.wrapping_shl(params.threads_log2);
-        let in_block = thread::index() & (1u32.wrapping_shl(params.interleaved_segments_log2) - 1);
+        let column_in_block = thread::index() & (1u32.wrapping_shl(params.interleaved_segments_log2) - 1);
         let items = SharedItems::carve(0, 8 * WriteItemsParams::SORT_SLOTS, WriteItemsParams::SORT_SLOTS);
-        Self { items, first_slot: in_block * slot_count, slot_count }
+        Self { items, first_slot: column_in_block * slot_count, slot_count }
     }
 
-    /// The index of item `nth` of the output row, after [`select`](Self::select).
+    /// Returns the index of the item at `offset` in the output row. [`select`](Self::select) must have run.
     #[inline(always)]
-    pub(super) fn selected_index(self, nth: u32) -> u32 {
-        self.items.index(self.first_slot + nth)
+    pub(super) fn selected_index(self, offset: u32) -> u32 {
+        self.items.index(self.first_slot + offset)
     }
 
-    /// Brings the selected items of the segment to the front, in the order of the output. This is thread
-    /// `own` of the segment.
+    /// Loads and sorts the column, so that its first slots hold the selected items in output order.
+    /// `thread_rank` is this thread's rank among the threads of the column.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together, in a launch that [`sorts`](WriteItemsParams::sorts).
+    /// All threads of the block must call this function together, in a launch with
+    /// [`sorts_in_block`](WriteItemsParams::sorts_in_block) set.
     #[inline(always)]
     pub(super) unsafe fn select<K: Key<Ordered = W>>(
         self,
         segment: &Segment<'_, K>,
         magnitude: Magnitude,
-        own: u32,
+        thread_rank: u32,
     ) {
         let (params, len) = (segment.params, segment.len());
         let preference = TiePreference::from_flags(params.flags, len);
-        let own_places = [own, own + self.slot_count / 2];
+        let thread_slots = [thread_rank, thread_rank + self.slot_count / 2];
         let mut keys = [K::ZERO; 2];
         if len > 0 {
-            keys = own_places.map(|index| segment.keys.load(segment.range.element(index.min(len - 1))));
+            keys = thread_slots.map(|index| segment.keys.load(segment.range.element(index.min(len - 1))));
         }
-        for (&index, &key) in own_places.iter().zip(&keys) {
+        for (&index, &key) in thread_slots.iter().zip(&keys) {
             let ordered = KeyOrder::<K>::from_params(params).ordered(magnitude.apply(key));
-            // A place without a key follows even the worst key, by its index.
-            let (ordered, rank) =
+            // An unused slot sorts after every real key. If it ties with one, its larger index decides.
+            let (ordered, tie_breaker) =
                 if index < len { (ordered, preference.for_index(index)) } else { (W::WORST, index) };
-            self.items.set(self.first_slot + index, ordered, rank);
+            self.items.set(self.first_slot + index, ordered, tie_breaker);
         }
         self.sort_columns();
 
@@ -73,42 +78,47 @@ impl<W: OrderedKey> ShortColumn<W> {
         if !by_index && !preference.is_reversed() {
             return;
         }
-        // Equal keys are written by ascending index, whichever were preferred.
-        for &nth in &own_places {
-            let at = self.first_slot + nth;
-            if nth < segment.selected_count() {
-                let ordered = if by_index { W::BEST } else { self.items.ordered(at) };
-                self.items.set(at, ordered, preference.index_of(self.items.index(at)));
+        // Sort the selected items again, with their indices as tie-breakers. Equal keys are written by
+        // ascending index, whichever of them were preferred. For output in index order, all keys are made
+        // equal.
+        for &offset in &thread_slots {
+            let slot = self.first_slot + offset;
+            if offset < segment.selected_count() {
+                let ordered = if by_index { W::BEST } else { self.items.ordered(slot) };
+                self.items.set(slot, ordered, preference.index_of(self.items.index(slot)));
             } else {
-                self.items.set(at, W::WORST, self.slot_count);
+                self.items.set(slot, W::WORST, self.slot_count);
             }
         }
         self.sort_columns();
     }
 
-    /// Sorts each column of the block: the network of [`sort`](crate::primitives::sort::sort), which ends
-    /// when its runs are columns.
+    /// Sorts all columns of the block. It runs the network of
+    /// [`bitonic_sort`](crate::primitives::sort::bitonic_sort) over all slots, but stops when the sorted runs
+    /// are one column long.
     ///
     /// # Safety
     ///
-    /// The whole block calls it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn sort_columns(self) {
-        // The exchange of this thread within two halves of `half` items. Its places differ in `bits`.
-        let exchange = |half: u32, bits: u32| {
-            // Wide items have two addresses each. Those of all steps, computed ahead, would be spilled.
-            let own = if W::BYTES == 8 { opaque(thread::index()) } else { thread::index() };
-            let low = own + (own & !(half - 1));
-            self.items.compare_and_swap(low, low ^ bits);
+        // Performs this thread's compare-and-swap between two adjacent ranges of `half` slots. The XOR of the
+        // two slot numbers is `xor_mask`.
+        let exchange = |half: u32, xor_mask: u32| {
+            // An item with a 64-bit key has two addresses. Without `opaque`, the compiler would compute the
+            // addresses of all steps in advance, and spill them.
+            let thread_index = if W::BYTES == 8 { opaque(thread::index()) } else { thread::index() };
+            let low = thread_index + (thread_index & !(half - 1));
+            self.items.compare_and_swap(low, low ^ xor_mask);
         };
-        // Up to halves of 32 items a warp's exchanges stay within the same 64 items.
+        // While `half` is at most 32, each warp works within its own 64 slots, so a warp barrier is enough.
         let wait = |half: u32| if half > WARP_SIZE { block::sync() } else { warp::sync(warp::FULL_MASK) };
         block::sync();
         let mut run = 1;
         while run < self.slot_count {
             wait(run);
             exchange(run, 2 * run - 1);
-            // A constant trip count unrolls the loop, and no step waits for its addresses.
+            // The constant trip count lets the compiler unroll the loop, so no step waits for its addresses.
             for half_log2 in (0..const { WriteItemsParams::THREADS.ilog2() }).rev() {
                 let half = 1 << half_log2;
                 if half < run {

@@ -14,7 +14,7 @@ use core::array::from_fn;
 const THREADS: u32 = TransposeTile::THREADS;
 const KEYS_PER_THREAD: usize = TransposeTile::MAX_KEYS_PER_THREAD as usize;
 
-/// The keys of a block. At the edges they are fewer than a tile has room for.
+/// The segments and keys that one block copies. At the edges of the matrix, they do not fill a whole tile.
 #[derive(Clone, Copy)]
 struct TileExtent {
     first_segment: u32,
@@ -23,28 +23,29 @@ struct TileExtent {
     key_count: u32,
 }
 
-/// Copies a tile.
+/// Transposes one tile per block.
 ///
 /// # Safety
 ///
-/// Launched with a block of [`TransposeTile::THREADS`] threads for each tile, and its
-/// [`bytes`](TransposeTile::bytes) of dynamic shared memory. `params` describes live device memory.
+/// The kernel must be launched with one block of [`TransposeTile::THREADS`] threads per tile, and
+/// [`TransposeTile::bytes`] of dynamic shared memory. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key>(params: &TransposeParams) {
-    let (tile, part) = (params.tile, block_tile_extent(params));
-    let words = Shared::<K::Ordered>::carve(0, tile.width() * tile.pitch);
-    load_tile::<K>(params, part, words);
+    let (tile, extent) = (params.tile, block_tile_extent(params));
+    let shared_tile = Shared::<K::Ordered>::carve(0, tile.width() * tile.pitch);
+    load_tile::<K>(params, extent, shared_tile);
     block::sync();
-    store_tile::<K>(params, part, words);
+    store_tile::<K>(params, extent, shared_tile);
 }
 
-/// Neighbouring blocks read neighbouring keys.
+/// Returns the extent of this block's tile. Consecutive blocks take adjacent segments, so that they read
+/// adjacent memory.
 #[inline(always)]
 fn block_tile_extent(params: &TransposeParams) -> TileExtent {
     let TransposeParams { segments, length, tile, .. } = *params;
-    let across = (segments + tile.width() - 1).wrapping_shr(tile.width_log2).max(1);
-    let first_segment = thread::block_index() % across * tile.width();
-    let first_key = thread::block_index() / across * tile.height;
+    let tiles_across = (segments + tile.width() - 1).wrapping_shr(tile.width_log2).max(1);
+    let first_segment = thread::block_index() % tiles_across * tile.width();
+    let first_key = thread::block_index() / tiles_across * tile.height;
     TileExtent {
         first_segment,
         segment_count: (segments - first_segment).min(tile.width()),
@@ -53,54 +54,49 @@ fn block_tile_extent(params: &TransposeParams) -> TileExtent {
     }
 }
 
-/// Brings this thread's keys, which are of one segment, to shared memory.
+/// Copies this thread's keys, which all belong to one segment, from the input to `shared_tile`.
 ///
 /// # Safety
 ///
-/// As for [`run`], with the part of this block.
+/// The conditions of [`run`] apply, and `extent` must be the result of [`block_tile_extent`].
 #[inline(always)]
-unsafe fn load_tile<K: Key>(params: &TransposeParams, part: TileExtent, words: Shared<K::Ordered>) {
+unsafe fn load_tile<K: Key>(params: &TransposeParams, extent: TileExtent, shared_tile: Shared<K::Ordered>) {
     let tile = params.tile;
     let segment = thread::index() & (tile.width() - 1);
     let (first, step) =
         (thread::index().wrapping_shr(tile.width_log2), THREADS.wrapping_shr(tile.width_log2));
-    let end = if segment < part.segment_count { part.key_count } else { 0 };
-    let key_at = |nth: usize| first + nth as u32 * step;
+    let end = if segment < extent.segment_count { extent.key_count } else { 0 };
+    let key_at = |i: usize| first + i as u32 * step;
 
     let keys = Global::<K>::new(params.keys, u64::MAX);
-    let front = params.axis.first_key_offset((part.first_segment + segment).into());
-    let front = front.wrapping_add(u64::from(part.first_key + first).wrapping_mul(params.key_stride));
+    let start = params.axis.first_key_offset((extent.first_segment + segment).into());
+    let start = start.wrapping_add(u64::from(extent.first_key + first).wrapping_mul(params.key_stride));
     let stride = u64::from(step).wrapping_mul(params.key_stride);
-    let loaded: [K; KEYS_PER_THREAD] = from_fn(|nth| {
-        keys.load_once_if_below(
-            front.wrapping_add((nth as u64).wrapping_mul(stride)),
-            key_at(nth),
-            end,
-            K::ZERO,
-        )
+    let loaded: [K; KEYS_PER_THREAD] = from_fn(|i| {
+        keys.load_once_if_below(start.wrapping_add((i as u64).wrapping_mul(stride)), key_at(i), end, K::ZERO)
     });
-    for (nth, &key) in loaded.iter().enumerate() {
-        if key_at(nth) < end {
-            words.store(segment * tile.pitch + key_at(nth), params.magnitude.apply(key).zero_extended());
+    for (i, &key) in loaded.iter().enumerate() {
+        if key_at(i) < end {
+            shared_tile.store(segment * tile.pitch + key_at(i), params.magnitude.apply(key).zero_extended());
         }
     }
 }
 
-/// Writes this thread's keys from shared memory to the rows.
+/// Copies this thread's keys from `shared_tile` to the output rows.
 ///
 /// # Safety
 ///
-/// As for [`load`], and a barrier has followed that.
+/// The conditions of [`load_tile`] apply, and a block barrier must separate the two calls.
 #[inline(always)]
-unsafe fn store_tile<K: Key>(params: &TransposeParams, part: TileExtent, words: Shared<K::Ordered>) {
+unsafe fn store_tile<K: Key>(params: &TransposeParams, extent: TileExtent, shared_tile: Shared<K::Ordered>) {
     let (tile, length) = (params.tile, u64::from(params.length));
     let rows = Global::<K>::new(params.rows_out, u64::from(params.segments) * length);
-    let front = u64::from(part.first_segment) * length + u64::from(part.first_key);
-    for nth in 0..KEYS_PER_THREAD as u32 {
-        let (segment, key) = tile.segment_and_key(thread::index() + nth * THREADS);
-        if segment < part.segment_count && key < part.key_count {
-            let word = words.load(segment * tile.pitch + key);
-            rows.store(front + u64::from(segment) * length + u64::from(key), K::truncate(word.widen()));
+    let tile_start = u64::from(extent.first_segment) * length + u64::from(extent.first_key);
+    for i in 0..KEYS_PER_THREAD as u32 {
+        let (segment, key) = tile.segment_and_key(thread::index() + i * THREADS);
+        if segment < extent.segment_count && key < extent.key_count {
+            let word = shared_tile.load(segment * tile.pitch + key);
+            rows.store(tile_start + u64::from(segment) * length + u64::from(key), K::truncate(word.widen()));
         }
     }
 }

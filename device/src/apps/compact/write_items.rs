@@ -1,6 +1,7 @@
 //! Writes the output rows when the selection kernel has left only positions in the workspace. A position
-//! refers to the [collected](super::collect) keys, or to the segment itself if no keys were collected. For a
-//! few short columns (`short_columns.rs`), this kernel does the whole call.
+//! refers to the [collected](super::collect) keys, or to the segment itself if no keys were collected.
+//!
+//! For a few short columns, this kernel also does the selection (see `short_columns.rs`).
 
 use super::selected::SelectedPositions;
 use super::short_columns::ShortColumn;
@@ -10,61 +11,70 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::WriteItemsParams;
 
-/// Writes the items of all segments, each by 2^[`threads_log2`](WriteItemsParams::threads_log2) threads.
+/// Writes the output rows of all segments.
 ///
 /// # Safety
 ///
-/// Launched with blocks of `THREADS` threads, at least as many as the segments take together in whole
-/// groups of [those side by side](WriteItemsParams::side_by_side_log2);
-/// `params` describes live device memory, and the kernels that compact and select have run. A launch that
-/// [`sorts`](WriteItemsParams::sorts) has [`WriteItemsParams::SORTING_BYTES`] of dynamic shared memory instead.
+/// * The kernel must be launched with blocks of `THREADS` threads, and with at least
+///   2^[`threads_log2`](WriteItemsParams::threads_log2) threads per segment in total. For this count, the
+///   number of segments is rounded up to a multiple of
+///   2^[`interleaved_segments_log2`](WriteItemsParams::interleaved_segments_log2).
+/// * `params` must describe live device memory.
+/// * If [`sorts_in_block`](WriteItemsParams::sorts_in_block) is set, the launch must provide
+///   [`WriteItemsParams::SORT_SHARED_BYTES`] of dynamic shared memory. Otherwise, the compaction and the
+///   selection must have run.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
     let call = &params.call;
-    let (number, own) = segment_and_thread_rank::<THREADS>(params);
-    let (sorts, last) = (params.sorts_in_block != 0, u64::from(call.num_segments) - 1);
-    if number > last && !sorts {
+    let (segment_index, thread_rank) = segment_and_thread_rank::<THREADS>(params);
+    let (sorts_in_block, last_segment) = (params.sorts_in_block != 0, u64::from(call.num_segments) - 1);
+    if segment_index > last_segment && !sorts_in_block {
         return;
     }
-    let segment = Segment::<K>::for_any_call(call, number.min(last)).along_axis(params.axis);
+    let segment = Segment::<K>::for_any_call(call, segment_index.min(last_segment)).along_axis(params.axis);
     let column = ShortColumn::<K::Ordered>::for_thread(params);
-    if sorts {
-        // Threads behind the last segment exchange the items of others, too.
-        column.select(&segment, params.magnitude, own);
-        if number > last {
+    if sorts_in_block {
+        // Threads past the last segment must take part too, because the sort assigns its compare-and-swaps to
+        // all threads of the block, regardless of their segments.
+        column.select(&segment, params.magnitude, thread_rank);
+        if segment_index > last_segment {
             return;
         }
     }
     let items = SelectedPositions::for_segment(
         &segment,
-        number,
+        segment_index,
         &params.collected,
         (params.selected, params.selected_pitch),
     );
     let row = OutputRowLayout {
-        start: params.axis.first_item_offset(number, segment.output_pitch()),
+        start: params.axis.first_item_offset(segment_index, segment.output_pitch()),
         stride: params.axis.inner_size.into(),
     };
     let threads = 1u32.wrapping_shl(params.threads_log2);
-    let index_of = |nth: u32| {
-        if sorts {
-            return column.selected_index(nth);
+    let index_of = |offset: u32| {
+        if sorts_in_block {
+            return column.selected_index(offset);
         }
-        // Whatever the workspace holds, no access leaves it.
-        items.original_index(items.positions.load(nth.into()).min(items.collected_count.wrapping_sub(1)))
+        // The clamp keeps all accesses in bounds, even if the workspace holds garbage.
+        items.original_index(items.positions.load(offset.into()).min(items.collected_count.wrapping_sub(1)))
     };
     let count = items.positions.len() as u32;
-    segment.write_row::<1>(row, own, threads, OutputPart::whole(count), index_of);
-    segment.finish_row(row, own, threads, count);
+    segment.write_row::<1>(row, thread_rank, threads, OutputPart::whole(count), index_of);
+    segment.finish_row(row, thread_rank, threads, count);
 }
 
-/// The segment of this thread, and which of that segment's threads it is.
+/// Returns the index of this thread's segment, and the thread's rank among the threads of that segment.
 #[inline(always)]
 fn segment_and_thread_rank<const THREADS: u32>(params: &WriteItemsParams) -> (u64, u32) {
     let WriteItemsParams { threads_log2, interleaved_segments_log2, .. } = *params;
-    let low_bits = |of: u64, bits: u32| of as u32 & (1u32.wrapping_shl(bits) - 1);
-    let own = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
-    let above = own.wrapping_shr(interleaved_segments_log2);
-    let first_of_group = above.wrapping_shr(threads_log2).wrapping_shl(interleaved_segments_log2);
-    (first_of_group + u64::from(low_bits(own, interleaved_segments_log2)), low_bits(above, threads_log2))
+    let low_bits = |value: u64, bits: u32| value as u32 & (1u32.wrapping_shl(bits) - 1);
+    let global_thread = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
+    let high_bits = global_thread.wrapping_shr(interleaved_segments_log2);
+    let first_interleaved_segment =
+        high_bits.wrapping_shr(threads_log2).wrapping_shl(interleaved_segments_log2);
+    (
+        first_interleaved_segment + u64::from(low_bits(global_thread, interleaved_segments_log2)),
+        low_bits(high_bits, threads_log2),
+    )
 }

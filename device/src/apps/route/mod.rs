@@ -8,9 +8,10 @@
 //! 4. *Write.* The weight of a selected expert is its score without the bias, scaled if the call asks for
 //!    that.
 //!
-//! Sums are computed in the same order as in the CPU engine, so the weights match it bit for bit. [`by_warp`]
-//! supports every router and executes the fewest instructions. [`by_block`] is faster as long as all tokens
-//! fit on the GPU at once.
+//! Sums are computed in the same order as in the CPU engine, so the weights match it bit for bit.
+//!
+//! There are two kernels. [`by_warp`] supports every router, and executes the fewest instructions.
+//! [`by_block`] is faster as long as the blocks of all tokens fit on the GPU at once.
 
 pub mod by_block;
 pub mod by_warp;

@@ -1,4 +1,4 @@
-//! From the logits in the registers of a warp to scores.
+//! Converts the router logits that a warp holds in registers to scores.
 
 use crate::arch::opaque;
 use crate::arch::shared::Shared;
@@ -11,74 +11,75 @@ use cluster_topk_abi::logits::{
 use cluster_topk_abi::params::{RouterConfig, Scoring};
 use core::array::from_fn;
 
-/// What a lane holds: `count` logits from `first` on, of `all` that the warp has.
+/// The consecutive experts that one lane of a warp holds.
 #[derive(Clone, Copy)]
 pub(super) struct LaneExpertRange {
+    /// The index of the lane's first expert.
     pub(super) first: u32,
+    /// The number of experts that the lane holds, which may be 0.
     pub(super) count: u32,
+    /// The number of experts that the whole warp holds.
     pub(super) total: u32,
 }
 
-/// The scores for the logits of a lane's `span`. Its other logits repeat some of the warp's.
+/// Returns the scores for this lane's `logits`, and whether the scoring is a softmax with a logit of +∞.
 ///
-/// If it `may_lift`, they may be a multiple of the scores. Also returns whether a logit of +∞ takes all of a
-/// softmax.
+/// Only the first `count` logits belong to the lane's experts. The remaining ones must be copies of valid
+/// logits, so that they do not change the warp's maximum. If `may_shift` returns true, very negative logits
+/// may be [shifted](RouterConfig::shifted_logit), which multiplies all scores by a common factor.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together. `may_lift` gives all the same answer. Nobody uses the first 33 × `ITEMS`
-/// words of `scratch`, which are free again afterwards.
+/// * All 32 lanes must call this function together, and `may_shift` must return the same value in all lanes.
+/// * Nothing else may be using the first 33 × `ITEMS` words of `scratch`. They are free again on return.
 #[inline(always)]
 pub(super) unsafe fn compute_scores<const ITEMS: usize>(
     scoring: Scoring,
     logits: [f32; ITEMS],
     LaneExpertRange { first, count, total }: LaneExpertRange,
     scratch: Shared<u32>,
-    may_lift: impl Fn() -> bool,
+    may_shift: impl Fn() -> bool,
 ) -> ([f32; ITEMS], bool) {
-    let largest = || from_descending_key(warp::reduce_min(FULL_MASK, max_logit_key(&logits)));
-    let lifted = || {
-        // One logit of each lane rules it out for the usual token.
-        let is_above = logits[0] >= EXPONENTIAL_TAIL_LOGIT;
-        if warp::all(FULL_MASK, !is_above) {
-            let best = largest();
-            if RouterConfig::can_shift_logits(best) && may_lift() {
-                return logits.map(|logit| RouterConfig::shifted_logit(logit, best));
+    let warp_max_logit = || from_descending_key(warp::reduce_min(FULL_MASK, max_logit_key(&logits)));
+    let shifted_logits = || {
+        // Logits are shifted only if all are very negative. For a typical token, testing one logit per lane
+        // already rules that out.
+        let is_above_tail = logits[0] >= EXPONENTIAL_TAIL_LOGIT;
+        if warp::all(FULL_MASK, !is_above_tail) {
+            let max_logit = warp_max_logit();
+            if RouterConfig::can_shift_logits(max_logit) && may_shift() {
+                return logits.map(|logit| RouterConfig::shifted_logit(logit, max_logit));
             }
         }
         logits
     };
     match scoring {
         Scoring::Precomputed => return (logits, false),
-        Scoring::Sigmoid => return (map_items(lifted(), scratch, sigmoid), false),
-        Scoring::SqrtSoftplus => return (map_items(lifted(), scratch, sqrt_softplus), false),
+        Scoring::Sigmoid => return (map_items(shifted_logits(), scratch, sigmoid), false),
+        Scoring::SqrtSoftplus => return (map_items(shifted_logits(), scratch, sqrt_softplus), false),
         Scoring::Softmax => {}
     }
-    let best = largest();
-    let terms = map_items(logits, scratch, |logit| softmax_term(logit, best));
-    // Whatever the groups are, each lane adds every 32nd term, as the CPU engine does. A gap after 32 terms
-    // spreads the stores over the banks.
+    let max_logit = warp_max_logit();
+    let terms = map_items(logits, scratch, |logit| softmax_term(logit, max_logit));
+    // To match the summation order of the CPU engine, each lane must add every 32nd term, regardless of which
+    // experts it holds. The terms are therefore exchanged through shared memory, with one word of padding
+    // after every 32 terms to avoid bank conflicts.
     for (item, term) in (0..).zip(&terms) {
         if item < count {
             scratch.store(first + item + (first + item) / WARP_SIZE, term.to_bits());
         }
     }
     warp::sync(FULL_MASK);
-    let term = |nth: u32| {
-        scratch.load_if_below(
-            thread::lane() + (WARP_SIZE + 1) * nth,
-            thread::lane() + WARP_SIZE * nth,
-            total,
-            0,
-        )
+    let term = |i: u32| {
+        scratch.load_if_below(thread::lane() + (WARP_SIZE + 1) * i, thread::lane() + WARP_SIZE * i, total, 0)
     };
-    let own = (0..ITEMS as u32).fold(0.0, |sum, nth| sum + f32::from_bits(term(nth)));
-    let divisor = softmax_divisor(own);
+    let lane_sum = (0..ITEMS as u32).fold(0.0, |sum, i| sum + f32::from_bits(term(i)));
+    let divisor = softmax_divisor(lane_sum);
     warp::sync(FULL_MASK);
-    (map_items(terms, scratch, |term| term / divisor), best == f32::INFINITY)
+    (map_items(terms, scratch, |term| term / divisor), max_logit == f32::INFINITY)
 }
 
-/// [`to_descending_key`] of the largest logit. A NaN counts as −∞.
+/// Returns [`to_descending_key`] of the largest of `logits`. A NaN counts as −∞.
 #[inline(always)]
 pub(super) fn max_logit_key(logits: &[f32]) -> u32 {
     to_descending_key(
@@ -86,39 +87,43 @@ pub(super) fn max_logit_key(logits: &[f32]) -> u32 {
     )
 }
 
-/// What the terms of a softmax are divided by. `own` is the sum of every 32nd, from this lane's number on.
+/// Returns the denominator of a softmax: the sum of all terms, or 1 if that sum is 0. In lane `l`, `lane_sum`
+/// must be the sum of the terms `l`, `l + 32`, ….
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
-pub(super) unsafe fn softmax_divisor(own: f32) -> f32 {
-    let add = |one, other| (f32::from_bits(one) + f32::from_bits(other)).to_bits();
-    let sum = f32::from_bits(warp_reduce(own.to_bits(), add));
+pub(super) unsafe fn softmax_divisor(lane_sum: f32) -> f32 {
+    let add = |a, b| (f32::from_bits(a) + f32::from_bits(b)).to_bits();
+    let sum = f32::from_bits(warp_reduce(lane_sum.to_bits(), add));
     if sum == 0.0 { 1.0 } else { sum }
 }
 
-/// A function of each number. The largest kernel, which few routers need, has a loop for this: unrolled, it
-/// takes twice as long to compile.
+/// Applies `function` to each of `values`.
+///
+/// With more than 32 items per lane, which few routers need, the values pass through `scratch` in a loop that
+/// is not unrolled. Unrolling it would double the compile time of that kernel.
 ///
 /// # Safety
 ///
-/// As for [`compute_scores`].
+/// All 32 lanes must call this function together, and nothing else may be using the first 32 × `ITEMS` words
+/// of `scratch`.
 #[inline(always)]
 unsafe fn map_items<const ITEMS: usize>(
-    numbers: [f32; ITEMS],
+    values: [f32; ITEMS],
     scratch: Shared<u32>,
     function: impl Fn(f32) -> f32,
 ) -> [f32; ITEMS] {
     if ITEMS <= 32 {
-        return numbers.map(function);
+        return values.map(function);
     }
-    let at = |item: u32| item * WARP_SIZE + thread::lane();
-    (0..).zip(&numbers).for_each(|(item, number)| scratch.store(at(item), number.to_bits()));
+    let slot_of = |item: u32| item * WARP_SIZE + thread::lane();
+    (0..).zip(&values).for_each(|(item, value)| scratch.store(slot_of(item), value.to_bits()));
     for item in 0..opaque(ITEMS as u32) {
-        scratch.store(at(item), function(f32::from_bits(scratch.load(at(item)))).to_bits());
+        scratch.store(slot_of(item), function(f32::from_bits(scratch.load(slot_of(item)))).to_bits());
     }
-    let results = from_fn(|item| f32::from_bits(scratch.load(at(item as u32))));
+    let results = from_fn(|item| f32::from_bits(scratch.load(slot_of(item as u32))));
     warp::sync(FULL_MASK);
     results
 }

@@ -1,4 +1,4 @@
-//! A token of the call: its logits, and its output row.
+//! Reads a token's router logits and writes its output row. Both router kernels use this module.
 
 use super::scores::{LaneExpertRange, compute_scores};
 use crate::arch::global::Global;
@@ -9,82 +9,90 @@ use crate::primitives::segment::read_segment_scalar;
 use cluster_topk_abi::logits::logit_from_bits;
 use cluster_topk_abi::params::{RouteParams, RouterConfig, ScalarForm, Scaling};
 
-/// One of the call's tokens.
+/// One token of a routing call, which gives access to the token's logits and output row.
 #[derive(Clone, Copy)]
 pub(super) struct RouterToken<'p> {
     pub(super) params: &'p RouteParams,
     index: u32,
 }
 
-/// An expert that serves a token.
+/// An expert together with its score for the current token.
 #[derive(Clone, Copy)]
 pub(super) struct ScoredExpert {
     pub(super) expert: u32,
-    /// Without the bias; the logit if the call selects by these.
+    /// The score without the bias. If the call selects by logits, this is the logit instead.
     pub(super) score: f32,
 }
 
 impl<'p> RouterToken<'p> {
+    /// Returns the token with index `index`.
+    ///
     /// # Safety
     ///
-    /// `params` describes live device memory, and has such a token.
+    /// `params` must describe live device memory, and `index` must be less than `params.tokens`.
     #[inline(always)]
     pub(super) const unsafe fn new(params: &'p RouteParams, index: u32) -> Self {
         Self { params, index }
     }
 
-    /// Whether the call says of any token that it may be padding.
+    /// Returns whether the call has padding flags, or reads its number of real tokens from device memory. The
+    /// result is the same for all tokens.
     #[inline(always)]
     pub(super) fn may_be_padding(self) -> bool {
         self.params.padding_flags != 0 || self.params.unpadded_tokens.form != ScalarForm::Immediate
     }
 
-    /// Whether it only pads the batch. Threads may disagree if the numbers change while they read them, so
-    /// callers take a vote.
+    /// Returns whether this token only pads the batch. Threads may get different results if the inputs change
+    /// while they are read, so callers must take a vote before they branch around a barrier.
     #[inline(always)]
     pub(super) fn is_padding(self) -> bool {
         let Self { params, index } = self;
-        // SAFETY: there is a flag for each token, if the address is not 0.
+        // SAFETY: the flag is read only if the address is not 0, and there is then one flag per token.
         let flag = unsafe { Global::<u8>::new(params.padding_flags + u64::from(index), 1) };
         (params.padding_flags != 0 && flag.load(0) != 0)
             || i64::from(index) >= read_segment_scalar(&params.unpadded_tokens, 0)
     }
 
-    /// The element of the call's logits that holds that of `expert`.
+    /// Returns the offset of this token's logit for `expert` in the call's input, in elements.
     #[inline(always)]
     pub(super) fn logit_offset(self, expert: u32) -> u64 {
         u64::from(self.index) * u64::from(self.params.shape.experts) + u64::from(expert)
     }
 
+    /// Loads this token's logit for `expert`.
+    ///
     /// # Safety
     ///
-    /// There is such an expert.
+    /// `expert` must be less than the number of experts.
     #[inline(always)]
     pub(super) unsafe fn logit(self, expert: u32) -> f32 {
-        let (params, at) = (self.params, self.logit_offset(expert));
+        let (params, offset) = (self.params, self.logit_offset(expert));
         let bits = match params.score_bytes {
-            4 => Global::<u32>::new(params.scores + 4 * at, 1).load(0),
-            _ => Global::<u16>::new(params.scores + 2 * at, 1).load(0).into(),
+            4 => Global::<u32>::new(params.scores + 4 * offset, 1).load(0),
+            _ => Global::<u16>::new(params.scores + 2 * offset, 1).load(0).into(),
         };
         logit_from_bits(bits, params.score_bytes, params.is_bf16 != 0)
     }
 
-    /// Writes the row of a token that is padding. All lanes of one warp.
+    /// Writes the output row of a padding token, which has no experts and zero weights. All lanes of one warp
+    /// must call this.
     #[inline(always)]
     pub(super) fn write_padding(self) {
         self.store_output(RouteParams::NO_EXPERT, 0.0);
     }
 
-    /// Writes the selected experts with their weights. `takes_all` is what [`compute_scores`] has said.
+    /// Computes the weights of the selected experts, and writes the token's output row. `has_infinite_logit`
+    /// is the flag that [`compute_scores`] has returned.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together: the first k with the expert of their rank, and the others with the last
-    /// of these. Nobody uses the first 33 words of `scratch`.
+    /// * All 32 lanes must call this function together. Lane `l` must pass the expert of rank
+    ///   min(`l`, k − 1).
+    /// * Nothing else may be using the first 33 words of `scratch`.
     #[inline(always)]
-    pub(super) unsafe fn write(self, selected: ScoredExpert, takes_all: bool, scratch: Shared<u32>) {
+    pub(super) unsafe fn write(self, selected: ScoredExpert, has_infinite_logit: bool, scratch: Shared<u32>) {
         let rule = self.params.rule;
-        let score = self.final_score(selected, takes_all, scratch);
+        let score = self.final_score(selected, has_infinite_logit, scratch);
         let sum = if rule.scaling == Scaling::Normalize {
             sum_first_k_lanes(self.params.shape.k, score)
         } else {
@@ -93,25 +101,32 @@ impl<'p> RouterToken<'p> {
         self.store_output(selected.expert, rule.weight(score, sum));
     }
 
-    /// The score of which the weight is made. It is computed only now if the call selects by logits, and
-    /// again if all selected scores are [faint](RouterConfig::recomputes_tiny_scores).
+    /// Returns the score from which the weight of `selected` is computed.
+    ///
+    /// That is normally `selected.score`. The score is computed from the logit instead if the call selects by
+    /// logits, or if all selected scores are [tiny](RouterConfig::recomputes_tiny_scores).
     ///
     /// # Safety
     ///
-    /// As for [`write`](Self::write).
+    /// The conditions of [`write`](Self::write) apply.
     #[inline(always)]
-    unsafe fn final_score(self, selected: ScoredExpert, takes_all: bool, scratch: Shared<u32>) -> f32 {
+    unsafe fn final_score(
+        self,
+        selected: ScoredExpert,
+        has_infinite_logit: bool,
+        scratch: Shared<u32>,
+    ) -> f32 {
         let (rule, k, lane) = (self.params.rule, self.params.shape.k, thread::lane());
         let ScoredExpert { expert, mut score } = selected;
-        // One vote lets most tokens skip all of this.
+        // For most tokens, this one vote shows that no score has to be computed.
         if warp::all(FULL_MASK, rule.selects_by_logits || score < RouterConfig::TINY_SCORE) {
-            let is_faint = !rule.selects_by_logits && rule.recomputes_tiny_scores(takes_all);
-            if is_faint {
+            let recomputes = !rule.selects_by_logits && rule.recomputes_tiny_scores(has_infinite_logit);
+            if recomputes {
                 score = self.logit(expert);
             }
-            if rule.selects_by_logits || is_faint {
-                let span = LaneExpertRange { first: lane, count: u32::from(lane < k), total: k };
-                ([score], _) = compute_scores(rule.scoring, [score], span, scratch, || {
+            if rule.selects_by_logits || recomputes {
+                let experts = LaneExpertRange { first: lane, count: u32::from(lane < k), total: k };
+                ([score], _) = compute_scores(rule.scoring, [score], experts, scratch, || {
                     rule.scaling == Scaling::Normalize
                 });
             }
@@ -119,35 +134,35 @@ impl<'p> RouterToken<'p> {
         score
     }
 
-    /// Sets the place of this lane in the output row, if it has one.
+    /// Writes `expert` and `weight` to this lane's slot of the output row. Lanes from k on write nothing.
     #[inline(always)]
     fn store_output(self, expert: u32, weight: f32) {
         let (params, lane) = (self.params, thread::lane());
-        let to = 4 * (u64::from(self.index) * params.output_pitch + u64::from(lane));
+        let byte_offset = 4 * (u64::from(self.index) * params.output_pitch + u64::from(lane));
         if lane < params.shape.k {
-            // SAFETY: both outputs have k places for each token.
-            let [experts, weights] =
-                [params.experts_out, params.weights_out].map(|out| unsafe { Global::new(out + to, 1) });
+            // SAFETY: both outputs have k slots per token.
+            let [experts, weights] = [params.experts_out, params.weights_out]
+                .map(|out| unsafe { Global::new(out + byte_offset, 1) });
             experts.store(0, expert);
             weights.store(0, weight.to_bits());
         }
     }
 }
 
-/// The sum of the scores of the first `k` lanes. It adds one after the other, as the CPU does: the order
-/// changes the last bits.
+/// Returns the sum of `score` over the first `k` lanes, in every lane. The scores are added sequentially, as
+/// in the CPU engine, because a different order would change the rounding.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, with the same `k`.
+/// All 32 lanes must call this function together, with the same `k`.
 #[inline(always)]
 unsafe fn sum_first_k_lanes(k: u32, score: f32) -> f32 {
     let (term, mut sum) = (if thread::lane() < k { score.to_bits() } else { 0 }, 0.0);
-    for eight in 0..WARP_SIZE / 8 {
-        for nth in 0..8 {
-            sum += f32::from_bits(warp::shuffle(FULL_MASK, term, 8 * eight + nth));
+    for chunk in 0..WARP_SIZE / 8 {
+        for i in 0..8 {
+            sum += f32::from_bits(warp::shuffle(FULL_MASK, term, 8 * chunk + i));
         }
-        if 8 * (eight + 1) >= k {
+        if 8 * (chunk + 1) >= k {
             break;
         }
     }

@@ -1,4 +1,5 @@
-//! Moves the items of a part to their buckets, in the other half of the row.
+//! The distribution step of the grid sort, which moves the items of a [`GridSortPart`] into buckets in the
+//! other half of the workspace row. A *run* is as many items as one block can sort at once.
 
 use super::row::{GridSortPart, GridSortRow};
 use crate::arch::shared::Shared;
@@ -11,34 +12,40 @@ use crate::primitives::{block_exclusive_sum_no_total, strided};
 use cluster_topk_abi::policy::GridSortLayout;
 use core::num::NonZero;
 
-/// Buckets for as many items as a block holds, if the histogram has enough. Small buckets make full runs.
+/// The target number of buckets per run, as far as the histogram's size allows. A run consists of whole
+/// buckets, so smaller buckets fill it better.
 const BUCKETS_PER_RUN: u32 = 6;
 
-/// Sampled items for as many items as a block holds. Every block loads and sorts the whole sample, so a larger
-/// one would take most of the time of a short row.
+/// The target number of sampled items per run. Every block loads and sorts the whole sample, so a larger
+/// sample would dominate the time for a short row.
 const SAMPLES_PER_RUN: u32 = 48;
 
-/// The fewest and the most sampled items for each bucket, if a block holds so many.
+/// The minimum and maximum number of sampled items per bucket. Fewer are sampled if the part or the block's
+/// capacity is too small.
 const OVERSAMPLING_RANGE: [u32; 2] = [4, 12];
 
-/// Items that a thread loads before it counts them.
+/// The number of items that a thread loads before it counts any of them.
 const ITEMS_PER_BATCH: usize = 4;
 
-/// The shared memory with which a block distributes items.
+/// The shared memory that a block uses to distribute items into buckets.
 #[derive(Clone, Copy)]
 pub(super) struct Distributor<W, const ITEMS: usize> {
     sorter: InterpolationSorter<W, ITEMS>,
-    /// The first items of all buckets but the first, as a search tree whose node `n` has the children `2n`
-    /// and `2n + 1`. In sorted order the splitters of one step of the search would share a bank.
+    /// The lower boundary of every bucket except the first, stored as a binary search tree in which node `n`
+    /// has the children `2n` and `2n + 1`. In a sorted array, the splitters that one step of the search reads
+    /// would all be in the same bank.
     splitters: SharedItems<W, u32>,
-    /// The place of this block's next item in each bucket.
+    /// For each bucket, the slot in the workspace row that receives this block's next item.
     next_slots: Shared<u32>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
+    /// Creates the distributor from its regions of shared memory.
+    ///
     /// # Safety
     ///
-    /// The launch provides `memory`, which is laid out for so many `buckets`.
+    /// The launch must provide the shared memory that `memory` describes, and `memory` must have been laid
+    /// out for `buckets` buckets.
     #[inline(always)]
     pub(super) unsafe fn carve(
         memory: &GridSortLayout,
@@ -49,12 +56,13 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         Self { sorter, splitters, next_slots: Shared::carve(memory.bucket_cursors, buckets) }
     }
 
-    /// Distributes a part that is not empty. Returns the end of each bucket within it. Two barriers of the
-    /// group.
+    /// Distributes the items of `part`, which must not be empty, into buckets. Returns the end of each
+    /// bucket, relative to the start of the part. It passes two barriers of the group.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together. A barrier has followed the last use of the memory.
+    /// All threads of the group must call this function together. A block barrier must separate it from the
+    /// previous use of the distributor's shared memory.
     #[inline(always)]
     pub(super) unsafe fn distribute<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
@@ -63,21 +71,22 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         part: GridSortPart,
     ) -> Shared<u32> {
         let capacity = self.sorter.capacity();
-        let wanted = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(grid.size());
-        let most = part.count.min(BUCKETS).min(self.sorter.fine.len);
-        let levels = wanted.bit_length().min((most / 2).bit_length());
+        let target_buckets = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(grid.size());
+        let max_buckets = part.count.min(BUCKETS).min(self.sorter.fine.len);
+        let levels = target_buckets.bit_length().min((max_buckets / 2).bit_length());
         grid.clear_histogram();
         self.choose_splitters(row, part, levels);
 
         begin_stage!("count");
-        let share = part.count.div_ceil(grid.size().max(1));
-        let [from, to] = [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * share));
-        self.count_items(grid, row, part.slice(from, to), levels);
+        let items_per_block = part.count.div_ceil(grid.size().max(1));
+        let [portion_start, portion_end] =
+            [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * items_per_block));
+        self.count_items(grid, row, part.slice(portion_start, portion_end), levels);
         let ends = self.reserve_slots(grid, part.start).slice(0, 1 << levels);
 
         begin_stage!("scatter");
-        for first in strided(from, to, capacity) {
-            let tile = part.as_records().slice(first, to.min(first + capacity));
+        for first in strided(portion_start, portion_end, capacity) {
+            let tile = part.as_records().slice(first, portion_end.min(first + capacity));
             self.move_tile::<K, THREADS>(row, tile, levels);
         }
         if grid.size() > 1 {
@@ -86,12 +95,12 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         ends
     }
 
-    /// Sorts a sample of the part, and takes splitters for a tree of so many `levels` from it. Every block of
-    /// the group gets the same. It ends with a barrier.
+    /// Sorts a sample of `part`, and builds a tree of splitters with `levels` levels from it. Every block of
+    /// the group gets the same splitters. It ends with a block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together. The part has an item for each bucket.
+    /// All threads of the block must call this function together. `part` must have at least 2^`levels` items.
     #[inline(always)]
     unsafe fn choose_splitters<K: Key<Ordered = W>>(
         &self,
@@ -100,33 +109,36 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         levels: u32,
     ) {
         let capacity = self.sorter.capacity();
-        let wanted = (part.count.div_ceil(capacity.max(1)) * SAMPLES_PER_RUN).div_ceil(1 << levels);
-        let per_bucket = wanted
+        let target_per_bucket =
+            (part.count.div_ceil(capacity.max(1)) * SAMPLES_PER_RUN).div_ceil(1 << levels);
+        let per_bucket = target_per_bucket
             .clamp(OVERSAMPLING_RANGE[0], OVERSAMPLING_RANGE[1])
             .min(part.count.min(capacity) >> levels);
         let per_bucket = NonZero::new(per_bucket).unwrap_or(NonZero::<u32>::MIN);
         let count = per_bucket.get() << levels;
         let stride = part.count / count.max(1);
-        // The golden ratio spreads the sampled items within their strides, whatever period the keys have.
-        let sampled = |nth: u32| {
-            let within = (u64::from(nth.wrapping_mul(0x9e37_79b9)) * u64::from(stride)) >> 32;
-            part.start + nth * stride + within as u32
+        // One item is sampled from each stride. Fibonacci hashing varies its position within the stride, so
+        // that periodic keys do not bias the sample.
+        let sample_position = |i: u32| {
+            let jitter = (u64::from(i.wrapping_mul(0x9e37_79b9)) * u64::from(stride)) >> 32;
+            part.start + i * stride + jitter as u32
         };
-        let held = InterpolationSorter::<W, ITEMS>::load_thread_items(0, count, |numbers| {
-            row.load(part, numbers.map(sampled))
+        let thread_items = InterpolationSorter::<W, ITEMS>::load_thread_items(0, count, |sample_indices| {
+            row.load(part, sample_indices.map(sample_position))
         });
-        let keep = |place: u32, ordered, index| {
-            let bucket = place / per_bucket;
-            if bucket > 0 && bucket * per_bucket.get() == place {
+        let store_splitter = |rank: u32, ordered, index| {
+            let bucket = rank / per_bucket;
+            if bucket > 0 && bucket * per_bucket.get() == rank {
+                // The shifts convert the splitter's position in sorted order to its node in the tree.
                 self.splitters.set((1 << levels | bucket) >> bucket.trailing_zeros() >> 1, ordered, index);
             }
         };
-        self.sorter.sort(count, count, row.selected.last_index(), |nth| held[nth]);
-        self.sorter.for_each_best(count, keep);
+        self.sorter.sort(count, count, row.selected.last_index(), |i| thread_items[i]);
+        self.sorter.for_each_best(count, store_splitter);
         block::sync();
     }
 
-    /// The buckets of some items, by a tree of so many `levels`. Any thread.
+    /// Returns the bucket of each of `items`, by descending `levels` levels of the tree of splitters.
     #[inline(always)]
     fn find_buckets<const N: usize>(&self, items: &[(W, u32); N], levels: u32) -> [u32; N] {
         let mut nodes = [1u32; N];
@@ -138,38 +150,41 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         nodes.map(|node| node.wrapping_sub(1 << levels))
     }
 
-    /// Counts this block's `share` in the group's histogram, and turns indices into records. All threads of
-    /// the block, in any order.
+    /// Counts the items of `portion` in this block's histogram, and writes their records if they do not exist
+    /// yet. Every thread of the block must call this, but it has no barrier.
     #[inline(always)]
     fn count_items<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
         grid: &GridGroup<THREADS, BUCKETS>,
         row: &GridSortRow<'_, K>,
-        share: GridSortPart,
+        portion: GridSortPart,
         levels: u32,
     ) {
-        let end = share.start + share.count;
-        for first in strided(share.start + thread::index(), end, ITEMS_PER_BATCH as u32 * THREADS) {
-            let positions: [u32; ITEMS_PER_BATCH] = core::array::from_fn(|nth| first + nth as u32 * THREADS);
-            let items = row.load(share, positions.map(|at| at.min(end - 1)));
+        let end = portion.start + portion.count;
+        for first in strided(portion.start + thread::index(), end, ITEMS_PER_BATCH as u32 * THREADS) {
+            let positions: [u32; ITEMS_PER_BATCH] = core::array::from_fn(|i| first + i as u32 * THREADS);
+            let items = row.load(portion, positions.map(|position| position.min(end - 1)));
             let buckets = self.find_buckets(&items, levels);
-            for nth in 0..ITEMS_PER_BATCH {
-                if positions[nth] < end {
-                    grid.count_in_bucket(buckets[nth]);
-                    if share.has_only_indices {
-                        row.records_of(share).set(positions[nth], items[nth].0, items[nth].1);
+            for i in 0..ITEMS_PER_BATCH {
+                if positions[i] < end {
+                    grid.count_in_bucket(buckets[i]);
+                    if portion.has_only_indices {
+                        row.records_of(portion).set(positions[i], items[i].0, items[i].1);
                     }
                 }
             }
         }
     }
 
-    /// Adds up the group's counts, and reserves the places of this block's items, the first bucket at
-    /// `start`. Returns the histogram, which then has the end of each bucket. One barrier of the group.
+    /// Sums the histograms of all blocks, reserves slots in each bucket for this block's items, and stores
+    /// the first reserved slots in `next_slots`. The first bucket begins at slot `start` of the row.
+    ///
+    /// Returns the histogram, which then holds the end of each bucket, relative to `start`. It passes one
+    /// barrier of the group.
     ///
     /// # Safety
     ///
-    /// All threads of the group call it together, after they have counted their items.
+    /// All threads of the group must call this function together, after they have counted their items.
     #[inline(always)]
     unsafe fn reserve_slots<const THREADS: u32, const BUCKETS: u32>(
         &self,
@@ -177,28 +192,34 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         start: u32,
     ) -> Shared<u32> {
         let (histogram, per_thread) = (grid.block.histogram, const { BUCKETS / THREADS });
-        let own_buckets = || (0..per_thread).map(|nth| thread::index() * per_thread + nth);
+        let thread_buckets = || (0..per_thread).map(|i| thread::index() * per_thread + i);
         block::sync();
-        own_buckets().for_each(|bucket| self.next_slots.store(bucket, histogram.load(bucket)));
+        thread_buckets().for_each(|bucket| self.next_slots.store(bucket, histogram.load(bucket)));
         grid.sum_histograms();
-        let sum = own_buckets().map(|bucket| histogram.load(bucket)).sum();
+        let sum = thread_buckets().map(|bucket| histogram.load(bucket)).sum();
         let mut end = block_exclusive_sum_no_total(THREADS, grid.block.scratch, sum);
-        for bucket in own_buckets() {
-            let own = self.next_slots.load(bucket);
-            let of_others = if own > 0 && grid.size() > 1 { grid.reserve_in_bucket(bucket, own) } else { 0 };
-            self.next_slots.store(bucket, start + end + of_others);
+        for bucket in thread_buckets() {
+            let block_count = self.next_slots.load(bucket);
+            let offset_in_bucket = if block_count > 0 && grid.size() > 1 {
+                grid.reserve_in_bucket(bucket, block_count)
+            } else {
+                0
+            };
+            self.next_slots.store(bucket, start + end + offset_in_bucket);
             end += histogram.load(bucket);
             histogram.store(bucket, end);
         }
         histogram
     }
 
-    /// Moves as many records as the block holds. They pass through the list of the sort, so that those of a
-    /// bucket are written together. It ends with a barrier.
+    /// Moves the records of `tile`, which is at most one run, to their buckets in the other half of the row.
+    /// The records are first grouped by bucket in the sorter's list in shared memory, so that the writes to
+    /// each bucket are coalesced. It ends with a block barrier.
     ///
     /// # Safety
     ///
-    /// All `THREADS` threads of the block call it together, after they have claimed their places.
+    /// All `THREADS` threads of the block must call this function together, after
+    /// [`reserve_slots`](Self::reserve_slots).
     #[inline(always)]
     unsafe fn move_tile<K: Key<Ordered = W>, const THREADS: u32>(
         &self,
@@ -209,22 +230,24 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let (sorter, count) = (&self.sorter, tile.count);
         sorter.clear_fine_histogram();
         block::sync();
-        let held = InterpolationSorter::<W, ITEMS>::load_thread_items(tile.start, count, |positions| {
-            row.load(tile, positions)
-        });
+        let thread_items =
+            InterpolationSorter::<W, ITEMS>::load_thread_items(tile.start, count, |positions| {
+                row.load(tile, positions)
+            });
         let mut slots = [0; ITEMS];
         if InterpolationSorter::<W, ITEMS>::thread_has_items(count) {
-            slots = self.find_buckets(&held, levels);
+            slots = self.find_buckets(&thread_items, levels);
         }
         sorter.assign_positions(count, count, count, &mut slots);
-        sorter.store_items(count, &slots, |nth| held[nth]);
-        for at in strided(thread::index(), count, THREADS) {
-            let bucket = sorter.item_buckets.load(at).into();
-            let place = self.next_slots.load(bucket).wrapping_add(at - sorter.fine.extent(bucket).start);
-            let (ordered, index) = W::split_item(sorter.list.item(at));
-            // There are as many places as items, unless somebody else writes to the workspace.
-            if place < row.selected.count {
-                row.records_of(tile.in_other_half()).set(place, ordered, index);
+        sorter.store_items(count, &slots, |i| thread_items[i]);
+        for position in strided(thread::index(), count, THREADS) {
+            let bucket = sorter.item_buckets.load(position).into();
+            let row_slot =
+                self.next_slots.load(bucket).wrapping_add(position - sorter.fine.extent(bucket).start);
+            let (ordered, index) = W::split_item(sorter.list.item(position));
+            // The slot is always in range, unless something else has written to the workspace.
+            if row_slot < row.selected.count {
+                row.records_of(tile.in_other_half()).set(row_slot, ordered, index);
             }
         }
         block::sync();

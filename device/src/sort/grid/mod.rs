@@ -5,12 +5,13 @@
 //! 1. *Distribute.* The items and their ordered keys are moved into buckets in the segment's row of the
 //!    workspace. The bucket boundaries come from a sorted sample, so the buckets have similar sizes for any
 //!    key distribution.
-//! 2. *Sort.* Each block takes a share of the buckets. It sorts as many consecutive buckets at a time as it
-//!    can hold, and writes them to the output.
-//! 3. *Repeat.* If a bucket is too large for a block, that block repeats both steps for the bucket on its
-//!    own, in the other half of the workspace row.
+//! 2. *Sort.* Each block takes a portion of the buckets, and divides it into *runs* of as many consecutive
+//!    buckets as the block can hold. It sorts each run and writes it to the output.
+//! 3. *Repeat.* If a bucket is too large for a block, that block *postpones* it. The block later repeats both
+//!    steps for the bucket on its own, using the other half of the workspace row.
 //!
-//! A second kernel, for small shares, gives each thread fewer items so that more threads take part.
+//! The kernel has a second form for calls in which each block gets few items. That form gives each thread
+//! fewer items, so that more threads take part.
 
 mod distribute;
 mod row;
@@ -26,37 +27,42 @@ use cluster_topk_abi::policy::{GridPolicy, GridSortLayout, GridWorkspace, Interp
 use distribute::Distributor;
 use row::{GridSortPart, GridSortRow};
 
-/// About the clock cycles that one block needs for an item.
+/// A rough estimate of the clock cycles that a single block needs per item, which sets the timeout of the
+/// roll call. It is too low for long sorts.
 const CYCLES_PER_ITEM: f32 = 4.0;
 
-/// Sorts and writes the items of the segment of this block's group.
+/// Sorts and writes the selected items of one segment per group of blocks.
 ///
 /// # Safety
 ///
-/// `THREADS` and `BUCKETS` make a [`GridPolicy`]. Launched with a group of blocks of `THREADS` threads for
-/// each segment. They have the dynamic shared memory of
-/// [`GridSortLayout`], and the [`InterpolationSortLayout`] that the call's launch parameters state. `params` describes
-/// live device memory, every row of the workspace has two halves, and the selecting kernel has run with the
-/// parameters [`selection`](cluster_topk_abi::params::SortParams::selection) on the same memory.
+/// * `THREADS` and `BUCKETS` must form a valid [`GridPolicy`].
+/// * The kernel must be launched with `params.sort.call.launch.members` blocks of `THREADS` threads per
+///   segment.
+/// * The launch must provide dynamic shared memory for a [`GridSortLayout`], and for an
+///   [`InterpolationSortLayout`] with the capacity that the call's launch parameters state.
+/// * `params` must describe live device memory, and every row of the workspace must have two halves.
+/// * A selection kernel must have run on the same memory, with
+///   [`SortParams::selection_params`](cluster_topk_abi::params::SortParams::selection_params).
 #[inline(always)]
 pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS: u32>(
     params: &GridSortParams,
 ) {
     let call = &params.sort.call;
     let members = call.launch.members.max(1);
-    let number = thread::block_index() / members;
-    if number >= call.num_segments {
+    let segment_index = thread::block_index() / members;
+    if segment_index >= call.num_segments {
         return;
     }
-    let selected = SortInput::<K>::new(&params.sort, number);
-    // A short row can leave most of its output to fill. All blocks share that, also those too late for the roll call.
+    let selected = SortInput::<K>::new(&params.sort, segment_index);
+    // The output of a short segment can be mostly padding. All launched blocks share that work, including the
+    // blocks that will miss the roll call.
     selected
         .segment
         .fill_padding(thread::block_index() % members * THREADS + thread::index(), members * THREADS);
     let word_bytes = <K::Ordered as Scalar>::BYTES;
     let memory = GridSortLayout::new(GridPolicy { threads: THREADS, buckets: BUCKETS }, word_bytes);
-    let bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
-    let exchange = params.exchange.wrapping_add(u64::from(number).wrapping_mul(bytes));
+    let exchange_bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
+    let exchange = params.exchange.wrapping_add(u64::from(segment_index).wrapping_mul(exchange_bytes));
     let roll_call =
         RollCall { expected_blocks: members, single_block_cycles: selected.count as f32 * CYCLES_PER_ITEM };
     let Some(mut grid) = GridGroup::<THREADS, BUCKETS>::join(roll_call, exchange, &memory.group) else {
@@ -71,7 +77,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
 
     let mut part = GridSortPart::all_selected(selected.count);
     while part.count > 0 {
-        // SAFETY: the whole group distributes the first part, and the whole block any other.
+        // SAFETY: all blocks of the group distribute the first part together. For every later part, the group
+        // is this block alone, and all of its threads are here.
         let ends = unsafe { distributor.distribute(&mut grid, &row, part) };
         sort_block_portion(&grid, &sorter, &mut row, part.in_other_half(), ends);
         grid = grid.single_block_group();
@@ -79,12 +86,12 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
     }
 }
 
-/// Sorts and writes this block's share of a distributed `part`, whose buckets have these `ends`. It postpones
-/// the buckets that it does not hold.
+/// Sorts and writes this block's portion of the buckets of `part`. `ends` holds the end of each bucket,
+/// relative to the start of the part. Buckets that are too large for the block are postponed.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, after the distribution.
+/// All threads of the block must call this function together, after `part` has been distributed.
 #[inline(always)]
 unsafe fn sort_block_portion<K: Key, const ITEMS: usize>(
     group: &impl Group,
@@ -93,49 +100,51 @@ unsafe fn sort_block_portion<K: Key, const ITEMS: usize>(
     part: GridSortPart,
     ends: Shared<u32>,
 ) {
-    let share = part.count.div_ceil(group.size().max(1));
-    let (mut from, _) = bucket_range_at(ends, group.rank() * share);
-    let (share_end, _) = bucket_range_at(ends, (group.rank() + 1) * share);
-    while from < share_end {
-        let (mut to, bucket_end) = bucket_range_at(ends, share_end.min(from + sorter.capacity()));
-        if to <= from && bucket_end - to < part.count {
-            row.postpone(part.slice(from, bucket_end));
-            from = bucket_end;
+    let items_per_block = part.count.div_ceil(group.size().max(1));
+    let (mut run_start, _) = bucket_range_at(ends, group.rank() * items_per_block);
+    let (portion_end, _) = bucket_range_at(ends, (group.rank() + 1) * items_per_block);
+    while run_start < portion_end {
+        let (mut run_end, bucket_end) = bucket_range_at(ends, portion_end.min(run_start + sorter.capacity()));
+        if run_end <= run_start && bucket_end - run_end < part.count {
+            row.postpone(part.slice(run_start, bucket_end));
+            run_start = bucket_end;
             continue;
         }
-        if to <= from {
-            // No splitter has parted the items, so they are equal: keys have changed while they were
-            // selected.
-            to = share_end.min(from + sorter.capacity());
+        if run_end <= run_start {
+            // One bucket holds the whole part, so no splitter has separated the items, and distributing them
+            // again would not help. The items are identical, which happens only if the keys changed during
+            // the selection.
+            run_end = portion_end.min(run_start + sorter.capacity());
         }
-        let run = part.slice(from, to);
-        let last = row.selected.last_index();
-        let held = InterpolationSorter::load_thread_items(run.start, run.count, |positions: [u32; ITEMS]| {
-            row.load(run, positions)
-        });
-        sorter.sort(run.count, run.count, last, |nth| held[nth]);
+        let run = part.slice(run_start, run_end);
+        let last_index = row.selected.last_index();
+        let thread_items =
+            InterpolationSorter::load_thread_items(run.start, run.count, |positions: [u32; ITEMS]| {
+                row.load(run, positions)
+            });
+        sorter.sort(run.count, run.count, last_index, |i| thread_items[i]);
         let write = row.selected.segment.sorted_writer();
-        // Whatever the workspace holds, no access leaves the keys.
-        sorter.for_each_best(run.count, |place, ordered, index| {
-            write(run.start + place, ordered, index.min(last))
+        // The clamp keeps all accesses in bounds, even if the workspace holds garbage.
+        sorter.for_each_best(run.count, |rank, ordered, index| {
+            write(run.start + rank, ordered, index.min(last_index))
         });
         block::sync();
-        from = to;
+        run_start = run_end;
     }
 }
 
-/// The start and the end of the bucket that has a place. Beyond the last bucket both are its end. The number
-/// of `ends` is a power of two. Any thread.
+/// Returns the start and the end of the bucket that contains `position`. If `position` is past the last
+/// bucket, both results are the end of the last bucket. The length of `ends` must be a power of two.
 #[inline(always)]
-fn bucket_range_at(ends: Shared<u32>, place: u32) -> (u32, u32) {
+fn bucket_range_at(ends: Shared<u32>, position: u32) -> (u32, u32) {
     let (mut bucket, mut start, mut step) = (0, 0, ends.len() / 2);
     while step > 0 {
         let end = ends.load(bucket + step - 1);
-        if end <= place {
+        if end <= position {
             (bucket, start) = (bucket + step, end);
         }
         step /= 2;
     }
     let end = ends.load(bucket);
-    (if end <= place { end } else { start }, end)
+    (if end <= position { end } else { start }, end)
 }

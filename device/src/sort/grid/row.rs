@@ -1,76 +1,86 @@
-//! A segment's row of the workspace, between whose two halves the items move.
+//! A segment's row of the workspace, as the grid sort uses it. The row has two halves, and each distribution
+//! moves items from one half to the other. Items are stored as *records*, which hold an ordered key and an
+//! index.
 
 use crate::arch::{block, thread};
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use crate::primitives::records::GlobalRecords;
 use crate::sort::selected::SortInput;
 
-/// Items that have neighbouring places in the output, and lie at these places of one half, in any order.
+/// A set of items that will fill the output slots `start..start + count`. Until they are sorted, they are
+/// stored in any order in the same range of one half of the workspace row.
 #[derive(Clone, Copy)]
 pub(super) struct GridSortPart {
     pub(super) start: u32,
     pub(super) count: u32,
-    /// The half, 0 or 1.
+    /// The half of the row that holds the items' records: 0 or 1.
     half: u32,
-    /// Whether they are only the indices that the selecting kernel has left in half 0, and not yet records.
+    /// Whether the records do not exist yet, so that the items must be loaded through the indices that the
+    /// selection kernel has left in half 0.
     pub(super) has_only_indices: bool,
 }
 
 impl GridSortPart {
-    /// All `count` selected items. They become records in half 1.
+    /// Returns the part that consists of all `count` selected items. Their records will be stored in half 1.
     #[inline(always)]
     pub(super) fn all_selected(count: u32) -> Self {
         Self { start: 0, count, half: 1, has_only_indices: true }
     }
 
-    /// The same items, once they are records.
+    /// Returns this part as it is after its records have been written.
     #[inline(always)]
     pub(super) fn as_records(self) -> Self {
         Self { has_only_indices: false, ..self }
     }
 
-    /// The same items in the other half.
+    /// Returns this part as it is after its records have been moved to the other half of the row.
     #[inline(always)]
     pub(super) fn in_other_half(self) -> Self {
         Self { half: self.half ^ 1, has_only_indices: false, ..self }
     }
 
-    /// Its items `from..to`.
+    /// Returns the items `start..end` of this part, where both bounds are relative to the part's start.
     #[inline(always)]
-    pub(super) fn slice(self, from: u32, to: u32) -> Self {
-        Self { start: self.start + from, count: to - from, ..self }
+    pub(super) fn slice(self, start: u32, end: u32) -> Self {
+        Self { start: self.start + start, count: end - start, ..self }
     }
 }
 
-/// The row, as one block sees it.
+/// A segment's row of the workspace, together with the calling block's stack of postponed parts.
 pub(super) struct GridSortRow<'p, K: Key> {
     pub(super) selected: SortInput<'p, K>,
-    /// The records that a half has room for.
+    /// The number of records that fit in each half of the row.
     half_capacity: u32,
-    /// The top of a stack of the parts that this block has postponed. The places of a part are free in the
-    /// other half, and its first record there describes the part below it. So the stack has no limit.
+    /// The top of the stack of parts that this block has postponed, or an empty part if there is none.
+    ///
+    /// The stack is a linked list inside the row, so its depth is unlimited. A postponed part's range is
+    /// unused in the other half of the row, and the first record of that range describes the next part on the
+    /// stack.
     postponed: GridSortPart,
 }
 
 impl<'p, K: Key> GridSortRow<'p, K> {
+    /// Wraps the workspace row of `selected`, with an empty stack.
+    ///
     /// # Safety
     ///
-    /// The row has two halves for `room` records each, which only this block's group uses.
+    /// The row must have two halves of `half_capacity` records each, and only this block's group may use it.
     #[inline(always)]
     pub(super) unsafe fn new(selected: SortInput<'p, K>, half_capacity: u32) -> Self {
         Self { selected, half_capacity, postponed: GridSortPart::all_selected(0).in_other_half() }
     }
 
-    /// All records of the half in which a part lies.
+    /// Returns the whole half of the row in which `part` is stored.
     #[inline(always)]
     pub(super) fn records_of(&self, part: GridSortPart) -> GlobalRecords<K::Ordered> {
-        // SAFETY: the promise made with the row.
+        // SAFETY: the caller of `new` guarantees that both halves exist and belong to this group.
         unsafe {
             GlobalRecords::from_workspace_half(self.selected.row_address, self.half_capacity, part.half)
         }
     }
 
-    /// Loads the ordered keys and the indices of the items of a part at `positions` of the row. Any thread.
+    /// Returns the ordered keys and the indices of the items of `part` at `positions`. The positions are
+    /// relative to the start of the row, not of the part.
     #[inline(always)]
     pub(super) fn load<const N: usize>(
         &self,
@@ -80,11 +90,12 @@ impl<'p, K: Key> GridSortRow<'p, K> {
         if part.has_only_indices {
             self.selected.load(positions)
         } else {
-            positions.map(|at| self.records_of(part).get(at))
+            positions.map(|position| self.records_of(part).get(position))
         }
     }
 
-    /// Puts a part on the stack. All threads of the block.
+    /// Pushes `part` onto the stack of postponed parts. All threads of the block must call this with the same
+    /// part.
     #[inline(always)]
     pub(super) fn postpone(&mut self, part: GridSortPart) {
         let GridSortPart { start, count, half, .. } = self.postponed;
@@ -98,21 +109,22 @@ impl<'p, K: Key> GridSortRow<'p, K> {
         self.postponed = part;
     }
 
-    /// Takes a part off the stack; an empty one if there is none. One barrier.
+    /// Pops a part from the stack of postponed parts, and returns an empty part if the stack is empty. It
+    /// starts with a block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block call it together.
+    /// All threads of the block must call this function together.
     #[inline(always)]
     pub(super) unsafe fn take_postponed(&mut self) -> GridSortPart {
         block::sync();
         let part = self.postponed;
         if part.count > 0 {
-            let (count, place) = self.records_of(part.in_other_half()).get(part.start);
-            // Whatever the workspace holds, no access leaves the row.
-            let start = (place >> 1).min(self.selected.count);
+            let (count, start_and_half) = self.records_of(part.in_other_half()).get(part.start);
+            // The clamps keep all accesses within the row, even if the workspace holds garbage.
+            let start = (start_and_half >> 1).min(self.selected.count);
             let count = count.low_u32().min(self.selected.count - start);
-            self.postponed = GridSortPart { start, count, half: place & 1, has_only_indices: false };
+            self.postponed = GridSortPart { start, count, half: start_and_half & 1, has_only_indices: false };
         }
         part
     }

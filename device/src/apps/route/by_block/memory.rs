@@ -1,4 +1,5 @@
-//! The shared memory of a block that routes a token. No region has a second use while other warps run.
+//! The shared memory of a block that routes one token. No region is reused while another warp may still
+//! access it.
 
 use crate::apps::route::token::ScoredExpert;
 use crate::arch::shared::Shared;
@@ -10,26 +11,28 @@ const TOTAL_LIST_SLOTS: u32 = MAX_WARPS * RouterBlockPolicy::MAX_K;
 
 #[derive(Clone, Copy)]
 pub(super) struct RouterBlockMemory {
-    /// The key of each thread. At the end, the scratch of the first warp.
+    /// The key of each thread's expert. At the end, the first warp reuses this region as scratch memory.
     pub(super) keys: Shared<u32>,
-    /// The term of each expert in a softmax.
+    /// The numerator of each expert's softmax score.
     pub(super) softmax_terms: Shared<u32>,
-    /// The key of the largest logit of each warp.
+    /// The largest logit of each warp, encoded by `to_descending_key`.
     pub(super) warp_max_keys: Shared<u32>,
-    /// The key of each group.
+    /// The key by which each group of experts is rated.
     pub(super) group_keys: Shared<u32>,
-    /// The keys in the lists of all warps.
+    /// The keys in each warp's sorted list. The lists are stored consecutively.
     pub(super) list_keys: Shared<u32>,
-    /// Their experts.
+    /// The experts that correspond to `list_keys`.
     pub(super) list_experts: ScoredExpertArray,
-    /// The best experts of the token, in order.
+    /// The token's k best experts, best first.
     pub(super) ranked_experts: ScoredExpertArray,
 }
 
 impl RouterBlockMemory {
+    /// Divides the block's dynamic shared memory into its regions.
+    ///
     /// # Safety
     ///
-    /// The launch provides [`RouterBlockPolicy::SHARED_BYTES`].
+    /// The launch must provide [`RouterBlockPolicy::SHARED_BYTES`] of dynamic shared memory.
     #[inline(always)]
     pub(super) unsafe fn carve() -> Self {
         const TERMS_OFFSET: u32 = 4 * WARP_SIZE * MAX_WARPS;
@@ -56,19 +59,20 @@ impl RouterBlockMemory {
     }
 }
 
-/// Experts, each above the bits of its score.
+/// An array of [`ScoredExpert`]s in shared memory. Each `u64` has the expert in its high half, and the bits
+/// of the score in its low half.
 #[derive(Clone, Copy)]
 pub(super) struct ScoredExpertArray(Shared<u64>);
 
 impl ScoredExpertArray {
     #[inline(always)]
-    pub(super) fn load(self, at: u32) -> ScoredExpert {
-        let both = self.0.load(at);
-        ScoredExpert { expert: (both >> 32) as u32, score: f32::from_bits(both as u32) }
+    pub(super) fn load(self, slot: u32) -> ScoredExpert {
+        let packed = self.0.load(slot);
+        ScoredExpert { expert: (packed >> 32) as u32, score: f32::from_bits(packed as u32) }
     }
 
     #[inline(always)]
-    pub(super) fn store(self, at: u32, ScoredExpert { expert, score }: ScoredExpert) {
-        self.0.store(at, u64::from(expert) << 32 | u64::from(score.to_bits()));
+    pub(super) fn store(self, slot: u32, ScoredExpert { expert, score }: ScoredExpert) {
+        self.0.store(slot, u64::from(expert) << 32 | u64::from(score.to_bits()));
     }
 }

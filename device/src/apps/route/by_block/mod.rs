@@ -23,56 +23,64 @@ use cluster_topk_abi::logits::to_descending_key;
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 use memory::RouterBlockMemory;
 
-/// The key of no expert and of no group. It is worse than [`to_descending_key`] of any number, and 1 can be added.
+/// The key of a missing expert or group. It is worse than [`to_descending_key`] of any number, and adding 1
+/// to it does not overflow.
 const ABSENT_KEY: u32 = u32::MAX - 1;
 
-/// Routes a token by each block.
+/// Routes one token per block.
 ///
 /// # Safety
 ///
-/// Launched with a block for each token, which has the warps and the dynamic shared memory that
-/// [`RouterBlockPolicy`](cluster_topk_abi::policy::RouterBlockPolicy) gives the router; `params` describes live device
-/// memory.
+/// The kernel must be launched with one block per token. Each block must have the number of warps and the
+/// dynamic shared memory that [`RouterBlockPolicy`](cluster_topk_abi::policy::RouterBlockPolicy) specifies
+/// for the router's shape. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run(params: &RouteParams) {
     let (token, shape) = (RouterToken::new(params, thread::block_index()), params.shape);
     let is_first_warp = thread::warp_index() == 0;
-    // The vote keeps the block together, and all later branches around barriers are uniform.
+    // The vote makes this branch uniform across the block, as are all later branches around barriers.
     if token.may_be_padding() && block::sync_all(token.is_padding()) {
         if is_first_warp {
             token.write_padding();
         }
         return;
     }
-    let own = thread_expert(params);
-    // A thread without an expert loads the first, which changes no maximum and no vote.
-    let expert = own.unwrap_or(0);
+    let assigned_expert = thread_expert(params);
+    // A thread without an expert loads expert 0, since a duplicate changes neither a maximum nor a vote.
+    let expert = assigned_expert.unwrap_or(0);
     let bias = match params.bias {
         0 => 0.0,
         biases => f32::from_bits(Global::new(biases, shape.experts.into()).load(expert.into())),
     };
     let (logit, memory) = (token.logit(expert), RouterBlockMemory::carve());
 
-    let (score, takes_all) = if params.rule.selects_by_logits {
+    let (score, has_infinite_logit) = if params.rule.selects_by_logits {
         (logit, false)
     } else {
-        scores::compute_score(params, memory, own, logit, bias)
+        scores::compute_score(params, memory, assigned_expert, logit, bias)
     };
-    let key =
-        if own.is_some() { to_descending_key(RouterShape::add_scores(score, bias)) } else { ABSENT_KEY };
+    let key = if assigned_expert.is_some() {
+        to_descending_key(RouterShape::add_scores(score, bias))
+    } else {
+        ABSENT_KEY
+    };
     rank::fill_warp_list(params, memory, key, ScoredExpert { expert, score });
     block::sync();
     rank::merge_lists(shape, memory);
     block::sync();
     if is_first_warp {
-        token.write(memory.ranked_experts.load(thread::lane().min(shape.k - 1)), takes_all, memory.keys);
+        token.write(
+            memory.ranked_experts.load(thread::lane().min(shape.k - 1)),
+            has_infinite_logit,
+            memory.keys,
+        );
     }
 }
 
-/// The expert of this thread, if it has one. Threads ascend as experts do.
+/// Returns this thread's expert, if it has one. Experts are assigned to threads in ascending order.
 #[inline(always)]
 fn thread_expert(params: &RouteParams) -> Option<u32> {
-    let of_warp = params.group_size.min(WARP_SIZE);
-    let expert = thread::warp_index() * of_warp + thread::lane();
-    (thread::lane() < of_warp && expert < params.shape.experts).then_some(expert)
+    let experts_per_warp = params.group_size.min(WARP_SIZE);
+    let expert = thread::warp_index() * experts_per_warp + thread::lane();
+    (thread::lane() < experts_per_warp && expert < params.shape.experts).then_some(expert)
 }

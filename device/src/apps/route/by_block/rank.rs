@@ -1,4 +1,4 @@
-//! Ranks experts and groups by counting the better ones. Of equal keys the earlier one is better.
+//! Ranks experts and groups by counting the better ones. Ties go to the lower index.
 
 use super::ABSENT_KEY;
 use super::memory::RouterBlockMemory;
@@ -10,38 +10,39 @@ use cluster_topk_abi::logits::{from_descending_key, to_descending_key};
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 use cluster_topk_abi::policy::RouterBlockPolicy;
 
-/// The places of a warp's list.
+/// The length of each warp's sorted list of its best experts.
 const SLOTS_PER_LIST: u32 = RouterBlockPolicy::MAX_K;
 const MAX_GROUPS: u32 = RouterBlockPolicy::MAX_WARPS;
-/// The lists that a thread loads before it compares the first.
+/// The number of lists that a thread loads before it compares any of their keys.
 const LISTS_PER_BATCH: u32 = 4;
 
-/// Fills this warp's list, and notes the key of its group. A barrier is to follow.
+/// Writes the warp's best experts to its list, in sorted order. If there are several groups, it also writes
+/// the key of the warp's group. A block barrier must follow before the results are read.
 ///
 /// # Safety
 ///
-/// All threads of the block call it, those of a warp together.
+/// All threads of the block must call this function, and the lanes of each warp must call it together.
 #[inline(always)]
 pub(super) unsafe fn fill_warp_list(
     params: &RouteParams,
     memory: RouterBlockMemory,
     key: u32,
-    own: ScoredExpert,
+    expert: ScoredExpert,
 ) {
     let keys = memory.keys.slice(thread::warp_index() * WARP_SIZE, WARP_SIZE);
     keys.store(thread::lane(), key);
     warp::sync(FULL_MASK);
-    let place = rank_among::<WARP_SIZE>(keys, thread::lane(), key);
-    if place < SLOTS_PER_LIST {
-        let at = thread::warp_index() * SLOTS_PER_LIST + place;
-        memory.list_keys.store(at, key);
-        memory.list_experts.store(at, own);
+    let rank = rank_among::<WARP_SIZE>(keys, thread::lane(), key);
+    if rank < SLOTS_PER_LIST {
+        let slot = thread::warp_index() * SLOTS_PER_LIST + rank;
+        memory.list_keys.store(slot, key);
+        memory.list_experts.store(slot, expert);
     }
     let groups = params.shape.groups;
     if groups > 1 {
-        let of_group = group_key(params, key, place);
+        let warp_group_key = group_key(params, key, rank);
         if thread::lane() == 0 {
-            memory.group_keys.store(thread::warp_index(), of_group);
+            memory.group_keys.store(thread::warp_index(), warp_group_key);
         }
         if (groups..MAX_GROUPS).contains(&thread::index()) {
             memory.group_keys.store(thread::index(), ABSENT_KEY);
@@ -49,79 +50,85 @@ pub(super) unsafe fn fill_warp_list(
     }
 }
 
-/// The key of this warp's group, from the `key` of each lane and its `place` among these.
+/// Returns the key by which this warp's group is rated. Each lane passes its `key`, and the `rank` of that
+/// key in the warp.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
-unsafe fn group_key(params: &RouteParams, key: u32, place: u32) -> u32 {
+unsafe fn group_key(params: &RouteParams, key: u32, rank: u32) -> u32 {
     let best = warp::reduce_min(FULL_MASK, key);
-    let second = warp::reduce_min(FULL_MASK, if place == 0 { ABSENT_KEY } else { key });
+    let second = warp::reduce_min(FULL_MASK, if rank == 0 { ABSENT_KEY } else { key });
     let sum =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
     if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum }
 }
 
-/// Puts the k best of the listed experts in order. A barrier is to follow.
+/// Merges the lists of the selected groups, and writes the k best experts to `memory.ranked_experts` in
+/// sorted order. A block barrier must follow before they are read.
 ///
 /// # Safety
 ///
-/// All threads of the block call it, those of a warp together, behind the barrier that completes the lists.
+/// All threads of the block must call this function, and the lanes of each warp must call it together. A
+/// block barrier must separate it from [`fill_warp_list`].
 #[inline(always)]
 pub(super) unsafe fn merge_lists(shape: RouterShape, memory: RouterBlockMemory) {
-    // Thread `t` takes place `t` of all lists together, so most warps have nothing to do.
+    // Thread `t` ranks slot `t` of the concatenated lists, so most warps have nothing to do.
     if thread::warp_index() * WARP_SIZE >= RouterBlockPolicy::warps(shape) * SLOTS_PER_LIST {
         return;
     }
-    let (at, mut lists) = (thread::index(), eligible_list_mask(shape, memory));
-    let (own_list, mut rank) = (at / SLOTS_PER_LIST, at % SLOTS_PER_LIST);
-    if lists >> own_list & 1 == 0 {
+    let (slot, mut remaining_lists) = (thread::index(), eligible_list_mask(shape, memory));
+    let (thread_list, mut rank) = (slot / SLOTS_PER_LIST, slot % SLOTS_PER_LIST);
+    if remaining_lists >> thread_list & 1 == 0 {
         return;
     }
-    let (key, own) = (memory.list_keys.load(at), memory.list_experts.load(at));
-    while lists != 0 {
+    let (key, expert) = (memory.list_keys.load(slot), memory.list_experts.load(slot));
+    while remaining_lists != 0 {
         for _ in 0..LISTS_PER_BATCH {
-            // Its own list stands in for those behind the last. No key of it counts again.
-            let list = if lists == 0 { own_list } else { lists.trailing_zeros() };
-            let limit = if list == own_list { 0 } else { key + u32::from(list < own_list) };
+            // The last batch is padded with the thread's own list, whose limit of 0 adds nothing to the rank.
+            // In an earlier list, equal keys count as better too.
+            let list = if remaining_lists == 0 { thread_list } else { remaining_lists.trailing_zeros() };
+            let limit = if list == thread_list { 0 } else { key + u32::from(list < thread_list) };
             rank += (0..SLOTS_PER_LIST / 4)
-                .map(|four| count_below(memory.list_keys, list * SLOTS_PER_LIST + 4 * four, limit))
+                .map(|vector| count_below(memory.list_keys, list * SLOTS_PER_LIST + 4 * vector, limit))
                 .sum::<u32>();
-            lists &= lists.wrapping_sub(1);
+            remaining_lists &= remaining_lists.wrapping_sub(1);
         }
     }
     if rank < shape.k {
-        memory.ranked_experts.store(rank, own);
+        memory.ranked_experts.store(rank, expert);
     }
 }
 
-/// A bit for each warp whose experts may be selected.
+/// Returns a bitmask of the warps whose experts may be selected, which are the warps of the best groups.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, once the keys of the groups are complete.
+/// All 32 lanes must call this function together, after all of `memory.group_keys` has been written.
 #[inline(always)]
 unsafe fn eligible_list_mask(shape: RouterShape, memory: RouterBlockMemory) -> u32 {
     if shape.groups == 1 {
         return 1u32.wrapping_shl(RouterBlockPolicy::warps(shape)) - 1;
     }
     let (keys, group) = (memory.group_keys, thread::lane() % MAX_GROUPS);
-    let place = rank_among::<MAX_GROUPS>(keys, group, keys.load(group));
-    warp::ballot(FULL_MASK, thread::lane() < shape.groups && place < shape.selected_groups)
+    let rank = rank_among::<MAX_GROUPS>(keys, group, keys.load(group));
+    warp::ballot(FULL_MASK, thread::lane() < shape.groups && rank < shape.selected_groups)
 }
 
-/// How many of the `N` keys are better than `key`, which is the one at `own`.
+/// Returns the rank of `key` among the `N` `keys`, in which it is at `index`. The rank is the number of
+/// smaller keys, plus the number of equal keys at lower indices.
 #[inline(always)]
-fn rank_among<const N: u32>(keys: Shared<u32>, own: u32, key: u32) -> u32 {
-    // One limit serves four keys. Only among the four around `own` do some equal keys count and others not.
-    let of_four = |four: u32| count_below(keys, 4 * four, key + u32::from(four < own / 4));
-    let around = keys.load16(own / 4 * 4).0;
-    let earlier_ties = (0..3).map(|nth| u32::from(nth < own % 4 && around[nth as usize] == key));
-    (0..N / 4).map(of_four).sum::<u32>() + earlier_ties.sum::<u32>()
+fn rank_among<const N: u32>(keys: Shared<u32>, index: u32, key: u32) -> u32 {
+    // Each vector of four keys is compared with a single limit, which includes ties if the vector precedes
+    // `index`. Only the vector that contains `index` needs its ties counted separately.
+    let count_in_vector = |vector: u32| count_below(keys, 4 * vector, key + u32::from(vector < index / 4));
+    let neighbors = keys.load16(index / 4 * 4).0;
+    let earlier_ties = (0..3).map(|i| u32::from(i < index % 4 && neighbors[i as usize] == key));
+    (0..N / 4).map(count_in_vector).sum::<u32>() + earlier_ties.sum::<u32>()
 }
 
-/// How many of the four keys from `first` on are less than `limit`.
+/// Returns how many of the four keys that start at index `first` are less than `limit`.
 #[inline(always)]
 fn count_below(keys: Shared<u32>, first: u32, limit: u32) -> u32 {
     keys.load16(first).0.iter().map(|&key| u32::from(key < limit)).sum()

@@ -1,4 +1,4 @@
-//! From the logit of each thread of a block to its score.
+//! Converts router logits to scores, in a block that holds one logit per thread.
 
 use super::memory::RouterBlockMemory;
 use crate::apps::route::scores::{max_logit_key, softmax_divisor};
@@ -12,13 +12,13 @@ use cluster_topk_abi::logits::{
 use cluster_topk_abi::params::{RouteParams, RouterConfig, Scoring};
 use cluster_topk_abi::policy::RouterBlockPolicy;
 
-/// The score of this thread's `expert`, or a multiple of it if the logits are [`shifted_logit`]. Also returns
-/// whether a logit of +∞ takes all of a softmax.
+/// Returns the score of this thread's `expert`, and whether the scoring is a softmax with a logit of +∞. If
+/// [`shifted_logit`] shifts the logits, all scores are multiplied by a common factor.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together, once. Those without an expert have the logit and the bias of
-/// another.
+/// All threads of the block must call this function together, and only once. A thread without an expert must
+/// pass the logit and the bias of some valid expert.
 #[inline(always)]
 pub(super) unsafe fn compute_score(
     params: &RouteParams,
@@ -31,9 +31,12 @@ pub(super) unsafe fn compute_score(
     match params.rule.scoring {
         Scoring::Precomputed => (logit, false),
         Scoring::Softmax => {
-            let best = block_max_logit(memory, warps, logit);
-            let term = softmax_term(logit, best);
-            (term / block_softmax_divisor(memory, params.shape.experts, expert, term), best == f32::INFINITY)
+            let max_logit = block_max_logit(memory, warps, logit);
+            let term = softmax_term(logit, max_logit);
+            (
+                term / block_softmax_divisor(memory, params.shape.experts, expert, term),
+                max_logit == f32::INFINITY,
+            )
         }
         scoring @ (Scoring::Sigmoid | Scoring::SqrtSoftplus) => {
             let logit = shifted_logit(memory, warps, logit, bias);
@@ -42,40 +45,46 @@ pub(super) unsafe fn compute_score(
     }
 }
 
-/// The logit, [lifted](RouterConfig::shifted_logit) if all lie in the tail and no expert has a bias.
+/// Returns `logit`, [shifted](RouterConfig::shifted_logit) if all logits of the block are below
+/// [`EXPONENTIAL_TAIL_LOGIT`] and all biases are 0.
 ///
 /// # Safety
 ///
-/// As for [`compute_score`].
+/// The conditions of [`compute_score`] apply.
 #[inline(always)]
 unsafe fn shifted_logit(memory: RouterBlockMemory, warps: u32, logit: f32, bias: f32) -> f32 {
     if block::sync_any(logit >= EXPONENTIAL_TAIL_LOGIT || bias != 0.0) {
         return logit;
     }
-    let best = block_max_logit(memory, warps, logit);
-    if RouterConfig::can_shift_logits(best) { RouterConfig::shifted_logit(logit, best) } else { logit }
+    let max_logit = block_max_logit(memory, warps, logit);
+    if RouterConfig::can_shift_logits(max_logit) {
+        RouterConfig::shifted_logit(logit, max_logit)
+    } else {
+        logit
+    }
 }
 
-/// The largest logit of the block.
+/// Returns the largest logit of the block, in every thread.
 ///
 /// # Safety
 ///
-/// As for [`compute_score`]; the block has so many `warps`.
+/// The conditions of [`compute_score`] apply, and `warps` must be the number of warps in the block.
 #[inline(always)]
 unsafe fn block_max_logit(memory: RouterBlockMemory, warps: u32, logit: f32) -> f32 {
-    let of_warp = warp::reduce_min(FULL_MASK, max_logit_key(&[logit]));
+    let warp_max_key = warp::reduce_min(FULL_MASK, max_logit_key(&[logit]));
     if thread::lane() == 0 {
-        memory.warp_max_keys.store(thread::warp_index(), of_warp);
+        memory.warp_max_keys.store(thread::warp_index(), warp_max_key);
     }
     block::sync();
     from_descending_key(warp::reduce_min(FULL_MASK, memory.warp_max_keys.load(thread::lane().min(warps - 1))))
 }
 
-/// The [`softmax_divisor`] of the terms of all `experts`. Each warp adds them all, in the order of the CPU.
+/// Returns the [`softmax_divisor`] for the terms of all `experts` experts. Every warp computes the whole sum,
+/// in the same order as the CPU engine.
 ///
 /// # Safety
 ///
-/// As for [`compute_score`].
+/// The conditions of [`compute_score`] apply.
 #[inline(always)]
 unsafe fn block_softmax_divisor(
     memory: RouterBlockMemory,
@@ -83,18 +92,18 @@ unsafe fn block_softmax_divisor(
     expert: Option<u32>,
     term: f32,
 ) -> f32 {
-    /// The terms that a lane loads before it adds the first.
+    /// The number of terms that a lane loads before it adds any of them.
     const TERMS_PER_BATCH: u32 = 4;
     if let Some(expert) = expert {
         memory.softmax_terms.store(expert, term.to_bits());
     }
     block::sync();
-    let mut own = 0.0;
+    let mut lane_sum = 0.0;
     for first in strided(0, experts, TERMS_PER_BATCH * WARP_SIZE) {
-        for nth in 0..TERMS_PER_BATCH {
-            let at = first + nth * WARP_SIZE + thread::lane();
-            own += f32::from_bits(memory.softmax_terms.load_if_below(at, at, experts, 0));
+        for i in 0..TERMS_PER_BATCH {
+            let index = first + i * WARP_SIZE + thread::lane();
+            lane_sum += f32::from_bits(memory.softmax_terms.load_if_below(index, index, experts, 0));
         }
     }
-    softmax_divisor(own)
+    softmax_divisor(lane_sum)
 }

@@ -8,31 +8,34 @@ use crate::primitives::item_set::ItemSet;
 use cluster_topk_abi::params::RouteParams;
 use core::array::from_fn;
 
-/// That of a warp whose lanes hold `ITEMS` experts each. Item `i` of lane `l` has *slot* `l × ITEMS + i`.
+/// The shared memory of a warp that routes one token, with `ITEMS` experts per lane. Item `i` of lane `l` has
+/// the *slot* `l × ITEMS + i`.
 #[derive(Clone, Copy)]
 pub(super) struct RouterWarpMemory<const ITEMS: usize> {
-    /// The keys of all slots, then their scores.
+    /// The keys of all slots, followed by the scores of all slots.
     keys_and_scores: Shared<u32>,
-    /// The key of each above its slot.
+    /// Up to 32 candidates, each with its key in the high half and its slot in the low half. Unused entries
+    /// are `u64::MAX`.
     candidates: Shared<u64>,
-    /// The slot of each rank, then the number of candidates.
+    /// The slots of the candidates in sorted order. A 33rd word holds the number of candidates.
     ranked_slots: Shared<u32>,
 }
 
 impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     const SLOTS: u32 = WARP_SIZE * ITEMS as u32;
 
-    /// That of this warp, without candidates.
+    /// Returns this warp's shared memory, with an empty list of candidates.
     ///
     /// # Safety
     ///
-    /// The launch provides [`RouteParams::warp_bytes`] for each warp. All 32 lanes call it, once.
+    /// The launch must provide [`RouteParams::warp_bytes`] of dynamic shared memory per warp. All 32 lanes
+    /// must call this function, and only once.
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
-        let front = thread::warp_index() * RouteParams::warp_bytes(ITEMS as u32);
-        let keys_and_scores = Shared::<u32>::carve(front, 2 * Self::SLOTS);
-        let candidates = Shared::<u64>::carve(front + 8 * Self::SLOTS, WARP_SIZE);
-        let ranked_slots = Shared::<u32>::carve(front + 8 * (Self::SLOTS + WARP_SIZE), WARP_SIZE + 1);
+        let base_offset = thread::warp_index() * RouteParams::warp_bytes(ITEMS as u32);
+        let keys_and_scores = Shared::<u32>::carve(base_offset, 2 * Self::SLOTS);
+        let candidates = Shared::<u64>::carve(base_offset + 8 * Self::SLOTS, WARP_SIZE);
+        let ranked_slots = Shared::<u32>::carve(base_offset + 8 * (Self::SLOTS + WARP_SIZE), WARP_SIZE + 1);
         candidates.store(thread::lane(), u64::MAX);
         if thread::lane() == 0 {
             ranked_slots.store(WARP_SIZE, 0);
@@ -40,77 +43,79 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
         Self { keys_and_scores, candidates, ranked_slots }
     }
 
-    /// The words that are free before [`store_keys_and_scores`](Self::store_keys_and_scores). After [`rank`](Self::rank) the first half is.
+    /// Returns the region of the keys and scores, for use as scratch memory. All of it is free before
+    /// [`store_keys_and_scores`](Self::store_keys_and_scores), and its first half is free again after
+    /// [`rank_candidates`](Self::rank_candidates).
     #[inline(always)]
     pub(super) const fn scratch(self) -> Shared<u32> {
         self.keys_and_scores
     }
 
-    /// Fills the slots.
+    /// Stores this lane's keys and scores in their slots.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together.
+    /// All 32 lanes must call this function together.
     #[inline(always)]
     pub(super) unsafe fn store_keys_and_scores(self, keys: &[u32; ITEMS], scores: &[f32; ITEMS]) {
         for item in (0..ITEMS).step_by(4) {
             let slot = thread::lane() * ITEMS as u32 + item as u32;
-            self.keys_and_scores.store16(slot, Vec16(from_fn(|nth| keys[item + nth])));
-            self.keys_and_scores
-                .store16(Self::SLOTS + slot, Vec16(from_fn(|nth| scores[item + nth].to_bits())));
+            self.keys_and_scores.store16(slot, Vec16(from_fn(|i| keys[item + i])));
+            self.keys_and_scores.store16(Self::SLOTS + slot, Vec16(from_fn(|i| scores[item + i].to_bits())));
         }
         warp::sync(FULL_MASK);
     }
 
-    /// Lists the candidates: of each lane, its `own`.
+    /// Appends the items in `lane_items` to the warp's list of candidates.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, with at most 32 candidates, once the slots are filled.
+    /// All 32 lanes must call this function together, after
+    /// [`store_keys_and_scores`](Self::store_keys_and_scores). They may pass at most 32 items in total.
     #[inline(always)]
-    pub(super) unsafe fn append_candidates(self, own: ItemSet) {
-        let mut at = self.ranked_slots.fetch_add(WARP_SIZE, own.count());
-        own.for_each(|item| {
+    pub(super) unsafe fn append_candidates(self, lane_items: ItemSet) {
+        let mut position = self.ranked_slots.fetch_add(WARP_SIZE, lane_items.count());
+        lane_items.for_each(|item| {
             let slot = thread::lane() * ITEMS as u32 + item;
             let halves = self.candidates.cast::<u32>();
-            halves.store(2 * at, slot);
-            halves.store(2 * at + 1, self.keys_and_scores.load(slot));
-            at += 1;
+            halves.store(2 * position, slot);
+            halves.store(2 * position + 1, self.keys_and_scores.load(slot));
+            position += 1;
         });
         warp::sync(FULL_MASK);
     }
 
-    /// Puts the candidates in order: each lane takes one, and counts the better ones.
+    /// Sorts the candidates. Each lane takes one candidate, and finds its rank by counting the better ones.
     ///
     /// # Safety
     ///
-    /// All 32 lanes call it together, once the candidates are listed.
+    /// All 32 lanes must call this function together, after [`append_candidates`](Self::append_candidates).
     #[inline(always)]
     pub(super) unsafe fn rank_candidates(self) {
-        let listed = self.ranked_slots.load(WARP_SIZE);
-        let (own, mut others, mut rank) = (self.candidates.load(thread::lane()), 0, 0);
+        let candidate_count = self.ranked_slots.load(WARP_SIZE);
+        let (candidate, mut compared, mut rank) = (self.candidates.load(thread::lane()), 0, 0);
         loop {
-            for nth in 0..4 {
-                rank += u32::from(self.candidates.load(others + nth) < own);
+            for i in 0..4 {
+                rank += u32::from(self.candidates.load(compared + i) < candidate);
             }
-            others += 4;
-            if others >= listed {
+            compared += 4;
+            if compared >= candidate_count {
                 break;
             }
         }
-        if thread::lane() < listed {
-            self.ranked_slots.store(rank, own as u32);
+        if thread::lane() < candidate_count {
+            self.ranked_slots.store(rank, candidate as u32);
         }
         warp::sync(FULL_MASK);
     }
 
-    /// The slot of the candidate that has this rank.
+    /// Returns the slot of the candidate with rank `rank`. [`rank_candidates`](Self::rank_candidates) must
+    /// have run.
     #[inline(always)]
     pub(super) fn slot_at_rank(self, rank: u32) -> u32 {
         self.ranked_slots.load(rank)
     }
 
-    /// The score in a slot.
     #[inline(always)]
     pub(super) fn score(self, slot: u32) -> f32 {
         f32::from_bits(self.keys_and_scores.load(Self::SLOTS + slot))

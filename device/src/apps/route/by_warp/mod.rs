@@ -19,49 +19,54 @@ use cluster_topk_abi::params::{RouteParams, RouterShape};
 use core::array::from_fn;
 use memory::RouterWarpMemory;
 
-/// The key of no expert. Any other is [`to_descending_key`] of a biased score.
+/// The key of a missing expert. It is worse than every real key, which is [`to_descending_key`] of a score
+/// plus its bias.
 const ABSENT_KEY: u32 = u32::MAX;
 
-/// Routes a token by each warp.
+/// Routes one token per warp.
 ///
 /// # Safety
 ///
-/// Launched with blocks of [`RouteParams::THREADS`] threads, a warp and its [`RouteParams::warp_bytes`] of
-/// dynamic shared memory for each token; `params` describes live device memory. The lanes of a group hold it
-/// with `ITEMS` experts each, a multiple of 4.
+/// * The kernel must be launched with blocks of [`RouteParams::THREADS`] threads, with at least one warp per
+///   token in total. Each warp must have [`RouteParams::warp_bytes`] of dynamic shared memory.
+/// * `params` must describe live device memory.
+/// * `ITEMS`, the number of experts per lane, must be a multiple of 4. The 2^`params.lanes_per_group_log2`
+///   lanes of a group must be able to hold all of the group's experts.
 #[inline(always)]
 pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let (shape, rule) = (params.shape, params.rule);
-    let number = thread::block_index() * (RouteParams::THREADS / WARP_SIZE) + thread::warp_index();
-    if number >= params.tokens {
+    let token_index = thread::block_index() * (RouteParams::THREADS / WARP_SIZE) + thread::warp_index();
+    if token_index >= params.tokens {
         return;
     }
-    let token = RouterToken::new(params, number);
-    // The vote keeps the warp together, and all later branches around collectives are uniform.
+    let token = RouterToken::new(params, token_index);
+    // The vote makes this branch uniform across the warp, as are all later branches around warp operations.
     if warp::all(FULL_MASK, token.is_padding()) {
         return token.write_padding();
     }
-    let (group, span) = load::lane_experts::<ITEMS>(params);
-    let biases = load::biases::<ITEMS>(params, span);
-    let logits = load::logits::<ITEMS>(token, span);
+    let (group, experts) = load::lane_experts::<ITEMS>(params);
+    let biases = load::biases::<ITEMS>(params, experts);
+    let logits = load::logits::<ITEMS>(token, experts);
     let memory = RouterWarpMemory::<ITEMS>::new();
 
-    let (scores, takes_all) = if rule.selects_by_logits {
+    let (scores, has_infinite_logit) = if rule.selects_by_logits {
         (logits, false)
     } else {
+        // The shift drops the sign bit, so that −0.0 also counts as no bias.
         let has_no_bias = || warp::all(FULL_MASK, biases.iter().fold(0, |all, bits| all | bits) << 1 == 0);
-        compute_scores(rule.scoring, logits, span, memory.scratch(), has_no_bias)
+        compute_scores(rule.scoring, logits, experts, memory.scratch(), has_no_bias)
     };
-    let keys = compute_keys(&scores, &biases, span.count);
+    let keys = compute_keys(&scores, &biases, experts.count);
     memory.store_keys_and_scores(&keys, &scores);
 
     let is_eligible = shape.groups == 1 || select::is_in_selected_group(params, group, &keys);
     memory.append_candidates(select::lane_candidates(&keys, is_eligible, shape.k));
     memory.rank_candidates();
-    token.write(lane_selected_expert(memory, span, shape.k), takes_all, memory.scratch());
+    token.write(lane_selected_expert(memory, experts, shape.k), has_infinite_logit, memory.scratch());
 }
 
-/// The keys of a lane that has `count` experts.
+/// Returns the keys for this lane's scores and biases. Only the first `count` items are experts, and the
+/// others get [`ABSENT_KEY`].
 #[inline(always)]
 fn compute_keys<const ITEMS: usize>(
     scores: &[f32; ITEMS],
@@ -71,7 +76,7 @@ fn compute_keys<const ITEMS: usize>(
     let keys: [u32; ITEMS] = from_fn(|item| {
         to_descending_key(RouterShape::add_scores(scores[item], f32::from_bits(biases[item])))
     });
-    // The routers of most models fill all lanes.
+    // With the routers of most models, every lane is full.
     if count >= ITEMS as u32 {
         return keys;
     }
@@ -79,20 +84,22 @@ fn compute_keys<const ITEMS: usize>(
     from_fn(|item| if (item as u32) < count { keys[item] } else { ABSENT_KEY })
 }
 
-/// The expert whose rank is this lane's number, or the `k`-th.
+/// Returns the selected expert whose rank equals this lane's index. Lanes from `k` on get the expert of rank
+/// `k − 1`.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, each with its own `span`, once the candidates are ranked.
+/// All 32 lanes must call this function together, each with its own `experts`, after the candidates have been
+/// ranked.
 #[inline(always)]
 unsafe fn lane_selected_expert<const ITEMS: usize>(
     memory: RouterWarpMemory<ITEMS>,
-    span: LaneExpertRange,
+    experts: LaneExpertRange,
     k: u32,
 ) -> ScoredExpert {
     let (slot, items) = (memory.slot_at_rank(thread::lane().min(k - 1)), ITEMS as u32);
     ScoredExpert {
-        expert: warp::shuffle(FULL_MASK, span.first, slot / items) + slot % items,
+        expert: warp::shuffle(FULL_MASK, experts.first, slot / items) + slot % items,
         score: memory.score(slot),
     }
 }

@@ -1,4 +1,4 @@
-//! Which of the experts in a warp's registers are candidates.
+//! Selects the best groups, and then the candidate experts, from the keys that a warp holds in registers.
 
 use super::ABSENT_KEY;
 use crate::arch::thread::WARP_SIZE;
@@ -15,11 +15,12 @@ fn best_two<const ITEMS: usize>(keys: &[u32; ITEMS]) -> (u32, u32) {
         .fold((ABSENT_KEY, ABSENT_KEY), |(best, second), &key| (best.min(key), second.min(best.max(key))))
 }
 
-/// Whether this lane's group is one of the best.
+/// Returns whether `group`, the group of this lane, is one of the selected groups. The result is meaningless
+/// for a lane without experts.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together.
+/// All 32 lanes must call this function together.
 #[inline(always)]
 pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
     params: &RouteParams,
@@ -30,27 +31,32 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
     let mut distance = 1u32.wrapping_shl(params.lanes_per_group_log2);
     while distance > 1 {
         distance /= 2;
-        let [other, its_second] = [best, second].map(|key| warp::shuffle_xor(FULL_MASK, key, distance));
-        (best, second) = (best.min(other), second.min(its_second).min(best.max(other)));
+        let [other_best, other_second] =
+            [best, second].map(|key| warp::shuffle_xor(FULL_MASK, key, distance));
+        (best, second) = (best.min(other_best), second.min(other_second).min(best.max(other_best)));
     }
     let sum =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
-    let mut left = if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum };
+    let mut group_key = if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum };
+    // Each iteration selects the best remaining group, with ties going to the lower index, and marks it by
+    // setting its key to `ABSENT_KEY`.
     repeat_unrolled(params.shape.selected_groups, || {
-        let is_tied = left == warp::reduce_min(FULL_MASK, left);
+        let is_tied = group_key == warp::reduce_min(FULL_MASK, group_key);
         if group == warp::reduce_min(FULL_MASK, if is_tied { group } else { ABSENT_KEY }) {
-            left = ABSENT_KEY;
+            group_key = ABSENT_KEY;
         }
     });
-    // Also in lanes without a group, which have no experts.
-    left == ABSENT_KEY
+    // This can also be true in a lane without a group, which is harmless because such a lane has no experts.
+    group_key == ABSENT_KEY
 }
 
-/// This lane's part of `k` to 32 candidates, among which are the `k` best.
+/// Chooses between `k` and 32 candidates in the warp, which include the `k` best experts of the eligible
+/// lanes. Returns the candidates among this lane's items.
 ///
 /// # Safety
 ///
-/// All 32 lanes call it together, and the eligible ones have at least `k` experts.
+/// All 32 lanes must call this function together, and the eligible lanes must hold at least `k` experts in
+/// total.
 #[inline(always)]
 pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
     keys: &[u32; ITEMS],
@@ -59,15 +65,18 @@ pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
 ) -> ItemSet {
     let best = if is_eligible { best_two(keys).0 } else { ABSENT_KEY };
     let bound = kth_distinct_bound(best, k).0.min(ABSENT_KEY - 1);
-    let within = if is_eligible { ItemSet::matching(keys, |key| key <= bound) } else { ItemSet::EMPTY };
-    if warp::reduce_add(FULL_MASK, within.count()) <= WARP_SIZE {
-        return within;
+    let candidates = if is_eligible { ItemSet::matching(keys, |key| key <= bound) } else { ItemSet::EMPTY };
+    if warp::reduce_add(FULL_MASK, candidates.count()) <= WARP_SIZE {
+        return candidates;
     }
     let keys = &keys.map(|key| if is_eligible { key } else { ABSENT_KEY });
-    // Either few enough reach this bound, or it is the k-th key. Then the first of its ties are enough.
+    // Either at most 32 keys pass the new bound, or the bound is the k-th key. In the second case, it is
+    // enough to keep as many of its ties as fit, starting with the lowest index.
     let bound = bisect_for_bound(keys, warp::reduce_min(FULL_MASK, best), bound, k, WARP_SIZE - k);
-    let (within, tied) =
+    let (candidates, tied) =
         (ItemSet::matching(keys, |key| key <= bound), ItemSet::matching(keys, |key| key == bound));
-    let room = WARP_SIZE - warp::reduce_add(FULL_MASK, within.difference(tied).count());
-    within.difference(tied.difference(tied.take(room.saturating_sub(warp_exclusive_sum(tied.count())))))
+    let slots_for_ties = WARP_SIZE - warp::reduce_add(FULL_MASK, candidates.difference(tied).count());
+    candidates.difference(
+        tied.difference(tied.take(slots_for_ties.saturating_sub(warp_exclusive_sum(tied.count())))),
+    )
 }
