@@ -28,7 +28,7 @@ struct TileExtent {
 /// # Safety
 ///
 /// The kernel must be launched with one block of [`TransposeTile::THREADS`] threads per tile, and
-/// [`TransposeTile::bytes`] of dynamic shared memory. `params` must describe live device memory.
+/// [`TransposeTile::shared_bytes`] of dynamic shared memory. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key>(params: &TransposeParams) {
     let (tile, extent) = (params.tile, block_tile_extent(params));
