@@ -36,7 +36,7 @@ impl BadCall {
         let again = || {
             let (shape, place) = (x.shape()?, x.place()?);
             let kernel = torch.own_kernels[usize::from(place.kind != torch.cpu)].ok_or(Failed)?;
-            let strides: Dims<i64> = smallvec::from_elem(0, shape.len());
+            let strides = Dims::<i64>::from_elem(0, shape.len());
             let stand_in = Tensor::empty(torch, (shape, &strides), x.dtype()?, place)?;
             let handle = stand_in.handle();
             STAND_IN.try_with(|owner| owner.set(Some(stand_in))).map_err(|_| Failed)?;

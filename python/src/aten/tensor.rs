@@ -182,7 +182,7 @@ impl Drop for Tensor {
 /// The strides without gaps at which `innermost`, if there is one, varies fastest, and the other dimensions
 /// are in row-major order. As in torch, an empty dimension counts as one element.
 pub(super) fn dense_strides(shape: &[usize], innermost: Option<usize>) -> Dims<i64> {
-    let mut strides = smallvec::from_elem(0, shape.len());
+    let mut strides = Dims::from_elem(0, shape.len());
     let mut stride = 1i64;
     for dim in innermost.into_iter().chain((0..shape.len()).rev().filter(|&dim| Some(dim) != innermost)) {
         strides[dim] = stride;
