@@ -139,7 +139,7 @@ def test_the_programs_are_found():
     assert len(PROGRAMS["pytorch.md"]) == 3
     assert len(PROGRAMS["sampling.md"]) == 7
     assert len(PROGRAMS["selection.md"]) == 14
-    assert len(PROGRAMS["recipes.md"]) == 8
+    assert len(PROGRAMS["recipes.md"]) == 10
     assert len(PROGRAMS["patch.md"]) == 1
     assert all(PROGRAMS.values())
 

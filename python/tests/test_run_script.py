@@ -28,6 +28,7 @@ NOT_FOR_A_GPU = (
     "torch_float_mode",
     "torch_private",
     "torch_programs",
+    "torch_recipes",
     "torch_saved",
     "torch_speculative",
     "torch_variable",
