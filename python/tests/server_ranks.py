@@ -1,17 +1,31 @@
 """The ranks of a server as forked processes, and the failures of their sampler."""
 
+import os
 import pickle
 import tempfile
 from datetime import timedelta
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import torch
 from adapters import complaints, logged
 from torch import distributed
 
+from cluster_topk import __version__
+from cluster_topk.integrations import _agreement, _table
+
 ALONE = SimpleNamespace(world_size=1, rank_in_group=0, cpu_group=None, device_group=None)
+_SILENCE = "rank 0 has not voted within 0.5 s. Check that it has the adapter"
+# For each way in which rank 0 may differ from the others, the reason that each of four ranks logs for its fallback.
+OBJECTIONS = {
+    "no adapter": [[], *[[_SILENCE]] * 3],
+    "a failed install": [[], *[[_SILENCE]] * 3],
+    "late": [[_SILENCE]] * 4,
+    "another version": [[f"rank 0 has cluster_topk 99.0.0, but rank 1 has {__version__}"]] * 4,
+    "check mode": [["CLUSTER_TOPK_CHECK differs between rank 0 and rank 1"]] * 4,
+}
 
 
 def _run_rank(rank, function, ranks, folder):
@@ -53,3 +67,42 @@ def three_steps(step):
     torch.manual_seed(0)
     with logged() as lines:
         return [step().tolist() for _ in range(3)], complaints(lines)
+
+
+def make_rank_0_differ(rank, difference, uninstall, install):
+    """Sets up a process of `on_ranks` for a key of `OBJECTIONS`. The callbacks remove and load the adapter."""
+    if [_SILENCE] in OBJECTIONS[difference]:
+        _agreement._MAX_WAIT_SECONDS = 0.5
+    if rank != 0:
+        return
+    if difference == "no adapter":
+        uninstall()
+    elif difference == "a failed install":
+        uninstall()
+        os.environ["CLUSTER_TOPK"] = "sampler"
+        _table.load = MagicMock(side_effect=ImportError("a library is missing"))
+        install()
+        _table.load.assert_called_once()
+    elif difference == "another version":
+        _agreement.__version__ = "99.0.0"
+    elif difference == "check mode":
+        os.environ["CLUSTER_TOPK_CHECK"] = "1"
+
+
+def three_steps_of_a_server(step, *, is_late):
+    """Returns the tokens of each step, and the logged reasons for a fallback.
+
+    A collective follows each step. A late rank begins its first step after the other ranks have finished theirs.
+    """
+    steps = count()
+
+    def step_with_collective():
+        if is_late and next(steps) == 0:
+            distributed.barrier()
+            return step()
+        tokens = step()
+        distributed.barrier()
+        return tokens
+
+    tokens, lines = three_steps(step_with_collective)
+    return tokens, [line.partition("original: ")[2] for line in lines]

@@ -39,7 +39,16 @@ from adapters import (
     tied_scores,
     torch_events,
 )
-from server_ranks import ALONE, coordinator, fail_once, on_ranks, three_steps
+from server_ranks import (
+    ALONE,
+    OBJECTIONS,
+    coordinator,
+    fail_once,
+    make_rank_0_differ,
+    on_ranks,
+    three_steps,
+    three_steps_of_a_server,
+)
 from sglang.srt import plugins, runtime_context
 from sglang.srt.layers import sampler
 from sglang.srt.layers.attention.dsa import dsa_indexer_metadata, dsa_topk_backend
@@ -62,12 +71,13 @@ gate = importlib.import_module("sglang.kernels.ops.moe.moe_fused_gate")
 THEIR = SimpleNamespace(gate=gate.moe_fused_gate, paged=kernels.topk_transform_paged_v2, qsa=qsa.qsa_fast_topk)
 
 
+def load():
+    plugins._plugins_loaded = False
+    plugins.load_plugins()
+
+
 @pytest.fixture(scope="module", autouse=True)
 def loaded():
-    def load():
-        plugins._plugins_loaded = False
-        plugins.load_plugins()
-
     with pytest.MonkeyPatch.context() as patch, logged() as lines:
         patch.delenv("CLUSTER_TOPK", raising=False)
         load()
@@ -672,6 +682,37 @@ def test_if_the_first_draw_fails_all_ranks_with_the_same_rows_fall_back(samplers
     falling_back = range(0 if not failing else 2 if (layout, failing) == ("data parallel attention", (1,)) else 4)
     expected = [(theirs, 1) if rank in falling_back else (ours, 0) for rank in range(4)]
     assert [(tokens, len(lines)) for tokens, lines in found] == expected
+
+
+@pytest.mark.parametrize("difference", OBJECTIONS)
+def test_if_one_rank_differs_all_fall_back(samplers, monkeypatch, difference):
+    def of_rank(rank):
+        # Rank 3 shares neither group of attention with rank 0.
+        parallel = SimpleNamespace(tp_group=coordinator([0, 1, 2, 3]), attn_tp_group=coordinator([0, 1], [2, 3]))
+        parallel.attn_cp_group, parallel.attn_cp_size = coordinator([0, 2], [1, 3]), 2
+        sampler.get_parallel, sampler.is_dp_attention_enabled = lambda: parallel, lambda: True
+        make_rank_0_differ(rank, difference, sampler._CUSTOM_SAMPLER_FACTORIES.clear, load)
+        step = flat_draw_of(sampler.create_sampler())
+        return three_steps_of_a_server(step, is_late=(rank, difference) == (0, "late"))
+
+    tokens, reasons = zip(*on_ranks(monkeypatch, of_rank, 4), strict=True)
+    ours, theirs = (three_steps(flat_draw_of(each))[0] for each in samplers)
+    assert ours != theirs
+    assert list(tokens) == [theirs] * 4
+    assert list(reasons) == OBJECTIONS[difference]
+
+
+def test_ranks_that_are_all_in_check_mode_check(samplers, monkeypatch):
+    monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
+
+    def of_rank(rank):
+        parallel = SimpleNamespace(tp_group=coordinator([0, 1]))
+        sampler.get_parallel = lambda: parallel
+        with logged() as lines:
+            flat_draw_of(sampler.create_sampler())()
+        return lines
+
+    assert on_ranks(monkeypatch, of_rank) == [["the sampler: 0 of 1 checked calls have differed"]] * 2
 
 
 def test_no_rank_falls_back_alone_later(samplers, monkeypatch):

@@ -34,7 +34,16 @@ from adapters import (
     tied_scores,
     torch_events,
 )
-from server_ranks import ALONE, coordinator, fail_once, on_ranks, three_steps
+from server_ranks import (
+    ALONE,
+    OBJECTIONS,
+    coordinator,
+    fail_once,
+    make_rank_0_differ,
+    on_ranks,
+    three_steps,
+    three_steps_of_a_server,
+)
 from torch.testing import assert_close
 from vllm import _custom_ops as ops
 from vllm import logger, plugins
@@ -605,6 +614,46 @@ def test_if_the_first_call_fails_on_any_rank_all_fall_back(flashinfer, monkeypat
     assert [each for each, _ in found] == [tokens] * 4
     why = [f"it has failed on rank {rank}: the driver is too old" for rank in failing[:1]]
     assert [[line.partition("original: ")[2] for line in lines] for _, lines in found] == [why] * 4
+
+
+def uninstall_sampler():
+    from cluster_topk.integrations import vllm as adapter
+
+    for name in ("apply_top_k_top_p", "flashinfer_sample"):
+        adapter._rebind(sampler, name, getattr(sampler, name).__wrapped__)
+    adapter._installed.clear()
+
+
+@pytest.mark.parametrize("difference", OBJECTIONS)
+@pytest.mark.parametrize("name", STEPS)
+def test_if_one_rank_differs_all_fall_back(flashinfer, monkeypatch, name, difference):
+    module, function, step = STEPS[name]
+    monkeypatch.setattr(sampler, "HAS_TRITON", False)
+
+    def of_rank(rank):
+        # Rank 3 shares no group with rank 0.
+        in_groups(coordinator([0, 1], [2, 3]), coordinator([0, 2], [1, 3]))
+        make_rank_0_differ(rank, difference, uninstall_sampler, load)
+        return three_steps_of_a_server(step, is_late=(rank, difference) == (0, "late"))
+
+    tokens, reasons = zip(*on_ranks(monkeypatch, of_rank, 4), strict=True)
+    ours, _ = three_steps(step)
+    monkeypatch.setattr(module, function, MagicMock(side_effect=RuntimeError))
+    theirs, _ = three_steps(step)
+    assert ours != theirs
+    assert list(tokens) == [theirs] * 4
+    assert list(reasons) == OBJECTIONS[difference]
+
+
+def test_each_function_has_its_own_vote(flashinfer, monkeypatch):
+    def of_rank(rank):
+        in_groups(coordinator([0, 1]))
+        tied_survivors()
+        if rank == 1:
+            fail_once(_draw, "sample", RuntimeError("the driver is too old"))
+        return three_steps(flat_draw)[0]
+
+    assert on_ranks(monkeypatch, of_rank) == [[[0] * 4] * 3] * 2
 
 
 @pytest.mark.parametrize("name", STEPS)

@@ -2,15 +2,31 @@
 
 Our sampler and the original give different tokens, so a rank that fell back alone would continue another text. A rank
 cannot tell from its own error whether the others have it too: their drivers may differ. So the ranks vote once.
+
+The vote goes through torch's key-value store. A collective would wait forever for a rank without the adapter, or be
+matched with that rank's next collective.
+
+1. Each rank writes its ballot, and waits for the other ballots until a deadline. A missing ballot counts as "no".
+2. The first rank to reach a verdict publishes it. Every rank follows that verdict, even a rank that has seen other
+   ballots because it arrived later.
 """
 
-from collections.abc import Callable, Iterable
-from typing import Any
+import json
+import time
+from collections.abc import Callable, Iterable, Mapping
+from itertools import product
+from typing import Any, NamedTuple
 
-import torch
+from torch import distributed
+
+from .. import __version__
 
 # The CPU process groups of a server along which the ranks sample the same rows.
 Groups = tuple[Any, ...]
+# The ranks vote in the same step of the server, so they arrive almost together. The wait must end well before a
+# server's watchdog fires, which by default takes minutes.
+_MAX_WAIT_SECONDS = 30.0
+_POLL_SECONDS = 0.01
 
 
 def cpu_groups(coordinators: Iterable[Any]) -> Groups:
@@ -18,46 +34,102 @@ def cpu_groups(coordinators: Iterable[Any]) -> Groups:
     return tuple(each.cpu_group for each in coordinators if each.world_size > 1)
 
 
+class _Ballot(NamedTuple):
+    """What one rank tells the others. Ranks with other versions of the package read it, so keep its fields."""
+
+    version: str
+    # With `CLUSTER_TOPK_CHECK`, a rank returns the original's tokens.
+    is_checking: bool
+    # The error of the rank's trial, or None if the trial succeeded.
+    error: str | None
+
+
 class Agreement:
-    """Whether the ranks use one replaced function or its original. Both callbacks get the arguments of the call.
+    """Whether the ranks use one replaced function or its original.
 
     Args:
-        groups: Returns the groups in which every rank makes this call, too.
-        trial: Runs the kernels of the function, without changing an argument or using torch's generator.
+        name: The name of the function. Each function has its own vote.
+        groups: Gets the arguments of a call, and returns the groups in which every rank makes this call, too.
+        trial: Gets the arguments of a call, and runs the kernels of the function. It must not change an argument or
+            use torch's generator.
+        is_checking: Returns whether this rank runs in check mode.
     """
 
-    def __init__(self, groups: Callable[..., Groups], trial: Callable[..., object]) -> None:
+    def __init__(
+        self, name: str, groups: Callable[..., Groups], trial: Callable[..., object], is_checking: Callable[[], bool]
+    ) -> None:
+        self._name = name
         self._groups = groups
         self._trial = trial
-        # The outcome of each vote: the error of a rank whose trial failed, or None.
-        self._failures: dict[Groups, str | None] = {}
+        self._is_checking = is_checking
+        # The verdict of each vote: the reason to use the original, or None.
+        self._objections: dict[Groups, str | None] = {}
 
     def expect(self, *args: Any, **kwargs: Any) -> None:
-        """Raises a ValueError on every rank if the trial has failed on any. Only the first call communicates."""
+        """Raises a ValueError on every rank unless all ranks can use our function. Only the first call communicates."""
         if not (groups := self._groups(*args, **kwargs)):
             return
-        if groups not in self._failures:
-            self._failures[groups] = _first_failure(groups, self._own_failure(*args, **kwargs))
-        if (failure := self._failures[groups]) is not None:
-            raise ValueError(failure)
+        if groups not in self._objections:
+            ballot = _Ballot(__version__, self._is_checking(), self._trial_error(*args, **kwargs))
+            self._objections[groups] = _vote(self._name, _ranks_in_grid(groups), ballot)
+        if (objection := self._objections[groups]) is not None:
+            raise ValueError(objection)
 
     def forbids_fallback(self, error: Exception, /, *args: Any, **kwargs: Any) -> bool:
         """Whether the other ranks may go on with our function. They share any error in the arguments of a call."""
         return isinstance(error, RuntimeError) and bool(self._groups(*args, **kwargs))
 
-    def _own_failure(self, *args: Any, **kwargs: Any) -> str | None:
+    def _trial_error(self, *args: Any, **kwargs: Any) -> str | None:
         try:
             self._trial(*args, **kwargs)
-        # Whatever went wrong, the other ranks wait for this vote.
+        # Whatever went wrong, the other ranks should learn the cause.
         except Exception as error:
-            return f"it has failed on rank {torch.distributed.get_rank()}: {error}"
+            return str(error)
         return None
 
 
-def _first_failure(groups: Groups, failure: str | None) -> str | None:
-    """The groups are the axes of a grid, so one round along each reaches all ranks."""
-    for group in groups:
-        failures: list[str | None] = [None] * torch.distributed.get_world_size(group)
-        torch.distributed.all_gather_object(failures, failure, group)
-        failure = next((each for each in failures if each is not None), None)
-    return failure
+def _ranks_in_grid(groups: Groups) -> list[int]:
+    """Returns the global ranks of the grid that has this rank's `groups` as its axes.
+
+    Both servers number their ranks like the elements of an array, so a step along an axis adds the same offset
+    everywhere. One vote for each group would not do: two groups could disagree about a rank that misses a deadline.
+    """
+    own_rank = distributed.get_rank()
+    axes = [[rank - own_rank for rank in distributed.get_process_group_ranks(group)] for group in groups]
+    return sorted({own_rank + sum(offsets) for offsets in product(*axes)})
+
+
+def _vote(name: str, ranks: list[int], ballot: _Ballot) -> str | None:
+    """Casts this rank's ballot. Returns the reason why all `ranks` must use the original, or None."""
+    store = distributed.group.WORLD.get_group_store()
+    prefix = f"cluster_topk/{name}/{','.join(map(str, ranks))}"
+    verdict_key = f"{prefix}/verdict"
+    ballot_keys = {rank: f"{prefix}/ballot/{rank}" for rank in ranks}
+    store.set(ballot_keys[distributed.get_rank()], json.dumps(ballot))
+
+    # Unlike polling, `store.wait` could not end early when another rank publishes the verdict.
+    deadline = time.monotonic() + _MAX_WAIT_SECONDS
+    while not (store.check([*ballot_keys.values()]) or store.check([verdict_key]) or time.monotonic() > deadline):
+        time.sleep(_POLL_SECONDS)
+
+    ballots = {rank: _Ballot(*json.loads(store.get(key))) for rank, key in ballot_keys.items() if store.check([key])}
+    # This writes the key only if it is missing, and returns the stored value in either case.
+    verdict = store.compare_set(verdict_key, "", json.dumps(_find_objection(ranks, ballots)))
+    objection: str | None = json.loads(verdict)
+    return objection
+
+
+def _find_objection(ranks: list[int], ballots: Mapping[int, _Ballot]) -> str | None:
+    """Returns the reason why the `ranks` cannot all use our function, or None if they can."""
+    first_rank, first = next(iter(ballots.items()))
+    for rank in ranks:
+        if rank not in ballots:
+            return f"rank {rank} has not voted within {_MAX_WAIT_SECONDS:g} s. Check that it has the adapter"
+        ballot = ballots[rank]
+        if ballot.error is not None:
+            return f"it has failed on rank {rank}: {ballot.error}"
+        if ballot.version != first.version:
+            return f"rank {first_rank} has cluster_topk {first.version}, but rank {rank} has {ballot.version}"
+        if ballot.is_checking != first.is_checking:
+            return f"CLUSTER_TOPK_CHECK differs between rank {first_rank} and rank {rank}"
+    return None

@@ -55,7 +55,7 @@ def on_all_ranks(groups: Callable[..., Groups], trial: Callable[..., object]) ->
     """Marks a function of ours that decides tokens, so that all ranks use it or none does. See `Agreement`."""
 
     def mark(ours: _Function) -> _Function:
-        vars(ours)["agreement"] = Agreement(groups, trial)
+        vars(ours)["agreement"] = Agreement(ours.__name__, groups, trial, _is_checking)
         return ours
 
     return mark
