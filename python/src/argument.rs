@@ -42,7 +42,8 @@ impl<'py> Argument<'py> {
     }
 
     pub(crate) fn float(&self) -> PyResult<f64> {
-        if self.may_be_number()?
+        // A NumPy float32 would convert itself in the thread's floating-point mode, so it takes the slow path.
+        if self.is_python_number()
             && let Ok(number) = self.value.extract()
         {
             return Ok(number);
@@ -52,7 +53,8 @@ impl<'py> Argument<'py> {
 
     /// The nearest `f32`.
     pub(crate) fn single(&self) -> PyResult<f32> {
-        in_default_float_mode(|| self.float().map(|double| double as f32))
+        let double = self.float()?;
+        Ok(in_default_float_mode(|| double as f32))
     }
 
     pub(crate) fn flag(&self) -> PyResult<bool> {
@@ -63,10 +65,15 @@ impl<'py> Argument<'py> {
     /// its only element.
     fn may_be_number(&self) -> PyResult<bool> {
         let value = &self.value;
-        if value.is_instance_of::<PyInt>() || value.is_instance_of::<PyFloat>() {
-            return Ok(!value.is_instance_of::<PyBool>());
-        }
-        Ok(value.extract::<bool>().is_err() && !value.hasattr(intern!(value.py(), "__len__"))?)
+        Ok(self.is_python_number()
+            || value.extract::<bool>().is_err() && !value.hasattr(intern!(value.py(), "__len__"))?)
+    }
+
+    /// Whether the value is an `int` or a `float`, and not a `bool`.
+    fn is_python_number(&self) -> bool {
+        let value = &self.value;
+        value.is_instance_of::<PyInt>() && !value.is_instance_of::<PyBool>()
+            || value.is_instance_of::<PyFloat>()
     }
 
     #[cold]

@@ -198,8 +198,8 @@ impl<'py> Framework<'py> {
 
     /// A copy with elements of another type.
     pub(crate) fn converted(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
-        let copy = || self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)));
-        self.import(array.name, cluster_topk::in_default_float_mode(copy)?, &[to])
+        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
+        self.import(array.name, copy, &[to])
     }
 
     /// Ids of uint32 as int64, with −1 for their empty places.

@@ -19,7 +19,7 @@ use std::collections::HashMap;
 /// By its name, the shape of each argument, and its numbers if the host has them.
 type Described<T> = HashMap<String, (Vec<usize>, Option<T>)>;
 
-/// For a framework's conversion to float32, which would flush subnormal numbers in the caller's mode.
+/// Calls `function` without flushing subnormal numbers. `_arguments/float_mode.py` says what it may run.
 #[pyfunction]
 pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResult<Object<'py>> {
     in_default_float_mode(|| function.call0())
@@ -55,8 +55,9 @@ pub(crate) fn check_numbers(
 fn check_logits(rows: &[usize], arguments: &Described<Object<'_>>) -> PyResult<()> {
     let floats = ["temperature", "min_p", "top_p"].map(|name| {
         let given = arguments.get(name).filter(|(shape, _)| shape == rows);
-        let rounded = || given?.1.as_ref()?.extract::<Vec<f32>>().ok();
-        in_default_float_mode(rounded).unwrap_or_default()
+        let doubles: Vec<f64> =
+            given.and_then(|(_, numbers)| numbers.as_ref()?.extract().ok()).unwrap_or_default();
+        in_default_float_mode(|| doubles.iter().map(|&double| double as f32).collect())
     });
     check_filters(floats.each_ref().map(Vec::as_slice))
         .map_err(|error| raised_for(&error, RowNames::of(rows)))

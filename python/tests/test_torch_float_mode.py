@@ -1,8 +1,10 @@
-"""No result on the CPU depends on `torch.set_flush_denormal`, and a call leaves that mode as it was."""
+"""The library's own results do not depend on `torch.set_flush_denormal`, and torch runs in the caller's mode."""
 
 import numpy as np
 import pytest
 import torch
+from process import run
+from torch.overrides import TorchFunctionMode
 from torch.testing import assert_close
 
 from cluster_topk import _native, log_softmax_topk, route, sample, topk
@@ -50,8 +52,8 @@ def test_the_routing_of_widely_spread_logits(activation):
 
 @pytest.mark.parametrize(
     "temperature",
-    [SUBNORMAL, np.float32(SUBNORMAL), [SUBNORMAL], torch.tensor([SUBNORMAL], dtype=torch.float64)],
-    ids=["float", "NumPy scalar", "list", "float64"],
+    [SUBNORMAL, np.float32(SUBNORMAL), torch.tensor([SUBNORMAL])],
+    ids=["float", "NumPy scalar", "float32"],
 )
 def test_a_subnormal_temperature_does_not_become_0(temperature):
     best = while_flushing(lambda: log_softmax_topk(SUBNORMALS, 3, temperature=temperature).log_probabilities)
@@ -68,13 +70,15 @@ def test_a_subnormal_temperature_under_vmap_and_with_gradients():
     assert_close(while_flushing(lambda: best(SUBNORMALS.clone().requires_grad_())), expected, rtol=1e-4, atol=0)
 
 
-def test_subnormal_weights_with_derivatives():
+def test_subnormal_weights():
     def weights(logits):
         return route(logits, 3, activation="identity").weights
 
     expected = SUBNORMALS.sort(descending=True).values
-    assert_close(while_flushing(lambda: weights(SUBNORMALS.clone().requires_grad_())), expected, rtol=0, atol=0)
-    assert_close(while_flushing(lambda: torch.func.vjp(weights, SUBNORMALS)[0]), expected, rtol=0, atol=0)
+    assert_close(while_flushing(lambda: weights(SUBNORMALS)), expected, rtol=0, atol=0)
+    # With a gradient, the weights pass through torch's arithmetic, which follows the thread's mode.
+    assert_close(weights(SUBNORMALS.clone().requires_grad_()), expected, rtol=0, atol=0)
+    assert_close(torch.func.vjp(weights, SUBNORMALS)[0], expected, rtol=0, atol=0)
 
 
 def test_a_subnormal_fill_value():
@@ -83,11 +87,65 @@ def test_a_subnormal_fill_value():
     assert values.tolist() == [[1, float(fill)]]
 
 
-def test_a_negative_subnormal_in_a_list_is_refused():
+def test_a_negative_subnormal_is_refused():
     """The second call is the check of a list that is copied to a GPU."""
+    temperature = torch.tensor([-SUBNORMAL])
     for call in (
-        lambda: sample(SUBNORMALS, temperature=[-SUBNORMAL], **DRAW),
+        lambda: sample(SUBNORMALS, temperature=temperature, **DRAW),
         lambda: _native.check_numbers([1, 3], "", {"temperature": ([1], [-SUBNORMAL])}),
     ):
         with pytest.raises(ValueError, match=r"temperature\[0\] is -"):
             while_flushing(call)
+
+
+class ModeRecorder(TorchFunctionMode):
+    """Records for each function of torch whether it runs while subnormal numbers are flushed."""
+
+    def __init__(self):
+        super().__init__()
+        self.modes = set()
+
+    def __torch_function__(self, function, types, args=(), kwargs=None):
+        self.modes.add(is_flushing())
+        return function(*args, **(kwargs or {}))
+
+
+class NumberFromTorch:
+    def __float__(self):
+        return torch.ones(2).mean().item()
+
+
+ONES = torch.ones(1, 3)
+CALLS_INTO_TORCH = {
+    "a float64 tensor": lambda: sample(ONES, temperature=torch.ones(1, dtype=torch.float64), **DRAW),
+    "a list": lambda: sample(ONES, temperature=[1.0], **DRAW),
+    "a tensor as a scalar": lambda: topk(ONES, 2, lengths=[1], fill_value=torch.tensor(1.0)),
+    "an object as a scalar": lambda: sample(ONES, temperature=NumberFromTorch(), **DRAW),
+    "an object in a checked list": lambda: _native.check_numbers([1, 3], "", {"top_p": ([1], [NumberFromTorch()])}),
+    "weights with a gradient": lambda: route(ONES.clone().requires_grad_(), 2, activation="identity"),
+}
+
+
+@pytest.mark.parametrize("name", CALLS_INTO_TORCH)
+def test_torch_runs_in_the_mode_of_the_caller(name):
+    with ModeRecorder() as recorder:
+        while_flushing(CALLS_INTO_TORCH[name])
+    assert recorder.modes == {True}
+
+
+FIRST_PARALLEL_WORK = """
+import numpy as np, torch, cluster_topk
+
+# NumPy makes the inputs, so that torch starts its threads only within `sample`.
+logits, temperature = (torch.from_numpy(each) for each in (np.zeros((2**17, 2), "float32"), np.ones(2**17)))
+tiny = torch.from_numpy(np.full(2**17, 1e-30, "float32"))
+torch.set_num_threads(2)
+torch.set_flush_denormal(True)
+cluster_topk.sample(logits, temperature=temperature, seed=0, position=0)
+print(np.count_nonzero((tiny * 1e-10).numpy().view("int32")))
+"""
+
+
+def test_the_worker_threads_of_torch_inherit_the_mode_of_the_caller():
+    while_flushing(lambda: None)
+    assert run(FIRST_PARALLEL_WORK) == "0\n"

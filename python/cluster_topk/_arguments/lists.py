@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _native
 from .._torch.probes import is_compiling, is_symbol, is_traced_numpy_number
-from .float_mode import in_default_float_mode
 from .scalars import expect_readable, has_bools, is_bool, wrong_class, wrong_dtype
 
 if TYPE_CHECKING:
@@ -121,7 +120,7 @@ def _listed_words(framework: Framework, like: Any, name: str, words: Sequence[An
 
 def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:
     try:
-        host = in_default_float_mode(framework.on_host, numbers, dtype)
+        host = framework.on_host(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
         raise ValueError(f"{name} is a list that does not make an array of {dtype}: {error}") from None
     return framework.moved(host, like)

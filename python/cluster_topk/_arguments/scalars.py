@@ -14,7 +14,7 @@ from .._torch.probes import (
     is_tensor,
     is_traced_numpy_number,
 )
-from .float_mode import in_default_float_mode
+from .float_mode import to_float
 
 # The greatest `k` of a function that allows one above the length of the rows.
 MOST_K = 2**31 - 1
@@ -172,7 +172,7 @@ def number(name: str, value: Any) -> Any:
     has_method = isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")
     try:
         if has_method and not isinstance(value, (str, bytes)) and not has_bools(value):
-            return in_default_float_mode(float, value)
+            return to_float(value)
     except OverflowError:
         raise _too_large(name) from None
     except TypeError:

@@ -79,15 +79,13 @@ impl<'py> Fill<'py> {
             return Self::integer(py, "fill_value", given.map_or(Ok(worst), Argument::integer)?, dtype);
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
+        let value = given.map_or(Ok(worst), Argument::float)?;
         // Rounded here, so that the framework writes the same as the engine.
-        in_default_float_mode(|| {
-            let value = given.map_or(Ok(worst), Argument::float)?;
-            match dtype {
-                KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
-                KeyType::BF16 => Self::new::<_, f64>(py, bf16::from_f64(value)),
-                KeyType::F32 => Self::new::<_, f64>(py, value as f32),
-                _ => Self::new::<_, f64>(py, value),
-            }
+        in_default_float_mode(|| match dtype {
+            KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
+            KeyType::BF16 => Self::new::<_, f64>(py, bf16::from_f64(value)),
+            KeyType::F32 => Self::new::<_, f64>(py, value as f32),
+            _ => Self::new::<_, f64>(py, value),
         })
     }
 

@@ -17,7 +17,6 @@ import torch
 from torch import Tensor
 from torch.nn.functional import logsigmoid, softplus
 
-from ..._arguments.float_mode import in_default_float_mode
 from .. import private
 from ..calls.refusals import has_tangent
 from ..ways import are_transforms_active, is_observed
@@ -128,11 +127,7 @@ def _formula(logits: Tensor, places: Tensor, is_weighted: Tensor, rule: dict[str
 
 
 def _by_formula(logits: Tensor, experts: Tensor, weights: Tensor, rule: dict[str, Any]) -> Tensor:
-    """The `weights`, bit for bit, with the derivatives of the formula."""
-    return in_default_float_mode(_with_derivatives, logits, experts, weights, rule)
-
-
-def _with_derivatives(logits: Tensor, experts: Tensor, weights: Tensor, rule: dict[str, Any]) -> Tensor:
+    """The `weights` with the derivatives of the formula. They keep their bits, unless torch flushes subnormals."""
     # Padding has the weight 0, and so have activations that are too small to be scaled.
     is_weighted = experts >= 0 if rule["activation"] == "identity" else weights != 0
     formula = _formula(logits, experts.long(), is_weighted, rule)
