@@ -300,6 +300,12 @@ impl<'py> Framework<'py> {
         self.made(new?, shape, dtype)
     }
 
+    /// Allocates a result with the shape of `array` and the dtype of the given name. In torch, the result also
+    /// has the memory format of `array`.
+    pub(crate) fn allocate_like(&self, array: &Array<'py>, dtype: &str) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "allocate_like"), (&array.object, dtype))
+    }
+
     /// A contiguous copy.
     pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<Held<'py>> {
         let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;

@@ -1,5 +1,7 @@
 """The gradients and operators of magnitudes, sparse arrays and packed rows."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 import torch
@@ -78,6 +80,93 @@ def test_a_kept_zero_gets_its_gradient_and_x_may_be_overwritten(kind):
         y.zero_()
         result.sum().backward()
         assert x.grad.tolist() == [1, 0, 1, 0]
+
+
+def permuted_in_memory(x, *order):
+    """A copy of `x` whose dimensions are stored in this order, from the outermost to the innermost."""
+    return torch.empty_permuted(x.shape, order, dtype=x.dtype, device=x.device).copy_(x)
+
+
+LAYOUTS = {
+    "channels_last": lambda x: x.contiguous(memory_format=torch.channels_last),
+    "channels_last_3d": lambda x: x.unflatten(3, (2, 3)).contiguous(memory_format=torch.channels_last_3d),
+    "transposed": lambda x: permuted_in_memory(x.flatten(1), 1, 0),
+    "swapped leading dimensions": lambda x: permuted_in_memory(x, 0, 2, 1, 3),
+    "a slice of channels_last": lambda x: x.contiguous(memory_format=torch.channels_last)[:, 1:],
+}
+
+
+def tied_keys(kind, layout):
+    """Many keys tie, so the result also shows whether ties are broken by index and not by address."""
+    keys = torch.randint(1, 5, (3, 5, 4, 6), generator=torch.Generator().manual_seed(0))
+    return LAYOUTS[layout](keys.float().to(kind.device))
+
+
+def kept_by_stable_sort(x, ks, dim):
+    if dim is None:
+        return kept_by_stable_sort(x.flatten(), ks, 0).reshape(x.shape)
+    return x.argsort(dim=dim, descending=True, stable=True).argsort(dim=dim) < ks
+
+
+def assert_formatted_like(x, found, expected):
+    assert found.equal(expected)
+    assert found.stride() == x.relu().stride()
+
+
+@pytest.mark.parametrize("dim", [0, 1, -1, None])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_sparsify_keeps_the_memory_format(kind, layout, dim):
+    x = tied_keys(kind, layout)
+    is_kept = kept_by_stable_sort(x, 2, dim)
+    assert_formatted_like(x, sparsify(x, 2, dim), x * is_kept)
+    assert_formatted_like(x, sparsify(x, 2, dim, flags=True), is_kept)
+    mask = x != 4
+    assert_formatted_like(x, sparsify(x, 2, dim, mask=mask), x * mask * kept_by_stable_sort(x * mask, 2, dim))
+    if dim is not None:
+        ks = x.sum(dim).long() % 3
+        assert_formatted_like(x, sparsify(x, 2, dim, ks=ks), x * kept_by_stable_sort(x, ks.unsqueeze(dim), dim))
+
+
+@pytest.mark.parametrize("compiles", [False, True])
+@pytest.mark.parametrize("dim", [1, -1, None])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_the_gradient_of_sparsify_keeps_the_memory_format(kind, layout, dim, compiles):
+    torch.compiler.reset()
+    call = partial(sparsify, k=2, dim=dim)
+    call = torch.compile(call, fullgraph=True, backend="aot_eager") if compiles else call
+    x = tied_keys(kind, layout).requires_grad_()
+    is_kept = kept_by_stable_sort(x, 2, dim)
+    result = call(x)
+    assert_formatted_like(x, result, x * is_kept)
+    (gradient,) = torch.autograd.grad(result, x, torch.ones(x.shape, device=kind.device))
+    assert_formatted_like(x, gradient, is_kept.float())
+
+
+@pytest.mark.real_gpu("the compiler starts Triton")
+@pytest.mark.parametrize("dynamic", [False, True])
+def test_inductor_keeps_the_memory_format_of_sparsify(kind, dynamic):
+    torch.compiler.reset()
+    inputs = [tied_keys(kind, layout) for layout in LAYOUTS]
+    compiled = torch.compile(lambda xs: [sparsify(x, 2, 1) for x in xs], fullgraph=True, dynamic=dynamic)
+    for x, result in zip(inputs, compiled(inputs), strict=True):
+        assert_formatted_like(x, result, x * kept_by_stable_sort(x, 2, 1))
+
+
+@pytest.mark.parametrize(("layout", "dim"), [("channels_last", 1), ("swapped leading dimensions", -1)])
+def test_sparsify_copies_no_rows_that_are_contiguous(kind, layout, dim):
+    x = tied_keys(kind, layout)
+    with torch.autograd.profiler.profile() as profile:
+        sparsify(x, 2, dim)
+    assert "aten::copy_" not in {event.name for event in profile.function_events}
+
+
+@pytest.mark.parametrize("requires_grad", [False, True])
+def test_a_stored_call_of_the_operator_sparsify_has_a_contiguous_result(kind, requires_grad):
+    """An exported program that does not pass `preserve_format` may go on with `view`."""
+    x = tied_keys(kind, "channels_last").requires_grad_(requires_grad)
+    options = {"dim": 1, "flags": False, "largest": True, "by_magnitude": False, "nans": "largest"}
+    for each in (x, x.to("meta")):
+        assert torch.ops.cluster_topk.sparsify(each, 2, None, **options, tie_break="unspecified").is_contiguous()
 
 
 def test_packed_indices_with_a_gradient(kind):

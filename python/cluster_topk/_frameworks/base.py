@@ -84,6 +84,10 @@ class Framework(ABC):
         """`allocate` without a value, for a framework with the exchange API that is faster if it is told more."""
         return self.allocate(like, shape, dtype, None)
 
+    def allocate_like(self, x: Any, dtype: str) -> Any:
+        """Allocates a result with the shape of `x`. It is contiguous, unless the framework has memory formats."""
+        return self.allocate(x, tuple(x.shape), dtype, None)
+
     def padded(self, x: Any, length: int, value: float) -> Any:
         """A copy whose rows have this `length`, and end in `value`."""
         rest = self.allocate(x, (*x.shape[:-1], length - x.shape[-1]), self.dtype_name(x.dtype), value)

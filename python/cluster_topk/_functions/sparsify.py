@@ -28,7 +28,8 @@ def sparsify(
     """Keeps the `k` elements of each row that `topk` would select, and sets all others to zero.
 
     Arguments that are not listed here have the same meaning as in `topk`. In PyTorch, the gradient flows to the
-    elements that are kept. `docs/python/selection.md` describes the memory that a call needs.
+    elements that are kept, and the result has the memory format of `x`, such as channels-last.
+    `docs/python/selection.md` describes the memory that a call needs.
 
     >>> import numpy as np
     >>> sparsify(np.array([[1, -7, 3], [3, 3, 3]]), 2).tolist()
@@ -57,6 +58,7 @@ def sparsify(
         "by_magnitude": by_magnitude,
         "nans": nans,
         "tie_break": tie_break,
+        "preserve_format": True,
     }
     if mask is not None:
         expect_words_of_rows(framework_of("x", x), x, dim, arguments)

@@ -82,6 +82,9 @@ class Torch(Framework):
             return _empty_on_gpu(shape, strides, getattr(torch, dtype))
         return like.new_empty(size=shape, dtype=getattr(torch, dtype))
 
+    def allocate_like(self, x: Tensor, dtype: str) -> Tensor:
+        return torch.empty_like(x, dtype=getattr(torch, dtype))
+
     def counting(self, like: Tensor, count: int, step: int = 1, dtype: str = "int64") -> Tensor:
         return torch.arange(0, count * step, step, dtype=getattr(torch, dtype), device=like.device)
 

@@ -173,6 +173,11 @@ struct MaskedRows {
 }
 
 impl MaskedRows {
+    /// Describes `count` unmasked rows that follow each other without gaps.
+    const fn contiguous(keys: Buffer, count: usize, length: usize) -> Self {
+        Self { keys, count, length, pitch: length, stride: 1, starts: None, mask: None }
+    }
+
     /// The rows along the last dimension, which `x` has, and their mask.
     fn of<'py>(inputs: &mut Inputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
         let last = x.shape.len() - 1;

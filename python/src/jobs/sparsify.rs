@@ -2,9 +2,9 @@
 
 use super::{MaskedRows, Order, Source, in_place};
 use crate::argument::{Argument, Arguments, Object};
-use crate::array::Dims;
+use crate::array::{Array, Dims};
 use crate::buffer::{Addressed, Buffer};
-use crate::dtype::with_type;
+use crate::dtype::{self, with_type};
 use crate::error::{raised, without_panic};
 use crate::framework::Framework;
 use crate::inputs::{Elements, Inputs, Masked, Table, bounded, element_count, with_last};
@@ -49,6 +49,12 @@ pub(crate) fn sparsify<'py>(
         // The engine writes flags as bytes, into the memory of the booleans that are returned.
         let written = if are_flags { KeyType::U8 } else { dtype };
         let mut out = arguments.optional("out", Ok)?;
+        let needs_format =
+            out.is_none() && x.contiguous.is_none() && arguments.get("preserve_format")?.flag()?;
+        if needs_format {
+            let name = if are_flags { "bool" } else { dtype::name(dtype) };
+            out = Some(Argument::new("out", framework.allocate_like(&x, name)?));
+        }
         let mut flags = None;
         if are_flags {
             let booleans = flags.insert(framework.booleans(out, &shape)?);
@@ -71,6 +77,20 @@ pub(crate) fn sparsify<'py>(
             })
         };
 
+        // Without an argument for each row, the order of the rows does not matter. Taking them in memory
+        // order avoids copying the keys and the result.
+        if needs_format
+            && !is_whole
+            && ks.is_none()
+            && mask.is_none()
+            && let Some(out) = &out
+            && let Some((keys, buffer)) = dense_rows(&x, dim).zip(dense_rows(out, dim))
+            && x.strides == out.strides
+        {
+            run(Source::Apart(MaskedRows::contiguous(keys, all / length, length)), buffer, length)?;
+            return Ok(flags.map_or_else(|| out.object.clone(), |flags| flags.value));
+        }
+
         // The engine works along the last dimension. Any other is moved there.
         let is_moved = dim < rows.len();
         if !are_flags
@@ -83,8 +103,7 @@ pub(crate) fn sparsify<'py>(
             return Ok(out.object.clone());
         }
         let keys = if is_whole {
-            let keys = inputs.contiguous(x)?;
-            MaskedRows { keys, count: 1, length, pitch: length, stride: 1, starts: None, mask: None }
+            MaskedRows::contiguous(inputs.contiguous(x)?, 1, length)
         } else {
             MaskedRows::of(inputs, if is_moved { framework.moved_last(&x, dim)? } else { x }, None)?
         };
@@ -99,6 +118,11 @@ pub(crate) fn sparsify<'py>(
         let result = outcome.finish(&framework)?;
         Ok(flags.map_or(result, |flags| flags.value))
     })
+}
+
+/// Returns the memory of `array` if it has no gaps, and if each row along `dim` is contiguous.
+fn dense_rows(array: &Array<'_>, dim: usize) -> Option<Buffer> {
+    array.buffer.filter(|buffer| buffer.len == element_count(&array.shape) && array.strides[dim] == 1)
 }
 
 struct Call {

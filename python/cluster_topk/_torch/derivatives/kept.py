@@ -10,8 +10,8 @@ from .items import read_anew
 
 
 def kept_elements(x: Tensor, is_kept: Tensor) -> Tensor:
-    """The result of `sparsify`, with derivatives."""
-    return x.where(is_kept, 0).contiguous()
+    """The result of `sparsify`, with derivatives. The result and its gradient get the memory format of `is_kept`."""
+    return x.where(is_kept, 0)
 
 
 def kept_logits(logits: Tensor, is_kept: Tensor) -> Tensor:

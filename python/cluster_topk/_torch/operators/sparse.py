@@ -16,7 +16,11 @@ from .definition import define
 from .lean import register_lean
 
 _ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
-_SPARSIFY = f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}) -> Tensor"
+# `sparsify` always passes `preserve_format`. A stored program that omits it relies on a contiguous result.
+_SPARSIFY = (
+    f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}, "
+    "bool preserve_format=False) -> Tensor"
+)
 _PACKED = (
     "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, Tensor? mask=None, *, SymInt? size, SymInt? max_length, "
     f"bool global_indices, {_ORDER}, str order) -> (Tensor, Tensor, Tensor)"
@@ -24,7 +28,7 @@ _PACKED = (
 
 
 def _sparsify(x: Tensor, k: int, ks: Any, mask: Any = None, **options: Any) -> Any:
-    return run_sparsify(TORCH, x, {"k": k, "ks": ks, "mask": mask, "out": None, **options})
+    return run_sparsify(TORCH, x, {"k": k, "ks": ks, "mask": mask, "out": None, "preserve_format": False, **options})
 
 
 def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, **options: Any) -> Any:
@@ -33,7 +37,8 @@ def _topk_packed(x: Tensor, k: int, offsets: Tensor, ks: Any, mask: Any = None, 
 
 def _fake_sparsify(x: Tensor, k: int, *arrays: Any, dim: Any, flags: bool, **options: Any) -> Tensor:
     expect_k(k, x.numel() if dim is None else length_along(x, dim), ROW_LIMIT)
-    return x.new_empty(x.shape, dtype=torch.bool if flags else x.dtype)
+    memory_format = torch.preserve_format if options.get("preserve_format") else torch.contiguous_format
+    return torch.empty_like(x, dtype=torch.bool if flags else x.dtype, memory_format=memory_format)
 
 
 def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **options: Any) -> Any:
