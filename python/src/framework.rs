@@ -198,8 +198,8 @@ impl<'py> Framework<'py> {
 
     /// A copy with elements of another type.
     pub(crate) fn converted(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
-        let copy = || self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)));
-        self.import(array.name, cluster_topk::in_default_float_mode(copy)?, &[to])
+        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
+        self.import(array.name, copy, &[to])
     }
 
     /// Ids of uint32 as int64, with −1 for their empty places.
@@ -298,6 +298,12 @@ impl<'py> Framework<'py> {
             _ => self.call(intern!(py, "allocate"), (&self.first, lengths, dtype::name(dtype), value)),
         };
         self.made(new?, shape, dtype)
+    }
+
+    /// Allocates a result with the shape of `array` and the dtype of the given name. In torch, the result also
+    /// has the memory format of `array`.
+    pub(crate) fn allocate_like(&self, array: &Array<'py>, dtype: &str) -> PyResult<Object<'py>> {
+        self.call(intern!(self.py(), "allocate_like"), (&array.object, dtype))
     }
 
     /// A contiguous copy.
