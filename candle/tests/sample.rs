@@ -34,8 +34,8 @@ fn each_row_has_its_own_sampler_and_mask() -> Result<()> {
 fn a_single_sampler_is_the_batchs_and_one_for_each_row_is_the_rows() -> Result<()> {
     let (top, logits) = (TopK::new(), Tensor::zeros((4, 1000), DType::F32, &Device::Cpu)?);
     let alone = |seed| top.sample(&logits.i(0)?, &[Sampler::new(1000, seed)], None)?.to_scalar::<u32>();
-    let from_vector_masks = |seed| top.sample(&logits, &[Sampler::new(1000, seed)], None)?.to_vec1::<u32>();
-    let (tokens, of_next_rank) = (from_vector_masks(7)?, from_vector_masks(1 << 32 | 7)?);
+    let of_batch = |seed| top.sample(&logits, &[Sampler::new(1000, seed)], None)?.to_vec1::<u32>();
+    let (tokens, of_next_rank) = (of_batch(7)?, of_batch(1 << 32 | 7)?);
     assert_eq!(tokens[0], alone(7)?);
     assert_eq!(tokens.iter().chain(&of_next_rank).collect::<HashSet<_>>().len(), 8);
     for seeds in [[7, 7, 8, 7], [7; 4]] {

@@ -14,13 +14,13 @@ type Answer = (Vec<f32>, Vec<u32>);
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn by_sorting(keys: &[f32]) -> Answer {
-    let best_in_vector = |row: &[f32]| {
+    let best_of = |row: &[f32]| {
         let mut items: Vec<(f32, u32)> = row.iter().copied().zip(0..).collect();
         items.sort_by(|a, b| b.0.total_cmp(&a.0));
         items.truncate(K);
         items
     };
-    keys.chunks(LENGTH).flat_map(best_in_vector).unzip()
+    keys.chunks(LENGTH).flat_map(best_of).unzip()
 }
 
 fn on_cpu(keys: &[f32]) -> Result<Answer> {

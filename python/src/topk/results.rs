@@ -162,12 +162,12 @@ impl<'py> Outputs<Option<Target<'py>>> {
             pitch,
             among: None,
         };
-        let mut for_each_extent = Layout { shape: &keys.of_rows, moved: None, pitch: None, among: None };
+        let mut row_layout = Layout { shape: &keys.of_rows, moved: None, pitch: None, among: None };
         let strides;
         if let Some(cover) = keys.cover() {
             strides = [cover.strides_of_items(keys.k), cover.strides_of_rows()];
             items.among = Some((cover.rows * keys.k, &strides[0]));
-            for_each_extent.among = Some((cover.rows, &strides[1]));
+            row_layout.among = Some((cover.rows, &strides[1]));
         }
         let prepare = |target: Option<_>, layout, dtype, ahead| {
             target
@@ -179,10 +179,10 @@ impl<'py> Outputs<Option<Target<'py>>> {
             values: prepare(self.values, items, key, no_value)?,
             indices: prepare(self.indices, items, index, no_index)?,
             raw_indices: prepare(self.raw_indices, items, index, no_index)?,
-            item_counts: prepare(self.item_counts, for_each_extent, KeyType::I32, None)?,
-            kth_values: prepare(self.kth_values, for_each_extent, key, no_kth)?,
-            better_counts: prepare(self.better_counts, for_each_extent, KeyType::I32, zero)?,
-            tie_counts: prepare(self.tie_counts, for_each_extent, KeyType::I32, zero)?,
+            item_counts: prepare(self.item_counts, row_layout, KeyType::I32, None)?,
+            kth_values: prepare(self.kth_values, row_layout, key, no_kth)?,
+            better_counts: prepare(self.better_counts, row_layout, KeyType::I32, zero)?,
+            tie_counts: prepare(self.tie_counts, row_layout, KeyType::I32, zero)?,
         })
     }
 }
