@@ -18,15 +18,17 @@ impl SubwarpPolicy {
     /// start in different banks.
     pub const SEGMENT_BYTES: u32 = Self::SELECTED_OFFSET + 4 * Self::MAX_K + 16;
 
-    /// Minimum number of segments per SM for which the planner uses subwarps.
+    /// The number of segments per SM from which subwarps are expected to be faster than whole warps. Only
+    /// tests use this constant: the planner decides by its cost model.
     ///
     /// A whole warp finishes one segment sooner, but subwarps execute fewer instructions per segment.
     /// Subwarps should therefore win once one warp per segment would need more than one wave, and an SM holds
     /// at most 64 warps. The crossover has not been measured.
     pub const MIN_SEGMENTS_PER_SM: u32 = 64;
 
-    /// Minimum `k` for which the planner uses subwarps on segments of more than 128 keys. A subwarp takes the
-    /// same time for every `k`, so a whole warp is faster for smaller `k`.
+    /// The smallest `k` for which subwarps are expected to be faster on segments of more than 128 keys. A
+    /// subwarp takes the same time for every `k`, so a whole warp is faster for smaller `k`. The planner does
+    /// not use this constant.
     pub const MIN_K_FOR_LONG_SEGMENTS: u64 = 6;
 }
 

@@ -115,7 +115,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         self.exchange_area(self.barriers_passed).add_in_grid(counter as u64, value);
     }
 
-    /// Returns the value that `counter` had at the group's most recent barrier.
+    /// Returns the value that `counter` had at the group's most recent barrier. Any thread may call this, but
+    /// only before the next barrier, because the area is cleared later.
     #[inline(always)]
     pub fn read_counter(&self, counter: GridCounter) -> u32 {
         self.exchange_area(self.barriers_passed.wrapping_sub(1)).load(counter as u64)
@@ -135,7 +136,7 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     }
 
     /// Returns the `(min, max)` that [`set_limits`](Self::set_limits) published just before the group's most
-    /// recent barrier.
+    /// recent barrier. Any thread may call this, but only before the next barrier.
     #[inline(always)]
     pub fn limits(&self) -> (u64, u64) {
         let area = self.exchange_area(self.barriers_passed.wrapping_sub(1));
@@ -144,11 +145,12 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     }
 
     /// Reserves `count` consecutive slots for this block by adding to `counter`, and returns the first slot.
-    /// The group must have more than one block, since a single block has no exchange region.
+    /// The group must have more than one block, since a single block may have no exchange region.
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together.
+    /// All threads of the block must call this function together. A block barrier must separate it from the
+    /// previous call, because both use the same broadcast word.
     #[inline(always)]
     pub unsafe fn reserve_from_counter(&self, counter: GridCounter, count: u32) -> u32 {
         if thread::index() == 0 {

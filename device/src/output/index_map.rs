@@ -69,8 +69,9 @@ impl<'p> SegmentIndexMap<'p> {
     }
 
     /// Prefetches the page table entries for the `len` keys that start at index `first`, up to 4,096 entries.
-    /// It does nothing unless the entries have 32 bits. All lanes of a warp should call it, because each lane
-    /// prefetches a part of the entries.
+    /// It ignores the offset, rounds the page size down to a power of two, and does nothing unless the
+    /// entries have 32 bits. All lanes of a warp should call it, because each lane prefetches a part of the
+    /// entries.
     #[inline(always)]
     pub fn prefetch(&self, first: u32, len: u32, lane: u32) {
         if self.table.page_size != 0 && self.table.entry_type.bytes() == 4 {

@@ -30,7 +30,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together. At least `k` keys must be at most `bound`.
+    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. At least
+    /// `k` keys must be at most `bound`.
     #[inline(always)]
     pub(crate) unsafe fn assign_offsets(
         &self,

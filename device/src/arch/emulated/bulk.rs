@@ -21,7 +21,8 @@ pub const ALIGN: u32 = 16;
 /// * `from` must not be empty, and must fit in `to`.
 /// * The current phase of `barrier` must expect the copied bytes.
 /// * A barrier must separate all earlier ordinary accesses to the destination from this call. A thread that
-///   wrote to the destination must also have called [`super::fence::proxy_async`] after its writes.
+///   wrote to the destination must also have called [`super::fence::proxy_async`] between its writes and that
+///   barrier.
 /// * No thread may access the destination until the phase completes.
 /// * No thread may write to the source while the kernel runs.
 ///

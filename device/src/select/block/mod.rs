@@ -108,8 +108,8 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             remaining_keys: segment.remaining_from(thread::index()),
         };
         let items = if needs_selection {
-            // The whole block can select from the candidates only with a sort by key and index. That puts
-            // ties with smaller indices first, so it cannot handle sorted output that prefers larger ones.
+            // For sorted output, the whole block selects from the candidates by sorting them by key and
+            // index. That puts ties with smaller indices first, so the call must not prefer larger ones.
             let block_can_select = BlockTile::<K::Ordered, ITEMS, GROUPS, THREADS>::MAX_BLOCK_CANDIDATES > 0
                 && !(is_sorted && prefers_larger);
             let selects_by_warp =

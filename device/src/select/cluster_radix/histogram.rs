@@ -50,7 +50,8 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// # Safety
     ///
     /// All threads of the group must call this together, with the same arguments except for the `min_key` in
-    /// `counted`.
+    /// `counted`. The group's first merge must be [`HistogramMerge::PushAfterStart`], or
+    /// [`HistogramMerge::Pull`] in the search for large k. No other merge may be `PushAfterStart`.
     ///
     /// The histograms must hold at least `k` items, unless the keys have changed since the previous pass. In
     /// that case the previous result is returned again, so the bucket exists, and the number of selected

@@ -14,8 +14,9 @@ use crate::primitives::ordered_key::Key;
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together. A barrier must have followed the last access to the
-/// block's offset counters.
+/// All threads of the block must call this together. A barrier must have followed both the previous sweep and
+/// the last access to the block's offset counters. Chunks must be streamed, and
+/// [`load::start`](super::load::start) must have run.
 #[inline(always)]
 pub(super) unsafe fn scatter_all<K: Key, T>(selected: SelectedItems<'_, '_, '_, K, T>, round: ScatterRound)
 where

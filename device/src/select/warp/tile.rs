@@ -47,8 +47,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, with the same `k`, which must be at most the number of
-    /// keys.
+    /// All 32 lanes must call this function together, with the same `k`, which must be at least 1 and at most
+    /// the number of keys.
     #[inline(always)]
     pub(super) unsafe fn find_bound(&self, k: u32, worst_key: W) -> (W, bool) {
         if k > const { if ITEMS > MAX_DELEGATES_PER_LANE { MAX_K_ALL_DELEGATES } else { WarpMemory::MAX_SMALL_K } }
@@ -117,8 +117,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, each with its `staged` keys that pass `bound`. There
-    /// must be at least `k` of these in total, and the capacity of `candidates` must be at least `k`.
+    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`, and each
+    /// with its `staged` keys that pass `bound`. There must be at least `k` of these in total, and the
+    /// capacity of `candidates` must be at least `k`.
     #[inline(always)]
     pub(super) unsafe fn shrink_candidates(
         &self,
@@ -159,7 +160,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, and at least `k` keys must pass `bound`.
+    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. At least
+    /// `k` keys must pass `bound`.
     #[inline(always)]
     pub(super) unsafe fn select_by_bisection(
         &self,
@@ -182,8 +184,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
 ///
 /// # Safety
 ///
-/// All 32 lanes must call this function together, each with its own set of up to `ITEMS` items. There must be
-/// at least `k` items in total.
+/// All 32 lanes must call this function together, with the same `k` and `preference`, and each with its own
+/// set of up to `ITEMS` items. There must be at least `k` items in total.
 #[inline(always)]
 pub(super) unsafe fn select_ties<const ITEMS: usize>(
     tied: ItemSet,

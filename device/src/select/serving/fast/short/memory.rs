@@ -25,8 +25,8 @@ pub(super) struct ShortRowMemory {
     pub(super) warp_selected_counts: SharedRegion<u32>,
     /// The packed counts of each warp's ties on a plateau.
     pub(super) warp_tie_counts: SharedRegion<u32>,
-    /// One word for each key that the block writes, which encodes the key's position. Used for unsorted
-    /// output.
+    /// One word for each key that the block writes, which encodes the key's position. Used for output in any
+    /// order and in index order.
     pub(super) list: SharedRegion<u32>,
     /// The items that the leader sorts. Overlays `list`.
     pub(super) gathered_items: SharedRegion<u64>,
