@@ -2,16 +2,16 @@
 
 use crate::rows::Call;
 use crate::sample::Batch;
-use crate::{Error, for_each_type};
+use crate::{Error, dispatch_dtype};
 use candle_core::{CpuStorage, Device, Tensor, WithDType};
 use cluster_topk::{Env, Key, Logit, Plan, filled};
 
 pub(crate) fn select(call: &Call, keys: &CpuStorage) -> Result<(Tensor, Tensor), Error> {
-    for_each_type!(call, keys, CpuStorage, keys => run(call, keys))
+    dispatch_dtype!(call, keys, CpuStorage, keys => run(call, keys))
 }
 
 pub(crate) fn plan(call: &Call, keys: &CpuStorage) -> Result<Plan, Error> {
-    for_each_type!(call, keys, CpuStorage, keys => {
+    dispatch_dtype!(call, keys, CpuStorage, keys => {
         let (mut values, mut indices) = results(call)?;
         let request = call.request(&keys[call.start..], &mut values, &mut indices);
         Ok(request.plan(&Env::cpu().require_contract(call.contract)?)?)

@@ -9,7 +9,7 @@
 
 use crate::rows::Call;
 use crate::sample::Batch;
-use crate::{Error, for_each_type};
+use crate::{Error, dispatch_dtype};
 use candle_core::cuda_backend::{CudaDType, CudaStorageSlice, DeviceId, WrapErr};
 use candle_core::op::BackpropOp;
 use candle_core::{CudaDevice, CudaStorage, Storage, Tensor};
@@ -23,9 +23,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// A cache with one engine for each device that has been used.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Engines(Arc<Mutex<Vec<(DeviceId, Gpu)>>>);
+pub(crate) struct EngineCache(Arc<Mutex<Vec<(DeviceId, Gpu)>>>);
 
-impl Engines {
+impl EngineCache {
     fn of(&self, device: &CudaDevice) -> Result<Gpu, Error> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, gpu)) = known.iter().find(|(id, _)| *id == device.id()) {
@@ -46,13 +46,13 @@ impl Engines {
     }
 }
 
-pub(crate) fn select(call: &Call, engines: &Engines, keys: &CudaStorage) -> Result<(Tensor, Tensor), Error> {
-    for_each_type!(call, &keys.slice, CudaStorageSlice, elements => run(call, engines, &keys.device, elements))
+pub(crate) fn select(call: &Call, engines: &EngineCache, keys: &CudaStorage) -> Result<(Tensor, Tensor), Error> {
+    dispatch_dtype!(call, &keys.slice, CudaStorageSlice, elements => run(call, engines, &keys.device, elements))
 }
 
-pub(crate) fn plan(call: &Call, engines: &Engines, keys: &CudaStorage) -> Result<Plan, Error> {
+pub(crate) fn plan(call: &Call, engines: &EngineCache, keys: &CudaStorage) -> Result<Plan, Error> {
     let env = Env::gpu(engines.of(&keys.device)?).require_contract(call.contract)?;
-    for_each_type!(call, &keys.slice, CudaStorageSlice, elements => {
+    dispatch_dtype!(call, &keys.slice, CudaStorageSlice, elements => {
         let (mut values, mut indices) = results(call, &keys.device)?;
         let elements = elements.slice(call.start..);
         let request = call.request(&elements, &mut values, &mut indices);
@@ -66,7 +66,7 @@ pub(crate) fn plan(call: &Call, engines: &Engines, keys: &CudaStorage) -> Result
 
 fn run<K: Key + CudaDType + DeviceRepr>(
     call: &Call,
-    engines: &Engines,
+    engines: &EngineCache,
     device: &CudaDevice,
     keys: &CudaSlice<K>,
 ) -> Result<(Tensor, Tensor), Error> {
@@ -113,7 +113,7 @@ fn run<K: Key + CudaDType + DeviceRepr>(
 /// Samples tokens for a non-empty batch.
 pub(crate) fn sample<K: Logit + DeviceRepr>(
     batch: &Batch<'_>,
-    engines: &Engines,
+    engines: &EngineCache,
     device: &CudaDevice,
     logits: &CudaSlice<K>,
 ) -> Result<Tensor, Error> {

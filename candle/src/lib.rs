@@ -59,7 +59,7 @@ use rows::Call;
 pub struct TopK {
     contract: Contract,
     #[cfg(feature = "cuda")]
-    engines: cuda::Engines,
+    engines: cuda::EngineCache,
 }
 
 impl Default for TopK {
@@ -77,7 +77,7 @@ impl TopK {
         Self {
             contract: <() as Requirements>::CONTRACT,
             #[cfg(feature = "cuda")]
-            engines: cuda::Engines::default(),
+            engines: cuda::EngineCache::default(),
         }
     }
 
@@ -180,7 +180,7 @@ impl TopK {
 }
 
 /// Dispatches on the data type of the storage, and evaluates `$work` with `$keys` bound to its elements.
-macro_rules! for_each_type {
+macro_rules! dispatch_dtype {
     ($call:expr, $storage:expr, $types:ident, $keys:ident => $work:expr) => {
         match $storage {
             $types::U8($keys) => $work,
@@ -196,7 +196,7 @@ macro_rules! for_each_type {
         }
     };
 }
-use for_each_type;
+use dispatch_dtype;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -3,15 +3,15 @@
 
 mod fill;
 
-pub(crate) use fill::{Fill, Filling};
+pub(crate) use fill::{Fill, FillMode};
 
-use crate::args::{IntView, LIMIT, Lowered, Source};
+use crate::args::{IntView, LIMIT, LoweredArg, ArgSource};
 use crate::error::BufferName;
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
-use crate::table::{Mask, PageTable, Stated};
+use crate::table::{Mask, PageTable, DeclaredLengths};
 use cluster_topk_abi::key_order::{KeyKind, Magnitude};
 use cluster_topk_abi::params::{RouterConfig, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
@@ -19,10 +19,10 @@ use cluster_topk_abi::selector::BackendOverride;
 /// The buffers and numbers of a request.
 pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) keys: M::View<'i, K>,
-    pub(crate) form: Form<'i, M>,
+    pub(crate) layout: SegmentLayout<'i, M>,
     pub(crate) element_stride: usize,
     pub(crate) direction: Direction,
-    pub(crate) k: Lowered<'i, M>,
+    pub(crate) k: LoweredArg<'i, M>,
     pub(crate) keys_out: Option<M::ViewMut<'o, K>>,
     pub(crate) payload: PayloadOut<'i, 'o, M>,
     /// The indices before `index_map` applies. The payload is then an index of the same type, and has the
@@ -30,14 +30,14 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) raw_indices: Option<IndexOut<'o, M>>,
     /// How many items each segment has. It is written for every segment.
     pub(crate) item_counts: Option<M::ViewMut<'o, u32>>,
-    pub(crate) kth: KthOut<'o, K, M>,
-    pub(crate) eligible: Eligible<'i, M>,
+    pub(crate) kth_out: KthOut<'o, K, M>,
+    pub(crate) eligibility: EligibilityOptions<'i, M>,
     pub(crate) index_map: IndexMap<'i, M>,
     /// Elements from an output row to the next; the upper bound of `k` if none is given.
-    pub(crate) pitch: Option<usize>,
+    pub(crate) output_pitch: Option<usize>,
     /// The same for the keys, if it is not that of the other output.
     pub(crate) keys_pitch: Option<usize>,
-    pub(crate) filling: Filling<K>,
+    pub(crate) fill_mode: FillMode<K>,
     /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without
     /// a fill this is an error.
     pub(crate) fills_to_pitch: bool,
@@ -48,13 +48,13 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
     /// A call without outputs or options.
     pub(crate) const fn new(
         keys: M::View<'i, K>,
-        form: Form<'i, M>,
+        layout: SegmentLayout<'i, M>,
         direction: Direction,
-        k: Lowered<'i, M>,
+        k: LoweredArg<'i, M>,
     ) -> Self {
         Self {
             keys,
-            form,
+            layout,
             element_stride: 1,
             direction,
             k,
@@ -62,12 +62,12 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
             payload: PayloadOut::None,
             raw_indices: None,
             item_counts: None,
-            kth: KthOut::NONE,
-            eligible: Eligible::ALL,
+            kth_out: KthOut::NONE,
+            eligibility: EligibilityOptions::ALL_KEYS,
             index_map: IndexMap::NONE,
-            pitch: None,
+            output_pitch: None,
             keys_pitch: None,
-            filling: Filling::None,
+            fill_mode: FillMode::None,
             fills_to_pitch: false,
             workspace: None,
         }
@@ -75,7 +75,7 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
 
     /// What is needed of the `contract` for the outputs that the call has. The k-th keys alone need no order;
     /// but which of equal keys are selected may decide about the sign of a zero.
-    pub(crate) fn needed(&self, contract: Contract) -> Contract {
+    pub(crate) fn effective_contract(&self, contract: Contract) -> Contract {
         let writes_items = self.keys_out.is_some() || !matches!(self.payload, PayloadOut::None);
         let ordering = if writes_items { contract.ordering } else { OutputOrdering::Unsorted };
         Contract { ordering, ..contract }
@@ -85,22 +85,22 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
 impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     /// The same call, which borrows the outputs of this one.
     #[cfg(feature = "gpu")]
-    pub(crate) fn reborrowed(&mut self) -> Call<'i, '_, K, HostMemory> {
+    pub(crate) fn reborrow(&mut self) -> Call<'i, '_, K, HostMemory> {
         Call {
             keys_out: self.keys_out.as_deref_mut(),
             payload: match &mut self.payload {
                 PayloadOut::None => PayloadOut::None,
-                PayloadOut::Index(out) => PayloadOut::Index(out.reborrowed()),
+                PayloadOut::Index(out) => PayloadOut::Index(out.reborrow()),
                 PayloadOut::Values { width, input, output } => {
                     PayloadOut::Values { width: *width, input: *input, output: &mut **output }
                 }
             },
-            raw_indices: self.raw_indices.as_mut().map(IndexOut::reborrowed),
+            raw_indices: self.raw_indices.as_mut().map(IndexOut::reborrow),
             item_counts: self.item_counts.as_deref_mut(),
-            kth: KthOut {
-                keys: self.kth.keys.as_deref_mut(),
-                better: self.kth.better.as_deref_mut(),
-                ties: self.kth.ties.as_deref_mut(),
+            kth_out: KthOut {
+                keys: self.kth_out.keys.as_deref_mut(),
+                better_counts: self.kth_out.better_counts.as_deref_mut(),
+                tie_counts: self.kth_out.tie_counts.as_deref_mut(),
             },
             workspace: self.workspace.as_deref_mut(),
             ..*self
@@ -109,13 +109,13 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
 
     /// The same call with the bits of all keys held as a type of the same width.
     #[inline(always)]
-    pub(crate) fn held_as<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
+    pub(crate) fn reinterpret_keys<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
         // The worst key depends on the type.
-        let filling = Filling::from(self.fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
+        let fill_mode = FillMode::from(self.effective_fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
         Call {
             keys: bytemuck::cast_slice(self.keys),
-            form: self.form,
+            layout: self.layout,
             element_stride: self.element_stride,
             direction: self.direction,
             k: self.k,
@@ -123,16 +123,16 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
             payload: self.payload,
             raw_indices: self.raw_indices,
             item_counts: self.item_counts,
-            kth: KthOut {
-                keys: self.kth.keys.map(bytemuck::cast_slice_mut),
-                better: self.kth.better,
-                ties: self.kth.ties,
+            kth_out: KthOut {
+                keys: self.kth_out.keys.map(bytemuck::cast_slice_mut),
+                better_counts: self.kth_out.better_counts,
+                tie_counts: self.kth_out.tie_counts,
             },
-            eligible: self.eligible,
+            eligibility: self.eligibility,
             index_map: self.index_map,
-            pitch: self.pitch,
+            output_pitch: self.output_pitch,
             keys_pitch: self.keys_pitch,
-            filling,
+            fill_mode,
             fills_to_pitch: self.fills_to_pitch,
             workspace: self.workspace,
         }
@@ -152,57 +152,57 @@ pub(crate) enum PayloadOut<'i, 'o, M: Memory> {
 /// What is written of the k-th key of each segment: itself, and how many keys are better or tie with it.
 pub(crate) struct KthOut<'o, K: Key, M: Memory> {
     pub(crate) keys: Option<M::ViewMut<'o, K>>,
-    pub(crate) better: Option<M::ViewMut<'o, u32>>,
-    pub(crate) ties: Option<M::ViewMut<'o, u32>>,
+    pub(crate) better_counts: Option<M::ViewMut<'o, u32>>,
+    pub(crate) tie_counts: Option<M::ViewMut<'o, u32>>,
 }
 
 impl<K: Key, M: Memory> KthOut<'_, K, M> {
     /// Nothing.
-    pub(crate) const NONE: Self = Self { keys: None, better: None, ties: None };
+    pub(crate) const NONE: Self = Self { keys: None, better_counts: None, tie_counts: None };
 
     /// Whether nothing is written.
     pub(crate) const fn is_none(&self) -> bool {
-        self.keys.is_none() && self.better.is_none() && self.ties.is_none()
+        self.keys.is_none() && self.better_counts.is_none() && self.tie_counts.is_none()
     }
 }
 
 /// Which keys may be selected, which are in any case, and how they compare.
 #[derive(Clone, Copy)]
-pub(crate) struct Eligible<'i, M: Memory> {
+pub(crate) struct EligibilityOptions<'i, M: Memory> {
     pub(crate) mask: Option<Mask<'i, M>>,
     /// Keys at the front of each segment that are always selected.
-    pub(crate) first: usize,
+    pub(crate) always_first: usize,
     /// Keys at its end.
-    pub(crate) last: usize,
-    pub(crate) nans: NanOrder,
+    pub(crate) always_last: usize,
+    pub(crate) nan_order: NanOrder,
     /// Whether keys equal to −∞ are absent, as if the mask excluded them.
     pub(crate) skips_negative_infinity: bool,
     pub(crate) by_magnitude: bool,
 }
 
-impl<M: Memory> Eligible<'_, M> {
+impl<M: Memory> EligibilityOptions<'_, M> {
     /// All keys, in their usual order.
-    pub(crate) const ALL: Self = Self {
+    pub(crate) const ALL_KEYS: Self = Self {
         mask: None,
-        first: 0,
-        last: 0,
-        nans: NanOrder::Largest,
+        always_first: 0,
+        always_last: 0,
+        nan_order: NanOrder::Largest,
         skips_negative_infinity: false,
         by_magnitude: false,
     };
 
     /// All keys, with that order of NaNs.
-    pub(crate) const fn with_nans(nans: NanOrder) -> Self {
-        Self { nans, ..Self::ALL }
+    pub(crate) const fn with_nan_order(nan_order: NanOrder) -> Self {
+        Self { nan_order, ..Self::ALL_KEYS }
     }
 
     /// What becomes of keys of type `key` before they compare, if anything does.
-    pub(crate) fn magnitude(&self, key: KeyType) -> Option<Magnitude> {
+    pub(crate) fn magnitude_transform(&self, key: KeyType) -> Option<Magnitude> {
         (self.by_magnitude && key.kind() != KeyKind::Unsigned).then(|| Magnitude::of(key))
     }
 
     /// The bits of the keys of type `key` that are skipped, if any are.
-    pub(crate) const fn skipped_bits(&self, key: KeyType) -> Option<u64> {
+    pub(crate) const fn skipped_key_bits(&self, key: KeyType) -> Option<u64> {
         // −∞ has all bits but those of the mantissa. Integers have no NaNs.
         match key.nans_of_a_sign() {
             mantissa @ 1.. if self.skips_negative_infinity => Some(key.width().mask() & !mantissa),
@@ -211,17 +211,17 @@ impl<M: Memory> Eligible<'_, M> {
     }
 
     /// The keys that are always selected, as kernels have them: no segment is longer than 2^31 − 1.
-    pub(crate) fn ends(&self) -> (u32, u32) {
+    pub(crate) fn always_selected_counts(&self) -> (u32, u32) {
         let cut = |keys: usize| keys.min(LIMIT as usize) as u32;
-        (cut(self.first), cut(self.last))
+        (cut(self.always_first), cut(self.always_last))
     }
 }
 
 /// What an index becomes before it is written: a number is added to it, and a page table translates the sum.
 #[derive(Clone, Copy)]
 pub(crate) struct IndexMap<'i, M: Memory> {
-    pub(crate) offset: Option<Lowered<'i, M>>,
-    pub(crate) pages: Option<Pages<'i, M>>,
+    pub(crate) offset: Option<LoweredArg<'i, M>>,
+    pub(crate) pages: Option<PageMapping<'i, M>>,
     /// Whether the output holds no negative index. Engines write a `u64` as an `i64`.
     pub(crate) is_unsigned: bool,
 }
@@ -239,22 +239,22 @@ impl<M: Memory> IndexMap<'_, M> {
 /// Page `p` of a segment holds the keys from `row[p] * page_size` on, where `row` is the segment's row of the
 /// table.
 #[derive(Clone, Copy)]
-pub(crate) struct Pages<'i, M: Memory> {
+pub(crate) struct PageMapping<'i, M: Memory> {
     pub(crate) table: PageTable<'i, M>,
     pub(crate) page_size: usize,
 }
 
 /// How the key buffer is cut into segments.
 #[derive(Clone, Copy)]
-pub(crate) enum Form<'a, M: Memory> {
+pub(crate) enum SegmentLayout<'a, M: Memory> {
     /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of
     /// row `i` is element `i * pitch + (starts[i] + j) * element_stride`.
     Rows {
         count: i128,
-        size: Lowered<'a, M>,
+        size: LoweredArg<'a, M>,
         pitch: Option<usize>,
         starts: Option<IntView<'a, M>>,
-        rule: SizeRule,
+        size_rule: SizeRule,
     },
     /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride`
     /// elements from one to the next. The length is declared to be at most `max_length`.
@@ -265,49 +265,49 @@ pub(crate) enum Form<'a, M: Memory> {
     Windows { begins: IntView<'a, M>, ends: IntView<'a, M>, max_length: Option<i128> },
 }
 
-impl<M: Memory> Form<'_, M> {
+impl<M: Memory> SegmentLayout<'_, M> {
     /// The largest value of the lengths' type states nothing.
-    pub(crate) fn stated_lengths(&self) -> Stated {
+    pub(crate) fn declared_lengths(&self) -> DeclaredLengths {
         let keys = |length: i128| usize::try_from(length).unwrap_or(0);
         match *self {
             Self::Axis { length, .. }
-            | Self::Rows { size: Lowered { source: Source::Immediate(length), .. }, .. } => {
-                Stated::Each(keys(length))
+            | Self::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. } => {
+                DeclaredLengths::Exactly(keys(length))
             }
             Self::Rows {
-                size: Lowered { source: Source::Deferred(view) | Source::Sequence(view), hi, .. },
+                size: LoweredArg { source: ArgSource::Deferred(view) | ArgSource::Sequence(view), hi, .. },
                 ..
             } => {
                 if hi == view.type_max().into() {
-                    Stated::Nothing
+                    DeclaredLengths::Unknown
                 } else {
-                    Stated::AtMost(keys(hi))
+                    DeclaredLengths::AtMost(keys(hi))
                 }
             }
             Self::Ragged { max_length, .. } | Self::Windows { max_length, .. } => {
-                max_length.map_or(Stated::Nothing, |most| Stated::AtMost(keys(most)))
+                max_length.map_or(DeclaredLengths::Unknown, |most| DeclaredLengths::AtMost(keys(most)))
             }
         }
     }
 }
 
-impl<'a> Form<'a, HostMemory> {
+impl<'a> SegmentLayout<'a, HostMemory> {
     /// The same form, borrowed for less time.
-    pub(crate) fn shortened<'s>(self) -> Form<'s, HostMemory>
+    pub(crate) fn shorten_lifetime<'s>(self) -> SegmentLayout<'s, HostMemory>
     where
         'a: 's,
     {
         match self {
-            Self::Rows { count, size, pitch, starts, rule } => {
+            Self::Rows { count, size, pitch, starts, size_rule } => {
                 let starts = starts.map(|starts| starts.shortened());
-                Form::Rows { count, size: size.shortened(), pitch, starts, rule }
+                SegmentLayout::Rows { count, size: size.shorten_lifetime(), pitch, starts, size_rule }
             }
             Self::Axis { outer, length, inner, element_stride, max_length } => {
-                Form::Axis { outer, length, inner, element_stride, max_length }
+                SegmentLayout::Axis { outer, length, inner, element_stride, max_length }
             }
-            Self::Ragged { offsets, max_length } => Form::Ragged { offsets: offsets.shortened(), max_length },
+            Self::Ragged { offsets, max_length } => SegmentLayout::Ragged { offsets: offsets.shortened(), max_length },
             Self::Windows { begins, ends, max_length } => {
-                Form::Windows { begins: begins.shortened(), ends: ends.shortened(), max_length }
+                SegmentLayout::Windows { begins: begins.shortened(), ends: ends.shortened(), max_length }
             }
         }
     }
@@ -330,7 +330,7 @@ impl SizeRule {
     pub(crate) const PLAIN: Self = Self { are_ends: false, next_n: 1, span: None };
 
     /// What errors call the sizes.
-    pub(crate) const fn buffer(self) -> BufferName {
+    pub(crate) const fn buffer_name(self) -> BufferName {
         if self.are_ends { BufferName::Ends } else { BufferName::Sizes }
     }
 }
@@ -345,20 +345,20 @@ pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) bias: Option<M::View<'i, f32>>,
     pub(crate) experts: M::ViewMut<'o, u32>,
     pub(crate) weights: M::ViewMut<'o, f32>,
-    pub(crate) rule: RouterConfig,
+    pub(crate) config: RouterConfig,
     /// Its first number is that of the tokens before the padding.
-    pub(crate) unpadded: Option<IntView<'i, M>>,
+    pub(crate) unpadded_token_count: Option<IntView<'i, M>>,
     /// Not 0 for each token that is padding.
-    pub(crate) padding: Option<M::View<'i, u8>>,
+    pub(crate) padding_flags: Option<M::View<'i, u8>>,
     /// Elements from a token's experts, and weights, to the next one's.
-    pub(crate) pitch: usize,
+    pub(crate) output_pitch: usize,
     /// For the softmax of all experts. Only a call in host memory has it.
-    pub(crate) softmax: Option<&'o mut [f32]>,
+    pub(crate) softmax_out: Option<&'o mut [f32]>,
 }
 
 /// What the types of the environment say.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spec {
+pub(crate) struct EnvSpec {
     pub(crate) contract: Contract,
     pub(crate) backend: BackendOverride,
 }

@@ -65,7 +65,7 @@ pub enum Error {
         limit: u64,
     },
     /// A value is outside its declared bounds, or outside the range that its type allows.
-    #[error("{argument}{} is {value}: it must be from {lo} to {hi}", of_segment(*.segment))]
+    #[error("{argument}{} is {value}: it must be from {lo} to {hi}", row_suffix(*.segment))]
     OutOfBounds {
         /// The invalid argument.
         argument: ArgumentName,
@@ -165,7 +165,7 @@ pub enum Error {
     },
     /// A [`sampling`](crate::sampling) parameter or [`next_n`](crate::Segments::next_n) is outside its valid
     /// range.
-    #[error("{argument}{} is {value}: it must {required}", of_segment(*.segment))]
+    #[error("{argument}{} is {value}: it must {required}", row_suffix(*.segment))]
     BadParameter {
         /// The invalid parameter.
         argument: ArgumentName,
@@ -210,7 +210,7 @@ pub enum Error {
         shape: Vec<usize>,
     },
     /// The call has more segments than one launch can handle.
-    #[error("{given} rows are too many: at most {limit}{}", at_width(*.cluster_width))]
+    #[error("{given} rows are too many: at most {limit}{}", cluster_width_suffix(*.cluster_width))]
     TooManySegments {
         /// The number of segments given, or 2^127 − 1 if it is larger.
         given: u128,
@@ -368,7 +368,7 @@ pub enum Error {
     /// The CUDA driver is too old for the kernels on this GPU.
     ///
     /// Versions use the driver's encoding, in which 11080 means CUDA 11.8.
-    #[error("the driver supports CUDA {}, and this GPU needs one for CUDA {} or newer", cuda(*.found), cuda(*.required))]
+    #[error("the driver supports CUDA {}, and this GPU needs one for CUDA {} or newer", format_cuda_version(*.found), format_cuda_version(*.required))]
     DriverTooOld {
         /// The newest CUDA version that the driver supports.
         found: u32,
@@ -404,7 +404,7 @@ pub enum Error {
     /// Such drivers miscompile the kernels, which would give wrong results. No output is written.
     #[error(
         "the driver for CUDA {} compiles the kernels wrongly for this GPU, and would have to compile them, since {fallback}: {}",
-        cuda(*.found), .fallback.remedy()
+        format_cuda_version(*.found), .fallback.remedy()
     )]
     FaultyCompiler {
         /// The newest CUDA version that the driver supports, such as 12040 for CUDA 12.4.
@@ -426,15 +426,15 @@ impl PartialEq for ThreadPoolError {
 }
 impl Eq for ThreadPoolError {}
 
-fn cuda(version: u32) -> String {
+fn format_cuda_version(version: u32) -> String {
     format!("{}.{}", version / 1000, version % 1000 / 10)
 }
 
-fn of_segment(segment: Option<usize>) -> String {
+fn row_suffix(segment: Option<usize>) -> String {
     segment.map(|segment| format!(" of row {segment}")).unwrap_or_default()
 }
 
 /// Why fewer segments are allowed than on the CPU.
-fn at_width(cluster_width: u32) -> String {
+fn cluster_width_suffix(cluster_width: u32) -> String {
     if cluster_width > 1 { format!(" at cluster width {cluster_width}") } else { String::new() }
 }

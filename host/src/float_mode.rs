@@ -13,10 +13,10 @@ use core::mem::DropGuard;
 /// its own mode again, also if `work` panics.
 #[inline]
 pub fn in_default_float_mode<T>(work: impl FnOnce() -> T) -> T {
-    let of_caller = control::read();
-    let _restore = (of_caller & !control::FLAGS != control::DEFAULT).then(|| {
-        control::write(control::DEFAULT);
-        DropGuard::new(of_caller, control::write)
+    let of_caller = control_register::read();
+    let _restore = (of_caller & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
+        control_register::write(control_register::DEFAULT_MODE);
+        DropGuard::new(of_caller, control_register::write)
     });
     // The compiler does not know that arithmetic depends on the mode. Hiding the inputs and the result from it
     // keeps the arithmetic between the two writes.
@@ -25,13 +25,13 @@ pub fn in_default_float_mode<T>(work: impl FnOnce() -> T) -> T {
 
 /// The register MXCSR.
 #[cfg(all(any(target_arch = "x86", target_arch = "x86_64"), target_feature = "sse"))]
-mod control {
+mod control_register {
     use core::arch::asm;
 
     /// All exceptions are masked.
-    pub(super) const DEFAULT: u32 = 0x1f80;
+    pub(super) const DEFAULT_MODE: u32 = 0x1f80;
     /// These bits record the exceptions that have occurred, and control nothing.
-    pub(super) const FLAGS: u32 = 0x3f;
+    pub(super) const STATUS_FLAGS: u32 = 0x3f;
 
     #[inline]
     pub(super) fn read() -> u32 {
@@ -50,12 +50,12 @@ mod control {
 
 /// The register FPCR.
 #[cfg(target_arch = "aarch64")]
-mod control {
+mod control_register {
     use core::arch::asm;
 
-    pub(super) const DEFAULT: u64 = 0;
+    pub(super) const DEFAULT_MODE: u64 = 0;
     /// Another register records the exceptions.
-    pub(super) const FLAGS: u64 = 0;
+    pub(super) const STATUS_FLAGS: u64 = 0;
 
     #[inline]
     pub(super) fn read() -> u64 {
@@ -77,12 +77,12 @@ mod control {
     all(any(target_arch = "x86", target_arch = "x86_64"), target_feature = "sse"),
     target_arch = "aarch64"
 )))]
-mod control {
-    pub(super) const DEFAULT: u32 = 0;
-    pub(super) const FLAGS: u32 = 0;
+mod control_register {
+    pub(super) const DEFAULT_MODE: u32 = 0;
+    pub(super) const STATUS_FLAGS: u32 = 0;
 
     pub(super) const fn read() -> u32 {
-        DEFAULT
+        DEFAULT_MODE
     }
 
     pub(super) const fn write(_value: u32) {}

@@ -4,7 +4,7 @@ use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
 use crate::gpu::{DeviceMemory, Gpu};
-use crate::job::job;
+use crate::job::impl_job;
 use crate::key::Key;
 use crate::request::Request;
 use crate::requirement::Requirements;
@@ -72,7 +72,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     }
 }
 
-job!(
+impl_job!(
     ['i, 'o, K: Key, S: Argument<'i, DeviceMemory>, O, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
     Request<'i, 'o, K, DeviceMemory, S, O>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>, workspace_bytes, prepare, capture
 );

@@ -86,7 +86,7 @@ mod sealed {
 
 /// Implements [`Job`] by the type's own `plan`, `workspace` and `run`, and by the further methods that are
 /// named.
-macro_rules! job {
+macro_rules! impl_job {
     ([$($generics:tt)*] $job:ty: $w:lifetime, $memory:ty, $env:ty $(, $method:ident)* $({ $($own:tt)* })?) => {
         impl<$($generics)*> $crate::job::Sealed<$env> for $job {}
 
@@ -127,9 +127,9 @@ macro_rules! job {
         }
     };
 }
-pub(crate) use job;
+pub(crate) use impl_job;
 
-job!(
+impl_job!(
     ['i, 'o, K: Key, S: Argument<'i, HostMemory>, O, E: Engine<HostMemory>,
      R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
     Request<'i, 'o, K, HostMemory, S, O>: 'o, HostMemory, Env<E, R, A, D, B>, workspace_bytes, prepare

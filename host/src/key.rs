@@ -27,9 +27,9 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
 
     /// Unsigned bits of the key's width that compare as the key does.
     #[doc(hidden)]
-    type Ordered: Ranked;
+    type Ordered: RankBits;
     #[doc(hidden)]
-    fn ordered(self) -> Self::Ordered;
+    fn to_ordered_bits(self) -> Self::Ordered;
 
     /// Compares two keys in the library's default order.
     ///
@@ -42,12 +42,12 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
         let shift = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
-        let place = |key: Self| key.ordered().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
+        let place = |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
         place(self).cmp(&place(other))
     }
 }
 
-macro_rules! keys {
+macro_rules! impl_key {
     ($($t:ty, $type:ident, $bits:ty, $key:ident => $to_bits:expr;)*) => {$(
         impl sealed::Sealed for $t {}
         impl Key for $t {
@@ -62,7 +62,7 @@ macro_rules! keys {
         }
     )*};
 }
-keys! {
+impl_key! {
     u8, U8, u8, key => key;
     i8, I8, u8, key => key.cast_unsigned();
     u16, U16, u16, key => key;
@@ -79,27 +79,27 @@ keys! {
 
 /// Ordered bits, and the word that holds them together with an index.
 #[doc(hidden)]
-pub trait Ranked: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
-    /// Holds `rank << 32 | index`, so that it compares by rank first and index second.
+pub trait RankBits: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
+    /// Holds `unpack_rank << 32 | index`, so that it compares by rank first and index second.
     type Packed: Copy + Default + Ord + Send + Sync;
-    fn pack(self, index: u32) -> Self::Packed;
+    fn pack_with_index(self, index: u32) -> Self::Packed;
     /// The rank half of a packed word.
-    fn rank(packed: Self::Packed) -> Self;
+    fn unpack_rank(packed: Self::Packed) -> Self;
     /// The index half of a packed word.
-    fn index(packed: Self::Packed) -> u32;
+    fn unpack_index(packed: Self::Packed) -> u32;
     /// A packed word with the index half inverted.
     fn flip_index(packed: Self::Packed) -> Self::Packed;
     /// The larger of two; written out so that it compiles to a vector instruction where there is one.
-    fn larger(self, other: Self) -> Self;
+    fn vectorizable_max(self, other: Self) -> Self;
     /// Converts sign and magnitude to offset binary, in which −0 and +0 are one number.
     fn to_offset_binary(self) -> Self;
     /// The inverse of [`to_offset_binary`](Self::to_offset_binary); it gives +0 for both zeros.
     fn to_sign_magnitude(self) -> Self;
 }
 
-macro_rules! ranked {
+macro_rules! impl_rank_bits {
     ($($bits:ty, $packed:ty;)*) => {$(
-        impl Ranked for $bits {
+        impl RankBits for $bits {
             type Packed = $packed;
             #[inline(always)]
             fn pack(self, index: u32) -> $packed {
@@ -132,4 +132,4 @@ macro_rules! ranked {
         }
     )*};
 }
-ranked! { u8, u64; u16, u64; u32, u64; u64, u128; }
+impl_rank_bits! { u8, u64; u16, u64; u32, u64; u64, u128; }

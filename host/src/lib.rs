@@ -113,7 +113,7 @@ mod validate;
 #[doc(hidden)]
 pub use cpu::FORCED_LEVEL;
 #[doc(hidden)]
-pub use cpu::filled;
+pub use cpu::try_filled_vec;
 #[cfg(feature = "gpu")]
 pub use cudarc;
 pub use entry::{
@@ -137,7 +137,7 @@ pub use request::{Request, select};
 pub use segments::Segments;
 pub use table::{Mask, MaskWord, PageTable};
 #[doc(hidden)]
-pub use validate::numbers;
+pub use validate::partial_checks;
 
 /// The names that most programs need. Import them with `use cluster_topk::prelude::*`.
 ///

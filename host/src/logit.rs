@@ -13,22 +13,22 @@ use half::{bf16, f16};
 )]
 pub trait Logit: Key + Into<f32> {
     #[doc(hidden)]
-    const IMPOSSIBLE: Self;
+    const NEG_INFINITY_LOGIT: Self;
 }
 
 impl Logit for f32 {
-    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+    const NEG_INFINITY_LOGIT: Self = Self::NEG_INFINITY;
 }
 impl Logit for f16 {
-    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+    const NEG_INFINITY_LOGIT: Self = Self::NEG_INFINITY;
 }
 impl Logit for bf16 {
-    const IMPOSSIBLE: Self = Self::NEG_INFINITY;
+    const NEG_INFINITY_LOGIT: Self = Self::NEG_INFINITY;
 }
 
 /// Converts the bytes of logits of a type, as many as `to` has room for.
 #[inline(always)]
-pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
+pub(crate) fn convert_logits_to_f32(logits: &[u8], of: KeyType, to: &mut [f32]) {
     match of {
         KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(to),
         // That of `half` is not compiled for the caller's vector unit.
@@ -43,7 +43,7 @@ pub(crate) fn widen(logits: &[u8], of: KeyType, to: &mut [f32]) {
 
 /// The largest logit that is no NaN, or −∞. Of the two zeros it may be either.
 #[inline(always)]
-pub(crate) fn largest(logits: &[f32]) -> f32 {
+pub(crate) fn find_max_logit(logits: &[f32]) -> f32 {
     let larger = |best: f32, &logit: &f32| if logit > best { logit } else { best };
     // The compiler would not reorder one chain of comparisons, so each lane of a vector has its own.
     let mut lanes = [f32::NEG_INFINITY; 16];

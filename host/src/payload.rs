@@ -47,7 +47,7 @@ mod sealed {
 pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn output<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M>;
+    fn to_index_out<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M>;
     #[doc(hidden)]
     fn widen(self) -> i64;
     #[doc(hidden)]
@@ -74,7 +74,7 @@ impl<M: Memory> IndexOut<'_, M> {
 impl<'a> IndexOut<'a, HostMemory> {
     /// The same output, borrowed from this one.
     #[cfg(feature = "gpu")]
-    pub(crate) fn reborrowed(&mut self) -> IndexOut<'_, HostMemory> {
+    pub(crate) fn reborrow(&mut self) -> IndexOut<'_, HostMemory> {
         match self {
             Self::U32(out) => IndexOut::U32(&mut **out),
             Self::I32(out) => IndexOut::I32(&mut **out),
@@ -91,7 +91,7 @@ impl<'a> IndexOut<'a, HostMemory> {
     }
 }
 
-macro_rules! indices {
+macro_rules! impl_index {
     ($($t:ty => $variant:ident),*) => {$(
         impl sealed::Sealed for $t {}
         impl Index for $t {
@@ -106,8 +106,8 @@ macro_rules! indices {
         }
     )*};
 }
-indices!(u32 => U32, i32 => I32, u64 => I64, i64 => I64);
+impl_index!(u32 => U32, i32 => I32, u64 => I64, i64 => I64);
 #[cfg(target_pointer_width = "64")]
-indices!(usize => I64);
+impl_index!(usize => I64);
 #[cfg(target_pointer_width = "32")]
-indices!(usize => U32);
+impl_index!(usize => U32);

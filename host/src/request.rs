@@ -1,7 +1,7 @@
 //! The request type, which describes one top-k call, and the marker types for its outputs.
 
 use crate::args::Argument;
-use crate::call::{Call, Fill, Filling, Spec};
+use crate::call::{Call, Fill, FillMode, EnvSpec};
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
 use crate::key::Key;
@@ -11,8 +11,8 @@ use crate::plan::Plan;
 use crate::requirement::Requirements;
 use core::marker::PhantomData;
 
-mod eligible;
-mod grid;
+mod eligibility;
+mod row_grid;
 mod indices;
 mod kth;
 mod pitch;
@@ -219,7 +219,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         B: BackendChoice,
     >(
         env: &Env<E, R, A, D, B>,
-    ) -> Spec {
+    ) -> EnvSpec {
         const {
             if E::USES_GPU
                 && D::STRICT
@@ -228,7 +228,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
                 panic!("{}", why);
             }
         };
-        Spec { contract: env.contract, backend: env.backend }
+        EnvSpec { contract: env.contract, backend: env.backend }
     }
 }
 
@@ -253,7 +253,7 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
     /// With padding, each output row needs room for `k` elements. Without padding, it needs room for `k` or
     /// the length of the longest segment, whichever is smaller.
     pub fn without_fill(mut self) -> Self {
-        self.call.filling = Filling::None;
+        self.call.fill_mode = FillMode::None;
         self
     }
 }
@@ -261,7 +261,7 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
 impl<K: Key, M: Memory, S> Request<'_, '_, K, M, S, Keys> {
     /// Pads output rows that have fewer than `k` items with `key`, up to the segment's `k`.
     pub fn fill_with(mut self, key: K) -> Self {
-        self.call.filling = Filling::With(Fill::of(key));
+        self.call.fill_mode = FillMode::With(Fill::from_key(key));
         self
     }
 }
@@ -271,7 +271,7 @@ impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
     pub fn fill_with(mut self, key: K, value: V) -> Self {
         let mut bytes = [0; 16];
         bytes[..payload_width::<V>()].copy_from_slice(bytemuck::bytes_of(&value));
-        self.call.filling = Filling::With(Fill { value: bytes, ..Fill::of(key) });
+        self.call.fill_mode = FillMode::With(Fill { value: bytes, ..Fill::from_key(key) });
         self
     }
 }
@@ -279,7 +279,7 @@ impl<K: Key, M: Memory, S, V: Payload> Request<'_, '_, K, M, S, Pairs<V>> {
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
     /// Pads output rows that have fewer than `k` items with `index`, up to the segment's `k`.
     pub fn fill_with(mut self, index: I) -> Self {
-        self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(K::zeroed()) });
+        self.call.fill_mode = FillMode::With(Fill { index: index.widen(), ..Fill::from_key(K::zeroed()) });
         self
     }
 }
@@ -287,7 +287,7 @@ impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, Indices<I>> {
 impl<K: Key, M: Memory, S, I: Index> Request<'_, '_, K, M, S, KeysAndIndices<I>> {
     /// Pads output rows that have fewer than `k` items with `key` and `index`, up to the segment's `k`.
     pub fn fill_with(mut self, key: K, index: I) -> Self {
-        self.call.filling = Filling::With(Fill { index: index.widen(), ..Fill::of(key) });
+        self.call.fill_mode = FillMode::With(Fill { index: index.widen(), ..Fill::from_key(key) });
         self
     }
 }
@@ -298,8 +298,8 @@ impl<K: Key, M: Memory, S, O> core::fmt::Debug for Request<'_, '_, K, M, S, O> {
             .field("direction", &self.call.direction)
             .field("key_type", &K::TYPE)
             .field("k", &self.call.k.source)
-            .field("output_pitch", &self.call.pitch)
-            .field("fill", &self.call.filling)
+            .field("output_pitch", &self.call.output_pitch)
+            .field("fill", &self.call.fill_mode)
             .finish_non_exhaustive()
     }
 }

@@ -54,13 +54,13 @@ use crate::args::{IntView, Integer};
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
-use crate::job::job;
+use crate::job::impl_job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
 use crate::memory::{HostMemory, Input, Memory, Output};
 use crate::plan::Plan;
 use crate::requirement::{Contract, Requirements};
-use crate::validate::{long_enough, pitched_rows};
+use crate::validate::{check_buffer_len, required_output_len};
 use cluster_topk_abi::params::{RouterConfig, RouterShape, Scaling, Scoring};
 
 /// The function that converts router logits to scores. It is computed in `f32`.
@@ -122,7 +122,7 @@ impl GroupedRouter {
         experts_out: impl Output<'o, Elem = u32, Memory = M>,
         weights_out: impl Output<'o, Elem = f32, Memory = M>,
     ) -> Routing<'i, 'o, M> {
-        self.routing(
+        self.new_routing(
             scores,
             tokens,
             Scoring::Precomputed,
@@ -166,10 +166,10 @@ impl GroupedRouter {
             Activation::Identity => Scoring::Precomputed,
         };
         let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
-        self.routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
+        self.new_routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
     }
 
-    fn routing<'i, 'o, K: Logit, M: Memory>(
+    fn new_routing<'i, 'o, K: Logit, M: Memory>(
         self,
         scores: impl Input<'i, Elem = K, Memory = M>,
         tokens: usize,
@@ -178,7 +178,7 @@ impl GroupedRouter {
         weights: M::ViewMut<'o, f32>,
     ) -> Routing<'i, 'o, M> {
         let (scores, score_type) = (M::bytes::<K>(scores.into_view()), K::TYPE);
-        let rule = RouterConfig {
+        let config = RouterConfig {
             scale: 1.0,
             scaling: Scaling::None,
             scoring,
@@ -193,16 +193,16 @@ impl GroupedRouter {
             bias: None,
             experts,
             weights,
-            rule,
-            unpadded: None,
-            padding: None,
+            config,
+            unpadded_tokens: None,
+            padding_flags: None,
             pitch: None,
-            softmax: None,
+            softmax_out: None,
         }
     }
 
     /// Checks the numbers.
-    fn shape(self) -> Result<RouterShape, Error> {
+    fn checked_shape(self) -> Result<RouterShape, Error> {
         let within = |argument, value: usize, lo: u32, hi: u32| match u32::try_from(value) {
             Ok(number) if (lo..=hi).contains(&number) => Ok(number),
             _ => {
@@ -232,11 +232,11 @@ pub struct Routing<'i, 'o, M: Memory> {
     bias: Option<M::View<'i, f32>>,
     experts: M::ViewMut<'o, u32>,
     weights: M::ViewMut<'o, f32>,
-    rule: RouterConfig,
-    unpadded: Option<IntView<'i, M>>,
-    padding: Option<M::View<'i, u8>>,
+    config: RouterConfig,
+    unpadded_tokens: Option<IntView<'i, M>>,
+    padding_flags: Option<M::View<'i, u8>>,
     pitch: Option<usize>,
-    softmax: Option<&'o mut [f32]>,
+    softmax_out: Option<&'o mut [f32]>,
 }
 
 impl<'o> Routing<'_, 'o, HostMemory> {
@@ -245,7 +245,7 @@ impl<'o> Routing<'_, 'o, HostMemory> {
     /// and so may padding.
     #[doc(hidden)]
     pub fn softmax_out(self, out: impl Output<'o, Elem = f32, Memory = HostMemory>) -> Self {
-        Self { softmax: Some(out.into_view_mut()), ..self }
+        Self { softmax_out: Some(out.into_view_mut()), ..self }
     }
 }
 
@@ -260,19 +260,19 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// Weights that add up to exactly 0, such as those for logits of −∞, are left unchanged. Weights with any
     /// other finite sum are normalised, even if the scores are too small to be represented in `f32`.
     pub fn weight_sum(self, sum: f32) -> Self {
-        Self { rule: RouterConfig { scale: sum, scaling: Scaling::Normalize, ..self.rule }, ..self }
+        Self { config: RouterConfig { scale: sum, scaling: Scaling::Normalize, ..self.config }, ..self }
     }
 
     /// Multiplies the weights by `factor`, without normalising them.
     ///
     /// If you call both this method and [`weight_sum`](Self::weight_sum), only the last call takes effect.
     pub fn weight_factor(self, factor: f32) -> Self {
-        Self { rule: RouterConfig { scale: factor, scaling: Scaling::Multiply, ..self.rule }, ..self }
+        Self { config: RouterConfig { scale: factor, scaling: Scaling::Multiply, ..self.config }, ..self }
     }
 
     /// Sets how the score of a group is computed.
     pub fn group_score(self, score: GroupScore) -> Self {
-        Self { rule: RouterConfig { scores_groups_by_max: score == GroupScore::Best, ..self.rule }, ..self }
+        Self { config: RouterConfig { scores_groups_by_max: score == GroupScore::Best, ..self.config }, ..self }
     }
 
     /// Selects groups and experts by their logits, and applies the activation only to the selected experts.
@@ -293,7 +293,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn select_by_logits(self) -> Self {
-        Self { rule: RouterConfig { selects_by_logits: true, ..self.rule }, ..self }
+        Self { config: RouterConfig { selects_by_logits: true, ..self.config }, ..self }
     }
 
     /// Routes only the first `count[0]` tokens, and treats the remaining tokens as padding.
@@ -302,7 +302,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// process smaller batches. The scores of padding tokens are not read. Their experts are set to −1
     /// (`u32::MAX` in a `u32` output), and their weights to 0.
     pub fn unpadded_tokens<T: Integer>(self, count: impl Input<'i, Elem = T, Memory = M>) -> Self {
-        Self { unpadded: Some(T::int_view::<M>(count.into_view())), ..self }
+        Self { unpadded_tokens: Some(T::int_view::<M>(count.into_view())), ..self }
     }
 
     /// Treats each token whose flag is nonzero as [padding](Self::unpadded_tokens), anywhere in the batch.
@@ -318,7 +318,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn padding(self, flags: impl Input<'i, Elem = u8, Memory = M>) -> Self {
-        Self { padding: Some(flags.into_view()), ..self }
+        Self { padding_flags: Some(flags.into_view()), ..self }
     }
 
     /// Sets the row stride of both outputs, in elements.
@@ -347,7 +347,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine.route(self.checked()?)
+        env.engine.route(self.into_call()?)
     }
 
     /// Returns the [plan](crate::Job::plan), in which each token is a segment and each expert is a key.
@@ -356,7 +356,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
     ///
     /// Returns the same errors as [`run`](Self::run), except for errors about buffer addresses or the driver.
     pub fn plan<E: Engine<M>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.check()?;
+        let shape = self.validate()?;
         Ok(Plan {
             contract: Contract::DEFAULT,
             direction: Direction::Largest,
@@ -365,7 +365,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             max_segment_size: shape.experts.into(),
             max_length_assumed: false,
             max_k: shape.k.into(),
-            output_pitch: self.pitch() as u64,
+            output_pitch: self.effective_pitch() as u64,
             engine: env.engine.plan_routing(shape, self.tokens as u32),
             reason: "tokens are routed where their buffers are".into(),
         })
@@ -376,11 +376,11 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         self
     }
 
-    fn pitch(&self) -> usize {
+    fn effective_pitch(&self) -> usize {
         self.pitch.unwrap_or(self.router.k)
     }
 
-    fn check(&self) -> Result<RouterShape, Error> {
+    fn validate(&self) -> Result<RouterShape, Error> {
         let &Self {
             router,
             tokens,
@@ -389,38 +389,38 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             ref bias,
             ref experts,
             ref weights,
-            ref unpadded,
+            ref unpadded_tokens,
             ..
         } = self;
-        let shape = router.shape()?;
+        let shape = router.checked_shape()?;
         let within = i32::try_from(tokens).is_ok();
         if !within {
             let (lo, hi, value) = (0, i32::MAX.into(), tokens as i128);
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
         let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
-        long_enough(BufferName::Scores, tokens as u128 * u128::from(shape.experts), given)?;
-        if let Some(out) = &self.softmax {
-            long_enough(BufferName::Scores, tokens as u128 * u128::from(shape.experts), out.len())?;
+        check_buffer_len(BufferName::Scores, tokens as u128 * u128::from(shape.experts), given)?;
+        if let Some(out) = &self.softmax_out {
+            check_buffer_len(BufferName::Scores, tokens as u128 * u128::from(shape.experts), out.len())?;
         }
-        if let Some(count) = unpadded {
-            long_enough(BufferName::UnpaddedTokens, 1, count.len())?;
+        if let Some(count) = unpadded_tokens {
+            check_buffer_len(BufferName::UnpaddedTokens, 1, count.len())?;
         }
         if let Some(bias) = bias {
-            long_enough(BufferName::Bias, shape.experts.into(), M::view_len::<f32>(bias))?;
+            check_buffer_len(BufferName::Bias, shape.experts.into(), M::view_len::<f32>(bias))?;
         }
-        if let Some(flags) = &self.padding {
-            long_enough(BufferName::Padding, tokens as u128, M::view_len::<u8>(flags))?;
+        if let Some(flags) = &self.padding_flags {
+            check_buffer_len(BufferName::Padding, tokens as u128, M::view_len::<u8>(flags))?;
         }
-        let written = pitched_rows(tokens, shape.k as usize, self.pitch())?;
-        long_enough(BufferName::Experts, written, M::view_mut_len::<u32>(experts))?;
-        long_enough(BufferName::Weights, written, M::view_mut_len::<f32>(weights))?;
+        let written = required_output_len(tokens, shape.k as usize, self.effective_pitch())?;
+        check_buffer_len(BufferName::Experts, written, M::view_mut_len::<u32>(experts))?;
+        check_buffer_len(BufferName::Weights, written, M::view_mut_len::<f32>(weights))?;
         Ok(shape)
     }
 
-    fn checked(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let (shape, tokens, pitch) = (self.check()?, self.tokens as u32, self.pitch());
-        let Self { scores, score_type, bias, experts, weights, rule, unpadded, padding, softmax, .. } = self;
+    fn into_call(self) -> Result<RouteCall<'i, 'o, M>, Error> {
+        let (shape, tokens, pitch) = (self.validate()?, self.tokens as u32, self.effective_pitch());
+        let Self { scores, score_type, bias, experts, weights, config, unpadded_tokens, padding_flags, softmax_out: softmax, .. } = self;
         Ok(RouteCall {
             shape,
             tokens,
@@ -429,26 +429,26 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             bias,
             experts,
             weights,
-            rule,
-            unpadded,
-            padding,
-            pitch,
-            softmax,
+            config,
+            unpadded_token_count: unpadded_tokens,
+            padding_flags,
+            output_pitch: pitch,
+            softmax_out: softmax,
         })
     }
 }
 
-job!(
+impl_job!(
     ['o, E: Engine<HostMemory>, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
     Routing<'_, 'o, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>
 );
 
 #[cfg(feature = "gpu")]
-job!(
+impl_job!(
     ['o, R: Requirements, A: TargetArchitectures, D: Strictness, B: BackendChoice]
     Routing<'_, 'o, crate::gpu::DeviceMemory>: 'o, crate::gpu::DeviceMemory, Env<crate::Gpu, R, A, D, B>, capture {
         fn prepare(&self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-            env.engine.prepare_routing(self.check()?)
+            env.engine.prepare_routing(self.validate()?)
         }
     }
 );
@@ -468,7 +468,7 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: the caller's promise.
-        unsafe { env.engine.enqueue_routing(self.checked()?, crate::gpu::Lifetimes::Captured) }
+        unsafe { env.engine.enqueue_routing(self.into_call()?, crate::gpu::LaunchMode::Captured) }
     }
 }
 
@@ -476,6 +476,6 @@ impl<M: Memory> core::fmt::Debug for Routing<'_, '_, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Routing");
         out.field("router", &self.router).field("tokens", &self.tokens);
-        out.field("has_bias", &self.bias.is_some()).field("rule", &self.rule).finish()
+        out.field("has_bias", &self.bias.is_some()).field("rule", &self.config).finish()
     }
 }

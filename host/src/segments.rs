@@ -1,7 +1,7 @@
 //! Input layouts: how a buffer of keys is divided into dense, padded or ragged rows.
 
-use crate::args::{Argument, Constant, Integer, LIMIT, Lowered, SegmentCount, SizeArg, Source};
-use crate::call::{Form, SizeRule};
+use crate::args::{Argument, Constant, Integer, LIMIT, LoweredArg, SegmentCount, SizeArg, ArgSource};
+use crate::call::{SegmentLayout, SizeRule};
 use crate::key::Key;
 use crate::memory::{HostMemory, Input, Memory};
 use core::marker::PhantomData;
@@ -44,35 +44,35 @@ mod array;
 /// a GPU.
 pub struct Segments<'a, K: Key, M: Memory, S> {
     keys: M::View<'a, K>,
-    layout: Layout<'a, M>,
+    layout: DeclaredLayout<'a, M>,
     element_stride: usize,
-    bound: PhantomData<S>,
+    marker: PhantomData<S>,
 }
 
 impl<'a, K: Key, S> Segments<'a, K, HostMemory, S> {
     /// The same segments, borrowed for less time. The compiler cannot tell that for every memory.
-    pub(crate) fn shortened<'s>(self) -> Segments<'s, K, HostMemory, S>
+    pub(crate) fn shorten_lifetime<'s>(self) -> Segments<'s, K, HostMemory, S>
     where
         'a: 's,
     {
         let layout = match self.layout {
-            Layout::Single { max_length } => Layout::Single { max_length },
-            Layout::Axis { shape, max_length } => Layout::Axis { shape, max_length },
-            Layout::Form(form) => Layout::Form(form.shortened()),
+            DeclaredLayout::Single { max_length } => DeclaredLayout::Single { max_length },
+            DeclaredLayout::Axis { shape, max_length } => DeclaredLayout::Axis { shape, max_length },
+            DeclaredLayout::Lowered(form) => DeclaredLayout::Lowered(form.shorten_lifetime()),
         };
-        Segments { keys: self.keys, layout, element_stride: self.element_stride, bound: PhantomData }
+        Segments { keys: self.keys, layout, element_stride: self.element_stride, marker: PhantomData }
     }
 }
 
 /// How a buffer is cut into segments, as its user says it.
 #[derive(Clone, Copy)]
-enum Layout<'a, M: Memory> {
+enum DeclaredLayout<'a, M: Memory> {
     /// One segment, as long as the buffer, whose stride may still change.
     Single { max_length: Option<i128> },
     /// Lines of an array.
     Axis { shape: [usize; 3], max_length: Option<i128> },
     /// Anything else.
-    Form(Form<'a, M>),
+    Lowered(SegmentLayout<'a, M>),
 }
 
 /// Marks segments whose only compile-time length bound is the general limit of 2^31 − 1 keys.
@@ -83,8 +83,8 @@ impl crate::args::Sealed for WholeBuffer {}
 impl<'a, M: Memory> Argument<'a, M> for WholeBuffer {
     const STATIC_MAX: i64 = LIMIT;
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn lower(self) -> Lowered<'a, M> {
-        Lowered { source: Source::Immediate(LIMIT.into()), lo: 0, hi: LIMIT.into() }
+    fn lower(self) -> LoweredArg<'a, M> {
+        LoweredArg { source: ArgSource::Immediate(LIMIT.into()), lo: 0, hi: LIMIT.into() }
     }
 }
 
@@ -92,8 +92,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// Treats the whole buffer as one segment. This is the same as passing the buffer directly.
     #[must_use]
     pub fn single(keys: impl Input<'a, Elem = K, Memory = M>) -> Self {
-        let layout = Layout::Single { max_length: None };
-        Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
+        let layout = DeclaredLayout::Single { max_length: None };
+        Self { keys: keys.into_view(), layout, element_stride: 1, marker: PhantomData }
     }
 
     /// Describes ragged segments by CSR offsets: segment `i` is `keys[offsets[i]..offsets[i + 1]]`.
@@ -124,8 +124,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         offsets: impl Input<'a, Elem = T, Memory = M>,
     ) -> Self {
         let offsets = T::int_view::<M>(offsets.into_view());
-        let layout = Layout::Form(Form::Ragged { offsets, max_length: None });
-        Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
+        let layout = DeclaredLayout::Lowered(SegmentLayout::Ragged { offsets, max_length: None });
+        Self { keys: keys.into_view(), layout, element_stride: 1, marker: PhantomData }
     }
 
     /// Describes segments by their start and end positions: segment `i` is `keys[begins[i]..ends[i]]`.
@@ -160,8 +160,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         ends: impl Input<'a, Elem = E, Memory = M>,
     ) -> Self {
         let (begins, ends) = (B::int_view::<M>(begins.into_view()), E::int_view::<M>(ends.into_view()));
-        let layout = Layout::Form(Form::Windows { begins, ends, max_length: None });
-        Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
+        let layout = DeclaredLayout::Lowered(SegmentLayout::Windows { begins, ends, max_length: None });
+        Self { keys: keys.into_view(), layout, element_stride: 1, marker: PhantomData }
     }
 
     /// Selects along one axis of a row-major array, like `dim` in `torch.topk`.
@@ -187,8 +187,8 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// `(o × length + i) × inner + j` of the buffer.
     #[must_use]
     pub fn axis(keys: impl Input<'a, Elem = K, Memory = M>, shape: [usize; 3]) -> Self {
-        let layout = Layout::Axis { shape, max_length: None };
-        Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
+        let layout = DeclaredLayout::Axis { shape, max_length: None };
+        Self { keys: keys.into_view(), layout, element_stride: 1, marker: PhantomData }
     }
 
     /// Declares that no segment has more than `keys` keys. `keys` must be between 0 and 2^31 − 1.
@@ -199,12 +199,12 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     #[must_use]
     pub fn max_length(mut self, keys: impl Integer) -> Self {
         match &mut self.layout {
-            Layout::Single { max_length }
-            | Layout::Axis { max_length, .. }
-            | Layout::Form(Form::Ragged { max_length, .. } | Form::Windows { max_length, .. }) => {
+            DeclaredLayout::Single { max_length }
+            | DeclaredLayout::Axis { max_length, .. }
+            | DeclaredLayout::Lowered(SegmentLayout::Ragged { max_length, .. } | SegmentLayout::Windows { max_length, .. }) => {
                 *max_length = Some(keys.widen());
             }
-            Layout::Form(Form::Rows { .. } | Form::Axis { .. }) => {}
+            DeclaredLayout::Lowered(SegmentLayout::Rows { .. } | SegmentLayout::Axis { .. }) => {}
         }
         self
     }
@@ -227,7 +227,7 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     pub fn static_max_length<const MAX: i32>(self) -> Segments<'a, K, M, Constant<MAX>> {
         let _checked = Constant::<MAX>::new();
         let Self { keys, layout, element_stride, .. } = self.max_length(MAX);
-        Segments { keys, layout, element_stride, bound: PhantomData }
+        Segments { keys, layout, element_stride, marker: PhantomData }
     }
 }
 
@@ -243,14 +243,14 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// pitch, or the call returns [`Error::PitchMissing`](crate::Error::PitchMissing).
     #[must_use]
     pub fn rows(keys: impl Input<'a, Elem = K, Memory = M>, count: impl SegmentCount, size: S) -> Self {
-        let layout = Layout::Form(Form::Rows {
+        let layout = DeclaredLayout::Lowered(SegmentLayout::Rows {
             count: count.count(),
             size: size.lower(),
             pitch: None,
             starts: None,
-            rule: SizeRule::PLAIN,
+            size_rule: SizeRule::PLAIN,
         });
-        Self { keys: keys.into_view(), layout, element_stride: 1, bound: PhantomData }
+        Self { keys: keys.into_view(), layout, element_stride: 1, marker: PhantomData }
     }
 
     /// Sets the row stride: the distance between the starts of adjacent rows, in elements.
@@ -259,7 +259,7 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// were created with `rows`.
     #[must_use]
     pub fn pitch(mut self, elements: usize) -> Self {
-        if let Layout::Form(Form::Rows { pitch, .. }) = &mut self.layout {
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { pitch, .. }) = &mut self.layout {
             *pitch = Some(elements);
         }
         self
@@ -289,7 +289,7 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// affects segments that were created with `rows`.
     #[must_use]
     pub fn starts<T: Integer>(mut self, starts: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        if let Layout::Form(Form::Rows { starts: of_rows, .. }) = &mut self.layout {
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { starts: of_rows, .. }) = &mut self.layout {
             *of_rows = Some(T::int_view::<M>(starts.into_view()));
         }
         self
@@ -300,8 +300,8 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     #[doc(hidden)]
     #[must_use]
     pub fn starts_within(mut self, keys: usize) -> Self {
-        if let Layout::Form(Form::Rows { rule, .. }) = &mut self.layout {
-            rule.span = Some(keys);
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { size_rule, .. }) = &mut self.layout {
+            size_rule.span = Some(keys);
         }
         self
     }
@@ -325,15 +325,15 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// a workspace in the same cases. This method only affects segments that were created with `rows`.
     #[must_use]
     pub fn ends<T: Integer>(mut self, ends: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        if let Layout::Form(Form::Rows { size, pitch, rule, .. }) = &mut self.layout {
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { size, pitch, size_rule, .. }) = &mut self.layout {
             let mut hi = size.hi;
-            if let Source::Immediate(length) = size.source {
+            if let ArgSource::Immediate(length) = size.source {
                 hi = length.max(0);
                 // A plain length states the pitch. One that is too large is refused as a bound.
                 pitch.get_or_insert(hi as usize);
             }
-            *size = Lowered { source: Source::Sequence(T::int_view::<M>(ends.into_view())), lo: 0, hi };
-            rule.are_ends = true;
+            *size = LoweredArg { source: ArgSource::Sequence(T::int_view::<M>(ends.into_view())), lo: 0, hi };
+            size_rule.are_ends = true;
         }
         self
     }
@@ -360,8 +360,8 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// that were created with `rows`, and has the cost of a mask on a GPU.
     #[must_use]
     pub fn next_n(mut self, rows: usize) -> Self {
-        if let Layout::Form(Form::Rows { rule, .. }) = &mut self.layout {
-            rule.next_n = rows;
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { size_rule, .. }) = &mut self.layout {
+            size_rule.next_n = rows;
         }
         self
     }
@@ -387,39 +387,39 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
     }
 
     /// The same segments, whose type states no bound.
-    pub(crate) fn unbounded(self) -> Segments<'a, K, M, WholeBuffer> {
+    pub(crate) fn erase_static_bound(self) -> Segments<'a, K, M, WholeBuffer> {
         let Self { keys, layout, element_stride, .. } = self;
-        Segments { keys, layout, element_stride, bound: PhantomData }
+        Segments { keys, layout, element_stride, marker: PhantomData }
     }
 
     /// The keys, how they are cut, and the distance between neighbouring ones.
-    pub(crate) fn lower(self) -> (M::View<'a, K>, Form<'a, M>, usize) {
+    pub(crate) fn lower(self) -> (M::View<'a, K>, SegmentLayout<'a, M>, usize) {
         let Self { keys, layout, element_stride, .. } = self;
         let form = match layout {
-            Layout::Form(form) => form,
-            Layout::Axis { shape: [outer, length, inner], max_length } => {
+            DeclaredLayout::Lowered(form) => form,
+            DeclaredLayout::Axis { shape: [outer, length, inner], max_length } => {
                 let max_length = max_length.unwrap_or(LIMIT.into());
                 if inner == 1 {
                     // Ordinary rows.
                     let pitch = Some(length.saturating_mul(element_stride));
                     let (lo, hi) = (0, max_length);
-                    let size = Lowered { source: Source::Immediate(length as i128), lo, hi };
+                    let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo, hi };
                     return (
                         keys,
-                        Form::Rows { count: outer as i128, size, pitch, starts: None, rule: SizeRule::PLAIN },
+                        SegmentLayout::Rows { count: outer as i128, size, pitch, starts: None, size_rule: SizeRule::PLAIN },
                         element_stride,
                     );
                 }
                 let [outer, length, inner] = [outer, length, inner].map(|count| count as i128);
-                let form = Form::Axis { outer, length, inner, element_stride, max_length };
+                let form = SegmentLayout::Axis { outer, length, inner, element_stride, max_length };
                 return (keys, form, element_stride.saturating_mul(inner.max(1) as usize));
             }
-            Layout::Single { max_length } => {
+            DeclaredLayout::Single { max_length } => {
                 // A stride of 0 is refused later, whatever the length.
                 let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
                 let hi = max_length.unwrap_or(LIMIT.into());
-                let size = Lowered { source: Source::Immediate(length as i128), lo: 0, hi };
-                Form::Rows { count: 1, size, pitch: None, starts: None, rule: SizeRule::PLAIN }
+                let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo: 0, hi };
+                SegmentLayout::Rows { count: 1, size, pitch: None, starts: None, size_rule: SizeRule::PLAIN }
             }
         };
         (keys, form, element_stride)
@@ -438,19 +438,19 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
         let mut out = f.debug_struct("Segments");
         out.field("key_type", &K::TYPE).field("keys", &M::view_len::<K>(&self.keys));
         match &self.layout {
-            Layout::Single { max_length } => out.field("form", &"single").field("max_length", max_length),
-            Layout::Form(Form::Rows { count, size, pitch, starts, rule }) => {
+            DeclaredLayout::Single { max_length } => out.field("form", &"single").field("max_length", max_length),
+            DeclaredLayout::Lowered(SegmentLayout::Rows { count, size, pitch, starts, size_rule }) => {
                 out.field("rows", count).field("size", &size.source).field("pitch", pitch);
-                out.field("starts", &starts.map(|starts| starts.len())).field("rule", rule)
+                out.field("starts", &starts.map(|starts| starts.len())).field("rule", size_rule)
             }
-            Layout::Axis { shape, max_length } => out.field("shape", shape).field("max_length", max_length),
-            Layout::Form(Form::Axis { outer, length, inner, .. }) => {
+            DeclaredLayout::Axis { shape, max_length } => out.field("shape", shape).field("max_length", max_length),
+            DeclaredLayout::Lowered(SegmentLayout::Axis { outer, length, inner, .. }) => {
                 out.field("shape", &[outer, length, inner])
             }
-            Layout::Form(Form::Ragged { offsets, max_length }) => {
+            DeclaredLayout::Lowered(SegmentLayout::Ragged { offsets, max_length }) => {
                 out.field("offsets", &offsets.len()).field("max_length", max_length)
             }
-            Layout::Form(Form::Windows { begins, ends, max_length }) => {
+            DeclaredLayout::Lowered(SegmentLayout::Windows { begins, ends, max_length }) => {
                 out.field("begins", &begins.len()).field("ends", &ends.len()).field("max_length", max_length)
             }
         };

@@ -21,55 +21,55 @@ impl<'py> Argument<'py> {
     }
 
     /// An integer of up to 64 bits, with or without a sign.
-    pub(crate) fn integer(&self) -> PyResult<i128> {
+    pub(crate) fn to_integer(&self) -> PyResult<i128> {
         let read = |value: &Object<'py>| {
             value.extract::<i64>().map(i128::from).or_else(|_| value.extract::<u64>().map(i128::from))
         };
-        if self.may_be_number()?
+        if self.may_be_scalar()?
             && let Ok(integer) = read(&self.value)
         {
             return Ok(integer);
         }
-        read(&self.checked_by("bits")?)
+        read(&self.convert_in_python("bits")?)
     }
 
     /// An integer that counts something.
-    pub(crate) fn count(&self) -> PyResult<usize> {
+    pub(crate) fn to_usize(&self) -> PyResult<usize> {
         let name = self.name;
-        let value = self.integer()?;
+        let value = self.to_integer()?;
         usize::try_from(value)
             .map_err(|_| PyValueError::new_err(format!("{name} is {value}: it must not be negative")))
     }
 
-    pub(crate) fn float(&self) -> PyResult<f64> {
+    pub(crate) fn to_f64(&self) -> PyResult<f64> {
         // A NumPy float32 would convert itself in the thread's floating-point mode, so it takes the slow path.
         if self.is_python_number()
             && let Ok(number) = self.value.extract()
         {
             return Ok(number);
         }
-        self.checked_by("number")?.extract()
+        self.convert_in_python("number")?.extract()
     }
 
     /// The nearest `f32`.
-    pub(crate) fn single(&self) -> PyResult<f32> {
-        let double = self.float()?;
+    pub(crate) fn to_f32(&self) -> PyResult<f32> {
+        let double = self.to_f64()?;
         Ok(in_default_float_mode(|| double as f32))
     }
 
-    pub(crate) fn flag(&self) -> PyResult<bool> {
-        self.value.extract().or_else(|_| self.checked_by("flag")?.extract())
+    pub(crate) fn to_bool(&self) -> PyResult<bool> {
+        self.value.extract().or_else(|_| self.convert_in_python("flag")?.extract())
     }
 
     /// Whether it is neither a bool nor an array. Both would pass for a number, even a masked array that hides
     /// its only element.
-    fn may_be_number(&self) -> PyResult<bool> {
+    fn may_be_scalar(&self) -> PyResult<bool> {
         let value = &self.value;
         Ok(self.is_python_number()
             || value.extract::<bool>().is_err() && !value.hasattr(intern!(value.py(), "__len__"))?)
     }
 
-    /// Whether the value is an `int` or a `float`, and not a `bool`.
+    /// Whether the value is an `int` or a `to_f64`, and not a `bool`.
     fn is_python_number(&self) -> bool {
         let value = &self.value;
         value.is_instance_of::<PyInt>() && !value.is_instance_of::<PyBool>()
@@ -77,7 +77,7 @@ impl<'py> Argument<'py> {
     }
 
     #[cold]
-    fn checked_by(&self, check: &str) -> PyResult<Object<'py>> {
+    fn convert_in_python(&self, check: &str) -> PyResult<Object<'py>> {
         self.value
             .py()
             .import("cluster_topk._arguments.scalars")?
@@ -85,7 +85,7 @@ impl<'py> Argument<'py> {
     }
 
     /// The one of `choices` whose `word` it is.
-    pub(crate) fn choice<T: Copy>(&self, choices: &[T], word: fn(T) -> &'static str) -> PyResult<T> {
+    pub(crate) fn parse_choice<T: Copy>(&self, choices: &[T], word: fn(T) -> &'static str) -> PyResult<T> {
         let text = self.value.cast::<PyString>().cloned().or_else(|_| self.value.str())?;
         let name = self.name;
         let given = text.to_str()?;
@@ -95,15 +95,15 @@ impl<'py> Argument<'py> {
         })
     }
 
-    pub(crate) fn wrong_class(&self, required: &str) -> PyErr {
+    pub(crate) fn wrong_type_error(&self, required: &str) -> PyErr {
         PyTypeError::new_err(format!("{} is of {}: it must be {required}", self.name, self.value.get_type()))
     }
 }
 
 /// The arguments of a function of `_functions`, by name.
-pub(crate) struct Arguments<'py>(pub(crate) Bound<'py, PyDict>);
+pub(crate) struct NamedArguments<'py>(pub(crate) Bound<'py, PyDict>);
 
-impl<'py> Arguments<'py> {
+impl<'py> NamedArguments<'py> {
     pub(crate) fn get(&self, name: &'static str) -> PyResult<Argument<'py>> {
         let value = self.0.get_item(name)?.ok_or_else(|| PyKeyError::new_err(name))?;
         Ok(Argument { name, value })

@@ -30,9 +30,9 @@ impl fmt::Display for Device {
 }
 
 /// Boxed, since a call moves it often enough to show in the benchmark.
-pub(crate) type Array<'py> = Box<Described<'py>>;
+pub(crate) type Array<'py> = Box<ImportedArray<'py>>;
 
-pub(crate) struct Described<'py> {
+pub(crate) struct ImportedArray<'py> {
     /// The argument that errors name.
     pub(crate) name: &'static str,
     pub(crate) object: Bound<'py, PyAny>,
@@ -46,13 +46,13 @@ pub(crate) struct Described<'py> {
     /// The memory, unless it is unaligned or a stride is negative.
     pub(crate) buffer: Option<Buffer>,
     /// The same, if it holds the elements in row-major order and nothing else.
-    pub(crate) contiguous: Option<Buffer>,
+    pub(crate) contiguous_buffer: Option<Buffer>,
     /// The export, if it came in a capsule. Else `object` keeps the memory alive.
-    pub(crate) export: Option<ImportedDlpack>,
+    pub(crate) dlpack_export: Option<ImportedDlpack>,
     pub(crate) is_read_only: bool,
 }
 
-impl<'py> Described<'py> {
+impl<'py> ImportedArray<'py> {
     /// `object`, which has described itself by `view`, if its elements have one of the `allowed` types.
     pub(crate) fn new(
         name: &'static str,
@@ -62,9 +62,9 @@ impl<'py> Described<'py> {
     ) -> PyResult<Array<'py>> {
         let invalid = |error| PyBufferError::new_err(format!("{name}: {error}"));
         let view = view.map_err(invalid)?;
-        let Some(dtype) = dtype::among(allowed, view.dtype()) else {
+        let Some(dtype) = dtype::from_dlpack(allowed, view.dtype()) else {
             let given = object.getattr("dtype")?;
-            let names = dtype::in_words(allowed);
+            let names = dtype::describe_allowed(allowed);
             return Err(PyTypeError::new_err(format!("{name} has the dtype {given}: it must be {names}")));
         };
         let device = match (view.device().device_type, usize::try_from(view.device().device_id)) {
@@ -89,8 +89,8 @@ impl<'py> Described<'py> {
             strides: Dims::new(),
             address,
             buffer: None,
-            contiguous: None,
-            export: None,
+            contiguous_buffer: None,
+            dlpack_export: None,
             is_read_only: false,
         });
         // In place: to move numbers that were just written shows in the benchmark.
@@ -98,14 +98,14 @@ impl<'py> Described<'py> {
             array.shape.push(length as usize);
             array.strides.push(stride);
         }
-        if let Some((buffer, is_contiguous)) = memory(address, dtype, &array.shape, &array.strides) {
-            (array.buffer, array.contiguous) = (Some(buffer), is_contiguous.then_some(buffer));
+        if let Some((buffer, is_contiguous)) = buffer_and_contiguity(address, dtype, &array.shape, &array.strides) {
+            (array.buffer, array.contiguous_buffer) = (Some(buffer), is_contiguous.then_some(buffer));
         }
         Ok(array)
     }
 
     /// Refuses any other shape.
-    pub(crate) fn expect_shape(&self, required: &[usize]) -> PyResult<()> {
+    pub(crate) fn check_shape(&self, required: &[usize]) -> PyResult<()> {
         if *self.shape == *required {
             return Ok(());
         }
@@ -115,30 +115,30 @@ impl<'py> Described<'py> {
 
     /// The distance between the rows along the last dimension, if these are evenly spaced, have no gaps
     /// within, and do not overlap.
-    pub(crate) fn pitch(&self) -> Option<usize> {
+    pub(crate) fn row_pitch(&self) -> Option<usize> {
         let last = self.shape.len().checked_sub(1)?;
-        if self.contiguous.is_some() {
+        if self.contiguous_buffer.is_some() {
             return Some(self.shape[last]);
         }
-        self.step(0..last).filter(|&pitch| pitch >= self.shape[last] && self.step(last..=last) == Some(1))
+        self.merged_stride(0..last).filter(|&pitch| pitch >= self.shape[last] && self.merged_stride(last..=last) == Some(1))
     }
 
-    /// See [`View::step`].
-    pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
-        step(&self.shape, &self.strides, dims)
+    /// See [`StridedView::step`].
+    pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+        merged_stride(&self.shape, &self.strides, dims)
     }
 
     /// None if the memory is unaligned or a stride is negative.
     #[inline]
-    pub(crate) fn view(&self) -> Option<View<'_>> {
-        let is_contiguous = self.contiguous.is_some();
-        Some(View { shape: &self.shape, strides: &self.strides, buffer: self.buffer?, is_contiguous })
+    pub(crate) fn view(&self) -> Option<StridedView<'_>> {
+        let is_contiguous = self.contiguous_buffer.is_some();
+        Some(StridedView { shape: &self.shape, strides: &self.strides, buffer: self.buffer?, is_contiguous })
     }
 }
 
 /// How the elements of an array lie in its memory, without the object that owns them.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct StridedView<'a> {
     pub(crate) shape: &'a [usize],
     /// In elements.
     strides: &'a [i64],
@@ -146,7 +146,7 @@ pub(crate) struct View<'a> {
     pub(crate) is_contiguous: bool,
 }
 
-impl<'a> View<'a> {
+impl<'a> StridedView<'a> {
     /// None if the memory is unaligned or a stride is negative.
     pub(crate) fn new(
         address: usize,
@@ -154,18 +154,18 @@ impl<'a> View<'a> {
         shape: &'a [usize],
         strides: &'a [i64],
     ) -> Option<Self> {
-        let (buffer, is_contiguous) = memory(address, dtype, shape, strides)?;
+        let (buffer, is_contiguous) = buffer_and_contiguity(address, dtype, shape, strides)?;
         Some(Self { shape, strides, buffer, is_contiguous })
     }
 
     /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same
     /// everywhere.
-    pub(crate) fn step(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
-        step(self.shape, self.strides, dims)
+    pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+        merged_stride(self.shape, self.strides, dims)
     }
 }
 
-fn step(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+fn merged_stride(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
     if shape.contains(&0) {
         return Some(1);
     }
@@ -184,12 +184,12 @@ fn step(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = 
 
 /// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
 /// contiguous.
-fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
+fn buffer_and_contiguity(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
     if shape.contains(&0) {
         return Some((Buffer { address: 0, len: 0, dtype }, true));
     }
     let size = dtype::size(dtype);
-    let (len, is_contiguous) = span(shape, strides)?;
+    let (len, is_contiguous) = element_span(shape, strides)?;
     // CuPy divides strides without their sign, so that a negative one arrives as a huge one.
     isize::try_from(len.checked_mul(size)?).ok()?;
     address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
@@ -198,7 +198,7 @@ fn memory(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> O
 /// How many elements lie from the first of an array that has some to its last, and whether the array is
 /// contiguous. None if a stride is negative, or if no memory has so many.
 #[inline]
-pub(crate) fn span(shape: &[usize], strides: &[i64]) -> Option<(usize, bool)> {
+pub(crate) fn element_span(shape: &[usize], strides: &[i64]) -> Option<(usize, bool)> {
     let mut len = 1usize;
     let mut is_contiguous = true;
     for (&length, &stride) in shape.iter().zip(strides).rev().filter(|(length, _)| **length > 1) {

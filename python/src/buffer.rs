@@ -4,7 +4,7 @@ use crate::dtype::with_type;
 use cluster_topk::KeyType;
 use cluster_topk::gpu::{DeviceMemory, DeviceView, DeviceViewMut};
 use cluster_topk::memory::{HostMemory, Input, Memory, Output};
-use cluster_topk::numbers::Integers;
+use cluster_topk::partial_checks::MaybeKnownIntegers;
 use std::{ptr, slice};
 
 /// The elements from the first of an array to its last. The address is a multiple of their size, and not null
@@ -19,7 +19,7 @@ pub(crate) struct Buffer {
 impl Buffer {
     /// One of the same type that is long enough for any call. Only for calls that load kernels, and access
     /// nothing.
-    pub(crate) const fn endless(self) -> Self {
+    pub(crate) const fn unbounded(self) -> Self {
         Self { len: usize::MAX >> 16, ..self }
     }
 
@@ -34,10 +34,10 @@ impl Buffer {
     ///
     /// # Safety
     ///
-    /// It is as [`Addressed::read`] requires, in host memory.
-    pub(crate) unsafe fn integers<'a>(self) -> Integers<'a> {
+    /// It is as [`BorrowableMemory::borrow_input`] requires, in host memory.
+    pub(crate) unsafe fn as_integers<'a>(self) -> MaybeKnownIntegers<'a> {
         // SAFETY: the caller's promise; the buffer has chosen the type.
-        with_type!(self.dtype, T in integers => Integers::known(unsafe { HostMemory::read::<T>(self) }.into_view()))
+        with_type!(self.dtype, T in integers => MaybeKnownIntegers::known(unsafe { HostMemory::borrow_input::<T>(self) }.into_view()))
     }
 
     pub(crate) fn overlaps(self, other: Self) -> bool {
@@ -47,26 +47,26 @@ impl Buffer {
 }
 
 /// A kind of memory in which an address can be borrowed.
-pub(crate) trait Addressed: Memory {
+pub(crate) trait BorrowableMemory: Memory {
     /// # Safety
     ///
     /// The buffer lies in this memory and holds `T`s. It is there, and not written, until the work that it is
     /// given to is done.
-    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self>;
+    unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self>;
 
     /// # Safety
     ///
-    /// As for [`read`](Self::read), and nothing else reads it either.
-    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self>;
+    /// As for [`borrow_input`](Self::borrow_input), and nothing else reads it either.
+    unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self>;
 }
 
 /// An input, in code that is generic over the memory.
-pub(crate) struct Read<'a, T: Copy + 'a, M: Memory>(M::View<'a, T>);
+pub(crate) struct BorrowedInput<'a, T: Copy + 'a, M: Memory>(M::View<'a, T>);
 
 /// An output, in such code.
-pub(crate) struct Written<'a, T: Copy + 'a, M: Memory>(M::ViewMut<'a, T>);
+pub(crate) struct BorrowedOutput<'a, T: Copy + 'a, M: Memory>(M::ViewMut<'a, T>);
 
-impl<'a, T: Copy + 'a, M: Memory> Input<'a> for Read<'a, T, M> {
+impl<'a, T: Copy + 'a, M: Memory> Input<'a> for BorrowedInput<'a, T, M> {
     type Elem = T;
     type Memory = M;
     fn into_view(self) -> M::View<'a, T> {
@@ -74,7 +74,7 @@ impl<'a, T: Copy + 'a, M: Memory> Input<'a> for Read<'a, T, M> {
     }
 }
 
-impl<'a, T: Copy + 'a, M: Memory> Output<'a> for Written<'a, T, M> {
+impl<'a, T: Copy + 'a, M: Memory> Output<'a> for BorrowedOutput<'a, T, M> {
     type Elem = T;
     type Memory = M;
     fn into_view_mut(self) -> M::ViewMut<'a, T> {
@@ -83,30 +83,30 @@ impl<'a, T: Copy + 'a, M: Memory> Output<'a> for Written<'a, T, M> {
 }
 
 /// A slice may not begin at null, as an empty array may.
-fn start<T>(buffer: Buffer) -> *mut T {
+fn non_null_ptr<T>(buffer: Buffer) -> *mut T {
     if buffer.len == 0 { ptr::dangling_mut() } else { ptr::with_exposed_provenance_mut(buffer.address) }
 }
 
-impl Addressed for HostMemory {
-    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self> {
+impl BorrowableMemory for HostMemory {
+    unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self> {
         // SAFETY: the caller's promise; a buffer is aligned.
-        Read(unsafe { slice::from_raw_parts(start(buffer), buffer.len) })
+        BorrowedInput(unsafe { slice::from_raw_parts(non_null_ptr(buffer), buffer.len) })
     }
 
-    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self> {
+    unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self> {
         // SAFETY: as above.
-        Written(unsafe { slice::from_raw_parts_mut(start(buffer), buffer.len) })
+        BorrowedOutput(unsafe { slice::from_raw_parts_mut(non_null_ptr(buffer), buffer.len) })
     }
 }
 
-impl Addressed for DeviceMemory {
-    unsafe fn read<'a, T: Copy + 'a>(buffer: Buffer) -> Read<'a, T, Self> {
+impl BorrowableMemory for DeviceMemory {
+    unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self> {
         // SAFETY: the caller's promise; a buffer is aligned.
-        Read(unsafe { DeviceView::from_raw(buffer.address as u64, buffer.len) })
+        BorrowedInput(unsafe { DeviceView::from_raw(buffer.address as u64, buffer.len) })
     }
 
-    unsafe fn written<'a, T: Copy + 'a>(buffer: Buffer) -> Written<'a, T, Self> {
+    unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self> {
         // SAFETY: as above.
-        Written(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
+        BorrowedOutput(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
     }
 }

@@ -5,8 +5,8 @@
 //! graph serve other calls once it is destroyed.
 
 use crate::array::Device;
-use crate::engine::keeping_context;
-use crate::graph::Capture;
+use crate::engine::with_context_restored;
+use crate::graph_capture::GraphCapture;
 use cluster_topk::cudarc::driver::DriverError;
 use cluster_topk::gpu::Counters;
 use cluster_topk::{Error, Gpu};
@@ -14,57 +14,57 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 /// Counters are made only outside a capture: each call there refills a stock of so many.
-const DISCARD_BINS: usize = 5;
+const SPARES_PER_DEVICE: usize = 5;
 
 /// A stream, and the number of its capture if there is one.
-type Place = (usize, Option<u64>);
+type StreamAndCapture = (usize, Option<u64>);
 
 #[derive(Default)]
-struct OfDevice {
-    used: BTreeMap<Place, Counters>,
+struct CounterPool {
+    in_use: BTreeMap<StreamAndCapture, Counters>,
     spare: Vec<Counters>,
 }
 
 /// Locked only under the GIL, as the engines are.
-static ALL: Mutex<BTreeMap<Device, OfDevice>> = Mutex::new(BTreeMap::new());
+static POOLS: Mutex<BTreeMap<Device, CounterPool>> = Mutex::new(BTreeMap::new());
 
-/// The captures whose graphs are destroyed. The driver's thread writes it, and so must not wait for `ALL`,
+/// The captures whose graphs are destroyed. The driver's thread writes it, and so must not wait for `POOLS`,
 /// which is locked during calls of the driver.
-static ENDED: Mutex<Vec<(Device, Place)>> = Mutex::new(Vec::new());
+static DESTROYED_CAPTURES: Mutex<Vec<(Device, StreamAndCapture)>> = Mutex::new(Vec::new());
 
 /// The engine of a call with its counters. Without any it fills the workspace, and gives the same results.
 /// `stream` is the handle by which the engine was found.
-pub(crate) fn counting(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, Error> {
-    keeping_context(|| {
+pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, Error> {
+    with_context_restored(|| {
         // Any failure of the driver recurs in the call, which reports it.
-        let Ok(capture) = capture_of(gpu) else { return Ok(gpu.clone()) };
-        let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-        for (device, place) in ENDED.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
-            let OfDevice { used, spare } = all.entry(device).or_default();
-            spare.extend(used.remove(&place));
+        let Ok(capture) = current_capture(gpu) else { return Ok(gpu.clone()) };
+        let mut all = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        for (device, place) in DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            let CounterPool { in_use, spare } = all.entry(device).or_default();
+            spare.extend(in_use.remove(&place));
         }
-        let OfDevice { used, spare } = all.entry(device).or_default();
+        let CounterPool { in_use, spare } = all.entry(device).or_default();
         let place = (stream, capture.map(|capture| capture.id));
-        let is_new = !used.contains_key(&place);
-        while capture.is_none() && spare.len() < DISCARD_BINS + usize::from(is_new) {
+        let is_new = !in_use.contains_key(&place);
+        while capture.is_none() && spare.len() < SPARES_PER_DEVICE + usize::from(is_new) {
             // The framework's cache may hold all memory.
             let Ok(counters) = Counters::new(gpu) else { break };
             spare.push(counters);
         }
-        let ends = move || ENDED.lock().unwrap_or_else(PoisonError::into_inner).push((device, place));
+        let ends = move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, place));
         // SAFETY: this thread is within a call of that capture.
-        if is_new && capture.is_none_or(|capture| unsafe { capture.when_destroyed(ends) }.is_ok()) {
-            used.extend(spare.pop().map(|counters| (place, counters)));
+        if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(ends) }.is_ok()) {
+            in_use.extend(spare.pop().map(|counters| (place, counters)));
         }
-        let Some(counters) = used.get(&place) else { return Ok(gpu.clone()) };
+        let Some(counters) = in_use.get(&place) else { return Ok(gpu.clone()) };
         // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one
         // another.
         unsafe { gpu.clone().with_counters(counters) }
     })
 }
 
-fn capture_of(gpu: &Gpu) -> Result<Option<Capture>, DriverError> {
+fn current_capture(gpu: &Gpu) -> Result<Option<GraphCapture>, DriverError> {
     gpu.stream().context().bind_to_thread()?;
     // SAFETY: an engine has loaded the driver, and the framework has just named the stream.
-    unsafe { Capture::of(gpu.stream().cu_stream()) }
+    unsafe { GraphCapture::for_stream(gpu.stream().cu_stream()) }
 }

@@ -26,7 +26,7 @@ macro_rules! with_type {
 pub(crate) use with_type;
 
 /// What `with_type!` calls `integers`.
-pub(crate) const INTEGERS: &[KeyType] = &[
+pub(crate) const INTEGER_DTYPES: &[KeyType] = &[
     KeyType::U8,
     KeyType::I8,
     KeyType::U16,
@@ -38,10 +38,10 @@ pub(crate) const INTEGERS: &[KeyType] = &[
 ];
 
 /// The types of indices.
-pub(crate) const INDICES: &[KeyType] = &[KeyType::I64, KeyType::I32, KeyType::U32];
+pub(crate) const INDEX_DTYPES: &[KeyType] = &[KeyType::I64, KeyType::I32, KeyType::U32];
 
 /// The name that all frameworks have for a type, and DLPack's code.
-const fn describe(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
+const fn name_and_dlpack_code(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
     match dtype {
         KeyType::U8 => ("uint8", DLDataTypeCode::UINT),
         KeyType::I8 => ("int8", DLDataTypeCode::INT),
@@ -59,18 +59,18 @@ const fn describe(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
 }
 
 pub(crate) const fn name(dtype: KeyType) -> &'static str {
-    describe(dtype).0
+    name_and_dlpack_code(dtype).0
 }
 
 /// What a dtype must be to be one of the `allowed`.
-pub(crate) fn in_words(allowed: &[KeyType]) -> String {
-    let lacking: Vec<_> = INTEGERS.iter().filter(|dtype| !allowed.contains(dtype)).collect();
+pub(crate) fn describe_allowed(allowed: &[KeyType]) -> String {
+    let lacking: Vec<_> = INTEGER_DTYPES.iter().filter(|dtype| !allowed.contains(dtype)).collect();
     let integers = match lacking[..] {
         [] => Some("an integer dtype".to_owned()),
         [&only] => Some(format!("an integer dtype other than {}", name(only))),
         _ => None,
     };
-    let others = allowed.iter().filter(|dtype| integers.is_none() || !INTEGERS.contains(dtype));
+    let others = allowed.iter().filter(|dtype| integers.is_none() || !INTEGER_DTYPES.contains(dtype));
     let mut words: Vec<_> = others.map(|&dtype| name(dtype)).chain(integers.as_deref()).collect();
     let last = words.pop().unwrap_or_default();
     if words.is_empty() { last.into() } else { format!("{} or {last}", words.join(", ")) }
@@ -81,8 +81,8 @@ pub(crate) const fn size(dtype: KeyType) -> usize {
 }
 
 /// The one of `allowed` that DLPack describes.
-pub(crate) fn among(allowed: &[KeyType], given: DLDataType) -> Option<KeyType> {
+pub(crate) fn from_dlpack(allowed: &[KeyType], given: DLDataType) -> Option<KeyType> {
     let is_given =
-        |&dtype: &KeyType| (describe(dtype).1, dtype.width().bits()) == (given.code, given.bits.into());
+        |&dtype: &KeyType| (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (given.code, given.bits.into());
     allowed.iter().copied().find(is_given).filter(|_| given.lanes == 1)
 }

@@ -3,9 +3,9 @@
 use crate::argument::{Argument, Object};
 use crate::array::Device;
 use crate::dtype::{self, with_type};
-use crate::error::{raised, without_panic};
+use crate::error::{to_py_err, catch_panic};
 use crate::framework::Framework;
-use crate::limits::Limits;
+use crate::limits::LaunchLimits;
 use crate::tuning;
 use cluster_topk::cudarc::driver::{result, sys};
 use cluster_topk::env::Cpu;
@@ -19,31 +19,31 @@ use std::{mem, ptr};
 
 /// By device and stream, and by whether its launches are dependent. An engine's stream and kernels are never
 /// dropped: a CUDA graph may hold them.
-static GPUS: Mutex<Gpus> = Mutex::new(BTreeMap::new());
-type Gpus = BTreeMap<(usize, usize, bool), KeptGpu>;
+static GPU_ENGINES: Mutex<GpuEngineCache> = Mutex::new(BTreeMap::new());
+type GpuEngineCache = BTreeMap<(usize, usize, bool), CachedGpu>;
 
 /// An engine, and the same under the limit of its latest call.
-struct KeptGpu {
-    whole: Gpu,
-    limited: Option<(Limits, Arc<Gpu>)>,
+struct CachedGpu {
+    unlimited: Gpu,
+    limited: Option<(LaunchLimits, Arc<Gpu>)>,
 }
 
-impl KeptGpu {
-    const fn new(whole: Gpu) -> Self {
-        Self { whole, limited: None }
+impl CachedGpu {
+    const fn new(unlimited: Gpu) -> Self {
+        Self { unlimited, limited: None }
     }
 
     /// A call that has begun keeps its own, and so the workspace that it has asked for.
-    fn under(&mut self, limits: Limits) -> Arc<Gpu> {
+    fn with_limits(&mut self, limits: LaunchLimits) -> Arc<Gpu> {
         self.limited.take_if(|(latest, _)| *latest != limits);
-        let (_, gpu) = self.limited.get_or_insert_with(|| (limits, limits.apply(self.whole.clone()).into()));
+        let (_, gpu) = self.limited.get_or_insert_with(|| (limits, limits.apply(self.unlimited.clone()).into()));
         gpu.clone()
     }
 }
 
-static CPU: Mutex<Option<&'static Cpu>> = Mutex::new(None);
+static CPU_ENGINE: Mutex<Option<&'static Cpu>> = Mutex::new(None);
 
-static DEPENDENT_LAUNCHES: AtomicBool = AtomicBool::new(false);
+static USES_DEPENDENT_LAUNCH: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone)]
 pub(crate) enum Engine {
@@ -52,47 +52,47 @@ pub(crate) enum Engine {
 }
 
 /// Only under the GIL, so that no thread holds the lock when another forks.
-fn cpu(_: Python<'_>) -> MutexGuard<'static, Option<&'static Cpu>> {
-    CPU.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_cpu_engine(_: Python<'_>) -> MutexGuard<'static, Option<&'static Cpu>> {
+    CPU_ENGINE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Also without the GIL, in a process that uses a GPU. The child of its fork can use none.
-fn gpus() -> MutexGuard<'static, Gpus> {
-    GPUS.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_gpu_engines() -> MutexGuard<'static, GpuEngineCache> {
+    GPU_ENGINES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Engine {
     /// The engine for the device and the current stream of a call.
-    pub(crate) fn of(framework: &Framework<'_>) -> PyResult<Self> {
-        let engine = Self::on(framework.py(), framework.device, framework.stream)?;
+    pub(crate) fn for_call(framework: &Framework<'_>) -> PyResult<Self> {
+        let engine = Self::for_stream(framework.py(), framework.device, framework.stream)?;
         match &engine {
-            Self::Gpu(gpu) if is_of_other_context(gpu) => Err(raised(Error::NotPrimaryContext)),
+            Self::Gpu(gpu) if is_stream_in_other_context(gpu) => Err(to_py_err(Error::NotPrimaryContext)),
             _ => Ok(engine),
         }
     }
 
     /// `stream` is 0, or the current stream of a framework.
-    fn on(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
+    fn for_stream(py: Python<'_>, device: Device, stream: usize) -> PyResult<Self> {
         match device {
             Device::Cpu => {
-                if let Some(cpu) = *cpu(py) {
+                if let Some(cpu) = *lock_cpu_engine(py) {
                     return Ok(Self::Cpu(cpu));
                 }
                 // Not rayon's global pool, which could not be replaced after a fork. Where no pool can be
                 // started, the caller's thread does the work.
                 let new = py.detach(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
-                let new = new.map_err(raised)?;
-                Ok(Self::Cpu(cpu(py).get_or_insert_with(|| Box::leak(new.into()))))
+                let new = new.map_err(to_py_err)?;
+                Ok(Self::Cpu(lock_cpu_engine(py).get_or_insert_with(|| Box::leak(new.into()))))
             }
             Device::Gpu(ordinal) => {
-                let limits = Limits::current()?;
-                if let Some(gpu) = kept_gpu(ordinal, stream, limits) {
+                let limits = LaunchLimits::current()?;
+                if let Some(gpu) = cached_gpu(ordinal, stream, limits) {
                     return Ok(Self::Gpu(gpu));
                 }
                 // Before anything is leaked.
-                tuning::table(py)?;
+                tuning::get_or_load_table(py)?;
                 // SAFETY: it is the default stream, or the framework's current one.
-                py.detach(|| unsafe { new_gpu(ordinal, stream, limits) }).map(Self::Gpu).map_err(raised)
+                py.detach(|| unsafe { create_gpu(ordinal, stream, limits) }).map(Self::Gpu).map_err(to_py_err)
             }
         }
     }
@@ -103,56 +103,56 @@ impl Engine {
 /// # Safety
 ///
 /// `stream` is 0, or a framework's current stream on that device.
-pub(crate) unsafe fn gpu_on(ordinal: usize, stream: usize, limits: Limits) -> Result<Arc<Gpu>, Error> {
+pub(crate) unsafe fn get_or_create_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the caller's promise.
     let gpu =
-        kept_gpu(ordinal, stream, limits).map_or_else(|| unsafe { new_gpu(ordinal, stream, limits) }, Ok)?;
-    if is_of_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
+        cached_gpu(ordinal, stream, limits).map_or_else(|| unsafe { create_gpu(ordinal, stream, limits) }, Ok)?;
+    if is_stream_in_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
 }
 
-fn kept_gpu(ordinal: usize, stream: usize, limits: Limits) -> Option<Arc<Gpu>> {
-    gpus()
-        .get_mut(&(ordinal, stream, DEPENDENT_LAUNCHES.load(Ordering::Relaxed)))
-        .map(|kept| kept.under(limits))
+fn cached_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Option<Arc<Gpu>> {
+    lock_gpu_engines()
+        .get_mut(&(ordinal, stream, USES_DEPENDENT_LAUNCH.load(Ordering::Relaxed)))
+        .map(|kept| kept.with_limits(limits))
 }
 
 /// # Safety
 ///
-/// As for [`gpu_on`].
-unsafe fn new_gpu(ordinal: usize, stream: usize, limits: Limits) -> Result<Arc<Gpu>, Error> {
+/// As for [`get_or_create_gpu`].
+unsafe fn create_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and
     // is used only while a framework names this handle as a live stream of this device.
-    let gpu = keeping_context(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
+    let gpu = with_context_restored(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
     mem::forget(gpu.clone());
-    let is_dependent = DEPENDENT_LAUNCHES.load(Ordering::Relaxed);
+    let is_dependent = USES_DEPENDENT_LAUNCH.load(Ordering::Relaxed);
     let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };
-    // The table is read under the lock, so that `retune` finds the engine if another follows.
-    let tuned = || KeptGpu::new(gpu.with_tuning(&tuning::current_table()));
-    Ok(gpus().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).under(limits))
+    // The table is read under the lock, so that `apply_tuning_table` finds the engine if another follows.
+    let tuned = || CachedGpu::new(gpu.with_tuning(&tuning::current_table()));
+    Ok(lock_gpu_engines().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).with_limits(limits))
 }
 
 /// Gives the engines that exist another table. A call that has begun keeps its own, and so the workspace that
 /// it has asked for.
-pub(crate) fn retune(table: &Table) {
-    for kept in gpus().values_mut() {
-        *kept = KeptGpu::new(kept.whole.clone().with_tuning(table));
+pub(crate) fn apply_tuning_table(table: &Table) {
+    for kept in lock_gpu_engines().values_mut() {
+        *kept = CachedGpu::new(kept.unlimited.clone().with_tuning(table));
     }
 }
 
 /// The driver's other handle of the default stream, `CU_STREAM_LEGACY`.
-const LEGACY: usize = 1;
+const LEGACY_STREAM_HANDLE: usize = 1;
 
 /// Whether the handle of the engine's stream means another stream to the caller. If the driver fails, it does
 /// so again in the call, which reports it.
 ///
 /// The default stream is that of the current context, if that is on the same device. And another handle may
 /// have been given to a new stream.
-fn is_of_other_context(gpu: &Gpu) -> bool {
+fn is_stream_in_other_context(gpu: &Gpu) -> bool {
     let stream = gpu.stream().cu_stream();
     let primary = gpu.stream().context();
     let mut context = ptr::null_mut();
     let mut device = 0;
-    if stream.addr() > LEGACY {
+    if stream.addr() > LEGACY_STREAM_HANDLE {
         // SAFETY: the framework has just named the stream, and the place is there to be written.
         let answer = unsafe { sys::cuStreamGetCtx(stream, &raw mut context) };
         return answer.result().is_ok() && context != primary.cu_ctx();
@@ -164,8 +164,8 @@ fn is_of_other_context(gpu: &Gpu) -> bool {
 }
 
 /// The engine on the default stream of a GPU. All engines of a device share their kernels.
-pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<Gpu> {
-    match Engine::on(py, Device::Gpu(ordinal), 0)? {
+pub(crate) fn default_stream_gpu(py: Python<'_>, ordinal: usize) -> PyResult<Gpu> {
+    match Engine::for_stream(py, Device::Gpu(ordinal), 0)? {
         Engine::Gpu(gpu) => Ok(Gpu::clone(&gpu)),
         Engine::Cpu(_) => unreachable!("the device is a GPU"),
     }
@@ -175,33 +175,33 @@ pub(crate) fn default_gpu(py: Python<'_>, ordinal: usize) -> PyResult<Gpu> {
 /// threads.
 #[pyfunction]
 pub(crate) fn prepare(dtype: Object<'_>, ordinal: Option<Object<'_>>) -> PyResult<()> {
-    without_panic(|| {
+    catch_panic(|| {
         let py = dtype.py();
-        let dtype = Argument::new("dtype", dtype).choice(&KeyType::ALL, dtype::name)?;
-        let Some(ordinal) = ordinal else { return Engine::on(py, Device::Cpu, 0).map(drop) };
-        let gpu = default_gpu(py, Argument::new("device", ordinal).count()?)?;
+        let dtype = Argument::new("dtype", dtype).parse_choice(&KeyType::ALL, dtype::name)?;
+        let Some(ordinal) = ordinal else { return Engine::for_stream(py, Device::Cpu, 0).map(drop) };
+        let gpu = default_stream_gpu(py, Argument::new("device", ordinal).to_usize()?)?;
         // Items are sorted by index as keys of 32 bits.
         let load = || with_type!(dtype, K => gpu.prepare_all::<K>()).and_then(|()| gpu.prepare_all::<u32>());
-        py.detach(|| keeping_context(load)).map_err(raised)
+        py.detach(|| with_context_restored(load)).map_err(to_py_err)
     })
 }
 
 /// Says whether later calls use programmatic dependent launch, and returns whether earlier ones did.
 #[pyfunction]
 pub(crate) fn set_dependent_launches(enabled: Object<'_>) -> PyResult<bool> {
-    Ok(DEPENDENT_LAUNCHES.swap(Argument::new("enabled", enabled).flag()?, Ordering::Relaxed))
+    Ok(USES_DEPENDENT_LAUNCH.swap(Argument::new("enabled", enabled).to_bool()?, Ordering::Relaxed))
 }
 
 /// For the child of a fork, which would wait for ever for the parent's threads.
 #[pyfunction]
 pub(crate) fn forget_threads(py: Python<'_>) {
-    *cpu(py) = None;
+    *lock_cpu_engine(py) = None;
 }
 
 /// Calls a GPU engine, which makes its context current, and restores the caller's: that is the framework's
 /// current device. A thread that had none keeps that of the first GPU, as after a kernel of the framework.
 /// That of another would change its current device.
-pub(crate) fn keeping_context<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn with_context_restored<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     // SAFETY: opens the driver's library, which runs no more than its initialisers.
     static HAS_DRIVER: LazyLock<bool> = LazyLock::new(|| unsafe { sys::is_culib_present() });
     if !*HAS_DRIVER {

@@ -1,6 +1,6 @@
 //! The library's errors as exceptions.
 
-use crate::wording::{RowNames, message};
+use crate::messages::{RowLabels, error_message};
 use cluster_topk::Error;
 use pyo3::exceptions::{PyMemoryError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -8,13 +8,13 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// For a call that checks no number of each row.
-pub(crate) fn raised(error: Error) -> PyErr {
-    raised_for(&error, RowNames::default())
+pub(crate) fn to_py_err(error: Error) -> PyErr {
+    to_py_err_with_rows(&error, RowLabels::default())
 }
 
 /// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`.
-pub(crate) fn raised_for(error: &Error, rows: RowNames<'_>) -> PyErr {
-    let text = message(error, rows);
+pub(crate) fn to_py_err_with_rows(error: &Error, rows: RowLabels<'_>) -> PyErr {
+    let text = error_message(error, rows);
     match error {
         Error::BufferTooShort { .. }
         | Error::OutOfBounds { .. }
@@ -37,13 +37,13 @@ pub(crate) fn raised_for(error: &Error, rows: RowNames<'_>) -> PyErr {
 
 /// Runs the body of a function. PyO3 would turn a panic into a `BaseException`, which `except Exception` does
 /// not catch.
-pub(crate) fn without_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
+pub(crate) fn catch_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
-        Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", text_of(&*panic))))
+        Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", panic_message(&*panic))))
     })
 }
 
 /// The message of a panic that was caught.
-pub(crate) fn text_of(panic: &(dyn Any + Send)) -> &str {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("a panic")
 }

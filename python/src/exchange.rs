@@ -8,11 +8,11 @@ use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use std::ptr;
 
-pub(crate) struct Exchange(&'static DLPackExchangeAPI);
+pub(crate) struct ExchangeApi(&'static DLPackExchangeAPI);
 
-impl Exchange {
+impl ExchangeApi {
     /// The functions of a class of arrays.
-    pub(crate) fn of(class: &Bound<'_, PyAny>) -> PyResult<Self> {
+    pub(crate) fn for_class(class: &Bound<'_, PyAny>) -> PyResult<Self> {
         let capsule = class.getattr(intern!(class.py(), "__dlpack_c_exchange_api__"))?;
         let mut next =
             capsule.cast::<PyCapsule>()?.pointer_checked(Some(c"dlpack_exchange_api"))?.as_ptr().cast();
@@ -34,7 +34,7 @@ impl Exchange {
     ///
     /// `array` is an instance of the class.
     pub(crate) unsafe fn describe(&self, array: &Bound<'_, PyAny>) -> PyResult<DLTensor> {
-        let describe = self.0.dltensor_from_py_object_no_sync.ok_or_else(incomplete)?;
+        let describe = self.0.dltensor_from_py_object_no_sync.ok_or_else(missing_function_error)?;
         let mut tensor = DLTensor::default();
         // SAFETY: the caller's promise, and this thread has the GIL.
         let status = unsafe { describe(array.as_ptr().cast(), &mut tensor) };
@@ -42,8 +42,8 @@ impl Exchange {
     }
 
     /// The handle of the current stream of a device.
-    pub(crate) fn stream(&self, py: Python<'_>, device: DLDevice) -> PyResult<usize> {
-        let current = self.0.current_work_stream.ok_or_else(incomplete)?;
+    pub(crate) fn current_stream(&self, py: Python<'_>, device: DLDevice) -> PyResult<usize> {
+        let current = self.0.current_work_stream.ok_or_else(missing_function_error)?;
         let mut stream = ptr::null_mut();
         // SAFETY: this thread has the GIL, and the function writes one pointer.
         let status = unsafe { current(device.device_type, device.device_id, &mut stream) };
@@ -51,6 +51,6 @@ impl Exchange {
     }
 }
 
-fn incomplete() -> PyErr {
+fn missing_function_error() -> PyErr {
     PyBufferError::new_err("the framework lacks a function of DLPack's exchange API")
 }

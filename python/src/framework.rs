@@ -2,11 +2,11 @@
 //! that are called here.
 
 use crate::argument::{Argument, Object};
-use crate::array::{Array, Described, Device};
+use crate::array::{Array, ImportedArray, Device};
 use crate::buffer::Buffer;
 use crate::dtype;
-use crate::exchange::Exchange;
-use crate::inputs::Masked;
+use crate::exchange::ExchangeApi;
+use crate::inputs::MaskedKeys;
 use crate::storage::Storages;
 use cluster_topk::KeyType;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
@@ -20,74 +20,74 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
 
 /// What errors call an array that the framework has made for the call.
-const NEW: &str = "a new array";
+const NEW_ARRAY_NAME: &str = "a new array";
 
 pub(crate) struct Framework<'py> {
-    import: Import<'py>,
+    importer: ArrayImporter<'py>,
     /// The first array of the call. New ones are made on its device.
-    first: Bound<'py, PyAny>,
+    first_array: Bound<'py, PyAny>,
     pub(crate) device: Device,
     /// The handle of the framework's current stream on that device.
     pub(crate) stream: usize,
 }
 
 /// How arrays get here, in either case without a synchronisation.
-struct Import<'py> {
+struct ArrayImporter<'py> {
     adapter: Bound<'py, PyAny>,
     /// The class of the framework's arrays.
-    class: Bound<'py, PyAny>,
-    export: Export<'py>,
+    array_class: Bound<'py, PyAny>,
+    export_method: ExportMethod<'py>,
     /// Only torch has arrays whose memory a program can take away.
     storages: Option<Bound<'py, Storages>>,
 }
 
-enum Export<'py> {
+enum ExportMethod<'py> {
     /// That of the class.
-    Exchange(Exchange),
+    ExchangeApi(ExchangeApi),
     /// A function that returns a capsule.
     Capsule(Bound<'py, PyAny>),
 }
 
-impl<'py> Import<'py> {
-    fn of(adapter: &Bound<'py, PyAny>) -> PyResult<Self> {
-        let class = adapter.getattr(intern!(adapter.py(), "array"))?;
+impl<'py> ArrayImporter<'py> {
+    fn from_adapter(adapter: &Bound<'py, PyAny>) -> PyResult<Self> {
+        let array_class = adapter.getattr(intern!(adapter.py(), "array"))?;
         let export = adapter.getattr(intern!(adapter.py(), "export"))?;
-        let export =
-            if export.is_none() { Export::Exchange(Exchange::of(&class)?) } else { Export::Capsule(export) };
+        let export_method =
+            if export.is_none() { ExportMethod::ExchangeApi(ExchangeApi::for_class(&array_class)?) } else { ExportMethod::Capsule(export) };
         let storages = adapter.getattr(intern!(adapter.py(), "storages"))?.extract()?;
-        Ok(Self { adapter: adapter.clone(), class, export, storages })
+        Ok(Self { adapter: adapter.clone(), array_class, export_method, storages })
     }
 
-    fn array(
+    fn import(
         &self,
         name: &'static str,
         object: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
-        let array = self.described(name, object, allowed)?;
+        let array = self.import_without_storage_check(name, object, allowed)?;
         if let Some(storages) = &self.storages
-            && name != NEW
+            && name != NEW_ARRAY_NAME
         {
-            storages.get().expect_memory(&array)?;
+            storages.get().check_storage(&array)?;
         }
         Ok(array)
     }
 
-    fn described(
+    fn import_without_storage_check(
         &self,
         name: &'static str,
         object: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
         // Not `isinstance`, which believes a mock's `__class__`.
-        let (given, required) = (object.get_type(), &self.class);
+        let (given, required) = (object.get_type(), &self.array_class);
         if !given.is(required) {
             if !given.is_subclass(required)? {
                 return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
             }
             let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
             if !inner.is(object) {
-                return self.described(name, &inner, allowed);
+                return self.import_without_storage_check(name, &inner, allowed);
             }
         }
         // The framework's own error names no argument, and may come with kilobytes of C++ frames.
@@ -95,14 +95,14 @@ impl<'py> Import<'py> {
             Ok(refusal) => PyErr::from_value(refusal),
             Err(error) => error,
         };
-        match &self.export {
-            Export::Exchange(exchange) => {
+        match &self.export_method {
+            ExportMethod::ExchangeApi(exchange) => {
                 // SAFETY: it is an instance of the class.
                 let tensor = unsafe { exchange.describe(object) }.map_err(explained)?;
                 // SAFETY: shape and strides are copied before Python code runs.
-                Described::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
+                ImportedArray::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
-            Export::Capsule(export) => {
+            ExportMethod::Capsule(export) => {
                 let (capsule, is_read_only) = match export.call1((object,)) {
                     Ok(capsule) => (capsule, false),
                     Err(error) => match self.adapter.call_method1("export_read_only", (object,)) {
@@ -111,9 +111,9 @@ impl<'py> Import<'py> {
                     },
                 };
                 let export = from_dlpack(capsule.as_borrowed(), None, None)?;
-                let mut array = Described::new(name, object, export.validate(), allowed)?;
+                let mut array = ImportedArray::new(name, object, export.validate(), allowed)?;
                 array.is_read_only = is_read_only || export.flags().contains(DlpackFlags::READ_ONLY);
-                array.export = Some(export);
+                array.dlpack_export = Some(export);
                 Ok(array)
             }
         }
@@ -121,40 +121,40 @@ impl<'py> Import<'py> {
 }
 
 /// An array with the memory that the engine uses for it.
-pub(crate) struct RegisterItem<'py> {
+pub(crate) struct ContiguousArray<'py> {
     pub(crate) array: Array<'py>,
     pub(crate) buffer: Buffer,
 }
 
 impl<'py> Framework<'py> {
     /// The framework of a call, and its first array, which `adapter` was chosen for.
-    pub(crate) fn of(
+    pub(crate) fn from_first_array(
         adapter: &Bound<'py, PyAny>,
         name: &'static str,
         first: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<(Self, Array<'py>)> {
         let py = adapter.py();
-        let import = Import::of(adapter)?;
-        let array = import.array(name, first, allowed)?;
-        let stream = match (array.device, &import.export) {
+        let importer = ArrayImporter::from_adapter(adapter)?;
+        let array = importer.import(name, first, allowed)?;
+        let stream = match (array.device, &importer.export_method) {
             (Device::Cpu, _) => 0,
-            (Device::Gpu(ordinal), Export::Exchange(exchange)) => {
+            (Device::Gpu(ordinal), ExportMethod::ExchangeApi(exchange)) => {
                 // The ordinal came from DLPack, so it fits.
                 exchange
-                    .stream(py, DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 })?
+                    .current_stream(py, DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 })?
             }
-            (_, Export::Capsule(_)) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
+            (_, ExportMethod::Capsule(_)) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
         };
-        Ok((Self { import, first: first.clone(), device: array.device, stream }, array))
+        Ok((Self { importer, first_array: first.clone(), device: array.device, stream }, array))
     }
 
     pub(crate) fn py(&self) -> Python<'py> {
-        self.first.py()
+        self.first_array.py()
     }
 
-    fn call(&self, method: &Bound<'py, PyString>, arguments: impl PyCallArgs<'py>) -> PyResult<Object<'py>> {
-        self.import.adapter.call_method1(method, arguments)
+    fn call_adapter(&self, method: &Bound<'py, PyString>, arguments: impl PyCallArgs<'py>) -> PyResult<Object<'py>> {
+        self.importer.adapter.call_method1(method, arguments)
     }
 
     /// A further array of the call, whose elements have one of the `allowed` types.
@@ -164,7 +164,7 @@ impl<'py> Framework<'py> {
         object: Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
-        let array = self.import.array(name, &object, allowed)?;
+        let array = self.importer.import(name, &object, allowed)?;
         if array.device != self.device {
             let (given, required) = (array.device, self.device);
             return Err(PyValueError::new_err(format!("{name} is on {given}: it must be on {required}")));
@@ -173,7 +173,7 @@ impl<'py> Framework<'py> {
     }
 
     /// An array that the caller has given for a result.
-    pub(crate) fn output(
+    pub(crate) fn import_output(
         &self,
         name: &'static str,
         object: Bound<'py, PyAny>,
@@ -181,7 +181,7 @@ impl<'py> Framework<'py> {
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
         let array = self.import(name, object, allowed)?;
-        array.expect_shape(shape)?;
+        array.check_shape(shape)?;
         let repeats = shape.iter().zip(&array.strides).any(|(&length, &stride)| length > 1 && stride == 0);
         if array.is_read_only || repeats && !shape.contains(&0) {
             return Err(PyValueError::new_err(format!("{name} is read-only or broadcast")));
@@ -190,49 +190,49 @@ impl<'py> Framework<'py> {
     }
 
     /// The one of `allowed` that a dtype of the framework stands for.
-    pub(crate) fn dtype(&self, given: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
-        let name = self.call(intern!(self.py(), "dtype_name"), (&given.value,));
-        let value = name.map_err(|_| given.wrong_class("a dtype of the framework of the arrays"))?;
-        Argument { value, ..given }.choice(allowed, dtype::name)
+    pub(crate) fn parse_dtype(&self, given: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
+        let name = self.call_adapter(intern!(self.py(), "dtype_name"), (&given.value,));
+        let value = name.map_err(|_| given.wrong_type_error("a dtype of the framework of the arrays"))?;
+        Argument { value, ..given }.parse_choice(allowed, dtype::name)
     }
 
     /// A copy with elements of another type.
-    pub(crate) fn converted(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
-        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
+    pub(crate) fn convert_dtype(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
+        let copy = self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
         self.import(array.name, copy, &[to])
     }
 
     /// Ids of uint32 as int64, with −1 for their empty places.
-    pub(crate) fn signed_ids(&self, ids: &Array<'py>) -> PyResult<Array<'py>> {
-        self.import(ids.name, self.call(intern!(self.py(), "signed_ids"), (&ids.object,))?, &[KeyType::I64])
+    pub(crate) fn to_signed_ids(&self, ids: &Array<'py>) -> PyResult<Array<'py>> {
+        self.import(ids.name, self.call_adapter(intern!(self.py(), "signed_ids"), (&ids.object,))?, &[KeyType::I64])
     }
 
-    /// What `rows_in_pages` of `_arguments/rows.py` returns.
-    pub(crate) fn rows_in_pages(
+    /// What `clamp_to_page_table` of `_arguments/rows.py` returns.
+    pub(crate) fn clamp_to_page_table(
         &self,
         options: &Bound<'py, PyDict>,
         rows: &[usize],
         slots: usize,
     ) -> PyResult<(Option<Object<'py>>, Object<'py>)> {
-        self.call(intern!(self.py(), "rows_in_pages"), (&self.first, options, rows, slots))?.extract()
+        self.call_adapter(intern!(self.py(), "rows_in_pages"), (&self.first_array, options, rows, slots))?.extract()
     }
 
     /// What `row_starts` of `_arguments/rows.py` returns.
     pub(crate) fn row_starts(&self, dimensions: &[(usize, usize)], dtype: KeyType) -> PyResult<Array<'py>> {
         let starts =
-            self.call(intern!(self.py(), "row_starts"), (&self.first, dimensions, dtype::name(dtype)))?;
-        self.import(NEW, starts, &[dtype])
+            self.call_adapter(intern!(self.py(), "row_starts"), (&self.first_array, dimensions, dtype::name(dtype)))?;
+        self.import(NEW_ARRAY_NAME, starts, &[dtype])
     }
 
     /// An array of the numbers in a list.
-    pub(crate) fn listed(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "listed"), (&self.first, list.name, &list.value, dtype::name(dtype)))
+    pub(crate) fn array_from_list(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
+        self.call_adapter(intern!(self.py(), "listed"), (&self.first_array, list.name, &list.value, dtype::name(dtype)))
     }
 
     /// The contract that was `asked` for, or a stronger one if the framework needs a second call to give the
     /// same items in the same order. The CPU engine gives that under any contract. `for_unsorted` takes the
     /// place of an order that is left open.
-    pub(crate) fn repeating(&self, asked: Contract, for_unsorted: OutputOrdering) -> PyResult<Contract> {
+    pub(crate) fn reproducible_contract(&self, asked: Contract, for_unsorted: OutputOrdering) -> PyResult<Contract> {
         let mut repeating = asked;
         if asked.determinism == Determinism::NotGuaranteed && asked.tie_break == TieBreak::Unspecified {
             repeating.determinism = Determinism::RunToRun;
@@ -245,7 +245,7 @@ impl<'py> Framework<'py> {
         if repeating == asked || self.device == Device::Cpu {
             return Ok(asked);
         }
-        let must_repeat = self.call(intern!(self.py(), "must_repeat"), (&self.first,))?.is_truthy()?;
+        let must_repeat = self.call_adapter(intern!(self.py(), "must_repeat"), (&self.first_array,))?.is_truthy()?;
         Ok(if must_repeat { repeating } else { asked })
     }
 
@@ -254,27 +254,27 @@ impl<'py> Framework<'py> {
     pub(crate) fn mask_words(
         &self,
         mask: &Object<'py>,
-        Masked { shape, dim, options }: Masked<'_, 'py>,
+        MaskedKeys { shape, dim, options }: MaskedKeys<'_, 'py>,
         has_row_map: bool,
     ) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "mask_words"), (&self.first, mask, shape, dim, has_row_map, options))
+        self.call_adapter(intern!(self.py(), "mask_words"), (&self.first_array, mask, shape, dim, has_row_map, options))
     }
 
     /// The array that is `given` for a result of booleans, or a new one.
-    pub(crate) fn booleans(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
+    pub(crate) fn boolean_output(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
         match given {
-            Some(out) if out.value.is_instance(&self.import.class)? => Ok(out),
-            Some(out) => Err(out.wrong_class(&format!("of {}", self.import.class))),
+            Some(out) if out.value.is_instance(&self.importer.array_class)? => Ok(out),
+            Some(out) => Err(out.wrong_type_error(&format!("of {}", self.importer.array_class))),
             None => {
-                let arguments = (&self.first, PyTuple::new(self.py(), shape)?, "bool", self.py().None());
-                Ok(Argument::new("out", self.call(intern!(self.py(), "allocate"), arguments)?))
+                let arguments = (&self.first_array, PyTuple::new(self.py(), shape)?, "bool", self.py().None());
+                Ok(Argument::new("out", self.call_adapter(intern!(self.py(), "allocate"), arguments)?))
             }
         }
     }
 
     /// A view of booleans as uint8.
-    pub(crate) fn bytes_of_flags(&self, flags: &Argument<'py>) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "bytes_of_flags"), (&self.first, flags.name, &flags.value))
+    pub(crate) fn view_bools_as_bytes(&self, flags: &Argument<'py>) -> PyResult<Object<'py>> {
+        self.call_adapter(intern!(self.py(), "bytes_of_flags"), (&self.first_array, flags.name, &flags.value))
     }
 
     /// A new array from the framework's allocator, full of `value` if there is one.
@@ -283,65 +283,65 @@ impl<'py> Framework<'py> {
         shape: &[usize],
         dtype: KeyType,
         value: Option<&Bound<'py, PyAny>>,
-    ) -> PyResult<RegisterItem<'py>> {
+    ) -> PyResult<ContiguousArray<'py>> {
         let py = self.py();
         let lengths = PyTuple::new(py, shape)?;
-        let new = match (value, self.device, &self.import.export) {
-            (None, device, Export::Exchange(_)) => {
+        let new = match (value, self.device, &self.importer.export_method) {
+            (None, device, ExportMethod::ExchangeApi(_)) => {
                 let stride = |dim: usize| {
                     shape[dim + 1..].iter().fold(1usize, |all, &one| all.saturating_mul(one.max(1)))
                 };
                 let strides = PyTuple::new(py, (0..shape.len()).map(stride))?;
                 let gpu = if let Device::Gpu(ordinal) = device { Some(ordinal) } else { None };
-                self.call(intern!(py, "empty"), (&self.first, gpu, lengths, strides, dtype::name(dtype)))
+                self.call_adapter(intern!(py, "empty"), (&self.first_array, gpu, lengths, strides, dtype::name(dtype)))
             }
-            _ => self.call(intern!(py, "allocate"), (&self.first, lengths, dtype::name(dtype), value)),
+            _ => self.call_adapter(intern!(py, "allocate"), (&self.first_array, lengths, dtype::name(dtype), value)),
         };
-        self.made(new?, shape, dtype)
+        self.import_new_array(new?, shape, dtype)
     }
 
     /// Allocates a result with the shape of `array` and the dtype of the given name. In torch, the result also
     /// has the memory format of `array`.
     pub(crate) fn allocate_like(&self, array: &Array<'py>, dtype: &str) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "allocate_like"), (&array.object, dtype))
+        self.call_adapter(intern!(self.py(), "allocate_like"), (&array.object, dtype))
     }
 
     /// A contiguous copy.
-    pub(crate) fn copy(&self, array: &Array<'py>) -> PyResult<RegisterItem<'py>> {
-        let copy = self.call(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
-        self.made(copy, &array.shape, array.dtype)
+    pub(crate) fn contiguous_copy(&self, array: &Array<'py>) -> PyResult<ContiguousArray<'py>> {
+        let copy = self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
+        self.import_new_array(copy, &array.shape, array.dtype)
     }
 
     /// A copy whose rows have this `length`, and end in `value`.
-    pub(crate) fn padded(&self, array: &Object<'py>, length: usize, value: i32) -> PyResult<Object<'py>> {
-        self.call(intern!(self.py(), "padded"), (array, length, value))
+    pub(crate) fn pad_rows(&self, array: &Object<'py>, length: usize, value: i32) -> PyResult<Object<'py>> {
+        self.call_adapter(intern!(self.py(), "padded"), (array, length, value))
     }
 
     /// The array if it is contiguous, else a copy.
-    pub(crate) fn contiguous(&self, array: Array<'py>) -> PyResult<RegisterItem<'py>> {
-        match array.contiguous {
-            Some(buffer) => Ok(RegisterItem { array, buffer }),
-            None => self.copy(&array),
+    pub(crate) fn make_contiguous(&self, array: Array<'py>) -> PyResult<ContiguousArray<'py>> {
+        match array.contiguous_buffer {
+            Some(buffer) => Ok(ContiguousArray { array, buffer }),
+            None => self.contiguous_copy(&array),
         }
     }
 
     /// A view in which dimension `dim` is the last.
-    pub(crate) fn moved_last(&self, array: &Array<'py>, dim: usize) -> PyResult<Array<'py>> {
-        let view = self.call(intern!(self.py(), "moved_last"), (&array.object, dim))?;
+    pub(crate) fn move_dim_last(&self, array: &Array<'py>, dim: usize) -> PyResult<Array<'py>> {
+        let view = self.call_adapter(intern!(self.py(), "moved_last"), (&array.object, dim))?;
         self.import(array.name, view, &[array.dtype])
     }
 
     /// A view of the first row along the last dimension. The array is not empty.
     pub(crate) fn first_row(&self, array: &Array<'py>) -> PyResult<Array<'py>> {
-        let view = self.call(intern!(self.py(), "first_row"), (&array.object,))?;
+        let view = self.call_adapter(intern!(self.py(), "first_row"), (&array.object,))?;
         let row = self.import(array.name, view, &[array.dtype])?;
         // A subclass or a mode of torch can change what indexing does.
-        row.expect_shape(&array.shape[array.shape.len() - 1..])?;
+        row.check_shape(&array.shape[array.shape.len() - 1..])?;
         Ok(row)
     }
 
     /// A view of a new array of one dimension, which keeps that alive. The `strides` count elements.
-    pub(crate) fn strided(
+    pub(crate) fn as_strided(
         &self,
         array: &Array<'py>,
         shape: &[usize],
@@ -349,19 +349,19 @@ impl<'py> Framework<'py> {
     ) -> PyResult<Array<'py>> {
         let py = self.py();
         let arguments = (&array.object, PyTuple::new(py, shape)?, PyTuple::new(py, strides)?);
-        self.import(array.name, self.call(intern!(py, "strided"), arguments)?, &[array.dtype])
+        self.import(array.name, self.call_adapter(intern!(py, "strided"), arguments)?, &[array.dtype])
     }
 
     pub(crate) fn assign(&self, to: &Array<'py>, from: &Array<'py>) -> PyResult<()> {
-        self.call(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
+        self.call_adapter(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }
 
     /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
     /// does.
-    fn made(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<RegisterItem<'py>> {
-        let array = self.output(NEW, object, shape, &[dtype])?;
+    fn import_new_array(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<ContiguousArray<'py>> {
+        let array = self.import_output(NEW_ARRAY_NAME, object, shape, &[dtype])?;
         let buffer =
-            array.contiguous.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;
-        Ok(RegisterItem { array, buffer })
+            array.contiguous_buffer.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;
+        Ok(ContiguousArray { array, buffer })
     }
 }

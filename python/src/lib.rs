@@ -7,16 +7,16 @@
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
 //! | `aten` | our selection as torch's own kernel of `topk` |
 //! | `masks` | masks from booleans and ids |
-//! | `numbers` | the numbers in lists: the library's check, and the mode in which they are rounded |
+//! | `validation` | the numbers in lists: the library's check, and the mode in which they are rounded |
 //! | `trial` | the calls of `python -m cluster_topk` |
 //! | `tuning` | the table that the engines follow, and the tuner's reports |
-//! | `outcome` | a result, and the memory that the engine writes for it |
+//! | `output` | a result, and the memory that the engine writes for it |
 //! | `inputs` | the arrays that a call reads beside its keys |
 //! | `framework` | the arrays of one call: how they are imported, allocated and copied |
 //! | `engine` | the engines that are kept, and how a request gets to one |
 //! | `cooperation` | the share of a GPU that a cooperative kernel may occupy |
 //! | `counters` | the zeroed counters of divided launches, for each stream and graph |
-//! | `graph` | what must live as long as a CUDA graph |
+//! | `graph_capture` | what must live as long as a CUDA graph |
 //! | `array`, `dtype` | an imported array, and the type of its elements |
 //! | `exchange` | how torch describes an array, and names its stream |
 //! | `storage` | whether a tensor's storage holds its elements |
@@ -24,7 +24,7 @@
 //! | `argument` | numbers, flags and words |
 //! | `environment` | variables that are read in every call |
 //! | `error` | the library's errors as exceptions |
-//! | `wording` | its texts in the words of Python |
+//! | `messages` | its texts in the words of Python |
 
 mod argument;
 mod array;
@@ -37,18 +37,18 @@ mod environment;
 mod error;
 mod exchange;
 mod framework;
-mod graph;
+mod graph_capture;
 mod inputs;
 mod jobs;
 mod limits;
 mod masks;
-mod numbers;
-mod outcome;
+mod validation;
+mod output;
 mod storage;
 mod topk;
 mod trial;
 mod tuning;
-mod wording;
+mod messages;
 mod xla;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held
@@ -62,10 +62,10 @@ mod _native {
     #[pymodule_export]
     use crate::environment::is_switched_on;
     #[pymodule_export]
-    use crate::graph::keep_with_graph;
+    use crate::graph_capture::keep_with_graph;
     #[pymodule_export]
     use crate::jobs::{
-        filter::filter_logits, merge::accumulate, merge::merge, parts::stack_alike, route::route,
+        filter::filter_logits, merge::accumulate, merge::merge, stack::stack_alike, route::route,
         sample::sample,
     };
     #[pymodule_export]
@@ -75,7 +75,7 @@ mod _native {
     #[pymodule_export]
     use crate::masks::{bytes_of_words, pack_mask, pack_mask_on_gpu, token_mask};
     #[pymodule_export]
-    use crate::numbers::{call_in_default_float_mode, check_numbers};
+    use crate::validation::{call_in_default_float_mode, check_numbers};
     #[pymodule_export]
     use crate::storage::Storages;
     #[pymodule_export]

@@ -14,14 +14,14 @@ use std::env;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-static SM_FRACTION: Setting = Setting::new(
+static SM_FRACTION: LimitSetting = LimitSetting::new(
     "CLUSTER_TOPK_COOPERATIVE_SHARE",
     "a number from 0 to 1",
     |text| text.parse().ok().and_then(encode_fraction),
     1f64.to_bits(),
 );
 
-static CLUSTER_WIDTH: Setting = Setting::new(
+static CLUSTER_WIDTH: LimitSetting = LimitSetting::new(
     "CLUSTER_TOPK_MAX_CLUSTER_WIDTH",
     "an integer from 1 to 8",
     |text| text.parse().ok().and_then(encode_width),
@@ -38,38 +38,38 @@ fn encode_width(width: i128) -> Option<u64> {
 
 /// The limits that apply to one call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Limits {
+pub(crate) struct LaunchLimits {
     /// The bits of an `f64`, which can be hashed.
     sm_fraction: u64,
     cluster_width: u32,
 }
 
-impl Limits {
-    pub(crate) fn current() -> Result<Self, BadVariable> {
+impl LaunchLimits {
+    pub(crate) fn current() -> Result<Self, InvalidEnvVar> {
         Ok(Self { sm_fraction: SM_FRACTION.current()?, cluster_width: CLUSTER_WIDTH.current()? as u32 })
     }
 
     /// Restricts an engine that has no limits yet.
     pub(crate) fn apply(self, gpu: Gpu) -> Gpu {
-        let max_sms = f64::from_bits(self.sm_fraction) * f64::from(gpu.multiprocessors());
+        let max_sms = f64::from_bits(self.sm_fraction) * f64::from(gpu.sm_count());
         gpu.with_max_cooperative_multiprocessors(max_sms as u32).with_max_cluster_width(self.cluster_width)
     }
 }
 
 /// A value, encoded in 64 bits, that comes from a setter function, or else from an environment variable, or else
 /// is the default.
-struct Setting {
-    variable: &'static str,
+struct LimitSetting {
+    env_var: &'static str,
     /// What the error message says that the variable must be.
     requirement: &'static str,
     parse: fn(&str) -> Option<u64>,
     default: u64,
     from_setter: AtomicU64,
     /// The variable is read on first use, so that a bad value cannot fail an import.
-    from_variable: OnceLock<Result<u64, BadVariable>>,
+    from_env_var: OnceLock<Result<u64, InvalidEnvVar>>,
 }
 
-impl Setting {
+impl LimitSetting {
     /// No valid value has this encoding.
     const NOT_SET: u64 = u64::MAX;
 
@@ -80,22 +80,22 @@ impl Setting {
         default: u64,
     ) -> Self {
         let from_setter = AtomicU64::new(Self::NOT_SET);
-        Self { variable, requirement, parse, default, from_setter, from_variable: OnceLock::new() }
+        Self { env_var: variable, requirement, parse, default, from_setter, from_env_var: OnceLock::new() }
     }
 
-    fn current(&self) -> Result<u64, BadVariable> {
+    fn current(&self) -> Result<u64, InvalidEnvVar> {
         match self.from_setter.load(Ordering::Relaxed) {
-            Self::NOT_SET => self.from_variable.get_or_init(|| self.read_variable()).clone(),
+            Self::NOT_SET => self.from_env_var.get_or_init(|| self.read_env_var()).clone(),
             value => Ok(value),
         }
     }
 
-    fn read_variable(&self) -> Result<u64, BadVariable> {
-        let Self { variable, requirement, parse, default, .. } = *self;
+    fn read_env_var(&self) -> Result<u64, InvalidEnvVar> {
+        let Self { env_var: variable, requirement, parse, default, .. } = *self;
         let Some(text) = env::var_os(variable).filter(|text| !text.is_empty()) else { return Ok(default) };
         let text = text.to_string_lossy();
         parse(text.trim())
-            .ok_or_else(|| BadVariable(format!("{variable} is '{text}': it must be {requirement}")))
+            .ok_or_else(|| InvalidEnvVar(format!("{variable} is '{text}': it must be {requirement}")))
     }
 
     /// Stores the setter's value, and returns its previous one.
@@ -104,7 +104,7 @@ impl Setting {
         let previous = (previous != Self::NOT_SET).then_some(previous);
         if previous != value {
             // Under another limit, the prepared calls may need other kernels.
-            topk::prepare_again(py);
+            topk::repeat_preparations(py);
         }
         previous
     }
@@ -112,17 +112,17 @@ impl Setting {
 
 /// The message for an environment variable with an invalid value.
 #[derive(Clone)]
-pub(crate) struct BadVariable(String);
+pub(crate) struct InvalidEnvVar(String);
 
-impl From<BadVariable> for PyErr {
-    fn from(BadVariable(text): BadVariable) -> Self {
+impl From<InvalidEnvVar> for PyErr {
+    fn from(InvalidEnvVar(text): InvalidEnvVar) -> Self {
         PyValueError::new_err(text)
     }
 }
 
 /// For the callers without the GIL, which pass the library's errors on.
-impl From<BadVariable> for Error {
-    fn from(BadVariable(reason): BadVariable) -> Self {
+impl From<InvalidEnvVar> for Error {
+    fn from(InvalidEnvVar(reason): InvalidEnvVar) -> Self {
         Self::Unsupported { reason }
     }
 }
@@ -131,7 +131,7 @@ impl From<BadVariable> for Error {
 #[pyfunction]
 pub(crate) fn set_cooperative_share(py: Python<'_>, share: Option<Object<'_>>) -> PyResult<Option<f64>> {
     let encode = |share| {
-        let share = Argument::new("share", share).float()?;
+        let share = Argument::new("share", share).to_f64()?;
         encode_fraction(share)
             .ok_or_else(|| PyValueError::new_err(format!("share is {share}: it must be from 0 to 1")))
     };
@@ -142,7 +142,7 @@ pub(crate) fn set_cooperative_share(py: Python<'_>, share: Option<Object<'_>>) -
 #[pyfunction]
 pub(crate) fn set_max_cluster_width(py: Python<'_>, width: Option<Object<'_>>) -> PyResult<Option<u64>> {
     let encode = |width| {
-        let width = Argument::new("width", width).integer()?;
+        let width = Argument::new("width", width).to_integer()?;
         encode_width(width)
             .ok_or_else(|| PyValueError::new_err(format!("width is {width}: it must be from 1 to 8")))
     };

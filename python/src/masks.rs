@@ -3,12 +3,12 @@
 
 use crate::argument::Object;
 use crate::array::{Array, Device};
-use crate::buffer::{Addressed, Buffer};
+use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
-use crate::engine::{Engine, keeping_context};
-use crate::error::{raised, without_panic};
+use crate::engine::{Engine, with_context_restored};
+use crate::error::{to_py_err, catch_panic};
 use crate::framework::Framework;
-use crate::inputs::{element_count, with_last};
+use crate::inputs::{element_count, append_dim};
 use cluster_topk::gpu::{BooleanRows, DeviceMemory};
 use cluster_topk::memory::{HostMemory, Input, Output};
 use cluster_topk::{Error, KeyType};
@@ -22,20 +22,20 @@ use std::ptr;
 /// The words for booleans, which are given as `bytes`.
 #[pyfunction]
 pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyResult<Object<'py>> {
-    mask(adapter, ("allowed", bytes), None, |bytes, length, words| {
-        // SAFETY: as `mask` says; the caller has made them bytes.
-        let bytes = unsafe { HostMemory::read::<u8>(bytes) }.into_view();
+    build_mask_on_cpu(adapter, ("allowed", bytes), None, |bytes, length, words| {
+        // SAFETY: as `build_mask_on_cpu` says; the caller has made them bytes.
+        let bytes = unsafe { HostMemory::borrow_input::<u8>(bytes) }.into_view();
         pack_on_cpu(bytes, length, words);
     })
 }
 
 /// Writes the words of rows of `length` booleans.
 pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
-    dispatch!(Level::new(), simd => pack(simd, bytes, length, words));
+    dispatch!(Level::new(), simd => pack_rows(simd, bytes, length, words));
 }
 
 #[inline(always)]
-fn pack<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
+fn pack_rows<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     for (row, words) in bytes.chunks(length).zip(words.chunks_mut(length.div_ceil(32))) {
         let (whole, rest) = row.as_chunks::<32>();
         for (word, bytes) in words.iter_mut().zip(whole) {
@@ -54,33 +54,33 @@ pub(crate) fn pack_mask_on_gpu<'py>(
     adapter: &Object<'py>,
     bytes: &Object<'py>,
 ) -> PyResult<Option<Object<'py>>> {
-    without_panic(|| {
-        let (framework, mut array) = Framework::of(adapter, "allowed", bytes, &[KeyType::U8])?;
-        let gpu = match Engine::of(&framework) {
+    catch_panic(|| {
+        let (framework, mut array) = Framework::from_first_array(adapter, "allowed", bytes, &[KeyType::U8])?;
+        let gpu = match Engine::for_call(&framework) {
             Ok(Engine::Gpu(gpu)) => gpu,
             Ok(Engine::Cpu(_)) => panic!("allowed is not on a GPU"),
             // A selection would report the cause. A mask can be made without an engine.
             Err(error) if error.is_instance_of::<PyException>(framework.py()) => return Ok(None),
             Err(interruption) => return Err(interruption),
         };
-        if rows_of(&array).is_none() {
-            array = framework.copy(&array)?.array;
+        if boolean_rows(&array).is_none() {
+            array = framework.contiguous_copy(&array)?.array;
         }
-        let (booleans, layout) = rows_of(&array).expect("a copy is contiguous");
+        let (booleans, layout) = boolean_rows(&array).expect("a copy is contiguous");
         let (&length, rows) = array.shape.split_last().expect("it has a dimension");
-        let words = framework.allocate(&with_last(rows, length.div_ceil(32)), KeyType::I32, None)?;
+        let words = framework.allocate(&append_dim(rows, length.div_ceil(32)), KeyType::I32, None)?;
         let output = words.buffer;
         let launch = || {
             // SAFETY: the array holds bytes on this GPU. The framework uses and frees its arrays in the order
             // of its current stream, which is the engine's.
-            let booleans = unsafe { DeviceMemory::read::<u8>(booleans) };
+            let booleans = unsafe { DeviceMemory::borrow_input::<u8>(booleans) };
             // SAFETY: likewise, and the array is new. Words with a sign have the same bits.
-            let output = unsafe { DeviceMemory::written::<u32>(output) };
+            let output = unsafe { DeviceMemory::borrow_output::<u32>(output) };
             // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as
             // for the framework's kernels.
             unsafe { gpu.pack_mask(booleans, layout, output) }
         };
-        match framework.py().detach(|| keeping_context(launch)) {
+        match framework.py().detach(|| with_context_restored(launch)) {
             Ok(()) => Ok(Some(words.array.object)),
             Err(
                 Error::NotPrepared
@@ -88,19 +88,19 @@ pub(crate) fn pack_mask_on_gpu<'py>(
                 | Error::Jit { .. }
                 | Error::FaultyCompiler { .. },
             ) => Ok(None),
-            Err(error) => Err(raised(error)),
+            Err(error) => Err(to_py_err(error)),
         }
     })
 }
 
 /// The memory of an array and its rows, if two strides give the begin of each. So they do for a contiguous
 /// array of which any dimension was moved to the end.
-fn rows_of(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
+fn boolean_rows(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
     let (buffer, last) = (array.buffer?, array.shape.len() - 1);
     (0..=last).rev().find_map(|split| {
         let [outer, inner, along] = [0..split, split..last, last..last + 1];
         let shape = [&outer, &inner, &along].map(|dims| array.shape[dims.clone()].iter().product());
-        let strides = [array.step(outer)?, array.step(inner)?, array.step(along)?];
+        let strides = [array.merged_stride(outer)?, array.merged_stride(inner)?, array.merged_stride(along)?];
         Some((buffer, BooleanRows { shape, strides }))
     })
 }
@@ -113,15 +113,15 @@ pub(crate) fn token_mask<'py>(
     length: usize,
     allowed: bool,
 ) -> PyResult<Object<'py>> {
-    mask(adapter, ("tokens", tokens), Some(length), |tokens, count, words| {
+    build_mask_on_cpu(adapter, ("tokens", tokens), Some(length), |tokens, count, words| {
         let pitch = length.div_ceil(32);
         let others = if allowed { 0 } else { u32::MAX };
         for (row, words) in words.chunks_mut(pitch).enumerate() {
             words.fill(others);
             words[pitch - 1] >>= 32 * pitch - length;
             with_type!(tokens.dtype, T in integers => {
-                // SAFETY: as `mask` says; the buffer has chosen the type.
-                let tokens = &unsafe { HostMemory::read::<T>(tokens) }.into_view()[row * count..][..count];
+                // SAFETY: as `build_mask_on_cpu` says; the buffer has chosen the type.
+                let tokens = &unsafe { HostMemory::borrow_input::<T>(tokens) }.into_view()[row * count..][..count];
                 let indices = tokens.iter().filter_map(|&token| usize::try_from(i128::from(token)).ok());
                 for index in indices.filter(|&index| index < length) {
                     let bit = 1 << (index % 32);
@@ -177,27 +177,27 @@ fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Optio
 /// A mask with a row for each of an array's, and a bit for each of its elements or for `keys` keys. Unless it
 /// is empty, `write` gets the array as live and contiguous host memory, the length of its rows, and the
 /// words.
-fn mask<'py>(
+fn build_mask_on_cpu<'py>(
     adapter: &Object<'py>,
     (name, array): (&'static str, &Object<'py>),
     keys: Option<usize>,
     write: impl FnOnce(Buffer, usize, &mut [u32]),
 ) -> PyResult<Object<'py>> {
-    without_panic(|| {
-        let (framework, array) = Framework::of(
+    catch_panic(|| {
+        let (framework, array) = Framework::from_first_array(
             adapter,
             name,
             array,
-            if keys.is_some() { dtype::INTEGERS } else { &[KeyType::U8] },
+            if keys.is_some() { dtype::INTEGER_DTYPES } else { &[KeyType::U8] },
         )?;
         assert!(framework.device == Device::Cpu, "{name} is not on the CPU");
-        let given = framework.contiguous(array)?;
+        let given = framework.make_contiguous(array)?;
         let (&length, rows) = given.array.shape.split_last().expect("it has a dimension");
         let words =
-            framework.allocate(&with_last(rows, keys.unwrap_or(length).div_ceil(32)), KeyType::I32, None)?;
+            framework.allocate(&append_dim(rows, keys.unwrap_or(length).div_ceil(32)), KeyType::I32, None)?;
         if words.buffer.len > 0 {
             // SAFETY: a new array on the CPU; words with a sign have the same bits.
-            write(given.buffer, length, unsafe { HostMemory::written::<u32>(words.buffer) }.into_view_mut());
+            write(given.buffer, length, unsafe { HostMemory::borrow_output::<u32>(words.buffer) }.into_view_mut());
         }
         Ok(words.array.object)
     })

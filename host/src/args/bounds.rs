@@ -51,27 +51,27 @@ pub struct RuntimeBounds(pub(super) RangeInclusive<i128>);
 /// What the three kinds of bounds have in common. Sealed by being unnameable outside.
 pub trait Bounds {
     /// The bounds that the type system knows.
-    const STATIC: Option<(i64, i64)>;
+    const STATIC_RANGE: Option<(i64, i64)>;
     /// The bounds at run time, if any were stated.
     fn range(&self) -> Option<(i128, i128)>;
 }
 
 impl Bounds for Unbounded {
-    const STATIC: Option<(i64, i64)> = None;
+    const STATIC_RANGE: Option<(i64, i64)> = None;
     fn range(&self) -> Option<(i128, i128)> {
         None
     }
 }
 
 impl<const LO: i32, const HI: i32> Bounds for StaticBounds<LO, HI> {
-    const STATIC: Option<(i64, i64)> = Some((LO as i64, HI as i64));
+    const STATIC_RANGE: Option<(i64, i64)> = Some((LO as i64, HI as i64));
     fn range(&self) -> Option<(i128, i128)> {
         Some((LO.into(), HI.into()))
     }
 }
 
 impl Bounds for RuntimeBounds {
-    const STATIC: Option<(i64, i64)> = None;
+    const STATIC_RANGE: Option<(i64, i64)> = None;
     fn range(&self) -> Option<(i128, i128)> {
         Some((*self.0.start(), *self.0.end()))
     }

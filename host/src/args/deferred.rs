@@ -2,7 +2,7 @@
 
 use super::bounds::{self, Bounds, RuntimeBounds, StaticBounds, Unbounded};
 use super::{
-    Argument, Integer, KArg, LIMIT, Lowered, NarrowInteger, Number, OffsetArg, SizeArg, Source, sealed,
+    Argument, Integer, KArg, LIMIT, LoweredArg, NarrowInteger, Number, OffsetArg, SizeArg, ArgSource, sealed,
 };
 use crate::memory::{Input, Memory};
 use core::ops::RangeInclusive;
@@ -53,8 +53,8 @@ macro_rules! deferred {
 
         impl<'a, T: Integer, M: Memory> OffsetArg<'a, M> for $name<'a, T, M> {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-            fn lower_offset(self) -> Lowered<'a, M> {
-                Lowered::any(Source::$source(T::int_view::<M>(self.view)))
+            fn lower_offset(self) -> LoweredArg<'a, M> {
+                LoweredArg::any(ArgSource::$source(T::int_view::<M>(self.view)))
             }
         }
 
@@ -66,9 +66,9 @@ macro_rules! deferred {
         impl<'a, T: $integer, M: Memory, $($generics)*> Argument<'a, M> for $name<'a, T, M, $bounds> {
             const STATIC_MAX: i64 = bounds::static_max(T::MAX, <$bounds as Bounds>::STATIC);
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-            fn lower(self) -> Lowered<'a, M> {
+            fn lower(self) -> LoweredArg<'a, M> {
                 let (lo, hi) = self.bounds.range().unwrap_or((0, T::MAX.min(LIMIT.into())));
-                Lowered { source: Source::$source(T::int_view::<M>(self.view)), lo, hi }
+                LoweredArg { source: ArgSource::$source(T::int_view::<M>(self.view)), lo, hi }
             }
         }
         impl<'a, T: $integer, M: Memory, $($generics)*> SizeArg<'a, M> for $name<'a, T, M, $bounds> {}

@@ -1,6 +1,6 @@
 //! The integer types that an argument may be made of.
 
-use super::{Argument, Immediate, KArg, Lowered, OffsetArg, SegmentCount, SizeArg, Source, sealed};
+use super::{Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, ArgSource, sealed};
 use crate::args::lowered::IntView;
 use crate::memory::Memory;
 
@@ -42,7 +42,7 @@ impl<T: Integer> Number for T {}
 )]
 pub trait NarrowInteger: Integer {}
 
-macro_rules! integers {
+macro_rules! impl_integer {
     ($($t:ty => $variant:ident),*) => {$(
         impl sealed::Sealed for $t {}
         impl Integer for $t {
@@ -58,7 +58,7 @@ macro_rules! integers {
         impl<'a, M: Memory> Argument<'a, M> for $t {
             const STATIC_MAX: i64 = <Immediate<$t> as Argument<'a, M>>::STATIC_MAX;
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-            fn lower(self) -> Lowered<'a, M> {
+            fn lower(self) -> LoweredArg<'a, M> {
                 Immediate::new(self).lower()
             }
         }
@@ -66,8 +66,8 @@ macro_rules! integers {
         impl<M: Memory> KArg<'_, M> for $t {}
         impl<'a, M: Memory> OffsetArg<'a, M> for $t {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-            fn lower_offset(self) -> Lowered<'a, M> {
-                Lowered::any(Source::Immediate(Integer::widen(self)))
+            fn lower_offset(self) -> LoweredArg<'a, M> {
+                LoweredArg::any(ArgSource::Immediate(Integer::widen(self)))
             }
         }
         impl SegmentCount for $t {
@@ -77,7 +77,7 @@ macro_rules! integers {
         }
     )*};
 }
-integers!(i8 => I8, i16 => I16, i32 => I32, i64 => I64, isize => Isize,
+impl_integer!(i8 => I8, i16 => I16, i32 => I32, i64 => I64, isize => Isize,
           u8 => U8, u16 => U16, u32 => U32, u64 => U64, usize => Usize);
 
 impl NarrowInteger for u8 {}

@@ -6,41 +6,41 @@ use crate::memory::{HostMemory, Memory};
 /// A numeric argument in one type, whatever its form. It implements [`Argument`] so that the tests compile a
 /// request once instead of once per form.
 #[derive(Clone, Copy, Debug)]
-pub struct Lowered<'a, M: Memory> {
+pub struct LoweredArg<'a, M: Memory> {
     /// Where the number is.
-    pub(crate) source: Source<'a, M>,
+    pub(crate) source: ArgSource<'a, M>,
     /// The smallest value stated.
     pub(crate) lo: i128,
     /// The largest value stated.
     pub(crate) hi: i128,
 }
 
-impl<'a, M: Memory> Lowered<'a, M> {
+impl<'a, M: Memory> LoweredArg<'a, M> {
     /// A number of any value.
-    pub(crate) const fn any(source: Source<'a, M>) -> Self {
+    pub(crate) const fn unbounded(source: ArgSource<'a, M>) -> Self {
         Self { source, lo: i128::MIN, hi: i128::MAX }
     }
 
     /// A count that the host knows.
-    pub(crate) const fn exactly(count: i128) -> Self {
-        Self { source: Source::Immediate(count), lo: 0, hi: count }
+    pub(crate) const fn from_count(count: i128) -> Self {
+        Self { source: ArgSource::Immediate(count), lo: 0, hi: count }
     }
 }
 
-impl<M: Memory> sealed::Sealed for Lowered<'_, M> {}
+impl<M: Memory> sealed::Sealed for LoweredArg<'_, M> {}
 #[diagnostic::do_not_recommend]
-impl<'a, M: Memory> Argument<'a, M> for Lowered<'a, M> {
+impl<'a, M: Memory> Argument<'a, M> for LoweredArg<'a, M> {
     const STATIC_MAX: i64 = LIMIT;
     fn lower(self) -> Self {
         self
     }
 }
 #[diagnostic::do_not_recommend]
-impl<'a, M: Memory> SizeArg<'a, M> for Lowered<'a, M> {}
+impl<'a, M: Memory> SizeArg<'a, M> for LoweredArg<'a, M> {}
 #[diagnostic::do_not_recommend]
-impl<'a, M: Memory> KArg<'a, M> for Lowered<'a, M> {}
+impl<'a, M: Memory> KArg<'a, M> for LoweredArg<'a, M> {}
 #[diagnostic::do_not_recommend]
-impl<'a, M: Memory> OffsetArg<'a, M> for Lowered<'a, M> {
+impl<'a, M: Memory> OffsetArg<'a, M> for LoweredArg<'a, M> {
     fn lower_offset(self) -> Self {
         self
     }
@@ -48,7 +48,7 @@ impl<'a, M: Memory> OffsetArg<'a, M> for Lowered<'a, M> {
 
 /// Where a number is.
 #[derive(Clone, Copy)]
-pub(crate) enum Source<'a, M: Memory> {
+pub(crate) enum ArgSource<'a, M: Memory> {
     /// The host knows it.
     Immediate(i128),
     /// One number in memory.
@@ -57,10 +57,10 @@ pub(crate) enum Source<'a, M: Memory> {
     Sequence(IntView<'a, M>),
 }
 
-impl<M: Memory> Source<'_, M> {
+impl<M: Memory> ArgSource<'_, M> {
     /// The largest value that the number may have, where `bound` is the largest stated: a type may hold less.
     /// (What the type system checks a request against counts on that.)
-    pub(crate) fn at_most(&self, bound: u64) -> u64 {
+    pub(crate) fn clamp_bound_to_type(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,
             Self::Deferred(view) | Self::Sequence(view) => bound.min(view.type_max()),
@@ -68,22 +68,22 @@ impl<M: Memory> Source<'_, M> {
     }
 }
 
-impl<'a> Lowered<'a, HostMemory> {
+impl<'a> LoweredArg<'a, HostMemory> {
     /// The same number, borrowed for less time. The compiler cannot tell that for every memory.
-    pub(crate) const fn shortened<'s>(self) -> Lowered<'s, HostMemory>
+    pub(crate) const fn shorten_lifetime<'s>(self) -> LoweredArg<'s, HostMemory>
     where
         'a: 's,
     {
         let source = match self.source {
-            Source::Immediate(value) => Source::Immediate(value),
-            Source::Deferred(view) => Source::Deferred(view.shortened()),
-            Source::Sequence(view) => Source::Sequence(view.shortened()),
+            ArgSource::Immediate(value) => ArgSource::Immediate(value),
+            ArgSource::Deferred(view) => ArgSource::Deferred(view.shortened()),
+            ArgSource::Sequence(view) => ArgSource::Sequence(view.shortened()),
         };
-        Lowered { source, lo: self.lo, hi: self.hi }
+        LoweredArg { source, lo: self.lo, hi: self.hi }
     }
 }
 
-impl Source<'_, HostMemory> {
+impl ArgSource<'_, HostMemory> {
     /// The number of segment `i`; `None` where its buffer is too short.
     #[inline]
     pub(crate) fn get(&self, i: usize) -> Option<i128> {
@@ -95,7 +95,7 @@ impl Source<'_, HostMemory> {
     }
 }
 
-impl<M: Memory> core::fmt::Debug for Source<'_, M> {
+impl<M: Memory> core::fmt::Debug for ArgSource<'_, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Immediate(value) => write!(f, "{value}"),
@@ -105,7 +105,7 @@ impl<M: Memory> core::fmt::Debug for Source<'_, M> {
     }
 }
 
-macro_rules! int_view {
+macro_rules! define_int_view {
     ($($variant:ident($t:ty)),*) => {
         /// A run of integers of any type.
         pub(crate) enum IntView<'a, M: Memory> {
@@ -184,7 +184,7 @@ macro_rules! int_view {
         }
     };
 }
-int_view!(
+define_int_view!(
     I8(i8),
     I16(i16),
     I32(i32),

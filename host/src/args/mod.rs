@@ -47,8 +47,8 @@ pub use bounds::{RuntimeBounds, StaticBounds, Unbounded};
 pub use deferred::{Deferred, DeferredSequence};
 pub use integer::{Integer, NarrowInteger, Number};
 #[doc(hidden)]
-pub use lowered::Lowered;
-pub(crate) use lowered::{IntView, Source};
+pub use lowered::LoweredArg;
+pub(crate) use lowered::{IntView, ArgSource};
 
 use crate::memory::Memory;
 use bounds::Bounds;
@@ -68,7 +68,7 @@ pub trait Argument<'a, M: Memory>: sealed::Sealed {
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn lower(self) -> Lowered<'a, M>;
+    fn lower(self) -> LoweredArg<'a, M>;
 }
 
 /// A type that can be passed as a segment length.
@@ -106,7 +106,7 @@ pub trait KArg<'a, M: Memory>: Argument<'a, M> {}
 pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn lower_offset(self) -> Lowered<'a, M>;
+    fn lower_offset(self) -> LoweredArg<'a, M>;
 }
 
 /// A type that can be passed as the number of segments: an integer or a [`Constant`].
@@ -159,8 +159,8 @@ impl<const V: i32> sealed::Sealed for Constant<V> {}
 impl<'a, const V: i32, M: Memory> Argument<'a, M> for Constant<V> {
     const STATIC_MAX: i64 = V as i64;
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn lower(self) -> Lowered<'a, M> {
-        Lowered { source: Source::Immediate(V.into()), lo: V.into(), hi: V.into() }
+    fn lower(self) -> LoweredArg<'a, M> {
+        LoweredArg { source: ArgSource::Immediate(V.into()), lo: V.into(), hi: V.into() }
     }
 }
 impl<const V: i32, M: Memory> SizeArg<'_, M> for Constant<V> {}
@@ -200,11 +200,11 @@ impl<T: Integer> Immediate<T> {
 
 impl<T, B> sealed::Sealed for Immediate<T, B> {}
 impl<'a, T: Integer, B: Bounds, M: Memory> Argument<'a, M> for Immediate<T, B> {
-    const STATIC_MAX: i64 = bounds::static_max(T::MAX, B::STATIC);
+    const STATIC_MAX: i64 = bounds::static_max(T::MAX, B::STATIC_RANGE);
     #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-    fn lower(self) -> Lowered<'a, M> {
+    fn lower(self) -> LoweredArg<'a, M> {
         let (lo, hi) = self.bounds.range().unwrap_or((0, LIMIT.into()));
-        Lowered { source: Source::Immediate(self.value.widen()), lo, hi }
+        LoweredArg { source: ArgSource::Immediate(self.value.widen()), lo, hi }
     }
 }
 impl<T: Integer, B: Bounds, M: Memory> SizeArg<'_, M> for Immediate<T, B> {}

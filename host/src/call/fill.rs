@@ -1,7 +1,7 @@
 //! What stands in an output row behind its last item.
 
-use super::{Call, Form, PayloadOut};
-use crate::args::{Lowered, Source};
+use super::{Call, SegmentLayout, PayloadOut};
+use crate::args::{LoweredArg, ArgSource};
 use crate::key::{Direction, Key};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
@@ -9,14 +9,14 @@ use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 
 /// What a call asks for. Engines get the outcome, from [`Call::fill`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Filling<K> {
+pub(crate) enum FillMode<K> {
     None,
     /// The worst key, and an index or value with all bits set.
     Default,
     With(Fill<K>),
 }
 
-impl<K> From<Option<Fill<K>>> for Filling<K> {
+impl<K> From<Option<Fill<K>>> for FillMode<K> {
     fn from(fill: Option<Fill<K>>) -> Self {
         fill.map_or(Self::None, Self::With)
     }
@@ -32,7 +32,7 @@ pub(crate) struct Fill<K> {
 
 impl<K: Copy> Fill<K> {
     /// One of keys alone.
-    pub(crate) const fn of(key: K) -> Self {
+    pub(crate) const fn from_key(key: K) -> Self {
         Self { key, value: [0; 16], index: 0 }
     }
 
@@ -44,34 +44,34 @@ impl<K: Copy> Fill<K> {
 impl<K: Key, M: Memory> Call<'_, '_, K, M> {
     /// The fill, unless the call has none or needs none. The call need not be valid.
     #[inline]
-    pub(crate) fn fill(&self) -> Option<Fill<K>> {
-        match self.filling {
-            Filling::None => None,
-            Filling::With(fill) => Some(fill),
-            Filling::Default if !self.fills_to_pitch && self.has_full_rows() => None,
-            Filling::Default => Some(self.default_fill()),
+    pub(crate) fn effective_fill(&self) -> Option<Fill<K>> {
+        match self.fill_mode {
+            FillMode::None => None,
+            FillMode::With(fill) => Some(fill),
+            FillMode::Default if !self.fills_to_pitch && self.has_full_rows() => None,
+            FillMode::Default => Some(self.default_fill()),
         }
     }
 
     /// Whether the call states that each row has `k` items.
     #[inline]
     fn has_full_rows(&self) -> bool {
-        let (Form::Axis { length, .. }
-        | Form::Rows { size: Lowered { source: Source::Immediate(length), .. }, .. }) = self.form
+        let (SegmentLayout::Axis { length, .. }
+        | SegmentLayout::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. }) = self.layout
         else {
             return false;
         };
         length >= self.max_k()
-            && self.eligible.mask.is_none()
-            && self.eligible.skipped_bits(K::TYPE).is_none()
+            && self.eligibility.mask.is_none()
+            && self.eligibility.skipped_key_bits(K::TYPE).is_none()
     }
 
     const fn max_k(&self) -> i128 {
-        if let Source::Immediate(k) = self.k.source { k } else { self.k.hi }
+        if let ArgSource::Immediate(k) = self.k.source { k } else { self.k.hi }
     }
 
     fn default_fill(&self) -> Fill<K> {
-        let mut fill = Fill::of(self.worst_key());
+        let mut fill = Fill::from_key(self.worst_key());
         match self.payload {
             PayloadOut::None => {}
             PayloadOut::Index(IndexOut::U32(_)) => fill.index = u32::MAX.into(),
@@ -83,7 +83,7 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
 
     /// A number, and not a NaN.
     fn worst_key(&self) -> K {
-        if self.eligible.by_magnitude && self.direction == Direction::Largest {
+        if self.eligibility.by_magnitude && self.direction == Direction::Largest {
             return K::zeroed();
         }
         let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());

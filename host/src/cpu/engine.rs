@@ -38,7 +38,7 @@ impl Cpu {
 
     /// Calls `work` with parts of `items`, and the index of the first item of each. Threads take `len` at a
     /// time if all items have enough `keys`.
-    pub(crate) fn share<T: Send>(
+    pub(crate) fn for_each_part<T: Send>(
         &self,
         items: &mut [T],
         keys: u64,
@@ -92,7 +92,7 @@ impl Cpu {
 
 /// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would
 /// take longer than the call.
-pub(super) fn threads(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
+pub(super) fn threads_for_call(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
     let work = shape.total_keys.max(shape.num_segments as u128);
     if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 }
 }

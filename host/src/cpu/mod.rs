@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | [`mod@plan`] | reports what would run |
 //! | [`rows`] | shares the segments between threads, and loops over them |
-//! | [`mod@route`], [`draw`] | group-limited expert routing; the draw of a token from a whole row |
+//! | [`mod@route`], [`sampling`] | group-limited expert routing; the draw of a token from a whole row |
 //! | [`threshold`] | keeps the best keys of a row where they lie, without a list of them |
 //! | [`batch`] | selects from 16 short segments at once |
 //! | [`segment`] | selects from one segment |
@@ -17,7 +17,7 @@
 //! | [`runtime`] | threads, scratch memory, vector instructions, prefetching |
 
 mod batch;
-mod draw;
+mod sampling;
 mod engine;
 mod io;
 mod plan;
@@ -29,30 +29,30 @@ mod runtime;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use draw::{Row, RowRace, Scratch, Search, Sorted, Vocabulary, Winner, keep_survivors};
+pub(crate) use sampling::{RowSampler, RowRace, SamplingScratch, HostCutoffSearch, SortedCandidates, HostLogitRow, RaceWinner, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
-pub(crate) use ranks::Order;
+pub(crate) use ranks::RankOrder;
 pub(crate) use route::{route, scratch_bytes as routing_scratch_bytes};
-pub use runtime::scratch::filled;
-pub(crate) use runtime::scratch::{collected, reserve};
+pub use runtime::scratch::try_filled_vec;
+pub(crate) use runtime::scratch::{try_collect_vec, try_reserve};
 #[cfg(feature = "forced-level")]
 pub use runtime::simd::FORCED_LEVEL;
-pub(crate) use runtime::simd::{Simd, Vectorized, dispatch};
+pub(crate) use runtime::simd::{Simd, SimdOp, dispatch};
 pub(crate) use runtime::strided::read_strided;
 
-use crate::call::{Call, Spec};
+use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::key::{Key, KeyType};
 use crate::memory::HostMemory;
 use crate::requirement::Contract;
 use crate::validate::HostShape;
-use engine::threads;
+use engine::threads_for_call;
 use half::f16;
 use runtime::parallel::Pool;
 
-pub(crate) fn run<K: Key>(cpu: &Cpu, call: Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
+pub(crate) fn run<K: Key>(cpu: &Cpu, call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
     let shape = HostShape::resolve(&call)?;
     run_checked(cpu, call, &shape, spec)
 }
@@ -62,7 +62,7 @@ pub(crate) fn run_checked<'i, K: Key>(
     cpu: &Cpu,
     call: Call<'i, '_, K, HostMemory>,
     shape: &HostShape<'i>,
-    spec: &Spec,
+    spec: &EnvSpec,
 ) -> Result<(), Error> {
     if !shape.writes_rows() {
         if let Some(counts) = call.item_counts {
@@ -70,7 +70,7 @@ pub(crate) fn run_checked<'i, K: Key>(
         }
         return Ok(());
     }
-    select_rows(call, shape, spec.contract, (&cpu.pool, threads(cpu, shape)))
+    select_rows(call, shape, spec.contract, (&cpu.pool, threads_for_call(cpu, shape)))
 }
 
 macro_rules! select_rows {
@@ -100,7 +100,7 @@ macro_rules! select_rows {
                 ) -> Result<(), Error> {
                     rows::run(key, call, shape, contract, workers)
                 }
-                return held(K::TYPE, call.held_as(), shape, contract, workers);
+                return held(K::TYPE, call.reinterpret_keys(), shape, contract, workers);
             })*
             unreachable!("each type of key is held as one of these")
         }

@@ -1,11 +1,11 @@
 //! The report of what the engine would do for a call.
 
-use crate::call::{Call, Spec};
-use crate::cpu::engine::{Cpu, threads};
-use crate::cpu::io::eligible::Eligibility;
-use crate::cpu::rows::{Needs, Path};
-use crate::cpu::rules::Rules;
-use crate::cpu::runtime::workers::Workers;
+use crate::call::{Call, EnvSpec};
+use crate::cpu::engine::{Cpu, threads_for_call};
+use crate::cpu::io::eligible::HostEligibility;
+use crate::cpu::rows::{ScratchEstimate, SelectionPath};
+use crate::cpu::rules::SelectionRules;
+use crate::cpu::runtime::workers::SegmentWorkers;
 use crate::error::Error;
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -15,30 +15,30 @@ use crate::validate::HostShape;
 pub(crate) fn plan<K: Key>(
     cpu: &Cpu,
     call: &Call<'_, '_, K, HostMemory>,
-    spec: &Spec,
+    spec: &EnvSpec,
     reason: &str,
 ) -> Result<Plan, Error> {
     let shape = HostShape::resolve(call)?;
-    let eligibility = Eligibility::of(call, K::TYPE, shape.num_segments);
-    let rules = Rules::new(call.needed(spec.contract));
-    let path = Path::of(call, &shape, &eligibility, rules, threads(cpu, &shape));
-    let Needs { strategy, filled, .. } = Needs::of::<K>(&shape, path, &eligibility);
+    let eligibility = HostEligibility::for_call(call, K::TYPE, shape.num_segments);
+    let rules = SelectionRules::new(call.effective_contract(spec.contract));
+    let path = SelectionPath::choose(call, &shape, &eligibility, rules, threads_for_call(cpu, &shape));
+    let ScratchEstimate { strategy, used_bytes, .. } = ScratchEstimate::new::<K>(&shape, path, &eligibility);
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
-        splits_segments: Workers::of(shape.max_size as usize, shape.total_keys, cpu.threads())
-            == Workers::Pool,
+        splits_segments: SegmentWorkers::for_segment(shape.max_segment_size as usize, shape.total_keys, cpu.threads())
+            == SegmentWorkers::Pool,
         strategy,
-        scratch_bytes_per_worker: filled,
+        scratch_bytes_per_worker: used_bytes,
     });
     Ok(Plan {
         contract: spec.contract,
         direction: call.direction,
         key_type: K::TYPE,
         num_segments: shape.num_segments as u64,
-        max_segment_size: shape.max_size,
+        max_segment_size: shape.max_segment_size,
         max_length_assumed: false,
         max_k: shape.max_k,
-        output_pitch: shape.output.pitch,
+        output_pitch: shape.output_rows.pitch,
         engine,
         reason: reason.into(),
     })

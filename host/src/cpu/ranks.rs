@@ -1,35 +1,35 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
-use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
-use crate::cpu::runtime::simd::{Lane, Predicate, Simd};
-use crate::key::{Direction, Key, KeyType, NanOrder, Ranked};
+use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
+use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd};
+use crate::key::{Direction, Key, KeyType, NanOrder, RankBits};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind, Ranking};
 use core::hint::select_unpredictable;
 use core::ops::Range;
 use fearless_simd::SimdInt;
 
 /// Keys that are compared at once: one for each bit of a bitmask.
-pub(super) const BLOCK: usize = 64;
+pub(super) const KEYS_PER_BLOCK: usize = 64;
 /// How far ahead keys are prefetched.
-pub(super) const AHEAD_BYTES: usize = 4096;
+pub(super) const PREFETCH_DISTANCE_BYTES: usize = 4096;
 
 /// How ranks come from keys, and keys from ranks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Order<R> {
+pub(crate) struct RankOrder<R> {
     /// All ones where the smallest keys are wanted. Applied after −0.0 was folded into +0.0, so that the
     /// fold holds in either direction.
-    flip: R,
+    flip_mask: R,
     /// What is added to a float in offset binary, so that the NaNs of one sign wrap around to the other end.
-    shift: R,
+    nan_offset: R,
 }
 
-impl<R: Ranked> Order<R> {
+impl<R: RankBits> RankOrder<R> {
     /// The order of unsigned keys that are ranks already.
-    pub(super) const PLAIN: Self = Self { flip: R::ZERO, shift: R::ZERO };
+    pub(super) const IDENTITY: Self = Self { flip_mask: R::ZERO, nan_offset: R::ZERO };
 
     /// The order of keys of type `key`, whose bits a `K` holds. Signed integers are held as unsigned ones,
     /// and then their sign bit is flipped here.
-    pub(crate) fn of<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
+    pub(crate) fn new<K: Key<Ordered = R>>(key: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let sign = R::narrow_masks(key.masks()).m2 ^ R::narrow_masks(K::TYPE.masks()).m2;
         let reversed = match direction {
             Direction::Largest => R::ZERO,
@@ -37,13 +37,13 @@ impl<R: Ranked> Order<R> {
         };
         // The best key has the greatest rank here, and zero is added before the direction is applied.
         let zero = R::from_u64(Ranking::of(key, direction, nans).zero()) ^ reversed ^ R::ONES;
-        Self { flip: sign ^ reversed, shift: zero ^ R::narrow_masks(key.masks()).m2 }
+        Self { flip_mask: sign ^ reversed, nan_offset: zero ^ R::narrow_masks(key.masks()).m2 }
     }
 
     /// Applies the direction, and flips the sign bit of signed integers that are held as unsigned ones.
     #[inline(always)]
-    fn directed(self, ordered: R) -> R {
-        ordered ^ self.flip
+    fn apply_direction(self, ordered: R) -> R {
+        ordered ^ self.flip_mask
     }
 
     /// The rank of a key.
@@ -54,40 +54,40 @@ impl<R: Ranked> Order<R> {
     #[inline(always)]
     pub(crate) fn rank<K: Key<Ordered = R>>(self, key: K) -> R {
         if !is_float::<K>() {
-            return self.directed(key.ordered());
+            return self.apply_direction(key.to_ordered_bits());
         }
-        let (bits, sign) = (bytemuck::cast::<K, R>(key), K::zeroed().ordered());
-        let negative = R::from_u64(self.shift.to_u64().wrapping_sub(bits.to_u64()));
-        let positive = R::from_u64((self.shift ^ sign).to_u64().wrapping_add(bits.to_u64()));
-        self.directed(select_unpredictable(bits >= sign, negative, positive))
+        let (bits, sign) = (bytemuck::cast::<K, R>(key), K::zeroed().to_ordered_bits());
+        let negative = R::from_u64(self.nan_offset.to_u64().wrapping_sub(bits.to_u64()));
+        let positive = R::from_u64((self.nan_offset ^ sign).to_u64().wrapping_add(bits.to_u64()));
+        self.apply_direction(select_unpredictable(bits >= sign, negative, positive))
     }
 
     /// [`rank`](Self::rank) for the bits of a vector of keys.
     #[inline(always)]
-    pub(super) fn ranks<K: Key<Ordered = R>, S: Simd, V: SimdInt<S, Element = R, Unsigned = V>>(
+    pub(super) fn rank_vector<K: Key<Ordered = R>, S: Simd, V: SimdInt<S, Element = R, Unsigned = V>>(
         self,
         bits: V,
     ) -> V
     where
-        R: Lane,
+        R: SimdRank,
     {
         // The sign bit for floats and signed integers, otherwise zero.
-        let sign = K::zeroed().ordered();
+        let sign = K::zeroed().to_ordered_bits();
         if is_float::<K>() {
             // For short rows this was faster than the choice between two sums.
-            ((bits.cast_signed().unsigned_abs() ^ (bits & sign)) + (self.shift ^ sign)) ^ self.flip
+            ((bits.cast_signed().unsigned_abs() ^ (bits & sign)) + (self.nan_offset ^ sign)) ^ self.flip_mask
         } else {
-            bits ^ self.directed(sign)
+            bits ^ self.apply_direction(sign)
         }
     }
 
     /// The key of a rank, unless the zeros of a float share it.
     #[inline(always)]
-    pub(super) fn key<K: Key<Ordered = R>>(self, rank: R) -> K {
+    pub(super) fn key_from_rank<K: Key<Ordered = R>>(self, rank: R) -> K {
         let masks = R::narrow_masks(K::TYPE.masks());
-        let ordered = rank ^ self.flip;
+        let ordered = rank ^ self.flip_mask;
         bytemuck::cast(if is_float::<K>() {
-            R::from_u64(ordered.to_u64().wrapping_sub(self.shift.to_u64())).to_sign_magnitude()
+            R::from_u64(ordered.to_u64().wrapping_sub(self.nan_offset.to_u64())).to_sign_magnitude()
         } else {
             R::from_ordered(ordered, masks)
         })
@@ -95,13 +95,13 @@ impl<R: Ranked> Order<R> {
 
     /// The key of the least rank. The zeros of a float share a rank, so one rank has no key: it may be 0.
     #[inline(always)]
-    pub(super) fn worst<K: Key<Ordered = R>>(self) -> K {
-        let of_zero = self.key::<K>(R::ZERO);
-        if self.rank(of_zero) == R::ZERO { of_zero } else { self.key(R::from_u64(1)) }
+    pub(super) fn worst_key<K: Key<Ordered = R>>(self) -> K {
+        let of_zero = self.key_from_rank::<K>(R::ZERO);
+        if self.rank(of_zero) == R::ZERO { of_zero } else { self.key_from_rank(R::from_u64(1)) }
     }
 
     /// Whether each rank above `rank`, and `rank` itself, belongs to one bit pattern of `K` only.
-    pub(super) fn names_keys<K: Key<Ordered = R>>(self, rank: R) -> bool {
+    pub(super) fn is_invertible_from<K: Key<Ordered = R>>(self, rank: R) -> bool {
         !is_float::<K>() || rank > self.rank(K::zeroed())
     }
 }
@@ -113,30 +113,30 @@ const fn is_float<K: Key>() -> bool {
 
 /// The ranks of one segment, by position. Its keys lie side by side.
 #[derive(Clone, Copy)]
-pub(super) struct Ranks<'a, K: Key> {
+pub(super) struct SegmentRanks<'a, K: Key> {
     pub(super) keys: &'a [K],
     /// The last index that is prefetched: that of the buffer's last key.
-    last: usize,
-    pub(super) order: Order<K::Ordered>,
+    last_buffer_index: usize,
+    pub(super) order: RankOrder<K::Ordered>,
     /// The keys that this thread selects from next, for a
     /// [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). May be empty.
-    pub(super) upcoming: &'a [K],
+    pub(super) upcoming_keys: &'a [K],
 }
 
-impl<'a, K: Key> Ranks<'a, K> {
-    pub(super) const fn new(keys: &'a [K], order: Order<K::Ordered>) -> Self {
-        Self { keys, last: keys.len().saturating_sub(1), order, upcoming: &[] }
+impl<'a, K: Key> SegmentRanks<'a, K> {
+    pub(super) const fn new(keys: &'a [K], order: RankOrder<K::Ordered>) -> Self {
+        Self { keys, last_buffer_index: keys.len().saturating_sub(1), order, upcoming_keys: &[] }
     }
 
     /// The ranks of the first `len` keys. The others can still be prefetched.
     #[inline(always)]
-    pub(super) fn prefix(self, len: usize) -> Self {
+    pub(super) fn truncated(self, len: usize) -> Self {
         Self { keys: &self.keys[..len], ..self }
     }
 
     /// The same ranks, with [`upcoming`](Self::upcoming) keys.
-    pub(super) const fn followed_by(self, upcoming: &'a [K]) -> Self {
-        Self { upcoming, ..self }
+    pub(super) const fn with_upcoming_keys(self, upcoming_keys: &'a [K]) -> Self {
+        Self { upcoming_keys, ..self }
     }
 
     /// The number of keys.
@@ -153,7 +153,7 @@ impl<'a, K: Key> Ranks<'a, K> {
 
     /// The ranks of the keys with these indices.
     #[inline(always)]
-    pub(super) fn range(self, indices: Range<usize>) -> impl Iterator<Item = K::Ordered> {
+    pub(super) fn iter_range(self, indices: Range<usize>) -> impl Iterator<Item = K::Ordered> {
         self.keys[indices].iter().map(move |&key| self.order.rank(key))
     }
 
@@ -163,16 +163,16 @@ impl<'a, K: Key> Ranks<'a, K> {
     /// table.
     #[inline(always)]
     pub(super) fn prefetch(self, i: usize) {
-        prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last)), Cache::L1);
+        prefetch(self.keys.as_ptr().wrapping_add(i.min(self.last_buffer_index)), CacheLevel::L1);
     }
 
-    /// Prefetches `count` keys, from [`AHEAD_BYTES`] after key `start` on, if they lie within the buffer.
+    /// Prefetches `count` keys, from [`PREFETCH_DISTANCE_BYTES`] after key `start` on, if they lie within the buffer.
     #[inline(always)]
     pub(super) fn prefetch_ahead(self, start: usize, count: usize) {
-        let first = start + AHEAD_BYTES / size_of::<K>();
-        if first + count <= self.last + 1 {
-            for line in 0..(count * size_of::<K>()).div_ceil(LINE) {
-                prefetch(self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * LINE), Cache::L1);
+        let first = start + PREFETCH_DISTANCE_BYTES / size_of::<K>();
+        if first + count <= self.last_buffer_index + 1 {
+            for line in 0..(count * size_of::<K>()).div_ceil(CACHE_LINE_BYTES) {
+                prefetch(self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * CACHE_LINE_BYTES), CacheLevel::L1);
             }
         }
     }
@@ -180,21 +180,21 @@ impl<'a, K: Key> Ranks<'a, K> {
     /// Bit `i` says whether `predicate` holds for key `start + i`. Bits beyond the segment are zero; `start`
     /// is within it.
     #[inline(always)]
-    pub(super) fn bitmask(self, simd: impl Simd, start: usize, predicate: Predicate<K::Ordered>) -> u64
+    pub(super) fn bitmask(self, simd: impl Simd, start: usize, predicate: RankPredicate<K::Ordered>) -> u64
     where
-        K::Ordered: Lane,
+        K::Ordered: SimdRank,
     {
-        if let Some(last) = self.len().checked_sub(BLOCK) {
+        if let Some(last) = self.len().checked_sub(KEYS_PER_BLOCK) {
             // The last block overlaps the one before.
             let first = start.min(last);
-            return predicate.bitmask(simd, &self.block::<BLOCK>(first)) >> (start - first);
+            return predicate.bitmask(simd, &self.load_block::<KEYS_PER_BLOCK>(first)) >> (start - first);
         }
-        (start..self.len()).rev().fold(0, |bits, i| bits << 1 | u64::from(predicate.holds(self.rank(i))))
+        (start..self.len()).rev().fold(0, |bits, i| bits << 1 | u64::from(predicate.matches(self.rank(i))))
     }
 
     /// The ranks of `W` neighbouring keys from `start`, all within the segment.
     #[inline(always)]
-    pub(super) fn block<const W: usize>(self, start: usize) -> [K::Ordered; W] {
+    pub(super) fn load_block<const W: usize>(self, start: usize) -> [K::Ordered; W] {
         // A loop, not `from_fn`: that one is not always inlined, and then not compiled for the vector unit.
         let mut ranks = [K::Ordered::ZERO; W];
         for (rank, key) in ranks.iter_mut().zip(&self.keys[start..start + W]) {
@@ -210,8 +210,8 @@ mod tests {
     use fearless_simd::{Level, SimdBase, u16x16};
     use half::f16;
 
-    fn vector_rank<S: Simd>(simd: S, order: Order<u16>, key: f16) -> u16 {
-        order.ranks::<f16, S, _>(u16x16::splat(simd, key.to_bits()))[0]
+    fn vector_rank<S: Simd>(simd: S, order: RankOrder<u16>, key: f16) -> u16 {
+        order.rank_vector::<f16, S, _>(u16x16::splat(simd, key.to_bits()))[0]
     }
 
     #[test]
@@ -222,7 +222,7 @@ mod tests {
         for (direction, nans) in
             Direction::ALL.into_iter().flat_map(|one| NanOrder::ALL.map(|nans| (one, nans)))
         {
-            let (order, mut keys) = (Order::of::<f16>(KeyType::F16, direction, nans), by_sign.clone());
+            let (order, mut keys) = (RankOrder::new::<f16>(KeyType::F16, direction, nans), by_sign.clone());
             match (nans, direction) {
                 (NanOrder::BySignAndPayload, _) => {}
                 (NanOrder::Largest, _) | (NanOrder::Last, Direction::Smallest) => {
@@ -238,7 +238,7 @@ mod tests {
                 assert_eq!(order.rank(worse) == order.rank(better), are_zeros);
                 assert!(order.rank(worse) <= order.rank(better), "{worse}, {better}");
             }
-            assert_eq!(order.worst::<f16>().to_bits(), keys[0].to_bits());
+            assert_eq!(order.worst_key::<f16>().to_bits(), keys[0].to_bits());
             for &key in &keys {
                 let rank = order.rank(key);
                 assert_eq!(
@@ -246,7 +246,7 @@ mod tests {
                     rank
                 );
                 assert_eq!(
-                    order.key::<f16>(rank).to_bits(),
+                    order.key_from_rank::<f16>(rank).to_bits(),
                     if key == f16::ZERO { 0 } else { key.to_bits() }
                 );
             }

@@ -63,11 +63,11 @@ impl BackendChoice for ForceGrid {
     const STATIC: BackendOverride = BackendOverride::ForceGrid;
 }
 
-const BASELINE_FORCED: &str = "the baseline is forced, and cannot serve this request: its rows must be statically bounded by \
+const FORCED_BASELINE_MESSAGE: &str = "the baseline is forced, and cannot serve this request: its rows must be statically bounded by \
      16384 keys; bound the size, drop the override, or make the environment `.lenient()`";
-const CLUSTER_FORCED: &str = "the cluster backend is forced, and one of the target architectures has no clusters, which start with \
+const FORCED_CLUSTER_MESSAGE: &str = "the cluster backend is forced, and one of the target architectures has no clusters, which start with \
      sm_90; drop the target or the override, or make the environment `.lenient()`";
-const OTHER: &str = "no backend serves this request on one of the target architectures; drop the target, or make the environment \
+const NO_BACKEND_MESSAGE: &str = "no backend serves this request on one of the target architectures; drop the target, or make the environment \
      `.lenient()`";
 
 // The messages above state this number.
@@ -81,9 +81,9 @@ pub(crate) const fn unserved(
 ) -> Option<&'static str> {
     match check_all_supported(architectures, static_max_segment_size as u64, backend) {
         Ok(()) => None,
-        Err(UnsupportedRequest::BaselineTooSmall { .. }) => Some(BASELINE_FORCED),
-        Err(UnsupportedRequest::ForcedClusterNeedsClusters { .. }) => Some(CLUSTER_FORCED),
-        Err(_) => Some(OTHER),
+        Err(UnsupportedRequest::BaselineTooSmall { .. }) => Some(FORCED_BASELINE_MESSAGE),
+        Err(UnsupportedRequest::ForcedClusterNeedsClusters { .. }) => Some(FORCED_CLUSTER_MESSAGE),
+        Err(_) => Some(NO_BACKEND_MESSAGE),
     }
 }
 
@@ -108,12 +108,12 @@ mod tests {
                     let short = size <= 16_384;
                     assert_eq!(unserved(size, Automatic), None, "{list:?} {size}");
                     assert_eq!(unserved(size, Grid), None, "{list:?} {size}");
-                    let expected = (!short).then_some(BASELINE_FORCED);
+                    let expected = (!short).then_some(FORCED_BASELINE_MESSAGE);
                     assert_eq!(unserved(size, Baseline), expected, "{list:?} {size}");
-                    let expected = (!all_capable).then_some(CLUSTER_FORCED);
+                    let expected = (!all_capable).then_some(FORCED_CLUSTER_MESSAGE);
                     assert_eq!(unserved(size, Cluster), expected, "{list:?} {size}");
                 }
-                assert_eq!(unserved(1 << 31, Automatic), Some(OTHER));
+                assert_eq!(unserved(1 << 31, Automatic), Some(NO_BACKEND_MESSAGE));
             }
         }
     }

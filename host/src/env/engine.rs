@@ -1,6 +1,6 @@
 //! What an engine is, and the CPU engine as one.
 
-use crate::call::{Call, RouteCall, Spec};
+use crate::call::{Call, RouteCall, EnvSpec};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::key::Key;
@@ -25,21 +25,21 @@ pub trait Engine<M: Memory>: Sealed {
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn run<K: Key>(&self, call: Call<'_, '_, K, M>, spec: &Spec) -> Result<(), Error>;
+    fn run<K: Key>(&self, call: Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<(), Error>;
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn plan<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<Plan, Error>;
+    fn plan<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<Plan, Error>;
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<(), Error> {
+    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<(), Error> {
         self.plan(call, spec).map(drop)
     }
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn workspace_bytes<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<u64, Error> {
+    fn workspace_bytes<K: Key>(&self, call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<u64, Error> {
         self.plan(call, spec).map(|_| 0)
     }
 
@@ -49,14 +49,14 @@ pub trait Engine<M: Memory>: Sealed {
 
     #[doc(hidden)]
     fn plan_routing(&self, shape: RouterShape, _tokens: u32) -> EnginePlan {
-        let (threads, strategy) = (self.cpu().threads(), CpuStrategy::Direct);
+        let (threads, strategy) = (self.cpu_engine().threads(), CpuStrategy::Direct);
         let scratch_bytes_per_worker = cpu::routing_scratch_bytes(shape);
         EnginePlan::Cpu(CpuPlan { threads, splits_segments: false, strategy, scratch_bytes_per_worker })
     }
 
     /// The threads for steps on the host.
     #[doc(hidden)]
-    fn cpu(&self) -> Cpu {
+    fn cpu_engine(&self) -> Cpu {
         Cpu::new()
     }
 }
@@ -66,12 +66,12 @@ impl Engine<HostMemory> for Cpu {
     const USES_GPU: bool = false;
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn run<K: Key>(&self, call: Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
+    fn run<K: Key>(&self, call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         cpu::run(self, call, spec)
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<Plan, Error> {
+    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         cpu::plan(self, call, spec, "the input is in the CPU's memory")
     }
 
@@ -81,7 +81,7 @@ impl Engine<HostMemory> for Cpu {
         cpu::route(self, call)
     }
 
-    fn cpu(&self) -> Cpu {
+    fn cpu_engine(&self) -> Cpu {
         self.clone()
     }
 }

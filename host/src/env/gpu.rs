@@ -3,10 +3,10 @@
 
 use super::Env;
 use super::engine::{Engine, Sealed};
-use crate::call::{Call, RouteCall, Spec};
+use crate::call::{Call, RouteCall, EnvSpec};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
-use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Planned, run_staged};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode, PlannedCall, run_staged};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::{EnginePlan, Plan};
@@ -28,17 +28,17 @@ impl Engine<DeviceMemory> for Gpu {
     const USES_GPU: bool = true;
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<(), Error> {
+    fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
         Self::run(self, call, spec)
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn plan<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<Plan, Error> {
+    fn plan<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         Self::plan(self, call, spec, "the input is in the GPU's memory")
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<(), Error> {
+    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
         Self::prepare(self, call, spec)
     }
 
@@ -46,7 +46,7 @@ impl Engine<DeviceMemory> for Gpu {
     fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
     ) -> Result<u64, Error> {
         Self::workspace_bytes(self, call, spec)
     }
@@ -55,7 +55,7 @@ impl Engine<DeviceMemory> for Gpu {
     #[allow(unsafe_code, reason = "`enqueue_routing` is unsafe because of captures")]
     fn route(&self, call: RouteCall<'_, '_, DeviceMemory>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
-        unsafe { self.enqueue_routing(call, Lifetimes::Ordered) }
+        unsafe { self.enqueue_routing(call, LaunchMode::Eager) }
     }
 
     fn plan_routing(&self, shape: RouterShape, tokens: u32) -> EnginePlan {
@@ -94,16 +94,16 @@ impl BestAvailable {
 
     /// The GPU and what serves the request on it, with the kernels loaded, or why it is not the best
     /// available for this request.
-    fn choose<K: Key>(
+    fn try_plan_on_gpu<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
-        spec: &Spec,
-    ) -> Result<(&Gpu, Planned), String> {
+        spec: &EnvSpec,
+    ) -> Result<(&Gpu, PlannedCall), String> {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
         let planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
-        match gpu.load(&planned) {
-            Err(why_not) if why_not.is_of_compiler() => Err(why_not.to_string()),
+        match gpu.load_kernels(&planned) {
+            Err(why_not) if why_not.is_jit_error() => Err(why_not.to_string()),
             // Any other error comes again, to a caller who returns it.
             _ => Ok((gpu, planned)),
         }
@@ -112,7 +112,7 @@ impl BestAvailable {
 
 impl Error {
     /// Whether the driver would have had to compile a kernel, and cannot or must not.
-    pub(crate) const fn is_of_compiler(&self) -> bool {
+    pub(crate) const fn is_jit_error(&self) -> bool {
         matches!(self, Self::Jit { .. } | Self::FaultyCompiler { .. })
     }
 
@@ -133,10 +133,10 @@ impl Engine<HostMemory> for BestAvailable {
     const USES_GPU: bool = true;
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn run<K: Key>(&self, mut call: Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
+    fn run<K: Key>(&self, mut call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         let shape = HostShape::resolve(&call)?;
-        if let Ok((gpu, _)) = self.choose(&call, &shape, spec) {
-            let done = run_staged(gpu, call.reborrowed(), &shape, spec);
+        if let Ok((gpu, _)) = self.try_plan_on_gpu(&call, &shape, spec) {
+            let done = run_staged(gpu, call.reborrow(), &shape, spec);
             if !matches!(&done, Err(error) if error.is_out_of_memory()) {
                 return done;
             }
@@ -146,9 +146,9 @@ impl Engine<HostMemory> for BestAvailable {
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<Plan, Error> {
+    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         let shape = HostShape::resolve(call)?;
-        match self.choose(call, &shape, spec) {
+        match self.try_plan_on_gpu(call, &shape, spec) {
             Ok((gpu, planned)) => {
                 let reason = "best available: this GPU serves the request; buffers are copied there and back";
                 Ok(gpu.describe(&planned, spec, reason))
@@ -158,10 +158,10 @@ impl Engine<HostMemory> for BestAvailable {
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
+    fn prepare<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         let shape = HostShape::resolve(call)?;
-        match self.choose(call, &shape, spec) {
-            Ok((gpu, planned)) => gpu.load(&planned),
+        match self.try_plan_on_gpu(call, &shape, spec) {
+            Ok((gpu, planned)) => gpu.load_kernels(&planned),
             Err(_) => Ok(()),
         }
     }
@@ -170,7 +170,7 @@ impl Engine<HostMemory> for BestAvailable {
     fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
-        _spec: &Spec,
+        _spec: &EnvSpec,
     ) -> Result<u64, Error> {
         // The workspace is allocated with the copies of the buffers.
         HostShape::resolve(call).map(|_| 0)

@@ -154,7 +154,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// ```
     #[must_use]
     pub fn require<Q: Requirements>(self, requirement: Q) -> Env<E, Q, A, S, B> {
-        Env { contract: requirement.amend(self.contract), ..self.retyped() }
+        Env { contract: requirement.amend(self.contract), ..self.cast_type_params() }
     }
 
     /// Replaces the contract with one that is chosen at run time, and is not part of the environment's type.
@@ -165,7 +165,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// than [`GpuToGpu`](crate::requirement::Determinism::GpuToGpu).
     pub fn require_contract(self, contract: Contract) -> Result<Env<E, (), A, S, B>, Error> {
         if contract.is_legal() {
-            Ok(Env { contract, ..self.retyped() })
+            Ok(Env { contract, ..self.cast_type_params() })
         } else {
             Err(Error::IllegalContract { contract })
         }
@@ -179,7 +179,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     #[must_use]
     pub fn targets<T: TargetArchitectures>(self, architectures: T) -> Env<E, R, T, S, B> {
         let _list_is_in_the_type = architectures;
-        self.retyped()
+        self.cast_type_params()
     }
 
     /// Checks architectures and forced backends at run time, instead of at compile time.
@@ -190,7 +190,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// falls back to the CPU.
     #[must_use]
     pub fn lenient(self) -> Env<E, R, A, Lenient, B> {
-        self.retyped()
+        self.cast_type_params()
     }
 
     /// Forces a GPU backend, instead of letting the planner choose one.
@@ -220,7 +220,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// back to the CPU with [`best_available`](Env::best_available).
     #[must_use]
     pub fn backend<C: BackendChoice>(self, choice: C) -> Env<E, R, A, S, C> {
-        Env { backend: choice.choice(), ..self.retyped() }
+        Env { backend: choice.choice(), ..self.cast_type_params() }
     }
 
     /// Returns the engine.
@@ -229,7 +229,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         &self.engine
     }
 
-    fn retyped<R2, A2, S2, B2>(self) -> Env<E, R2, A2, S2, B2> {
+    fn cast_type_params<R2, A2, S2, B2>(self) -> Env<E, R2, A2, S2, B2> {
         Env { engine: self.engine, contract: self.contract, backend: self.backend, types: PhantomData }
     }
 }

@@ -1,7 +1,7 @@
 //! The best available engine of a build without the feature `gpu`: the CPU.
 
 use super::engine::{Engine, Sealed};
-use crate::call::{Call, RouteCall, Spec};
+use crate::call::{Call, RouteCall, EnvSpec};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::key::Key;
@@ -32,12 +32,12 @@ impl Engine<HostMemory> for BestAvailable {
     const USES_GPU: bool = true;
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn run<K: Key>(&self, call: Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<(), Error> {
+    fn run<K: Key>(&self, call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         cpu::run(&self.cpu, call, spec)
     }
 
     #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &Spec) -> Result<Plan, Error> {
+    fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         cpu::plan(&self.cpu, call, spec, "best available: this build has no feature `gpu`")
     }
 

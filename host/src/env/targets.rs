@@ -38,7 +38,7 @@ pub trait Architecture: sealed::Sealed + Copy {
     const CAPABILITY: ComputeCapability;
 }
 
-macro_rules! architectures {
+macro_rules! define_architectures {
     ($($(#[$doc:meta])* $name:ident = $major:literal, $minor:literal;)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default)]
@@ -52,7 +52,7 @@ macro_rules! architectures {
         }
     )*};
 }
-architectures! {
+define_architectures! {
     /// Compute capability 8.0 (A100).
     Sm80 = 8, 0;
     /// Compute capability 8.6 (RTX 30, A10).
@@ -71,7 +71,7 @@ architectures! {
     Sm120 = 12, 0;
 }
 
-macro_rules! lists {
+macro_rules! impl_targets_for_tuples {
     ($(($($name:ident)+))*) => {$(
         impl<$($name: Architecture),+> sealed::Sealed for ($($name,)+) {}
         impl<$($name: Architecture),+> TargetArchitectures for ($($name,)+) {
@@ -79,4 +79,4 @@ macro_rules! lists {
         }
     )*};
 }
-lists! { (A) (A B) (A B C) (A B C D) (A B C D E) (A B C D E F) (A B C D E F G) (A B C D E F G H) }
+impl_targets_for_tuples! { (A) (A B) (A B C) (A B C D) (A B C D E) (A B C D E F) (A B C D E F G) (A B C D E F G H) }

@@ -1,6 +1,6 @@
 //! The names by which errors call buffers and arguments.
 
-macro_rules! names {
+macro_rules! define_name_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -13,9 +13,9 @@ macro_rules! names {
         }
     };
 }
-pub(super) use names;
+pub(super) use define_name_enum;
 
-names! {
+define_name_enum! {
     /// Identifies the buffer to which an error refers.
     BufferName {
         /// The input keys.
@@ -109,7 +109,7 @@ names! {
     }
 }
 
-names! {
+define_name_enum! {
     /// Identifies the numeric argument to which an error refers.
     ArgumentName {
         /// The number of items to select.

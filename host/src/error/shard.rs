@@ -1,7 +1,7 @@
 //! What can go wrong between the ranks of a sharded call.
 
 use super::ArgumentName;
-use super::names::names;
+use super::names::define_name_enum;
 
 /// An error that is specific to [sharded](crate::sharded) calls.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -111,7 +111,7 @@ pub enum ShardError {
     },
 }
 
-names! {
+define_name_enum! {
     /// A property of a sharded request. All ranks must agree on each property, except for the shard length.
     ShardTerm {
         /// The key type.

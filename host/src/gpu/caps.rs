@@ -89,7 +89,7 @@ impl ClusterCaps {
 
     /// The policy that launches are planned under. What kernels are compiled with is not the caller's to
     /// change.
-    pub(super) fn policy(self) -> Result<ClusterPolicy, Error> {
+    pub(super) fn to_policy(self) -> Result<ClusterPolicy, Error> {
         let Self {
             sizing,
             max_cluster_width,
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn no_caps_are_the_default_policy() {
-        assert_eq!(ClusterCaps::default().policy(), Ok(ClusterPolicy::DEFAULT));
+        assert_eq!(ClusterCaps::default().to_policy(), Ok(ClusterPolicy::DEFAULT));
     }
 
     #[test]
@@ -148,10 +148,10 @@ mod tests {
             (ClusterCaps { read_once_max_k: 4097, ..none }, PolicyError::ReadOnceMaxK(4097)),
             (ClusterCaps { min_chunks_per_block: 0, ..none }, PolicyError::MinChunksPerBlock),
         ] {
-            assert_eq!(caps.policy(), Err(Error::BadClusterCaps { fault }));
+            assert_eq!(caps.to_policy(), Err(Error::BadClusterCaps { fault }));
         }
         let caps = ClusterCaps { max_cluster_width: Some(16), max_resident_chunks: Some(1), ..none };
-        let policy = caps.policy().unwrap();
+        let policy = caps.to_policy().unwrap();
         assert_eq!((policy.max_cluster_width, policy.max_resident_chunks), (Some(16), Some(1)));
     }
 
@@ -159,7 +159,7 @@ mod tests {
     fn caps_reach_the_policy() {
         for streaming in [Streaming::Estimated, Streaming::Always, Streaming::Never] {
             assert_eq!(
-                ClusterCaps { streaming, ..ClusterCaps::NONE }.policy().map(|policy| policy.streaming),
+                ClusterCaps { streaming, ..ClusterCaps::NONE }.to_policy().map(|policy| policy.streaming),
                 Ok(streaming)
             );
         }

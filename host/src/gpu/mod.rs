@@ -16,7 +16,7 @@
 
 mod caps;
 mod driver;
-mod forced;
+mod planner_override;
 mod interop;
 mod launch;
 pub(crate) mod lower;
@@ -26,18 +26,18 @@ pub use caps::ClusterCaps;
 pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
 pub use driver::counters::Counters;
 pub use driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
-pub(crate) use driver::stream_order::Lifetimes;
+pub(crate) use driver::stream_order::LaunchMode;
 #[doc(hidden)]
-pub use forced::Forced;
+pub use planner_override::PlannerOverride;
 #[cfg(feature = "cust")]
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
-pub(crate) use launch::beside::{Beside, Part, Scratch};
+pub(crate) use launch::kernel_launch::{KernelLaunch, RawBuffer, WorkspaceAllocator};
 #[doc(hidden)]
 pub use launch::pack_mask::BooleanRows;
-pub(crate) use launch::planned::Planned;
-pub(crate) use launch::search::{Bisects, Search, SearchKernels};
-pub(crate) use launch::shard_candidates::Sampled;
+pub(crate) use launch::planned::PlannedCall;
+pub(crate) use launch::whole_rows::{BisectedFilters, WholeRowLaunch, WholeRowKernels};
+pub(crate) use launch::shard_candidates::ShardSamples;
 
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
@@ -47,15 +47,15 @@ use cluster_topk_abi::plan::{Planner, Variant};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
-use driver::launchers::Launcher;
-use driver::modules::{Edit, Modules};
+use driver::work_tracker::WorkTracker;
+use driver::modules::{PtxEdit, KernelCache};
 use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
-use tuning::{Table, Tuned};
+use tuning::{Table, ResolvedTable};
 
 /// What to do where the device code is missing.
-pub(crate) const REMEDY: &str = "its sources were changed, and the modules not renewed: \
+pub(crate) const MISSING_CODE_REMEDY: &str = "its sources were changed, and the modules not renewed: \
     run `cargo xtask device build` in the workspace, and build again";
 
 /// The GPU engine: a CUDA device and the stream on which calls are enqueued.
@@ -73,17 +73,17 @@ pub(crate) const REMEDY: &str = "its sources were changed, and the modules not r
 pub struct Gpu {
     stream: Arc<CudaStream>,
     /// By this its counters and modules wait for the stream, before they are released.
-    launcher: Arc<Launcher>,
+    work_tracker: Arc<WorkTracker>,
     planner: Planner,
     /// The name of the GPU.
-    model: Arc<str>,
-    tuned: Option<Arc<Tuned>>,
+    device_name: Arc<str>,
+    tuning_table: Option<Arc<ResolvedTable>>,
     /// A variant that serves every call that it can.
-    pinned: Option<Variant>,
+    pinned_variant: Option<Variant>,
     counters: Option<Counters>,
-    modules: Arc<Modules>,
+    kernel_cache: Arc<KernelCache>,
     /// Whether kernels are launched by programmatic dependent launch.
-    dependent_launches: bool,
+    uses_dependent_launch: bool,
 }
 
 impl Gpu {
@@ -100,24 +100,24 @@ impl Gpu {
     /// context cannot be created.
     pub fn new(ordinal: usize) -> Result<Self, Error> {
         let context = Self::primary_context(ordinal)?;
-        default_stream::guard_new(&context)?;
+        default_stream::guard_new_context(&context)?;
         Self::on(context.default_stream())
     }
 
     /// The primary context of device `ordinal`, current on this thread.
     fn primary_context(ordinal: usize) -> Result<Arc<CudaContext>, Error> {
-        if !embedded::any() {
-            return Err(Error::DeviceCodeMissing { remedy: REMEDY });
+        if !embedded::has_device_code() {
+            return Err(Error::DeviceCodeMissing { remedy: MISSING_CODE_REMEDY });
         }
-        if !driver::present() {
+        if !driver::is_installed() {
             return Err(Error::NoDriver);
         }
-        probe::check_driver(None)?;
-        let count = number_of_devices(CudaContext::device_count()).map_err(driver::failed("cuInit"))?;
+        probe::check_driver_version(None)?;
+        let count = interpret_device_count(CudaContext::device_count()).map_err(driver::driver_error("cuInit"))?;
         if ordinal >= count {
             return Err(Error::NoDevice { ordinal, count });
         }
-        CudaContext::new(ordinal).map_err(driver::failed("cuDevicePrimaryCtxRetain"))
+        CudaContext::new(ordinal).map_err(driver::driver_error("cuDevicePrimaryCtxRetain"))
     }
 
     /// Creates an engine that runs on `stream`, using the stream's device and context.
@@ -130,31 +130,31 @@ impl Gpu {
     /// Returns [`Error::DeviceCodeMissing`], [`Error::UnsupportedArchitecture`], [`Error::DriverTooOld`],
     /// [`Error::Jit`], [`Error::FaultyCompiler`], [`Error::PerThreadStream`] or [`Error::Driver`].
     pub fn on(stream: Arc<CudaStream>) -> Result<Self, Error> {
-        if !embedded::any() {
-            return Err(Error::DeviceCodeMissing { remedy: REMEDY });
+        if !embedded::has_device_code() {
+            return Err(Error::DeviceCodeMissing { remedy: MISSING_CODE_REMEDY });
         }
         if driver::is_per_thread(&stream) {
             return Err(Error::PerThreadStream { buffer: None });
         }
         let context = stream.context();
-        let machine = probe::machine(context)?;
+        let machine = probe::query_platform(context)?;
         let capability = machine.capability;
-        let modules = Modules::of(context, machine);
-        let limits = probe::limits(context, capability, &modules)?;
-        let model: Arc<str> = context.name().map_err(driver::failed("cuDeviceGetName"))?.into();
-        default_stream::guard(&stream)?;
-        let launcher = Arc::new(Launcher::on(&stream));
-        modules.launchers.add(&launcher);
+        let kernel_cache = KernelCache::for_context(context, machine);
+        let limits = probe::query_limits(context, capability, &kernel_cache)?;
+        let device_name: Arc<str> = context.name().map_err(driver::driver_error("cuDeviceGetName"))?.into();
+        default_stream::guard_stream(&stream)?;
+        let work_tracker = Arc::new(WorkTracker::new(&stream));
+        kernel_cache.users.add(&work_tracker);
         Ok(Self {
             stream,
-            launcher,
+            work_tracker,
             planner: Planner { capability, limits, ..Planner::H200 },
-            model,
-            tuned: None,
-            pinned: None,
+            device_name,
+            tuning_table: None,
+            pinned_variant: None,
             counters: None,
-            modules,
-            dependent_launches: false,
+            kernel_cache,
+            uses_dependent_launch: false,
         })
     }
 
@@ -168,7 +168,7 @@ impl Gpu {
     /// sizes.
     #[must_use]
     pub fn with_tuning(self, table: &Table) -> Self {
-        Self { tuned: Tuned::of(table, &self.model), ..self }
+        Self { tuning_table: ResolvedTable::for_device(table, &self.device_name), ..self }
     }
 
     /// Sets limits on the launches of the cluster backend, replacing any earlier limits.
@@ -177,7 +177,7 @@ impl Gpu {
     ///
     /// Returns [`Error::BadClusterCaps`] if a field is outside its valid range.
     pub fn with_cluster_caps(mut self, caps: ClusterCaps) -> Result<Self, Error> {
-        self.planner.policy = caps.policy()?;
+        self.planner.policy = caps.to_policy()?;
         Ok(self)
     }
 
@@ -250,14 +250,14 @@ impl Gpu {
     /// setting has no effect before sm_90.
     #[must_use]
     pub fn with_dependent_launches(self) -> Self {
-        let dependent_launches = self.planner.capability.at_least(ComputeCapability::new(9, 0));
-        Self { dependent_launches, ..self }
+        let uses_dependent_launch = self.planner.capability.at_least(ComputeCapability::new(9, 0));
+        Self { uses_dependent_launch, ..self }
     }
 
     /// The same device, treated as one of a lower compute capability. For tests of what older GPUs run.
     #[doc(hidden)]
     #[must_use]
-    pub fn treated_as(mut self, major: u8, minor: u8) -> Self {
+    pub fn with_max_compute_capability(mut self, major: u8, minor: u8) -> Self {
         self.planner.capability = ComputeCapability::new(major, minor).min(self.planner.capability);
         self
     }
@@ -275,9 +275,9 @@ impl Gpu {
         self,
         edit: impl Fn(&str) -> String + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
-        let modules = self.modules.edited(Edit(Box::new(edit)));
-        modules.launchers.add(&self.launcher);
-        Self { modules, ..self }
+        let kernel_cache = self.kernel_cache.with_ptx_edit(PtxEdit(Box::new(edit)));
+        kernel_cache.users.add(&self.work_tracker);
+        Self { kernel_cache, ..self }
     }
 
     /// Loads all kernels for keys of the same size as `K`.
@@ -290,17 +290,17 @@ impl Gpu {
     ///
     /// Returns [`Error::Capturing`], [`Error::Jit`], [`Error::FaultyCompiler`] or [`Error::Driver`].
     pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
-        self.check_capture(Lifetimes::Ordered)?;
+        self.check_capture_state(LaunchMode::Eager)?;
         let has_clusters = self.planner.capability.at_least(ComputeCapability::new(9, 0));
-        self.modules.load_all(K::TYPE.width(), has_clusters)
+        self.kernel_cache.load_all(K::TYPE.width(), has_clusters)
     }
 
     /// Returns whether the kernels are loaded from precompiled cubins or JIT-compiled by the driver.
     ///
-    /// A [plan](crate::plan::GpuPlan::code) gives the same information for a single kernel.
+    /// A [plan](crate::plan::GpuPlan::kernel_code) gives the same information for a single kernel.
     #[must_use]
     pub fn kernel_code(&self) -> KernelCode {
-        self.modules.code(embedded::EMPTY.module)
+        self.kernel_cache.kernel_code(embedded::EMPTY_KERNEL.module)
     }
 
     /// Returns the stream on which calls are enqueued.
@@ -318,7 +318,7 @@ impl Gpu {
 
 /// The number of devices, by the driver's answer. It fails to initialise if there are none; any other error
 /// is returned.
-fn number_of_devices(answer: Result<i32, DriverError>) -> Result<usize, DriverError> {
+fn interpret_device_count(answer: Result<i32, DriverError>) -> Result<usize, DriverError> {
     match answer {
         Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE)) => Ok(0),
         answer => answer.map(|count| usize::try_from(count).unwrap_or(0)),
@@ -332,10 +332,10 @@ mod tests {
     /// A driver that fails to initialise is not a machine without devices.
     #[test]
     fn other_errors_of_the_driver_are_returned() {
-        assert_eq!(number_of_devices(Ok(2)), Ok(2));
-        assert_eq!(number_of_devices(Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE))), Ok(0));
+        assert_eq!(interpret_device_count(Ok(2)), Ok(2));
+        assert_eq!(interpret_device_count(Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE))), Ok(0));
         for error in [CUresult::CUDA_ERROR_SYSTEM_DRIVER_MISMATCH, CUresult::CUDA_ERROR_UNKNOWN] {
-            assert_eq!(number_of_devices(Err(DriverError(error))), Err(DriverError(error)));
+            assert_eq!(interpret_device_count(Err(DriverError(error))), Err(DriverError(error)));
         }
     }
 }

@@ -1,17 +1,17 @@
 //! The best items of all chunks so far.
 
 use super::lists::{IdMap, Lists};
-use super::{Best, Goal, checked_id};
-use crate::args::{Lowered, Source};
+use super::{MergeOutputs, MergeParams, checked_id};
+use crate::args::{LoweredArg, ArgSource};
 use crate::call::Call;
 use crate::error::{ArgumentName, Error};
 use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
 use crate::request::select;
-use crate::rows::{dimensions, mask_covers};
+use crate::rows::{checked_dimensions, check_mask_size};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::table::{Mask, Stated};
+use crate::table::{Mask, DeclaredLengths};
 
 /// A running top-k, which keeps the best `k` keys of each query and their ids as you add chunks of keys.
 ///
@@ -34,10 +34,10 @@ use crate::table::{Mask, Stated};
 /// mixing the two returns [`Error::MixedIds`]. Empty chunks are exempt from this rule. If a chunk is
 /// rejected, the accumulator is unchanged.
 pub struct Accumulator<'o, K: Key, M: Memory> {
-    pub(super) goal: Goal,
-    pub(super) best: Best<'o, K, M>,
+    pub(super) params: MergeParams,
+    pub(super) outputs: MergeOutputs<'o, K, M>,
     /// Whether the outputs hold results.
-    has_begun: bool,
+    has_results: bool,
     next_id: u64,
     /// Whether the chunks have ids, once one with keys has been added.
     has_ids: Option<bool>,
@@ -54,28 +54,28 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         keys_out: impl Output<'o, Elem = K, Memory = M>,
         ids_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Self {
-        let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
-        Self { goal: Goal::new(direction, [queries, k]), best, has_begun: false, next_id: 0, has_ids: None }
+        let outputs = MergeOutputs { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
+        Self { params: MergeParams::new(direction, [queries, k]), outputs, has_results: false, next_id: 0, has_ids: None }
     }
 
     /// Continues from the results that are already in the output buffers. The next key gets the id `next_id`.
     #[must_use]
     pub fn resume(self, next_id: u64) -> Self {
-        Self { has_begun: true, next_id, ..self }
+        Self { has_results: true, next_id, ..self }
     }
 
     /// Whether the chunks so far have had ids, unless none has had keys. This is for the Python package,
     /// which makes an accumulator for each chunk.
     #[doc(hidden)]
     #[must_use]
-    pub fn after_chunks_with_ids(self, has_ids: Option<bool>) -> Self {
+    pub fn resume_id_mode(self, has_ids: Option<bool>) -> Self {
         Self { has_ids, ..self }
     }
 
     /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     #[must_use]
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
-        self.goal.nans = nans;
+        self.params.nan_order = nans;
         self
     }
 
@@ -84,7 +84,7 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
     /// The selected keys keep their signs.
     #[must_use]
     pub fn by_magnitude(mut self) -> Self {
-        self.goal.by_magnitude = true;
+        self.params.by_magnitude = true;
         self
     }
 
@@ -98,21 +98,21 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         chunk: impl IntoSegments<'i, Key = K, Memory = M>,
     ) -> Adding<'a, 'i, 'o, K, M> {
         let chunk =
-            Chunk { keys: chunk.into_segments().unbounded(), mask: None, ids: None, first_id: self.next_id };
+            AccumulatorChunk { keys: chunk.into_segments().erase_static_bound(), mask: None, ids: None, first_id: self.next_id };
         Adding { accumulator: self, chunk, workspace: None }
     }
 
     /// The places of a query that hold earlier results.
-    pub(super) const fn held(&self) -> usize {
-        if self.has_begun { self.goal.k } else { 0 }
+    pub(super) const fn prior_len(&self) -> usize {
+        if self.has_results { self.params.k } else { 0 }
     }
 
     /// Notes that a chunk of `length` columns has been added.
-    pub(super) const fn advance(&mut self, length: usize, has_ids: bool) {
+    pub(super) const fn record_chunk(&mut self, length: usize, has_ids: bool) {
         if length > 0 {
             self.has_ids = Some(has_ids);
         }
-        (self.has_begun, self.next_id) = (true, self.next_id.saturating_add(length as u64));
+        (self.has_results, self.next_id) = (true, self.next_id.saturating_add(length as u64));
     }
 }
 
@@ -127,12 +127,12 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
 #[must_use = "nothing is added before `run`"]
 pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
     pub(super) accumulator: &'a mut Accumulator<'o, K, M>,
-    pub(super) chunk: Chunk<'i, K, M>,
+    pub(super) chunk: AccumulatorChunk<'i, K, M>,
     pub(super) workspace: Option<M::ViewMut<'a, u8>>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Chunk<'i, K: Key, M: Memory> {
+pub(super) struct AccumulatorChunk<'i, K: Key, M: Memory> {
     pub(super) keys: Segments<'i, K, M, WholeBuffer>,
     pub(super) mask: Option<Mask<'i, M>>,
     pub(super) ids: Option<IdRows<'i, M>>,
@@ -170,38 +170,38 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
     }
 
     /// Checks what the host knows in any memory, and returns the length of the chunk's rows.
-    pub(super) fn checked(&self) -> Result<usize, Error> {
-        let Accumulator { goal, best, has_ids: had_ids, .. } = &*self.accumulator;
-        let [rows, length] = dimensions(self.chunk.keys)?;
+    pub(super) fn checked_row_len(&self) -> Result<usize, Error> {
+        let Accumulator { params, outputs, has_ids: had_ids, .. } = &*self.accumulator;
+        let [rows, length] = checked_dimensions(self.chunk.keys)?;
         let has_ids = self.chunk.ids.is_some();
         if length > 0 && *had_ids == Some(!has_ids) {
             return Err(Error::MixedIds { has_ids });
         }
-        goal.check(best, goal.k as u128 + goal.k.min(length) as u128)?;
-        if rows != goal.queries {
-            let (argument, queries, value) = (ArgumentName::SegmentCount, goal.queries as i128, rows as i128);
+        params.validate(outputs, params.k as u128 + params.k.min(length) as u128)?;
+        if rows != params.queries {
+            let (argument, queries, value) = (ArgumentName::SegmentCount, params.queries as i128, rows as i128);
             return Err(Error::OutOfBounds { argument, segment: None, lo: queries, hi: queries, value });
         }
-        mask_covers(self.chunk.mask, rows, Stated::Each(length))?;
+        check_mask_size(self.chunk.mask, rows, DeclaredLengths::Exactly(length))?;
         match &self.chunk.ids {
-            Some(ids) => ids.covers([rows, length])?,
+            Some(ids) => ids.check_buffer_len([rows, length])?,
             None => drop(checked_id(i128::from(self.chunk.first_id) + length.saturating_sub(1) as i128)?),
         }
         Ok(length)
     }
 }
 
-impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
+impl<'i, K: Key, M: Memory> AccumulatorChunk<'i, K, M> {
     /// The selection of each query's `k` best keys of the chunk, with their columns.
-    pub(super) fn selection<'o>(
+    pub(super) fn selection_call<'o>(
         self,
-        goal: Goal,
+        goal: MergeParams,
         k: usize,
         keys: impl Output<'o, Elem = K, Memory = M>,
         columns: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         let request = select(goal.direction, self.keys, k).keys_and_indices(keys, columns);
-        goal.ranking(match self.mask {
+        goal.apply_key_order(match self.mask {
             Some(mask) => request.mask(mask).call,
             None => request.call,
         })
@@ -210,21 +210,21 @@ impl<'i, K: Key, M: Memory> Chunk<'i, K, M> {
 
 /// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from
 /// `first_id`.
-pub(super) fn lists_of_chunk<'l, K: Key, M: Memory>(
+pub(super) fn lists_from_chunk<'l, K: Key, M: Memory>(
     ids: Option<IdRows<'l, M>>,
     first_id: u64,
     [queries, k]: [usize; 2],
     keys: impl Input<'l, Elem = K, Memory = M>,
     columns: impl Input<'l, Elem = i32, Memory = M>,
 ) -> Lists<'l, K, M> {
-    let counted = IdMap::Offsets(Lowered::any(Source::Immediate(first_id.into())));
-    Lists { map: ids.map_or(counted, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
+    let counted = IdMap::Offsets(LoweredArg::unbounded(ArgSource::Immediate(first_id.into())));
+    Lists { id_map: ids.map_or(counted, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Accumulator<'_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Accumulator")
-            .field("goal", &self.goal)
+            .field("goal", &self.params)
             .field("next_id", &self.next_id)
             .finish_non_exhaustive()
     }

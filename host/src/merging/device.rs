@@ -4,16 +4,16 @@
 //! The items of a chunk are selected first. If it has ids, a kernel before that masks its empty places.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::accumulator::{Chunk, lists_of_chunk};
+use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
-use super::{Adding, Best, Goal, Lists, Merging, spec};
+use super::{Adding, MergeOutputs, MergeParams, Lists, Merging, selection_spec};
 use crate::args::DeferredSequence;
-use crate::call::{Call, Spec};
-use crate::composite::{Outline, composite};
+use crate::call::{Call, EnvSpec};
+use crate::composite::{JobPlan, impl_composite_job};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, Lifetimes, Part, Scratch};
-use crate::ids::{IdTable, Marks, mark_kernel};
+use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, LaunchMode, RawBuffer, WorkspaceAllocator};
+use crate::ids::{DeviceIdTable, IdMask, id_mask_kernel};
 use crate::key::Key;
 use crate::request::select;
 use crate::requirement::Contract;
@@ -25,21 +25,21 @@ use cluster_topk_abi::plan::KernelName;
 /// What is joined with the held items.
 #[derive(Clone, Copy)]
 #[allow(clippy::large_enum_variant, reason = "a call has one, on its stack; a box would allocate")]
-enum New<'i, K: Key> {
+enum MergeInput<'i, K: Key> {
     Lists(Lists<'i, K, DeviceMemory>),
     /// With the length of its rows.
-    Chunk(Chunk<'i, K, DeviceMemory>, usize),
+    Chunk(AccumulatorChunk<'i, K, DeviceMemory>, usize),
 }
 
 /// A checked call of either kind.
 #[derive(Clone, Copy)]
-struct Join<'g, 'i, K: Key> {
+struct DeviceMerge<'g, 'i, K: Key> {
     gpu: &'g Gpu,
-    spec: Spec,
-    goal: Goal,
+    spec: EnvSpec,
+    params: MergeParams,
     /// The places of a query in the outputs that hold earlier results.
-    held: usize,
-    new: New<'i, K>,
+    prior_len: usize,
+    input: MergeInput<'i, K>,
 }
 
 /// The addresses of the rows into which the items are joined.
@@ -52,42 +52,42 @@ struct JoinedRows {
 }
 
 /// Its steps, on parts of the workspace.
-struct Steps<'i, K: Key> {
-    marks: Option<Marks<Part<u32>>>,
+struct MergeSteps<'i, K: Key> {
+    id_mask: Option<IdMask<RawBuffer<u32>>>,
     /// The selection that makes the lists of a chunk.
-    first: Option<Call<'i, 'static, K, DeviceMemory>>,
+    chunk_selection: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
-    rows: JoinedRows,
+    joined_rows: JoinedRows,
     teams: JoinTeams,
-    last: Call<'i, 'static, K, DeviceMemory>,
+    final_selection: Call<'i, 'static, K, DeviceMemory>,
 }
 
-impl<'i, K: Key> Join<'_, 'i, K> {
-    const KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
+impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
+    const JOIN_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
 
-    fn steps(self, scratch: &mut Scratch, out: (Part<K>, Part<i64>)) -> Result<Steps<'i, K>, Error> {
-        let Self { gpu, spec, goal, held, new } = self;
-        let mut marks = None;
-        let (first, lists) = match new {
-            New::Lists(lists) => (None, lists),
-            New::Chunk(mut chunk, length) => {
+    fn plan_steps(self, scratch: &mut WorkspaceAllocator, out: (RawBuffer<K>, RawBuffer<i64>)) -> Result<MergeSteps<'i, K>, Error> {
+        let Self { gpu, spec, params: goal, prior_len, input } = self;
+        let mut id_mask = None;
+        let (first, lists) = match input {
+            MergeInput::Lists(lists) => (None, lists),
+            MergeInput::Chunk(mut chunk, length) => {
                 let k = goal.k.min(length);
-                marks = chunk.ids.filter(|_| k > 0).map(|ids| {
-                    ids.room_for_marks(chunk.mask.is_some(), [goal.queries, length], |count| {
-                        scratch.take(count)
+                id_mask = chunk.ids.filter(|_| k > 0).map(|ids| {
+                    ids.allocate_id_mask(chunk.mask.is_some(), [goal.queries, length], |count| {
+                        scratch.allocate(count)
                     })
                 });
-                chunk.mask = marks.map(|marks| marks.mask()).or(chunk.mask);
-                let (keys, columns) = (scratch.take(goal.queries * k), scratch.take(goal.queries * k));
-                let first = chunk.selection(goal, k, keys.view_mut(), columns.view_mut());
+                chunk.mask = id_mask.map(|marks| marks.as_mask()).or(chunk.mask);
+                let (keys, columns) = (scratch.allocate(goal.queries * k), scratch.allocate(goal.queries * k));
+                let first = chunk.selection_call(goal, k, keys.view_mut(), columns.view_mut());
                 let lists =
-                    lists_of_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys.view(), columns.view());
+                    lists_from_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys.view(), columns.view());
                 (Some(first), lists)
             }
         };
-        let places = held + lists.places() as usize;
+        let places = prior_len + lists.slots_per_query() as usize;
         let all = goal.queries.saturating_mul(places);
-        let (keys, ids, lengths) = (scratch.take(all), scratch.take(all), scratch.take::<u32>(goal.queries));
+        let (keys, ids, lengths) = (scratch.allocate(all), scratch.allocate(all), scratch.allocate::<u32>(goal.queries));
         let rows = Segments::rows(
             keys.view(),
             goal.queries,
@@ -95,48 +95,48 @@ impl<'i, K: Key> Join<'_, 'i, K> {
         )
         .pitch(places);
         let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
-        let last = goal.ranking(last.call);
+        let last = goal.apply_key_order(last.call);
         // The selections and the copy between them use the rest of the workspace one after the other.
         let (mut of_first, mut of_copy) = (*scratch, *scratch);
-        let first = first.map(|first| of_first.serve(gpu, first, &spec)).transpose()?;
-        let (teams, span_lengths) = self.teams(places as u32, &mut of_copy);
-        let last = scratch.serve(gpu, last, &spec)?;
-        scratch.used = scratch.used.max(of_first.used).max(of_copy.used);
-        let rows =
+        let chunk_selection = first.map(|first| of_first.attach_workspace(gpu, first, &spec)).transpose()?;
+        let (teams, span_lengths) = self.plan_teams(places as u32, &mut of_copy);
+        let final_selection = scratch.attach_workspace(gpu, last, &spec)?;
+        scratch.used_bytes = scratch.used_bytes.max(of_first.used_bytes).max(of_copy.used_bytes);
+        let joined_rows =
             JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address, span_lengths };
-        Ok(Steps { marks, first, lists, rows, teams, last })
+        Ok(MergeSteps { id_mask, chunk_selection, lists, joined_rows, teams, final_selection })
     }
 
     /// The teams that copy so many `places` of each query, and the address for the lengths of their spans.
     /// Without room for these, one team copies a whole query.
-    fn teams(self, places: u32, scratch: &mut Scratch) -> (JoinTeams, u64) {
-        let queries = self.goal.queries;
-        let teams = JoinTeams::new(queries as u32, places, self.gpu.multiprocessors());
+    fn plan_teams(self, places: u32, scratch: &mut WorkspaceAllocator) -> (JoinTeams, u64) {
+        let queries = self.params.queries;
+        let teams = JoinTeams::new(queries as u32, places, self.gpu.sm_count());
         let spans = queries * teams.spans as usize;
-        if teams.spans > 1 && scratch.has_room_for::<u32>(spans) {
-            (teams, scratch.take::<u32>(spans).address)
+        if teams.spans > 1 && scratch.can_allocate::<u32>(spans) {
+            (teams, scratch.allocate::<u32>(spans).address)
         } else {
             (JoinTeams { spans: 1, slots_per_span: places, ..teams }, 0)
         }
     }
 
-    fn outline(self) -> Result<Outline<'i, K>, Error> {
-        let all = self.goal.queries * self.goal.k;
-        let mut outputs = Scratch::NONE;
-        let mut scratch = Scratch::NONE;
-        let Steps { marks, first, last, .. } =
-            self.steps(&mut scratch, (outputs.take(all), outputs.take(all)))?;
-        let (first, later) = match first {
-            Some(first) => (first, vec![last]),
-            None => (last, Vec::new()),
+    fn job_plan(self) -> Result<JobPlan<'i, K>, Error> {
+        let all = self.params.queries * self.params.k;
+        let mut outputs = WorkspaceAllocator::NONE;
+        let mut scratch = WorkspaceAllocator::NONE;
+        let MergeSteps { id_mask, chunk_selection, final_selection, .. } =
+            self.plan_steps(&mut scratch, (outputs.allocate(all), outputs.allocate(all)))?;
+        let (first_selection, later_selections) = match chunk_selection {
+            Some(first) => (first, vec![final_selection]),
+            None => (final_selection, Vec::new()),
         };
-        Ok(Outline {
+        Ok(JobPlan {
             log_softmax: None,
             spec: self.spec,
-            first,
-            later,
-            kernels: [marks.map(|_| mark_kernel::<K>()), Some(Self::KERNEL), None],
-            workspace_bytes: scratch.used,
+            first_selection,
+            later_selections,
+            auxiliary_kernels: [id_mask.map(|_| id_mask_kernel::<K>()), Some(Self::JOIN_KERNEL), None],
+            workspace_bytes: scratch.used_bytes,
         })
     }
 
@@ -145,58 +145,58 @@ impl<'i, K: Key> Join<'_, 'i, K> {
     /// That of [`Request::capture`](crate::Request::capture), where the lifetimes say so.
     unsafe fn enqueue(
         self,
-        best: &mut Best<'_, K, DeviceMemory>,
+        best: &mut MergeOutputs<'_, K, DeviceMemory>,
         mut workspace: Option<DeviceViewMut<'_, u8>>,
-        lifetimes: Lifetimes,
+        lifetimes: LaunchMode,
     ) -> Result<(), Error> {
-        let Self { gpu, spec, goal, held, new } = self;
+        let Self { gpu, spec, params: goal, prior_len, input } = self;
         if goal.is_empty() {
-            return gpu.check_capture(lifetimes);
+            return gpu.check_capture_state(lifetimes);
         }
         #[allow(clippy::needless_late_init, reason = "it must outlive the launch, which borrows it")]
         let lists;
-        let mut launch = gpu.beside(Self::KERNEL, lifetimes)?;
-        let mut scratch = launch.scratch(&mut workspace)?;
-        let keys_out = launch.write(BufferName::KeysOut, &mut best.keys, goal.queries * goal.k)?;
-        let ids_out = launch.write(BufferName::IdsOut, &mut best.ids, goal.queries * goal.k)?;
-        let Steps { marks, first, lists: planned, rows, teams, last } =
-            self.steps(&mut scratch, (keys_out, ids_out))?;
+        let mut launch = gpu.begin_launch(Self::JOIN_KERNEL, lifetimes)?;
+        let mut scratch = launch.bind_workspace(&mut workspace)?;
+        let keys_out = launch.bind_output(BufferName::KeysOut, &mut best.keys, goal.queries * goal.k)?;
+        let ids_out = launch.bind_output(BufferName::IdsOut, &mut best.ids, goal.queries * goal.k)?;
+        let MergeSteps { id_mask, chunk_selection, lists: planned, joined_rows, teams, final_selection } =
+            self.plan_steps(&mut scratch, (keys_out, ids_out))?;
         lists = planned;
         let [parts, queries, length] = lists.shape;
         // The launch checks only the elements that the caller has given. The lists of a chunk lie in the
         // workspace, and must not count as an input that overlaps it.
-        let given_items = match new {
-            New::Lists(_) => parts * length * queries,
-            New::Chunk(..) => 0,
+        let given_items = match input {
+            MergeInput::Lists(_) => parts * length * queries,
+            MergeInput::Chunk(..) => 0,
         };
-        let (ids, id_type) = launch.integers(BufferName::Ids, &lists.ids, given_items)?;
-        let offsets = match &lists.map {
-            IdMap::Offsets(offsets) => Some(launch.number(BufferName::IdOffsets, offsets, parts)?),
+        let (ids, id_type) = launch.bind_integers(BufferName::Ids, &lists.ids, given_items)?;
+        let offsets = match &lists.id_map {
+            IdMap::Offsets(offsets) => Some(launch.bind_scalar(BufferName::IdOffsets, offsets, parts)?),
             IdMap::Table(_) => None,
         };
         // Only a chunk has a table.
-        let (table, columns) = match (&lists.map, new) {
-            (IdMap::Table(ids), New::Chunk(_, columns)) => {
+        let (table, columns) = match (&lists.id_map, input) {
+            (IdMap::Table(ids), MergeInput::Chunk(_, columns)) => {
                 (ids.lower(&mut launch, [queries, columns])?, columns)
             }
-            _ => (IdTable::ABSENT, 0),
+            _ => (DeviceIdTable::ABSENT, 0),
         };
         let params = JoinParams {
             prior_keys: keys_out.address,
             prior_ids: ids_out.address,
-            keys: launch.read(BufferName::Keys, &lists.keys, given_items)?,
+            keys: launch.bind_input(BufferName::Keys, &lists.keys, given_items)?,
             ids,
-            empty_id: lists.no_id as i64,
+            empty_id: lists.empty_id as i64,
             table: table.address,
             table_len: columns as u64,
             table_pitch: table.pitch,
             offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
-            row_keys: rows.keys,
-            row_ids: rows.ids,
-            row_lengths: rows.lengths,
-            span_lengths: rows.span_lengths,
+            row_keys: joined_rows.keys,
+            row_ids: joined_rows.ids,
+            row_lengths: joined_rows.lengths,
+            span_lengths: joined_rows.span_lengths,
             teams,
-            prior_len: held as u32,
+            prior_len: prior_len as u32,
             list_count: parts as u32,
             queries: queries as u32,
             list_len: length as u32,
@@ -204,22 +204,22 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             closes_gaps: 0,
             reserved: [0; 6],
         };
-        let marking = match (&new, marks) {
-            (New::Chunk(chunk, _), Some(marks)) => {
-                Some((marks, launch.mask(&chunk.mask, [queries, columns])?))
+        let marking = match (&input, id_mask) {
+            (MergeInput::Chunk(chunk, _), Some(marks)) => {
+                Some((marks, launch.bind_mask(&chunk.mask, [queries, columns])?))
             }
             _ => None,
         };
-        launch.begin(&scratch)?;
+        launch.finish_binding(&scratch)?;
         if let Some((marks, given)) = marking {
-            launch.turn_to(mark_kernel::<K>())?;
-            // SAFETY: `checked` has found the ids and the given mask long enough.
-            unsafe { marks.write(&launch, table, given) }?;
-            launch.turn_to(Self::KERNEL)?;
+            launch.set_kernel(id_mask_kernel::<K>())?;
+            // SAFETY: `checked_row_len` has found the ids and the given mask long enough.
+            unsafe { marks.enqueue_build(&launch, table, given) }?;
+            launch.set_kernel(Self::JOIN_KERNEL)?;
         }
-        if let Some(first) = first {
+        if let Some(first) = chunk_selection {
             // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
-            unsafe { gpu.select(first, &spec, lifetimes) }?;
+            unsafe { gpu.enqueue_selection(first, &spec, lifetimes) }?;
         }
         let (blocks, block) = (teams.blocks(params.queries), [JoinParams::THREADS, JoinParams::SHARED_BYTES]);
         // SAFETY: the blocks of the teams. The lists and outputs were found long enough, the rows were taken
@@ -230,61 +230,61 @@ impl<'i, K: Key> Join<'_, 'i, K> {
             unsafe { launch.launch(blocks, block, &JoinParams { closes_gaps: 1, ..params }) }?;
         }
         // SAFETY: as for the first selection. The held items have been copied before it overwrites them.
-        unsafe { gpu.select(last, &spec, lifetimes) }
+        unsafe { gpu.enqueue_selection(final_selection, &spec, lifetimes) }
     }
 }
 
-composite!(['i, K: Key] Merging<'i, '_, K, DeviceMemory>; ['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
+impl_composite_job!(['i, K: Key] Merging<'i, '_, K, DeviceMemory>; ['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
-    fn join<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<Join<'g, 'i, K>, Error> {
-        self.check()?;
-        Ok(Join { gpu, spec: spec(contract), goal: self.goal, held: 0, new: New::Lists(self.lists) })
+    fn device_merge<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<DeviceMerge<'g, 'i, K>, Error> {
+        self.validate()?;
+        Ok(DeviceMerge { gpu, spec: selection_spec(contract), params: self.params, prior_len: 0, input: MergeInput::Lists(self.lists) })
     }
 
-    fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
-        self.join(gpu, contract)?.outline()
+    fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
+        self.device_merge(gpu, contract)?.job_plan()
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
+    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
         // SAFETY: the caller's promise.
-        unsafe { self.join(gpu, contract)?.enqueue(&mut self.best, self.workspace, lifetimes) }
+        unsafe { self.device_merge(gpu, contract)?.enqueue(&mut self.outputs, self.workspace, lifetimes) }
     }
 }
 
-composite!(['i, K: Key] Adding<'_, 'i, '_, K, DeviceMemory>; ['a, K: Key] Adding<'a, '_, '_, K, DeviceMemory>: 'a);
+impl_composite_job!(['i, K: Key] Adding<'_, 'i, '_, K, DeviceMemory>; ['a, K: Key] Adding<'a, '_, '_, K, DeviceMemory>: 'a);
 
 impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
     /// The call with `held` earlier places of a query, and the length of the chunk's rows.
-    fn join<'g>(
+    fn device_merge<'g>(
         &self,
         gpu: &'g Gpu,
         contract: Contract,
-        held: usize,
-    ) -> Result<(Join<'g, 'i, K>, usize), Error> {
-        let (length, goal) = (self.checked()?, self.accumulator.goal);
-        Ok((Join { gpu, spec: spec(contract), goal, held, new: New::Chunk(self.chunk, length) }, length))
+        prior_len: usize,
+    ) -> Result<(DeviceMerge<'g, 'i, K>, usize), Error> {
+        let (length, goal) = (self.checked_row_len()?, self.accumulator.params);
+        Ok((DeviceMerge { gpu, spec: selection_spec(contract), params: goal, prior_len, input: MergeInput::Chunk(self.chunk, length) }, length))
     }
 
     /// It covers a first chunk and a later one.
-    fn outline(&self, gpu: &Gpu, contract: Contract) -> Result<Outline<'i, K>, Error> {
-        let of = |held| self.join(gpu, contract, held)?.0.outline();
-        let (of_first, mut both) = (of(0)?, of(self.accumulator.goal.k)?);
-        both.later.extend(of_first.later);
-        Ok(Outline { workspace_bytes: both.workspace_bytes.max(of_first.workspace_bytes), ..both })
+    fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
+        let of = |held| self.device_merge(gpu, contract, held)?.0.job_plan();
+        let (of_first, mut both) = (of(0)?, of(self.accumulator.params.k)?);
+        both.later_selections.extend(of_first.later_selections);
+        Ok(JobPlan { workspace_bytes: both.workspace_bytes.max(of_first.workspace_bytes), ..both })
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(self, gpu: &Gpu, contract: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
-        let (join, length) = self.join(gpu, contract, self.accumulator.held())?;
+    unsafe fn enqueue(self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
+        let (join, length) = self.device_merge(gpu, contract, self.accumulator.prior_len())?;
         // SAFETY: the caller's promise.
-        unsafe { join.enqueue(&mut self.accumulator.best, self.workspace, lifetimes) }?;
-        self.accumulator.advance(length, self.chunk.ids.is_some());
+        unsafe { join.enqueue(&mut self.accumulator.outputs, self.workspace, lifetimes) }?;
+        self.accumulator.record_chunk(length, self.chunk.ids.is_some());
         Ok(())
     }
 }

@@ -1,12 +1,12 @@
 //! The results of several searches, and the call that merges them.
 
-use super::{Best, Goal, checked_id};
-use crate::args::{IntView, Integer, Lowered, OffsetArg, Source};
+use super::{MergeOutputs, MergeParams, checked_id};
+use crate::args::{IntView, Integer, LoweredArg, OffsetArg, ArgSource};
 use crate::error::{BufferName, Error};
 use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{HostMemory, Input, Memory, Output};
-use crate::validate::long_enough;
+use crate::validate::check_buffer_len;
 
 /// The input of [`merge`]: the top-k results of several parts, with one list per part and query.
 #[derive(Clone, Copy)]
@@ -14,16 +14,16 @@ pub struct Lists<'i, K: Key, M: Memory> {
     pub(super) keys: M::View<'i, K>,
     pub(super) ids: IntView<'i, M>,
     /// The id of an empty place.
-    pub(super) no_id: i128,
+    pub(super) empty_id: i128,
     pub(super) shape: [usize; 3],
-    pub(super) map: IdMap<'i, M>,
+    pub(super) id_map: IdMap<'i, M>,
 }
 
 /// What becomes of the ids in the lists.
 #[derive(Clone, Copy)]
 pub(super) enum IdMap<'i, M: Memory> {
     /// A number for each part is added.
-    Offsets(Lowered<'i, M>),
+    Offsets(LoweredArg<'i, M>),
     /// They are looked up in a row for each query.
     Table(IdRows<'i, M>),
 }
@@ -36,7 +36,7 @@ impl IdMap<'_, HostMemory> {
 
     /// The id of an item that a query has `listed` in a part with this [`offset`](Self::offset).
     #[inline(always)]
-    pub(super) fn id(&self, offset: i128, query: usize, listed: i128) -> i128 {
+    pub(super) fn map_id(&self, offset: i128, query: usize, listed: i128) -> i128 {
         match *self {
             Self::Offsets(_) => listed + offset,
             Self::Table(IdRows { ids, pitch }) => ids[query * pitch + listed.max(0) as usize].into(),
@@ -62,8 +62,8 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
         shape: [usize; 3],
     ) -> Self {
         let is_unsigned = T::MAX.count_ones() as usize == 8 * size_of::<T>();
-        let (ids, no_id) = (T::int_view::<M>(ids.into_view()), if is_unsigned { T::MAX } else { -1 });
-        Self { keys: keys.into_view(), ids, no_id, shape, map: IdMap::Offsets(0.lower_offset()) }
+        let (ids, empty_id) = (T::int_view::<M>(ids.into_view()), if is_unsigned { T::MAX } else { -1 });
+        Self { keys: keys.into_view(), ids, empty_id, shape, id_map: IdMap::Offsets(0.lower_offset()) }
     }
 
     /// Adds an offset to the ids of each part, to convert local indices to global ids.
@@ -72,11 +72,11 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
     /// part.
     #[must_use]
     pub fn id_offsets(self, offsets: impl OffsetArg<'i, M>) -> Self {
-        Self { map: IdMap::Offsets(offsets.lower_offset()), ..self }
+        Self { id_map: IdMap::Offsets(offsets.lower_offset()), ..self }
     }
 
     /// The places that all parts together have for a query.
-    pub(super) const fn places(&self) -> u128 {
+    pub(super) const fn slots_per_query(&self) -> u128 {
         self.shape[0] as u128 * self.shape[2] as u128
     }
 }
@@ -100,17 +100,17 @@ pub fn merge<'i, 'o, K: Key, M: Memory>(
     keys_out: impl Output<'o, Elem = K, Memory = M>,
     ids_out: impl Output<'o, Elem = i64, Memory = M>,
 ) -> Merging<'i, 'o, K, M> {
-    let goal = Goal::new(direction, [lists.shape[1], k]);
-    let best = Best { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
-    Merging { goal, lists, best, workspace: None }
+    let params = MergeParams::new(direction, [lists.shape[1], k]);
+    let outputs = MergeOutputs { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
+    Merging { params, lists, outputs, workspace: None }
 }
 
 /// A merge that is ready to `run`. Returned by [`merge`].
 #[must_use = "nothing is merged before `run`"]
 pub struct Merging<'i, 'o, K: Key, M: Memory> {
-    pub(super) goal: Goal,
+    pub(super) params: MergeParams,
     pub(super) lists: Lists<'i, K, M>,
-    pub(super) best: Best<'o, K, M>,
+    pub(super) outputs: MergeOutputs<'o, K, M>,
     pub(super) workspace: Option<M::ViewMut<'o, u8>>,
 }
 
@@ -119,7 +119,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
     ///
     /// Use the same setting with which the lists were selected.
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
-        self.goal.nans = nans;
+        self.params.nan_order = nans;
         self
     }
 
@@ -138,7 +138,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn by_magnitude(mut self) -> Self {
-        self.goal.by_magnitude = true;
+        self.params.by_magnitude = true;
         self
     }
 
@@ -149,17 +149,17 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
     }
 
     /// Checks what the host knows in any memory.
-    pub(super) fn check(&self) -> Result<(), Error> {
-        let Lists { keys, ids, shape: [parts, queries, _], map, .. } = &self.lists;
-        self.goal.check(&self.best, self.lists.places())?;
-        let all = self.lists.places() * *queries as u128;
-        long_enough(BufferName::Keys, all, M::view_len::<K>(keys))?;
-        long_enough(BufferName::Ids, all, ids.len())?;
-        let IdMap::Offsets(offsets) = map else { return Ok(()) };
+    pub(super) fn validate(&self) -> Result<(), Error> {
+        let Lists { keys, ids, shape: [parts, queries, _], id_map, .. } = &self.lists;
+        self.params.validate(&self.outputs, self.lists.slots_per_query())?;
+        let all = self.lists.slots_per_query() * *queries as u128;
+        check_buffer_len(BufferName::Keys, all, M::view_len::<K>(keys))?;
+        check_buffer_len(BufferName::Ids, all, ids.len())?;
+        let IdMap::Offsets(offsets) = id_map else { return Ok(()) };
         match offsets.source {
-            Source::Immediate(offset) => checked_id(offset.max(0)).map(drop),
-            Source::Deferred(one) => long_enough(BufferName::IdOffsets, u128::from(*parts > 0), one.len()),
-            Source::Sequence(each) => long_enough(BufferName::IdOffsets, *parts as u128, each.len()),
+            ArgSource::Immediate(offset) => checked_id(offset.max(0)).map(drop),
+            ArgSource::Deferred(one) => check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), one.len()),
+            ArgSource::Sequence(each) => check_buffer_len(BufferName::IdOffsets, *parts as u128, each.len()),
         }
     }
 }
@@ -167,7 +167,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
 impl<K: Key, M: Memory> core::fmt::Debug for Merging<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Merging")
-            .field("goal", &self.goal)
+            .field("goal", &self.params)
             .field("lists", &self.lists)
             .finish_non_exhaustive()
     }

@@ -56,25 +56,25 @@ mod accumulator;
 mod device;
 mod host;
 mod lists;
-mod two_lists;
+mod two_way_merge;
 
 pub use accumulator::{Accumulator, Adding};
 pub use lists::{Lists, Merging, merge};
 
 use crate::args::LIMIT;
-use crate::call::{Call, Spec};
+use crate::call::{Call, EnvSpec};
 use crate::env::BackendOverride;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::ids::NO_ID;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
-use crate::validate::{known_k, known_size, long_enough, segment_count};
+use crate::validate::{checked_k, checked_segment_size, check_buffer_len, checked_segment_count};
 
 /// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
 /// merge breaks its ties by that order.
 #[inline]
-fn spec(asked: Contract) -> Spec {
+fn selection_spec(asked: Contract) -> EnvSpec {
     let mut contract = Contract::DEFAULT;
     if asked.tie_break == TieBreak::PreferLargerIndex {
         contract.tie_break = asked.tie_break;
@@ -82,46 +82,46 @@ fn spec(asked: Contract) -> Spec {
     if asked.ordering == OutputOrdering::SortedByIndex {
         contract.ordering = asked.ordering;
     }
-    Spec { contract, backend: BackendOverride::Automatic }
+    EnvSpec { contract, backend: BackendOverride::Automatic }
 }
 
 /// What is selected for each query.
 #[derive(Clone, Copy, Debug)]
-struct Goal {
+struct MergeParams {
     direction: Direction,
-    nans: NanOrder,
+    nan_order: NanOrder,
     by_magnitude: bool,
     queries: usize,
     k: usize,
 }
 
 /// The outputs: a row of `k` for each query.
-struct Best<'o, K: Key, M: Memory> {
+struct MergeOutputs<'o, K: Key, M: Memory> {
     keys: M::ViewMut<'o, K>,
     ids: M::ViewMut<'o, i64>,
 }
 
-impl Goal {
+impl MergeParams {
     /// That of keys in their usual order.
     fn new(direction: Direction, [queries, k]: [usize; 2]) -> Self {
-        Self { direction, nans: NanOrder::default(), by_magnitude: false, queries, k }
+        Self { direction, nan_order: NanOrder::default(), by_magnitude: false, queries, k }
     }
 
     /// Has a selection compare its keys as this goal does.
-    fn ranking<'i, 'o, K: Key, M: Memory>(self, mut call: Call<'i, 'o, K, M>) -> Call<'i, 'o, K, M> {
-        call.eligible.nans = self.nans;
-        call.eligible.by_magnitude = self.by_magnitude;
+    fn apply_key_order<'i, 'o, K: Key, M: Memory>(self, mut call: Call<'i, 'o, K, M>) -> Call<'i, 'o, K, M> {
+        call.eligibility.nan_order = self.nan_order;
+        call.eligibility.by_magnitude = self.by_magnitude;
         call
     }
 
     /// Checks the outputs, and that a selection takes rows of `places` items.
-    fn check<K: Key, M: Memory>(self, best: &Best<'_, K, M>, places: u128) -> Result<(), Error> {
-        segment_count(self.queries as i128, 1)?;
-        known_k(None, self.k as i128, 0, LIMIT.into())?;
-        known_size(None, places.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
+    fn validate<K: Key, M: Memory>(self, best: &MergeOutputs<'_, K, M>, places: u128) -> Result<(), Error> {
+        checked_segment_count(self.queries as i128, 1)?;
+        checked_k(None, self.k as i128, 0, LIMIT.into())?;
+        checked_segment_size(None, places.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
         let all = self.queries as u128 * self.k as u128;
-        long_enough(BufferName::KeysOut, all, M::view_mut_len::<K>(&best.keys))?;
-        long_enough(BufferName::IdsOut, all, M::view_mut_len::<i64>(&best.ids))
+        check_buffer_len(BufferName::KeysOut, all, M::view_mut_len::<K>(&best.keys))?;
+        check_buffer_len(BufferName::IdsOut, all, M::view_mut_len::<i64>(&best.ids))
     }
 
     #[inline]

@@ -1,11 +1,11 @@
 //! The words of a mask, made from booleans or from indices.
 
 use crate::args::{Integer, LIMIT};
-use crate::cpu::filled;
+use crate::cpu::try_filled_vec;
 use crate::error::{ArgumentName, Error};
 use crate::memory::{HostMemory, Input, Memory};
-use crate::table::{Mask, MaskLengths};
-use crate::validate::known_size;
+use crate::table::{Mask, MaskLengthRange};
+use crate::validate::checked_segment_size;
 
 /// An owned bitmask, built from booleans or from indices such as token ids. Use it to create a [`Mask`].
 ///
@@ -65,7 +65,7 @@ impl MaskBits {
     /// Returns [`Error::OutOfBounds`] if an index is outside `0..length` or `length` exceeds 2^31 − 1, and
     /// [`Error::OutOfMemory`] if the mask cannot be allocated.
     pub fn only(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
-        let mut words = filled(0, known_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
+        let mut words = try_filled_vec(0, checked_segment_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
         for index in indices {
             let (argument, value, hi) = (ArgumentName::MaskedIndex, index.widen(), length as i128 - 1);
             if !(0..=hi).contains(&value) {
@@ -108,8 +108,8 @@ impl MaskBits {
     pub fn mask_in<'a, M: Memory>(&'a self, copy: impl Input<'a, Elem = u32, Memory = M>) -> Mask<'a, M> {
         let mask = if self.is_shared { Mask::shared(copy) } else { Mask::rows(copy, self.pitch()) };
         let ends = self.lengths.iter().min().zip(self.lengths.iter().max());
-        let lengths = ends.map(|(&shortest, &longest)| MaskLengths { shortest, longest });
-        Mask { lengths, row_lengths: if self.is_shared { &[] } else { &self.lengths }, ..mask }
+        let length_range = ends.map(|(&min_len, &max_len)| MaskLengthRange { min_len, max_len });
+        Mask { length_range, row_lengths: if self.is_shared { &[] } else { &self.lengths }, ..mask }
     }
 
     fn pitch(&self) -> usize {

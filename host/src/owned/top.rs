@@ -1,12 +1,12 @@
 //! The best keys along an axis, in one call.
 
-use crate::cpu::filled;
+use crate::cpu::try_filled_vec;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
 use crate::request::select;
 use crate::segments::Segments;
-use crate::validate::long_enough;
+use crate::validate::check_buffer_len;
 
 /// A simple top-k along one axis, which runs on the CPU and allocates its results.
 ///
@@ -27,14 +27,14 @@ pub struct Top {
     direction: Direction,
     k: usize,
     axis: Option<usize>,
-    nans: NanOrder,
+    nan_order: NanOrder,
     by_magnitude: bool,
 }
 
 impl Top {
     /// Selects the `k` largest or smallest keys, depending on `direction`.
     pub const fn new(direction: Direction, k: usize) -> Self {
-        Self { direction, k, axis: None, nans: NanOrder::Largest, by_magnitude: false }
+        Self { direction, k, axis: None, nan_order: NanOrder::Largest, by_magnitude: false }
     }
 
     /// Selects the `k` largest keys.
@@ -54,7 +54,7 @@ impl Top {
 
     /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub const fn nan_order(self, nans: NanOrder) -> Self {
-        Self { nans, ..self }
+        Self { nan_order: nans, ..self }
     }
 
     /// Compares keys by absolute value, like [`Request::by_magnitude`](crate::Request::by_magnitude).
@@ -77,21 +77,21 @@ impl Top {
     /// too short for `shape`. It is also an error if the size of the axis, or the product of the other
     /// dimensions, exceeds 2^31 − 1.
     pub fn of<K: Key>(self, keys: &[K], shape: &[usize]) -> Result<(Vec<K>, Vec<usize>), Error> {
-        let axis = self.axis_of(shape)?;
+        let axis = self.resolve_axis(shape)?;
         let product = |dims: &[usize]| dims.iter().fold(1, |all: u128, &dim| all.saturating_mul(dim as u128));
         // Before anything is allocated by these numbers.
-        long_enough(BufferName::Keys, product(shape), keys.len())?;
+        check_buffer_len(BufferName::Keys, product(shape), keys.len())?;
         if shape.contains(&0) {
             return Ok((Vec::new(), Vec::new()));
         }
         let [outer, inner] = [&shape[..axis], &shape[axis + 1..]].map(|dims| product(dims) as usize);
         let k = self.k.min(shape[axis]);
         let (mut best, mut indices) =
-            (filled(K::zeroed(), outer * k * inner)?, filled(0, outer * k * inner)?);
+            (try_filled_vec(K::zeroed(), outer * k * inner)?, try_filled_vec(0, outer * k * inner)?);
         let lines = Segments::axis(keys, [outer, shape[axis], inner]);
         let request = select(self.direction, lines, k).keys_and_indices(&mut best, &mut indices);
         let request = if self.by_magnitude { request.by_magnitude() } else { request };
-        request.nan_order(self.nans).run(&Env::cpu())?;
+        request.nan_order(self.nan_order).run(&Env::cpu())?;
         Ok((best, indices))
     }
 
@@ -115,7 +115,7 @@ impl Top {
         self,
         array: &ndarray::ArrayRef<K, D>,
     ) -> Result<(ndarray::Array<K, D>, ndarray::Array<usize, D>), Error> {
-        let (axis, mut shape) = (self.axis_of(array.shape())?, array.raw_dim());
+        let (axis, mut shape) = (self.resolve_axis(array.shape())?, array.raw_dim());
         shape[axis] = shape[axis].min(self.k);
         let (best, indices) =
             self.of(array.as_standard_layout().as_slice().unwrap_or_default(), array.shape())?;
@@ -125,7 +125,7 @@ impl Top {
     }
 
     #[inline]
-    fn axis_of(self, shape: &[usize]) -> Result<usize, Error> {
+    fn resolve_axis(self, shape: &[usize]) -> Result<usize, Error> {
         let (axis, axes) = (self.axis.unwrap_or(shape.len().saturating_sub(1)), shape.len());
         if axis < axes { Ok(axis) } else { Err(Error::NoSuchAxis { axis, axes }) }
     }

@@ -33,18 +33,18 @@
 mod device;
 mod host;
 
-use crate::args::Lowered;
-use crate::call::{Call, Eligible, Form, PayloadOut, Spec};
+use crate::args::LoweredArg;
+use crate::call::{Call, EligibilityOptions, SegmentLayout, PayloadOut, EnvSpec};
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
 use crate::key::{Key, NanOrder};
 use crate::memory::{Memory, Output};
 use crate::request::{Selecting, select};
 use crate::requirement::Contract;
-use crate::rows::{mask_covers, most_items};
+use crate::rows::{check_mask_size, checked_max_k};
 use crate::segments::{Segments, WholeBuffer};
 use crate::table::Mask;
-use crate::validate::{declared_length, long_enough, segment_count};
+use crate::validate::{checked_max_length, check_buffer_len, checked_segment_count};
 use core::ops::RangeInclusive;
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
@@ -62,11 +62,11 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         offsets_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Packing<'i, 'o, K, M> {
         Packing {
-            whole: self.request::<()>(None, PayloadOut::None).call,
+            whole_call: self.into_request::<()>(None, PayloadOut::None).call,
             keys_out: keys_out.into_view_mut(),
             indices_out: indices_out.into_view_mut(),
             offsets_out: offsets_out.into_view_mut(),
-            are_global: false,
+            has_global_indices: false,
         }
     }
 }
@@ -75,20 +75,20 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
 #[must_use = "nothing is written before `run`"]
 pub struct Packing<'i, 'o, K: Key, M: Memory> {
     /// The selection from all segments, without outputs.
-    whole: Call<'i, 'o, K, M>,
+    whole_call: Call<'i, 'o, K, M>,
     keys_out: M::ViewMut<'o, K>,
     indices_out: M::ViewMut<'o, i64>,
     offsets_out: M::ViewMut<'o, i64>,
-    are_global: bool,
+    has_global_indices: bool,
 }
 
 /// The numbers of a valid call. All but the first are upper bounds.
 #[derive(Clone, Copy)]
-struct Shape {
-    segments: usize,
+struct PackingShape {
+    segment_count: usize,
     /// Of all segments together.
-    keys: usize,
-    longest: usize,
+    total_keys: usize,
+    max_len: usize,
     max_k: usize,
 }
 
@@ -110,86 +110,86 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
-        self.whole.eligible.mask = Some(mask);
+        self.whole_call.eligibility.mask = Some(mask);
         self
     }
 
     /// Compares keys by absolute value. See [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(mut self) -> Self {
-        self.whole.eligible.by_magnitude = true;
+        self.whole_call.eligibility.by_magnitude = true;
         self
     }
 
     /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub fn nan_order(mut self, nans: NanOrder) -> Self {
-        self.whole.eligible.nans = nans;
+        self.whole_call.eligibility.nan_order = nans;
         self
     }
 
     /// Writes indices into the whole key buffer, instead of indices relative to each segment.
     pub fn global_indices(self) -> Self {
-        Self { are_global: true, ..self }
+        Self { has_global_indices: true, ..self }
     }
 
     /// Provides scratch memory, like [`Request::workspace`](crate::Request::workspace). Calls on host memory
     /// need none.
     pub fn workspace(mut self, bytes: impl Output<'o, Elem = u8, Memory = M>) -> Self {
-        self.whole.workspace = Some(bytes.into_view_mut());
+        self.whole_call.workspace = Some(bytes.into_view_mut());
         self
     }
 
     /// Checks what the host knows in any memory.
-    fn checked(&self) -> Result<Shape, Error> {
-        let Form::Ragged { offsets, max_length } = &self.whole.form else { return Err(Error::NotRagged) };
-        if self.whole.element_stride == 0 {
+    fn validate(&self) -> Result<PackingShape, Error> {
+        let SegmentLayout::Ragged { offsets, max_length } = &self.whole_call.layout else { return Err(Error::NotRagged) };
+        if self.whole_call.element_stride == 0 {
             return Err(Error::ZeroStride);
         }
-        let segments = segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
-        let keys = M::view_len::<K>(&self.whole.keys).div_ceil(self.whole.element_stride);
-        long_enough(BufferName::OffsetsOut, segments as u128 + 1, M::view_mut_len::<i64>(&self.offsets_out))?;
-        let longest = keys.min(declared_length(*max_length)? as usize);
+        let segments = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
+        let total_keys = M::view_len::<K>(&self.whole_call.keys).div_ceil(self.whole_call.element_stride);
+        check_buffer_len(BufferName::OffsetsOut, segments as u128 + 1, M::view_mut_len::<i64>(&self.offsets_out))?;
+        let max_len = total_keys.min(checked_max_length(*max_length)? as usize);
         // In host memory the selection checks the mask against the lengths.
-        mask_covers(self.whole.eligible.mask, segments, self.whole.form.stated_lengths())?;
-        Ok(Shape { segments, keys, longest, max_k: most_items(self.whole.k, segments)? })
+        check_mask_size(self.whole_call.eligibility.mask, segments, self.whole_call.layout.declared_lengths())?;
+        Ok(PackingShape { segment_count: segments, total_keys, max_len, max_k: checked_max_k(self.whole_call.k, segments)? })
     }
 }
 
-impl Shape {
+impl PackingShape {
     /// The lengths of each class. There is at least one.
-    fn classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
-        let after = move |length: usize, base: usize| length + 1..=base.saturating_mul(8).min(self.longest);
-        let first = after(0, self.keys.div_ceil(self.segments.max(1)));
+    fn length_classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
+        let after = move |length: usize, base: usize| length + 1..=base.saturating_mul(8).min(self.max_len);
+        let first = after(0, self.total_keys.div_ceil(self.segment_count.max(1)));
         core::iter::successors(Some(first), move |class| {
-            (*class.end() < self.longest).then(|| after(*class.end(), *class.end()))
+            (*class.end() < self.max_len).then(|| after(*class.end(), *class.end()))
         })
     }
 }
 
 /// The selection of a class as the `whole` call asks for it.
-fn selection<'i, 'o, K: Key, M: Memory>(
+fn class_selection_call<'i, 'o, K: Key, M: Memory>(
     whole: &Call<'_, '_, K, M>,
     class: Segments<'i, K, M, WholeBuffer>,
-    ks: Lowered<'i, M>,
+    ks: LoweredArg<'i, M>,
     mask: Option<Mask<'i, M>>,
     indices: impl Output<'o, Elem = u32, Memory = M>,
 ) -> Call<'i, 'o, K, M> {
-    let (Eligible { nans, by_magnitude, .. }, class) =
-        (whole.eligible, class.element_stride(whole.element_stride));
+    let (EligibilityOptions { nan_order: nans, by_magnitude, .. }, class) =
+        (whole.eligibility, class.element_stride(whole.element_stride));
     Call {
-        eligible: Eligible { mask, nans, by_magnitude, ..Eligible::ALL },
+        eligibility: EligibilityOptions { mask, nan_order: nans, by_magnitude, ..EligibilityOptions::ALL_KEYS },
         ..select(whole.direction, class, ks).indices(indices).without_fill().call
     }
 }
 
-const fn spec(contract: Contract) -> Spec {
-    Spec { contract, backend: BackendOverride::Automatic }
+const fn selection_spec(contract: Contract) -> EnvSpec {
+    EnvSpec { contract, backend: BackendOverride::Automatic }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Packing<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Packing")
-            .field("direction", &self.whole.direction)
-            .field("k", &self.whole.k.source)
+            .field("direction", &self.whole_call.direction)
+            .field("k", &self.whole_call.k.source)
             .finish_non_exhaustive()
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct Estimates {
 
 impl Estimates {
     #[cfg_attr(not(feature = "gpu"), allow(dead_code, reason = "only the GPU engine has a planner"))]
-    pub(crate) fn of(chosen: &Choice, next_best: Option<Choice>) -> Self {
+    pub(crate) fn new(chosen: &Choice, next_best: Option<Choice>) -> Self {
         Self {
             chosen: (chosen.variant, chosen.time_ns),
             next_best: next_best.map(|rival| (rival.variant, rival.time_ns)),

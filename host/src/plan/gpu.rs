@@ -171,11 +171,11 @@ impl fmt::Display for GpuPlan {
         write!(f, "backend   {}: ", self.backend)?;
         match (&self.cluster, &self.grid) {
             (Some(cluster), _) => {
-                let (blocks, width_reason) = (blocks(self.cluster_width), cluster.width_reason);
+                let (blocks, width_reason) = (format_block_count(self.cluster_width), cluster.width_reason);
                 writeln!(f, "a cluster of {blocks} per row ({}; {width_reason})", self.why)?;
             }
             (None, Some(grid)) => {
-                writeln!(f, "{} per row ({})", blocks(grid.blocks_per_segment), self.why)?;
+                writeln!(f, "{} per row ({})", format_block_count(grid.blocks_per_segment), self.why)?;
             }
             (None, None) => {
                 writeln!(f, "{}, up to {} keys each ({})", self.worker, self.keys_per_worker, self.why)?;
@@ -208,7 +208,7 @@ impl fmt::Display for GpuPlan {
             write!(
                 f,
                 "\norder     {} per row, {how}: {} x {} threads, {} bytes of shared memory a block, kernel {}",
-                blocks(order.blocks_per_segment),
+                format_block_count(order.blocks_per_segment),
                 order.blocks,
                 order.threads_per_block,
                 order.shared_bytes_per_block,
@@ -219,7 +219,7 @@ impl fmt::Display for GpuPlan {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
         if self.widest_cluster > 1 {
-            write!(f, "\nclusters  the widest of all launches has {}", blocks(self.widest_cluster))?;
+            write!(f, "\nclusters  the widest of all launches has {}", format_block_count(self.widest_cluster))?;
         }
         match self.max_cooperative_blocks {
             None => {}
@@ -297,7 +297,7 @@ impl fmt::Display for GridPlan {
     }
 }
 
-fn blocks(count: u32) -> String {
+fn format_block_count(count: u32) -> String {
     if count == 1 { "1 thread block".into() } else { format!("{count} thread blocks") }
 }
 
@@ -305,7 +305,7 @@ fn blocks(count: u32) -> String {
 mod tests {
     use super::*;
 
-    fn plan(cluster: Option<ClusterPlan>) -> GpuPlan {
+    fn example_plan(cluster: Option<ClusterPlan>) -> GpuPlan {
         let backend = if cluster.is_some() { Backend::Cluster } else { Backend::Baseline };
         GpuPlan {
             compute_capability: ComputeCapability::new(9, 0),
@@ -347,7 +347,7 @@ mod tests {
             sorted_items: 0,
         };
         assert_eq!(
-            plan(Some(cluster.clone())).to_string(),
+            example_plan(Some(cluster.clone())).to_string(),
             "backend   cluster: a cluster of 16 thread blocks per row (the least time by estimate; \
              least time by estimate, of all widths)\n\
              path      fast: the prefill kernel\n\
@@ -367,11 +367,11 @@ mod tests {
                 workspace_bytes: 2048,
             }),
             workspace_bytes: 2048,
-            ..plan(Some(cluster.clone()))
+            ..example_plan(Some(cluster.clone()))
         };
         assert_eq!(
             ordered.to_string(),
-            plan(Some(cluster.clone())).to_string()
+            example_plan(Some(cluster.clone())).to_string()
                 + "\norder     1 thread block per row, in shared memory: 8 x 1024 threads, 1500 bytes of shared memory a \
                    block, kernel sort_block_32\nworkspace 2048 bytes"
         );
@@ -387,7 +387,7 @@ mod tests {
             let text = GpuPlan { order, ..ordered.clone() }.to_string();
             assert!(text.contains(&format!(" per row, {how}: ")), "{text}");
         }
-        let text = plan(Some(ClusterPlan { streams: true, ..cluster.clone() })).to_string();
+        let text = example_plan(Some(ClusterPlan { streams: true, ..cluster.clone() })).to_string();
         assert!(
             text.ends_with("up to 16 chunks of 16384 bytes a block, streamed through a ring of 13"),
             "{text}"
@@ -398,17 +398,17 @@ mod tests {
             reread_chunks: 0,
             ..cluster
         };
-        let sorting = plan(Some(ClusterPlan { sorted_items: 2048, ..cluster.clone() })).to_string();
+        let sorting = example_plan(Some(ClusterPlan { sorted_items: 2048, ..cluster.clone() })).to_string();
         assert!(
             sorting.ends_with(
                 "\norder     by one block of the cluster, in shared memory: up to 2048 items a row"
             )
         );
-        let text = plan(Some(cluster.clone())).to_string();
+        let text = example_plan(Some(cluster.clone())).to_string();
         assert!(text.contains("waves     1 wave of"), "{text}");
         assert!(text.ends_with("resident: up to 16 chunks of 16384 bytes a block"), "{text}");
         cluster = ClusterPlan { width_reason: WidthReason::Portable, waves: None, ..cluster };
-        let text = plan(Some(cluster)).to_string();
+        let text = example_plan(Some(cluster)).to_string();
         assert!(text.contains("; portable: ") && text.contains("waves     unknown: "), "{text}");
     }
 
@@ -422,7 +422,7 @@ mod tests {
                 sorted_items,
                 workspace_bytes: 0,
             });
-            GpuPlan { backend: Backend::Grid, why: "forced", grid, ..plan(None) }.to_string()
+            GpuPlan { backend: Backend::Grid, why: "forced", grid, ..example_plan(None) }.to_string()
         };
         assert_eq!(
             grid(0),
@@ -439,7 +439,7 @@ mod tests {
     #[test]
     fn a_baseline_plan_stays_as_it_is() {
         let (worker, why) = ("a warp per row", "forced");
-        let plan = GpuPlan { worker, why, keys_per_worker: 64, ..plan(None) };
+        let plan = GpuPlan { worker, why, keys_per_worker: 64, ..example_plan(None) };
         assert_eq!(
             plan.to_string(),
             "backend   baseline: a warp per row, up to 64 keys each (forced)\n\

@@ -160,7 +160,7 @@ impl fmt::Display for Plan {
         writeln!(f, "contract  {}", self.contract)?;
         match &self.engine {
             EnginePlan::Cpu(cpu) => {
-                writeln!(f, "engine    CPU, {} ({})", threads(cpu.threads), self.reason)?;
+                writeln!(f, "engine    CPU, {} ({})", format_thread_count(cpu.threads), self.reason)?;
                 writeln!(f, "strategy  {}", cpu.strategy)?;
                 let split = if cpu.splits_segments { ", but long rows are split among threads" } else { "" };
                 writeln!(f, "threads   each takes one row at a time{split}")?;
@@ -182,7 +182,7 @@ impl fmt::Display for Plan {
     }
 }
 
-fn threads(count: usize) -> String {
+fn format_thread_count(count: usize) -> String {
     if count == 1 { "1 thread".into() } else { format!("{count} threads") }
 }
 

@@ -15,11 +15,11 @@ pub(super) fn text<S: Serializer>(value: &impl Display, serializer: S) -> Result
 pub(super) fn waves<S: Serializer>(waves: &Option<Waves>, serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(rename = "Waves")]
-    struct Fields {
+    struct SerializedWaves {
         clusters: u32,
         count: u64,
     }
-    waves.map(|Waves { clusters, count }| Fields { clusters, count }).serialize(serializer)
+    waves.map(|Waves { clusters, count }| SerializedWaves { clusters, count }).serialize(serializer)
 }
 
 #[cfg(test)]

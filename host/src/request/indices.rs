@@ -2,7 +2,7 @@
 
 use super::{Indices, KeysAndIndices, Request};
 use crate::args::OffsetArg;
-use crate::call::Pages;
+use crate::call::PageMapping;
 use crate::key::Key;
 use crate::memory::{Memory, Output};
 use crate::payload::Index;
@@ -124,7 +124,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
         O: WithIndices,
     {
         self.call.index_map.is_unsigned = O::IS_UNSIGNED;
-        self.call.index_map.pages = Some(Pages { table, page_size });
+        self.call.index_map.pages = Some(PageMapping { table, page_size });
         self
     }
 }
@@ -144,7 +144,7 @@ impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, Indices<I>> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
-        self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
+        self.call.raw_indices = Some(I::to_index_out::<M>(indices.into_view_mut()));
         self
     }
 }
@@ -155,7 +155,7 @@ impl<'o, K: Key, M: Memory, S, I: Index> Request<'_, 'o, K, M, S, KeysAndIndices
     ///
     /// This output has the same type, order, pitch and padding as the main index output.
     pub fn raw_indices(mut self, indices: impl Output<'o, Elem = I, Memory = M>) -> Self {
-        self.call.raw_indices = Some(I::output::<M>(indices.into_view_mut()));
+        self.call.raw_indices = Some(I::to_index_out::<M>(indices.into_view_mut()));
         self
     }
 }

@@ -37,7 +37,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     ///   of `kth_largest` and `kth_smallest`.
     /// * Like a [`mask`](Self::mask), this option may cost the GPU engine extra passes over the keys.
     pub fn kth_keys(mut self, keys: impl Output<'o, Elem = K, Memory = M>) -> Self {
-        self.call.kth.keys = Some(keys.into_view_mut());
+        self.call.kth_out.keys = Some(keys.into_view_mut());
         self
     }
 
@@ -47,7 +47,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// Better means larger for `max_*` and smaller for `min_*`. The count leaves out keys that are
     /// [masked](Self::mask) or [always selected](Self::always_first).
     pub fn better_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
-        self.call.kth.better = Some(counts.into_view_mut());
+        self.call.kth_out.better_counts = Some(counts.into_view_mut());
         self
     }
 
@@ -56,7 +56,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// The count includes the k-th key itself, and tied keys that the tie-break did not select. Like
     /// [`better_counts`](Self::better_counts), it leaves out keys that are masked or always selected.
     pub fn tie_counts(mut self, counts: impl Output<'o, Elem = u32, Memory = M>) -> Self {
-        self.call.kth.ties = Some(counts.into_view_mut());
+        self.call.kth_out.tie_counts = Some(counts.into_view_mut());
         self
     }
 

@@ -35,7 +35,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     pub fn output_pitch(mut self, elements: usize) -> Self {
         // Without items there are no rows.
         if self.call.keys_out.is_some() || !matches!(self.call.payload, PayloadOut::None) {
-            self.call.pitch = Some(elements);
+            self.call.output_pitch = Some(elements);
         }
         self
     }

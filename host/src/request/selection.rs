@@ -1,8 +1,8 @@
 //! The entry point: what is selected, and then what is written of each item.
 
 use super::{Indices, Keys, KeysAndIndices, Kth, Pairs, Request};
-use crate::args::{KArg, Lowered};
-use crate::call::{Call, Filling, PayloadOut};
+use crate::args::{KArg, LoweredArg};
+use crate::call::{Call, FillMode, PayloadOut};
 use crate::key::{Direction, Key};
 use crate::memory::{Input, Memory, Output};
 use crate::payload::{Index, Payload, payload_width};
@@ -48,13 +48,13 @@ pub fn select<'i, G: IntoSegments<'i>>(
 pub struct Selecting<'i, K: Key, M: Memory, S> {
     direction: Direction,
     segments: Segments<'i, K, M, S>,
-    k: Lowered<'i, M>,
+    k: LoweredArg<'i, M>,
 }
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
     /// Writes the selected keys.
     pub fn keys<'o>(self, keys_out: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Keys> {
-        self.request(Some(keys_out.into_view_mut()), PayloadOut::None)
+        self.into_request(Some(keys_out.into_view_mut()), PayloadOut::None)
     }
 
     /// Writes the selected keys and their payloads.
@@ -67,7 +67,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         values_out: impl Output<'o, Elem = V, Memory = M>,
     ) -> Request<'i, 'o, K, M, S, Pairs<V>> {
         let (input, output) = (M::bytes(values.into_view()), M::bytes_mut(values_out.into_view_mut()));
-        self.request(
+        self.into_request(
             Some(keys_out.into_view_mut()),
             PayloadOut::Values { width: payload_width::<V>(), input, output },
         )
@@ -78,7 +78,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         self,
         indices_out: impl Output<'o, Elem = I, Memory = M>,
     ) -> Request<'i, 'o, K, M, S, Indices<I>> {
-        self.request(None, PayloadOut::Index(I::output::<M>(indices_out.into_view_mut())))
+        self.into_request(None, PayloadOut::Index(I::to_index_out::<M>(indices_out.into_view_mut())))
     }
 
     /// Writes the selected keys and their indices.
@@ -87,30 +87,30 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         keys_out: impl Output<'o, Elem = K, Memory = M>,
         indices_out: impl Output<'o, Elem = I, Memory = M>,
     ) -> Request<'i, 'o, K, M, S, KeysAndIndices<I>> {
-        self.request(
+        self.into_request(
             Some(keys_out.into_view_mut()),
-            PayloadOut::Index(I::output::<M>(indices_out.into_view_mut())),
+            PayloadOut::Index(I::to_index_out::<M>(indices_out.into_view_mut())),
         )
     }
 
     /// Writes only the `k`-th key of each segment. See [`kth_keys`](Request::kth_keys) for details.
     pub fn kth<'o>(self, kth_keys: impl Output<'o, Elem = K, Memory = M>) -> Request<'i, 'o, K, M, S, Kth> {
-        self.request(None, PayloadOut::None).kth_keys(kth_keys)
+        self.into_request(None, PayloadOut::None).kth_keys(kth_keys)
     }
 
-    pub(crate) fn request<'o, O>(
+    pub(crate) fn into_request<'o, O>(
         self,
         keys_out: Option<M::ViewMut<'o, K>>,
         payload: PayloadOut<'i, 'o, M>,
     ) -> Request<'i, 'o, K, M, S, O> {
         let (keys, form, element_stride) = self.segments.lower();
         let has_rows = keys_out.is_some() || !matches!(payload, PayloadOut::None);
-        let filling = if has_rows { Filling::Default } else { Filling::None };
+        let fill_mode = if has_rows { FillMode::Default } else { FillMode::None };
         let call = Call {
             element_stride,
             keys_out,
             payload,
-            filling,
+            fill_mode,
             ..Call::new(keys, form, self.direction, self.k)
         };
         Request { call, marker: PhantomData }

@@ -46,14 +46,14 @@ type Nothing = Given<NoDeterminism, NoTieBreak, NoOrdering>;
 /// The axes that a tuple names. Determinism and tie-break change together, so a legal contract stays legal.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-pub struct Named {
-    pair: Option<(plain::Determinism, plain::TieBreak)>,
+pub struct ContractOverrides {
+    determinism_and_tie_break: Option<(plain::Determinism, plain::TieBreak)>,
     ordering: Option<plain::OutputOrdering>,
 }
 
-impl Named {
-    const fn over(self, mut contract: Contract) -> Contract {
-        if let Some(pair) = self.pair {
+impl ContractOverrides {
+    const fn apply_to(self, mut contract: Contract) -> Contract {
+        if let Some(pair) = self.determinism_and_tie_break {
             (contract.determinism, contract.tie_break) = pair;
         }
         if let Some(ordering) = self.ordering {
@@ -79,15 +79,15 @@ impl Named {
 )]
 pub trait Requirements: tuples::Sealed + Copy {
     /// The contract that these tokens describe, with defaults for anything that they leave out.
-    const CONTRACT: Contract = Self::NAMED.over(Contract::DEFAULT);
+    const CONTRACT: Contract = Self::OVERRIDES.apply_to(Contract::DEFAULT);
 
     #[doc(hidden)]
-    const NAMED: Named;
+    const OVERRIDES: ContractOverrides;
 
     /// Returns `contract` with the choices that these tokens name replaced.
     #[must_use]
     fn amend(self, contract: Contract) -> Contract {
-        Self::NAMED.over(contract)
+        Self::OVERRIDES.apply_to(contract)
     }
 }
 
@@ -122,7 +122,7 @@ pub trait PairsWith<T: Sealed>: Sealed {
 pub trait Selection: Sealed {
     // With a default, a foreign type is told that the trait is sealed, and not to write a hidden item.
     #[doc(hidden)]
-    const NAMED: Named = Named { pair: None, ordering: None };
+    const OVERRIDES: ContractOverrides = ContractOverrides { determinism_and_tie_break: None, ordering: None };
 }
 
 #[doc(hidden)]
@@ -184,26 +184,26 @@ impl PairsWith<NoTieBreak> for NoDeterminism {
 }
 
 impl<D: PairsWith<T>, T: Sealed, O: OrderingSlot> Selection for Given<D, T, O> {
-    const NAMED: Named = Named { pair: D::PAIR, ordering: O::ORDERING };
+    const OVERRIDES: ContractOverrides = ContractOverrides { determinism_and_tie_break: D::PAIR, ordering: O::ORDERING };
 }
 
 impl Requirements for () {
-    const NAMED: Named = <Nothing as Selection>::NAMED;
+    const OVERRIDES: ContractOverrides = <Nothing as Selection>::OVERRIDES;
 }
 
-macro_rules! single_tokens {
+macro_rules! impl_requirements_for_tokens {
     ($($token:ident)*) => {$(
         impl tuples::Sealed for token::$token {}
         impl Requirements for token::$token
         where
             (token::$token,): Requirements,
         {
-            const NAMED: Named = <(token::$token,) as Requirements>::NAMED;
+            const OVERRIDES: ContractOverrides = <(token::$token,) as Requirements>::OVERRIDES;
         }
     )*};
 }
 // A lone determinism or tie-break token is never legal, so only the orderings can stand without a tuple.
-single_tokens!(Unsorted Sorted StableSorted SortedByIndex);
+impl_requirements_for_tokens!(Unsorted Sorted StableSorted SortedByIndex);
 
 #[doc(hidden)]
 impl<A> Requirements for (A,)
@@ -211,7 +211,7 @@ where
     A: Insert<Nothing> + Copy,
     A::Out: Selection,
 {
-    const NAMED: Named = <A::Out as Selection>::NAMED;
+    const OVERRIDES: ContractOverrides = <A::Out as Selection>::OVERRIDES;
 }
 
 #[doc(hidden)]
@@ -221,7 +221,7 @@ where
     B: Insert<A::Out> + Copy,
     B::Out: Selection,
 {
-    const NAMED: Named = <B::Out as Selection>::NAMED;
+    const OVERRIDES: ContractOverrides = <B::Out as Selection>::OVERRIDES;
 }
 
 #[doc(hidden)]
@@ -232,5 +232,5 @@ where
     C: Insert<B::Out> + Copy,
     C::Out: Selection,
 {
-    const NAMED: Named = <C::Out as Selection>::NAMED;
+    const OVERRIDES: ContractOverrides = <C::Out as Selection>::OVERRIDES;
 }

@@ -22,7 +22,7 @@ mod sealed {
     pub trait Sealed {}
 }
 
-macro_rules! tokens {
+macro_rules! define_tokens {
     ($($(#[$doc:meta])* $token:ident: $kind:ident = $value:expr;)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -34,7 +34,7 @@ macro_rules! tokens {
     )*};
 }
 
-macro_rules! axis {
+macro_rules! define_axis_trait {
     ($(#[$doc:meta])* $trait:ident, $value:ty) => {
         $(#[$doc])*
         pub trait $trait: sealed::Sealed + Copy + 'static {
@@ -44,17 +44,17 @@ macro_rules! axis {
     };
 }
 
-mod axes {
+mod axis_traits {
     use super::{plain, sealed};
-    axis! {
+    define_axis_trait! {
         /// A token that says how reproducible the *set* of selected items is.
         Determinism, plain::Determinism
     }
-    axis! {
+    define_axis_trait! {
         /// A token that says which keys are selected when several tie with the k-th key.
         TieBreak, plain::TieBreak
     }
-    axis! {
+    define_axis_trait! {
         /// A token that says in which order the selected items are written.
         OutputOrdering, plain::OutputOrdering
     }
@@ -62,14 +62,14 @@ mod axes {
 
 /// One trait for each category of token, for code that is generic over requirements.
 pub mod axis {
-    pub use super::axes::{Determinism, OutputOrdering, TieBreak};
+    pub use super::axis_traits::{Determinism, OutputOrdering, TieBreak};
 }
 
 mod token_types {
-    use super::axes::{Determinism, OutputOrdering, TieBreak};
+    use super::axis_traits::{Determinism, OutputOrdering, TieBreak};
     use super::{plain, sealed};
 
-    tokens! {
+    define_tokens! {
         /// Nondeterministic selection: the choice among keys that tie with the k-th key may change between
         /// runs.
         ///

@@ -38,13 +38,13 @@ pub fn serialize<S: Serializer>(contract: &Contract, serializer: S) -> Result<S:
 /// Returns any error of the deserializer, or an error if the string is not a valid contract.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Contract, D::Error> {
     let text = String::deserialize(deserializer)?;
-    all().find(|contract| contract.to_string() == text).ok_or_else(|| {
+    legal_contracts().find(|contract| contract.to_string() == text).ok_or_else(|| {
         D::Error::custom(format!("`{text}` is not a contract: write for example `{}`", Contract::DEFAULT))
     })
 }
 
 /// Every legal contract.
-fn all() -> impl Iterator<Item = Contract> {
+fn legal_contracts() -> impl Iterator<Item = Contract> {
     let selections = Determinism::ALL.into_iter().flat_map(|d| TieBreak::ALL.map(|tie_break| (d, tie_break)));
     selections
         .flat_map(|(determinism, tie_break)| {
@@ -57,19 +57,19 @@ fn all() -> impl Iterator<Item = Contract> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Contract, serde_json::Error> {
+    fn parse_json(text: &str) -> Result<Contract, serde_json::Error> {
         deserialize(&mut serde_json::Deserializer::from_str(text))
     }
 
     #[test]
     fn every_contract_is_read_as_it_was_written() {
-        for contract in all() {
+        for contract in legal_contracts() {
             let mut text = Vec::new();
             serialize(&contract, &mut serde_json::Serializer::new(&mut text)).unwrap();
-            assert_eq!(read(&String::from_utf8(text).unwrap()).unwrap(), contract);
+            assert_eq!(parse_json(&String::from_utf8(text).unwrap()).unwrap(), contract);
         }
-        assert_eq!(all().count(), 20);
-        let refused = read(r#""run_to_run, prefer_smaller_index, sorted""#).unwrap_err();
+        assert_eq!(legal_contracts().count(), 20);
+        let refused = parse_json(r#""run_to_run, prefer_smaller_index, sorted""#).unwrap_err();
         assert!(refused.to_string().contains("write for example `gpu_to_gpu, "), "{refused}");
     }
 }

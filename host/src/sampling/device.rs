@@ -2,26 +2,26 @@
 //! kernel that searches whole rows.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::log_softmax::summation;
-use super::parameter::Place;
-use super::{Candidates, MOST_SORTED, Parameter, Rule, SPEC, Sampling, Shape, Survivors};
-use crate::args::Source;
-use crate::call::{Call, Form};
-use crate::composite::Outline;
+use super::log_softmax::log_softmax_launch;
+use super::parameter::ParameterSource;
+use super::{MaskedLogits, MAX_SORTED_CANDIDATES, Parameter, FilterSettings, SELECTION_SPEC, Sampling, SamplingShape, SurvivorOutputs};
+use crate::args::ArgSource;
+use crate::call::{Call, SegmentLayout};
+use crate::composite::JobPlan;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{
-    Beside, Bisects, DeviceMemory, DeviceView, Gpu, Lifetimes, Part, Scratch, Search, SearchKernels,
+    KernelLaunch, BisectedFilters, DeviceMemory, DeviceView, Gpu, LaunchMode, RawBuffer, WorkspaceAllocator, WholeRowLaunch, WholeRowKernels,
 };
-use crate::ids::{IdTable, Marks, mark_kernel};
-use crate::job::job;
+use crate::ids::{DeviceIdTable, IdMask, id_mask_kernel};
+use crate::job::impl_job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
 use crate::memory::Memory;
 use crate::plan::{EnginePlan, GpuPlan, Plan};
-use crate::rows::{Rows, mask_covers};
-use crate::table::Stated;
-use crate::validate::row_elements;
+use crate::rows::{InputRows, check_mask_size};
+use crate::table::DeclaredLengths;
+use crate::validate::elements_spanned_by_rows;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{
     Eligibility, LogSoftmaxParams, LogitRows, PassedLogit, RowParameter, SamplingParams, ScalarSource,
@@ -30,31 +30,31 @@ use cluster_topk_abi::params::{
 use cluster_topk_abi::plan::KernelName;
 
 /// What comes before a draw from sorted candidates, on parts of the workspace.
-struct Sorting<'i, K: Logit> {
-    marks: Option<Marks<Part<u32>>>,
+struct SortedPathSteps<'i, K: Logit> {
+    id_mask: Option<IdMask<RawBuffer<u32>>>,
     selection: Call<'i, 'static, K, DeviceMemory>,
     /// The addresses of its logits and columns.
-    outputs: [u64; 2],
+    output_addresses: [u64; 2],
 }
 
 /// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked, without a mask.
-pub(super) fn vocabulary<'s, K: Logit>(
-    (logits, form, stride): &'s (DeviceView<'_, K>, Form<'_, DeviceMemory>, usize),
+pub(super) fn lower_logit_rows<'s, K: Logit>(
+    (logits, form, stride): &'s (DeviceView<'_, K>, SegmentLayout<'_, DeviceMemory>, usize),
     [rows, length]: [usize; 2],
-    launch: &mut Beside<'s>,
+    launch: &mut KernelLaunch<'s>,
 ) -> Result<LogitRows, Error> {
-    let Form::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
+    let SegmentLayout::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
     let (pitch, row_length) = (pitch.unwrap_or(length) as u64, length as u64);
     let elements = match starts {
         Some(_) => DeviceMemory::view_len(logits),
-        None => row_elements(rows as u64, pitch, row_length, *stride) as usize,
+        None => elements_spanned_by_rows(rows as u64, pitch, row_length, *stride) as usize,
     };
     let row_starts = match starts {
-        Some(starts) => launch.sequence(BufferName::Starts, starts, rows)?,
+        Some(starts) => launch.bind_sequence(BufferName::Starts, starts, rows)?,
         None => ScalarSource::immediate(0),
     };
     Ok(LogitRows {
-        address: launch.read(BufferName::Keys, logits, elements)?,
+        address: launch.bind_input(BufferName::Keys, logits, elements)?,
         buffer_len: elements as u64,
         pitch,
         stride: *stride as u64,
@@ -66,19 +66,19 @@ pub(super) fn vocabulary<'s, K: Logit>(
 }
 
 /// The same rows under a mask. One without a row is not read: no token is left where a map names one.
-pub(super) const fn masked(vocabulary: LogitRows, eligible: Eligibility) -> LogitRows {
+pub(super) const fn with_mask(vocabulary: LogitRows, eligible: Eligibility) -> LogitRows {
     let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
     LogitRows { mask, mask_rows: eligible.rows, ..vocabulary }
 }
 
 /// The plan of a job that searches whole rows, with the bound of `k` and the pitch of its output.
-pub(super) fn plan_of_search<K: Logit>(
+pub(super) fn cutoff_search_plan<K: Logit>(
     of_gpu: GpuPlan,
     [rows, length, max_k, pitch]: [usize; 4],
     reason: &'static str,
 ) -> Plan {
     Plan {
-        contract: SPEC.contract,
+        contract: SELECTION_SPEC.contract,
         direction: Direction::Largest,
         key_type: K::TYPE,
         num_segments: rows as u64,
@@ -93,76 +93,76 @@ pub(super) fn plan_of_search<K: Logit>(
 
 /// Whether a search takes less time than it takes to sort `max_k` candidates and give them a block. The limits
 /// come from timings of both ways on an H200.
-fn is_faster_unsorted(gpu: &Gpu, Shape { rows, length, max_k }: Shape, bisects: Bisects) -> bool {
+fn is_search_faster_than_sort(gpu: &Gpu, SamplingShape { rows, length, max_k }: SamplingShape, bisects: BisectedFilters) -> bool {
     /// Sorting more candidates of a row takes longer than a bisection, however few the rows are.
-    const MOST_QUICKLY_SORTED: usize = 768;
+    const MAX_K_FOR_FAST_SORT: usize = 768;
     // The steps of a bisection wait for each other, so it takes several microseconds even on an idle GPU. In that
     // time a multiprocessor sorts and draws from so many candidates, of which each row counts for a warp at least.
     let as_long = match bisects {
-        Bisects { for_top_k: true, for_top_p: true, .. } => 1024,
-        Bisects { for_top_k: true, .. } => 512,
-        Bisects { for_top_p: true, .. } => 320,
+        BisectedFilters { has_top_k: true, has_top_p: true, .. } => 1024,
+        BisectedFilters { has_top_k: true, .. } => 512,
+        BisectedFilters { has_top_p: true, .. } => 320,
         _ => 0,
     };
-    let is_quickly_sorted = max_k <= MOST_QUICKLY_SORTED
-        && rows.max(1) * max_k.max(32) <= as_long * gpu.multiprocessors() as usize;
-    (length <= 64 || length <= (5 * max_k).min(MOST_SORTED)) && !is_quickly_sorted
+    let is_quickly_sorted = max_k <= MAX_K_FOR_FAST_SORT
+        && rows.max(1) * max_k.max(32) <= as_long * gpu.sm_count() as usize;
+    (length <= 64 || length <= (5 * max_k).min(MAX_SORTED_CANDIDATES)) && !is_quickly_sorted
 }
 
-job!(
+impl_job!(
     ['o, K: Logit, R, A, D, B] Sampling<'_, 'o, K, DeviceMemory>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>,
     workspace_bytes, prepare, capture
 );
 
 #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
-    const SORTED: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
+    const SORTED_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
 
-    fn sorting(&self, gpu: &Gpu, shape: Shape, scratch: &mut Scratch) -> Result<Sorting<'i, K>, Error> {
-        let Shape { rows, length, max_k } = shape;
-        let has_mask = self.candidates.mask.is_some();
-        let ids = self.ids.of_columns.filter(|_| rows > 0 && length > 0);
-        let marks = ids.map(|ids| ids.room_for_marks(has_mask, [rows, length], |count| scratch.take(count)));
-        let mask = marks.map(|marks| marks.mask()).or(self.candidates.mask);
+    fn sorted_path_steps(&self, gpu: &Gpu, shape: SamplingShape, scratch: &mut WorkspaceAllocator) -> Result<SortedPathSteps<'i, K>, Error> {
+        let SamplingShape { rows, length, max_k } = shape;
+        let has_mask = self.input.mask.is_some();
+        let ids = self.ids.column_ids.filter(|_| rows > 0 && length > 0);
+        let id_mask = ids.map(|ids| ids.allocate_id_mask(has_mask, [rows, length], |count| scratch.allocate(count)));
+        let mask = id_mask.map(|marks| marks.as_mask()).or(self.input.mask);
         let all = rows.saturating_mul(max_k);
-        let (logits, columns) = (scratch.take::<K>(all), scratch.take::<i32>(all));
+        let (logits, columns) = (scratch.allocate::<K>(all), scratch.allocate::<i32>(all));
         let selection =
-            Candidates { mask, ..self.candidates }.selection(max_k, logits.view_mut(), columns.view_mut());
-        let selection = scratch.serve(gpu, selection, &SPEC)?;
-        Ok(Sorting { marks, selection, outputs: [logits.address, columns.address] })
+            MaskedLogits { mask, ..self.input }.selection_call(max_k, logits.view_mut(), columns.view_mut());
+        let selection = scratch.attach_workspace(gpu, selection, &SELECTION_SPEC)?;
+        Ok(SortedPathSteps { id_mask, selection, output_addresses: [logits.address, columns.address] })
     }
 
     /// The parts of a call that sorts its candidates.
-    fn outline(&self, gpu: &Gpu, shape: Shape) -> Result<Outline<'i, K>, Error> {
-        let mut scratch = Scratch::NONE;
-        let Sorting { marks, selection: first, .. } = self.sorting(gpu, shape, &mut scratch)?;
-        let log_softmax = self.log_softmax(gpu, shape);
-        let kernels = [marks.map(|_| mark_kernel::<K>()), Some(Self::SORTED), None];
-        Ok(Outline {
-            spec: SPEC,
-            first,
-            later: Vec::new(),
-            kernels,
+    fn job_plan(&self, gpu: &Gpu, shape: SamplingShape) -> Result<JobPlan<'i, K>, Error> {
+        let mut scratch = WorkspaceAllocator::NONE;
+        let SortedPathSteps { id_mask, selection: first_selection, .. } = self.sorted_path_steps(gpu, shape, &mut scratch)?;
+        let log_softmax = self.optional_log_softmax_launch(gpu, shape);
+        let auxiliary_kernels = [id_mask.map(|_| id_mask_kernel::<K>()), Some(Self::SORTED_KERNEL), None];
+        Ok(JobPlan {
+            spec: SELECTION_SPEC,
+            first_selection,
+            later_selections: Vec::new(),
+            auxiliary_kernels,
             log_softmax,
-            workspace_bytes: scratch.used,
+            workspace_bytes: scratch.used_bytes,
         })
     }
 
     /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
     pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
-        let (gpu, shape) = (&env.engine, self.checked()?);
-        let Some(search) = self.chosen_search(gpu, shape)? else {
-            return self.outline(gpu, shape)?.plan(gpu);
+        let (gpu, shape) = (&env.engine, self.validate()?);
+        let Some(search) = self.chosen_search_launch(gpu, shape)? else {
+            return self.job_plan(gpu, shape)?.into_plan(gpu);
         };
         let mut of_gpu = search.describe(gpu);
-        if let Some(log_softmax) = self.log_softmax(gpu, shape) {
-            log_softmax.add_to(&mut of_gpu);
+        if let Some(log_softmax) = self.optional_log_softmax_launch(gpu, shape) {
+            log_softmax.add_to_plan(&mut of_gpu);
         }
-        if self.preferred_search(gpu, shape)?.is_none() {
-            of_gpu.wanted_workspace = Some(self.outline(gpu, shape)?.workspace_bytes as u64);
+        if self.preferred_search_launch(gpu, shape)?.is_none() {
+            of_gpu.wanted_workspace = Some(self.job_plan(gpu, shape)?.workspace_bytes as u64);
         }
         let reason = "tokens are drawn where their buffers are";
-        Ok(plan_of_search::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
+        Ok(cutoff_search_plan::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
     }
 
     /// Returns the size of the workspace in bytes. See [`Job::workspace_bytes`](crate::Job::workspace_bytes).
@@ -170,27 +170,27 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     /// A call that sorts its candidates uses one logit plus 4 bytes per candidate, the workspace of the
     /// selection, and room for a mask if it has ids. A call that does not sort uses none.
     pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-        let (gpu, shape) = (&env.engine, self.checked()?);
-        match self.preferred_search(gpu, shape)? {
+        let (gpu, shape) = (&env.engine, self.validate()?);
+        match self.preferred_search_launch(gpu, shape)? {
             Some(_) => Ok(0),
-            None => Ok(self.outline(gpu, shape)?.workspace_bytes),
+            None => Ok(self.job_plan(gpu, shape)?.workspace_bytes),
         }
     }
 
     /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
     pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        let (gpu, shape) = (&env.engine, self.checked()?);
-        let sorts = self.preferred_search(gpu, shape)?.is_none();
+        let (gpu, shape) = (&env.engine, self.validate()?);
+        let sorts = self.preferred_search_launch(gpu, shape)?.is_none();
         // Short rows get both ways, since the `k` of a capture may be given later. So may the workspace.
-        let may_do_either = self.may_do_either(shape);
+        let may_do_either = self.may_sort_or_search(shape);
         if sorts || may_do_either {
-            self.outline(gpu, shape)?.prepare(gpu)?;
+            self.job_plan(gpu, shape)?.prepare(gpu)?;
         }
-        if may_do_either || self.chosen_search(gpu, shape)?.is_some() {
-            self.search(gpu, shape)?.prepare(gpu)?;
+        if may_do_either || self.chosen_search_launch(gpu, shape)?.is_some() {
+            self.search_launch(gpu, shape)?.prepare(gpu)?;
         }
-        gpu.prepare_kernel(Self::SORTED)?;
-        self.log_softmax(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
+        gpu.prepare_kernel(Self::SORTED_KERNEL)?;
+        self.optional_log_softmax_launch(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
     }
 
     /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
@@ -199,7 +199,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     /// in that case.
     pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: nothing is captured.
-        unsafe { self.enqueue(&env.engine, Lifetimes::Ordered) }
+        unsafe { self.enqueue(&env.engine, LaunchMode::Eager) }
     }
 
     /// Records the call into the CUDA graph that is being captured. See
@@ -210,68 +210,68 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
         // SAFETY: the caller's promise.
-        unsafe { self.enqueue(&env.engine, Lifetimes::Captured) }
+        unsafe { self.enqueue(&env.engine, LaunchMode::Captured) }
     }
 
-    fn log_softmax(&self, gpu: &Gpu, Shape { rows, length, .. }: Shape) -> Option<Search> {
-        self.wants_log_softmax().then(|| summation::<K>(gpu, [rows, length]))
+    fn optional_log_softmax_launch(&self, gpu: &Gpu, SamplingShape { rows, length, .. }: SamplingShape) -> Option<WholeRowLaunch> {
+        self.needs_log_softmax().then(|| log_softmax_launch::<K>(gpu, [rows, length]))
     }
 
     /// Whether the rows are so short that their number and `k` decide between a sort and a search.
-    fn may_do_either(&self, shape: Shape) -> bool {
-        !self.must_sort() && shape.length <= MOST_SORTED && !self.rule.needs_vocabulary()
+    fn may_sort_or_search(&self, shape: SamplingShape) -> bool {
+        !self.must_sort() && shape.length <= MAX_SORTED_CANDIDATES && !self.filters.needs_vocabulary_weight()
     }
 
     /// The search of whole rows, unless a call with enough workspace sorts its candidates.
-    fn preferred_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
+    fn preferred_search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<Option<WholeRowLaunch>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
         let prefers_search =
-            self.rule.needs_vocabulary() || is_faster_unsorted(gpu, shape, self.bisects(shape));
-        let sorts = self.must_sort() || shape.max_k <= MOST_SORTED && !prefers_search;
-        (!sorts).then(|| self.search(gpu, shape)).transpose()
+            self.filters.needs_vocabulary_weight() || is_search_faster_than_sort(gpu, shape, self.bisected_filters(shape));
+        let sorts = self.must_sort() || shape.max_k <= MAX_SORTED_CANDIDATES && !prefers_search;
+        (!sorts).then(|| self.search_launch(gpu, shape)).transpose()
     }
 
     /// The search that the call runs with the workspace that it was given, unless it sorts.
-    fn chosen_search(&self, gpu: &Gpu, shape: Shape) -> Result<Option<Search>, Error> {
-        let preferred = self.preferred_search(gpu, shape)?;
+    fn chosen_search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<Option<WholeRowLaunch>, Error> {
+        let preferred = self.preferred_search_launch(gpu, shape)?;
         if preferred.is_some() || self.must_sort() {
             return Ok(preferred);
         }
         let given = self.workspace.as_ref().map_or(0, DeviceMemory::view_mut_len);
-        let mut scratch = Scratch::of_length(Some(given));
-        self.sorting(gpu, shape, &mut scratch)?;
-        scratch.is_too_small().then(|| self.search(gpu, shape)).transpose()
+        let mut scratch = WorkspaceAllocator::for_planning(Some(given));
+        self.sorted_path_steps(gpu, shape, &mut scratch)?;
+        scratch.is_too_small().then(|| self.search_launch(gpu, shape)).transpose()
     }
 
     /// The search of whole rows. It checks what a selection of the candidates would.
-    fn search(&self, gpu: &Gpu, shape: Shape) -> Result<Search, Error> {
-        let dimensions @ [rows, length] = Rows::Apart(self.candidates.logits).dimensions()?;
-        mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
+    fn search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<WholeRowLaunch, Error> {
+        let dimensions @ [rows, length] = InputRows::OutOfPlace(self.input.logits).dimensions()?;
+        check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         let width = K::TYPE.width();
-        let kernels = match self.ids.of_columns {
-            Some(_) => SearchKernels {
-                for_teams: kernel_for!(width, "draw", "_short_ids"),
-                for_blocks: kernel_for!(width, "draw", "_unsorted_ids"),
-                for_clusters: kernel_for!(width, "draw_cluster", "_unsorted_ids"),
+        let kernels = match self.ids.column_ids {
+            Some(_) => WholeRowKernels {
+                team_kernel: kernel_for!(width, "draw", "_short_ids"),
+                block_kernel: kernel_for!(width, "draw", "_unsorted_ids"),
+                cluster_kernel: kernel_for!(width, "draw_cluster", "_unsorted_ids"),
             },
-            None => SearchKernels {
-                for_teams: kernel_for!(width, "draw", "_short"),
-                for_blocks: kernel_for!(width, "draw", "_unsorted"),
-                for_clusters: kernel_for!(width, "draw_cluster", "_unsorted"),
+            None => WholeRowKernels {
+                team_kernel: kernel_for!(width, "draw", "_short"),
+                block_kernel: kernel_for!(width, "draw", "_unsorted"),
+                cluster_kernel: kernel_for!(width, "draw_cluster", "_unsorted"),
             },
         };
-        Ok(gpu.search(kernels, dimensions, self.bisects(shape)))
+        Ok(gpu.plan_cutoff_search(kernels, dimensions, self.bisected_filters(shape)))
     }
 
-    fn bisects(&self, Shape { length, max_k, .. }: Shape) -> Bisects {
-        self.rule.bisects::<K>(length, max_k)
+    fn bisected_filters(&self, SamplingShape { length, max_k, .. }: SamplingShape) -> BisectedFilters {
+        self.filters.bisected_filters::<K>(length, max_k)
     }
 
     /// What the draw leaves for the log-softmax behind it.
-    const fn handed_over(&self) -> PassedLogit {
-        if !self.wants_log_softmax() {
+    const fn passed_logit(&self) -> PassedLogit {
+        if !self.needs_log_softmax() {
             PassedLogit::None
-        } else if self.candidates.mask.is_some() || self.ids.of_columns.is_some() {
+        } else if self.input.mask.is_some() || self.ids.column_ids.is_some() {
             PassedLogit::Sampled
         } else {
             PassedLogit::Best
@@ -281,54 +281,54 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: Lifetimes) -> Result<(), Error> {
-        let shape @ Shape { rows, length, max_k, .. } = self.checked()?;
+    unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: LaunchMode) -> Result<(), Error> {
+        let shape @ SamplingShape { rows, length, max_k, .. } = self.validate()?;
         if rows == 0 {
-            return gpu.check_capture(lifetimes);
+            return gpu.check_capture_state(lifetimes);
         }
-        let whole_rows = self.candidates.logits.lower();
-        let log_softmax = self.log_softmax(gpu, shape);
-        let mut search = self.chosen_search(gpu, shape)?;
+        let whole_rows = self.input.logits.lower();
+        let log_softmax = self.optional_log_softmax_launch(gpu, shape);
+        let mut search = self.chosen_search_launch(gpu, shape)?;
         // After any first call on short rows, a graph can capture a batch of any size.
-        let substitute = self.may_do_either(shape).then(|| self.search(gpu, shape)).transpose()?;
-        let (mut workspace, passed_logit) = (self.workspace.take(), self.handed_over());
-        let mut launch = gpu.beside(search.map_or(Self::SORTED, |search| search.kernel), lifetimes)?;
+        let substitute = self.may_sort_or_search(shape).then(|| self.search_launch(gpu, shape)).transpose()?;
+        let (mut workspace, passed_logit) = (self.workspace.take(), self.passed_logit());
+        let mut launch = gpu.begin_launch(search.map_or(Self::SORTED_KERNEL, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
-        [search.or(substitute), log_softmax].into_iter().flatten().try_for_each(|step| step.load(gpu))?;
-        gpu.prepare_kernel(Self::SORTED)?;
-        let mut scratch = launch.scratch(&mut workspace)?;
-        let sorting = search.is_none().then(|| self.sorting(gpu, shape, &mut scratch)).transpose()?;
+        [search.or(substitute), log_softmax].into_iter().flatten().try_for_each(|step| step.load_kernels(gpu))?;
+        gpu.prepare_kernel(Self::SORTED_KERNEL)?;
+        let mut scratch = launch.bind_workspace(&mut workspace)?;
+        let sorting = search.is_none().then(|| self.sorted_path_steps(gpu, shape, &mut scratch)).transpose()?;
         let (marks, [candidate_logits, candidate_columns]) =
-            sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.marks, sorting.outputs));
-        let ids = match &self.ids.of_columns {
+            sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.id_mask, sorting.output_addresses));
+        let ids = match &self.ids.column_ids {
             Some(ids) => ids.lower(&mut launch, [rows, length])?,
-            None => IdTable::ABSENT,
+            None => DeviceIdTable::ABSENT,
         };
-        let given = launch.mask(&self.candidates.mask, [rows, length])?;
+        let given = launch.bind_mask(&self.input.mask, [rows, length])?;
         let [survivors, probabilities] = match &mut self.survivors {
-            Some(Survivors { tokens, probabilities }) => [
-                launch.write(BufferName::Survivors, tokens, rows * max_k)?.address,
-                launch.write(BufferName::Probabilities, probabilities, rows * max_k)?.address,
+            Some(SurvivorOutputs { tokens, probabilities }) => [
+                launch.bind_output(BufferName::Survivors, tokens, rows * max_k)?.address,
+                launch.bind_output(BufferName::Probabilities, probabilities, rows * max_k)?.address,
             ],
             None => [0; 2],
         };
-        let (k, [temperature, min_p, top_p]) = self.rule.lower(&mut launch, rows)?;
-        let unmasked = vocabulary(&whole_rows, [rows, length], &mut launch)?;
-        let needs_vocabulary = self.rule.needs_vocabulary();
+        let (k, [temperature, min_p, top_p]) = self.filters.lower(&mut launch, rows)?;
+        let unmasked = lower_logit_rows(&whole_rows, [rows, length], &mut launch)?;
+        let needs_vocabulary = self.filters.needs_vocabulary_weight();
         let for_candidates = (max_k as u32).next_multiple_of(32).clamp(32, SamplingParams::MAX_THREADS);
         let params = SamplingParams {
             candidate_logits,
             candidate_columns,
             ids: ids.address,
             id_pitch: ids.pitch,
-            tokens: launch.write(BufferName::Tokens, &mut self.tokens, rows)?.address,
+            tokens: launch.bind_output(BufferName::Tokens, &mut self.tokens, rows)?.address,
             survivors,
             probabilities,
             log_probabilities: match &mut self.log_probabilities {
-                Some((_, out)) => launch.write(BufferName::LogProbabilities, out, rows)?.address,
+                Some((_, out)) => launch.bind_output(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            logit_rows: masked(unmasked, marks.map_or(given, |marks| marks.lowered())),
+            logit_rows: with_mask(unmasked, marks.map_or(given, |marks| marks.to_eligibility())),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -343,28 +343,28 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             first_id: self.ids.offset as u32,
             passed_logit,
         };
-        launch.begin(&scratch)?;
+        launch.finish_binding(&scratch)?;
         if let Some(marks) = marks {
-            launch.turn_to(mark_kernel::<K>())?;
-            // SAFETY: `checked` has found the ids and the mask long enough.
-            unsafe { marks.write(&launch, ids, given) }?;
-            launch.turn_to(Self::SORTED)?;
+            launch.set_kernel(id_mask_kernel::<K>())?;
+            // SAFETY: `validate` has found the ids and the mask long enough.
+            unsafe { marks.enqueue_build(&launch, ids, given) }?;
+            launch.set_kernel(Self::SORTED_KERNEL)?;
         }
-        if let Some(Sorting { selection, .. }) = sorting {
+        if let Some(SortedPathSteps { selection, .. }) = sorting {
             // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
-            match unsafe { gpu.select(selection, &SPEC, lifetimes) } {
+            match unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, lifetimes) } {
                 Err(Error::NotPrepared) if let Some(substitute) = substitute => {
-                    launch.turn_to(substitute.kernel)?;
+                    launch.set_kernel(substitute.kernel)?;
                     search = Some(substitute);
                 }
                 selected => selected?,
             }
         }
         match search {
-            // SAFETY: `checked` has found all buffers long enough, and `search` the mask.
+            // SAFETY: `validate` has found all buffers long enough, and `search` the mask.
             Some(search) => unsafe { search.launch(&launch, params) }?,
             None => {
-                // SAFETY: a block for each row, behind the selection of its candidates. `checked` has found
+                // SAFETY: a block for each row, behind the selection of its candidates. `validate` has found
                 // all buffers long enough, and the selection the mask.
                 unsafe {
                     launch.launch(rows as u32, [params.threads, SamplingParams::REDUCTION_BYTES], &params)
@@ -372,7 +372,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             }
         }
         if let Some(sum) = log_softmax {
-            launch.turn_to(sum.kernel)?;
+            launch.set_kernel(sum.kernel)?;
             let params = LogSoftmaxParams {
                 logit_rows: unmasked,
                 ids: ids.address,
@@ -399,15 +399,15 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 }
 
-impl Rule<'_, DeviceMemory> {
+impl FilterSettings<'_, DeviceMemory> {
     /// The filters for which a team might bisect a row of `K` with this `length`, and up to `max_k` candidates.
-    pub(super) fn bisects<K: Logit>(&self, length: usize, max_k: usize) -> Bisects {
-        let may_have_top_k = max_k < length || !matches!(self.k.source, Source::Immediate(_));
+    pub(super) fn bisected_filters<K: Logit>(&self, length: usize, max_k: usize) -> BisectedFilters {
+        let may_have_top_k = max_k < length || !matches!(self.k.source, ArgSource::Immediate(_));
         // The only candidate is the best, which takes no bisection.
         let has_choice = max_k > 1;
-        Bisects {
-            for_top_k: has_choice && may_have_top_k,
-            for_top_p: has_choice && self.may_have_top_p(),
+        BisectedFilters {
+            has_top_k: has_choice && may_have_top_k,
+            has_top_p: has_choice && self.may_have_top_p(),
             has_many_ties: size_of::<K>() < size_of::<f32>(),
         }
     }
@@ -415,7 +415,7 @@ impl Rule<'_, DeviceMemory> {
     /// `k`, and temperature, min-p and top-p.
     pub(super) fn lower<'s>(
         &'s self,
-        launch: &mut Beside<'s>,
+        launch: &mut KernelLaunch<'s>,
         rows: usize,
     ) -> Result<(ScalarSource, [RowParameter; 3]), Error> {
         let floats = [
@@ -423,14 +423,14 @@ impl Rule<'_, DeviceMemory> {
             self.min_p.lower_float(launch, BufferName::MinPs, rows)?,
             self.top_p.lower_float(launch, BufferName::TopPs, rows)?,
         ];
-        Ok((launch.number(BufferName::Ks, &self.k, rows)?, floats))
+        Ok((launch.bind_scalar(BufferName::Ks, &self.k, rows)?, floats))
     }
 }
 
 impl Parameter<'_, f32, DeviceMemory> {
     pub(super) fn lower_float<'s>(
         &'s self,
-        launch: &mut Beside<'s>,
+        launch: &mut KernelLaunch<'s>,
         name: BufferName,
         rows: usize,
     ) -> Result<RowParameter, Error> {
@@ -441,18 +441,18 @@ impl Parameter<'_, f32, DeviceMemory> {
 impl<T: Copy> Parameter<'_, T, DeviceMemory> {
     fn lower<'s>(
         &'s self,
-        launch: &mut Beside<'s>,
+        launch: &mut KernelLaunch<'s>,
         name: BufferName,
         rows: usize,
         bits: fn(T) -> u64,
     ) -> Result<RowParameter, Error> {
         let (view, count, stride_bytes) = match &self.0 {
-            Place::Immediate(value) => {
+            ParameterSource::Immediate(value) => {
                 return Ok(RowParameter { address: 0, stride_bytes: 0, immediate_bits: bits(*value) });
             }
-            Place::Shared(view) => (view, 1, 0),
-            Place::Rows(view) => (view, rows, size_of::<T>() as u64),
+            ParameterSource::Shared(view) => (view, 1, 0),
+            ParameterSource::PerRow(view) => (view, rows, size_of::<T>() as u64),
         };
-        Ok(RowParameter { address: launch.read(name, view, count)?, stride_bytes, immediate_bits: 0 })
+        Ok(RowParameter { address: launch.bind_input(name, view, count)?, stride_bytes, immediate_bits: 0 })
     }
 }

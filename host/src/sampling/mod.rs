@@ -68,7 +68,7 @@
 //! missing or too small. The exception is a call with [`survivors`](Sampling::survivors), which always sorts
 //! and so requires a workspace.
 
-mod best;
+mod top_tokens;
 #[cfg(feature = "gpu")]
 mod device;
 mod filtering;
@@ -76,14 +76,14 @@ mod host;
 mod ids;
 mod log_softmax;
 mod parameter;
-mod rule;
+mod filter_settings;
 
 pub use filtering::{Filtering, filter_logits, filter_logits_in_place};
 pub use log_softmax::{LogSoftmaxTopK, log_softmax_topk};
 pub use parameter::{IntoParameter, Parameter};
 
 use crate::args::{Argument, KArg};
-use crate::call::{Call, Spec};
+use crate::call::{Call, EnvSpec};
 use crate::entry::max_keys_and_indices;
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
@@ -93,19 +93,19 @@ use crate::logit::Logit;
 use crate::memory::{Input, Memory, Output};
 use crate::request::Request;
 use crate::requirement::Contract;
-use crate::rows::{dimensions, mask_covers};
+use crate::rows::{checked_dimensions, check_mask_size};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::table::{Mask, Stated};
-use crate::validate::long_enough;
-use ids::Ids;
-use rule::Rule;
+use crate::table::{Mask, DeclaredLengths};
+use crate::validate::check_buffer_len;
+use ids::TokenIds;
+use filter_settings::FilterSettings;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
 /// batch.
-const SPEC: Spec = Spec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
+const SELECTION_SPEC: EnvSpec = EnvSpec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
 
 /// The most candidates that are sorted without need. One block sorts so many.
-const MOST_SORTED: usize = 4096;
+const MAX_SORTED_CANDIDATES: usize = 4096;
 
 /// The seed and position that determine the random numbers of a row.
 ///
@@ -191,9 +191,9 @@ pub fn sample<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
 ) -> Sampling<'i, 'o, G::Key, G::Memory> {
     Sampling {
-        candidates: Candidates { logits: logits.into_segments().unbounded(), mask: None },
-        ids: Ids { of_columns: None, offset: 0 },
-        rule: Rule::of(k.lower()),
+        input: MaskedLogits { logits: logits.into_segments().erase_static_bound(), mask: None },
+        ids: TokenIds { column_ids: None, offset: 0 },
+        filters: FilterSettings::from_top_k(k.lower()),
         seed: draw.seed.into_parameter(),
         position: draw.position.into_parameter(),
         tokens: tokens_out.into_view_mut(),
@@ -244,20 +244,20 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
 /// * Any other invalid value is clamped to the valid range.
 #[must_use = "nothing is drawn before `run`"]
 pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
-    candidates: Candidates<'i, K, M>,
-    ids: Ids<'i, M>,
+    input: MaskedLogits<'i, K, M>,
+    ids: TokenIds<'i, M>,
     seed: Parameter<'i, u64, M>,
     position: Parameter<'i, u64, M>,
-    rule: Rule<'i, M>,
+    filters: FilterSettings<'i, M>,
     tokens: M::ViewMut<'o, i32>,
-    survivors: Option<Survivors<'o, M>>,
+    survivors: Option<SurvivorOutputs<'o, M>>,
     log_probabilities: Option<(Among, M::ViewMut<'o, f32>)>,
     workspace: Option<M::ViewMut<'o, u8>>,
 }
 
 /// The numbers of a valid call.
 #[derive(Clone, Copy)]
-struct Shape {
+struct SamplingShape {
     rows: usize,
     length: usize,
     max_k: usize,
@@ -265,12 +265,12 @@ struct Shape {
 
 /// What the selection gets.
 #[derive(Clone, Copy)]
-struct Candidates<'i, K: Logit, M: Memory> {
+struct MaskedLogits<'i, K: Logit, M: Memory> {
     logits: Segments<'i, K, M, WholeBuffer>,
     mask: Option<Mask<'i, M>>,
 }
 
-struct Survivors<'o, M: Memory> {
+struct SurvivorOutputs<'o, M: Memory> {
     tokens: M::ViewMut<'o, i32>,
     probabilities: M::ViewMut<'o, f32>,
 }
@@ -280,7 +280,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     ///
     /// The bits refer to the columns of `logits`, even if you provide [`ids`](Self::ids).
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
-        self.candidates.mask = Some(mask);
+        self.input.mask = Some(mask);
         self
     }
 
@@ -323,7 +323,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     ///
     /// In all other respects this works like [`ids`](Self::ids).
     pub fn id_rows(mut self, ids: impl Input<'i, Elem = i64, Memory = M>, pitch: usize) -> Self {
-        self.ids.of_columns = Some(IdRows { ids: ids.into_view(), pitch });
+        self.ids.column_ids = Some(IdRows { ids: ids.into_view(), pitch });
         self
     }
 
@@ -347,14 +347,14 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// +∞ makes all candidates equally likely, unless some logits are +∞. Even then, the filters rank the
     /// candidates by their logits.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { temperature: temperature.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Removes candidates whose probability is less than `min_p` times that of the most likely token.
     ///
     /// `min_p` ranges from 0 to 1. The default is 0, which removes nothing.
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { min_p: min_p.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Keeps the smallest set of most likely candidates whose cumulative probability reaches `top_p`.
@@ -367,7 +367,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// falls short of `top_p` by less than `top_p` × 2^−21 counts as reaching it. For example, a `top_p` of
     /// 0.8 keeps exactly four of five equal logits.
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { top_p: top_p.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Chooses the distribution to which top-p applies.
@@ -394,7 +394,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     pub fn top_p_among(self, among: Among) -> Self {
-        Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
+        Self { filters: FilterSettings { top_p_among: among, ..self.filters }, ..self }
     }
 
     /// Also writes the tokens that survive the filters, most likely first, and their final probabilities.
@@ -409,7 +409,7 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         probabilities_out: impl Output<'o, Elem = f32, Memory = M>,
     ) -> Self {
         let (tokens, probabilities) = (tokens_out.into_view_mut(), probabilities_out.into_view_mut());
-        Self { survivors: Some(Survivors { tokens, probabilities }), ..self }
+        Self { survivors: Some(SurvivorOutputs { tokens, probabilities }), ..self }
     }
 
     /// Also writes the natural log-probability of each sampled token.
@@ -431,48 +431,48 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         self.survivors.is_some()
     }
 
-    const fn wants_log_softmax(&self) -> bool {
+    const fn needs_log_softmax(&self) -> bool {
         matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
     }
 
     /// Checks what the host knows in any memory.
-    fn checked(&self) -> Result<Shape, Error> {
-        let [rows, length] = dimensions(self.candidates.logits)?;
-        let max_k = self.rule.checked([rows, length])?;
-        self.ids.check([rows, length])?;
-        if self.ids.of_columns.is_some() {
+    fn validate(&self) -> Result<SamplingShape, Error> {
+        let [rows, length] = checked_dimensions(self.input.logits)?;
+        let max_k = self.filters.checked_max_k([rows, length])?;
+        self.ids.validate([rows, length])?;
+        if self.ids.column_ids.is_some() {
             // The selection gets their marks, and so never sees this mask.
-            mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
+            check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         }
-        self.seed.covers(BufferName::Seeds, rows)?;
-        self.position.covers(BufferName::Positions, rows)?;
-        long_enough(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
-        if let Some(Survivors { tokens, probabilities }) = &self.survivors {
+        self.seed.check_buffer_len(BufferName::Seeds, rows)?;
+        self.position.check_buffer_len(BufferName::Positions, rows)?;
+        check_buffer_len(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
+        if let Some(SurvivorOutputs { tokens, probabilities }) = &self.survivors {
             let all = rows as u128 * max_k as u128;
-            long_enough(BufferName::Survivors, all, M::view_mut_len::<i32>(tokens))?;
-            long_enough(BufferName::Probabilities, all, M::view_mut_len::<f32>(probabilities))?;
+            check_buffer_len(BufferName::Survivors, all, M::view_mut_len::<i32>(tokens))?;
+            check_buffer_len(BufferName::Probabilities, all, M::view_mut_len::<f32>(probabilities))?;
         }
         if let Some((_, out)) = &self.log_probabilities {
-            long_enough(BufferName::LogProbabilities, rows as u128, M::view_mut_len::<f32>(out))?;
+            check_buffer_len(BufferName::LogProbabilities, rows as u128, M::view_mut_len::<f32>(out))?;
         }
-        Ok(Shape { rows, length, max_k })
+        Ok(SamplingShape { rows, length, max_k })
     }
 }
 
-impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
+impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
     /// The selection of `k` items from each row. Whatever cannot be drawn comes behind all that can.
-    fn selection<'o>(
+    fn selection_call<'o>(
         self,
         k: usize,
         logits: impl Output<'o, Elem = K, Memory = M>,
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         let request = max_keys_and_indices(self.logits, k, logits, tokens);
-        self.restricted(request.nan_order(NanOrder::Last).fill_with(K::IMPOSSIBLE, -1))
+        self.masked_call(request.nan_order(NanOrder::Last).fill_with(K::NEG_INFINITY_LOGIT, -1))
     }
 
     /// The call of a request under the mask.
-    fn restricted<'o, S: Argument<'i, M>, O>(
+    fn masked_call<'o, S: Argument<'i, M>, O>(
         self,
         request: Request<'i, 'o, K, M, S, O>,
     ) -> Call<'i, 'o, K, M> {
@@ -486,8 +486,8 @@ impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
 impl<K: Logit, M: Memory> core::fmt::Debug for Sampling<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Sampling");
-        out.field("logits", &self.candidates.logits);
-        self.rule.describe(&mut out);
+        out.field("logits", &self.input.logits);
+        self.filters.add_debug_fields(&mut out);
         out.finish_non_exhaustive()
     }
 }

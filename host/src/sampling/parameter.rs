@@ -4,73 +4,73 @@ use crate::args::{Deferred, DeferredSequence, Number};
 use crate::error::{BufferName, Error};
 use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
-use crate::validate::filters::{Range, within};
-use crate::validate::long_enough;
+use crate::validate::filters::{ParameterRange, check_parameter_range};
+use crate::validate::check_buffer_len;
 
 /// A sampling parameter in any of its [forms](IntoParameter). Use it to choose the form at run time.
 #[derive(Clone, Copy)]
-pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) Place<'a, T, M>);
+pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) ParameterSource<'a, T, M>);
 
 #[derive(Clone, Copy)]
-pub(super) enum Place<'a, T: Copy + 'a, M: Memory> {
+pub(super) enum ParameterSource<'a, T: Copy + 'a, M: Memory> {
     Immediate(T),
     Shared(M::View<'a, T>),
-    Rows(M::View<'a, T>),
+    PerRow(M::View<'a, T>),
 }
 
 impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
     pub(super) const fn is_per_row(&self) -> bool {
-        matches!(self.0, Place::Rows(_))
+        matches!(self.0, ParameterSource::PerRow(_))
     }
 
     pub(super) const fn immediate(&self) -> Option<T> {
-        if let Place::Immediate(value) = self.0 { Some(value) } else { None }
+        if let ParameterSource::Immediate(value) = self.0 { Some(value) } else { None }
     }
 
     /// Refuses a buffer that is too short for `rows` rows.
-    pub(super) fn covers(&self, buffer: BufferName, rows: usize) -> Result<(), Error> {
+    pub(super) fn check_buffer_len(&self, buffer: BufferName, rows: usize) -> Result<(), Error> {
         match &self.0 {
-            Place::Immediate(_) => Ok(()),
-            Place::Shared(view) => long_enough(buffer, rows.min(1) as u128, M::view_len::<T>(view)),
-            Place::Rows(view) => long_enough(buffer, rows as u128, M::view_len::<T>(view)),
+            ParameterSource::Immediate(_) => Ok(()),
+            ParameterSource::Shared(view) => check_buffer_len(buffer, rows.min(1) as u128, M::view_len::<T>(view)),
+            ParameterSource::PerRow(view) => check_buffer_len(buffer, rows as u128, M::view_len::<T>(view)),
         }
     }
 }
 
 impl<T: Copy> Parameter<'_, T, HostMemory> {
-    /// The number of a row that it [covers](Self::covers).
-    pub(super) fn of(&self, row: usize) -> T {
+    /// The number of a row that it [covers](Self::check_buffer_len).
+    pub(super) fn value_for_row(&self, row: usize) -> T {
         match self.0 {
-            Place::Immediate(value) => value,
-            Place::Shared(value) => value[0],
-            Place::Rows(values) => values[row],
+            ParameterSource::Immediate(value) => value,
+            ParameterSource::Shared(value) => value[0],
+            ParameterSource::PerRow(values) => values[row],
         }
     }
 }
 
 impl<M: Memory> Parameter<'_, f32, M> {
     /// Checks what the host knows in any memory: that it covers the rows, and the range of an immediate.
-    pub(super) fn check(&self, buffer: BufferName, range: Range, rows: usize) -> Result<(), Error> {
-        self.covers(buffer, rows)?;
-        self.immediate().map_or(Ok(()), |value| in_default_float_mode(|| within(range, None, value)))
+    pub(super) fn validate(&self, buffer: BufferName, range: ParameterRange, rows: usize) -> Result<(), Error> {
+        self.check_buffer_len(buffer, rows)?;
+        self.immediate().map_or(Ok(()), |value| in_default_float_mode(|| check_parameter_range(range, None, value)))
     }
 }
 
 impl Parameter<'_, f32, HostMemory> {
-    /// Checks the numbers in the buffer of a [checked](Self::check) parameter.
-    pub(super) fn check_each(&self, range: Range, rows: usize) -> Result<(), Error> {
+    /// Checks the numbers in the buffer of a [checked](Self::validate) parameter.
+    pub(super) fn check_buffer_values(&self, range: ParameterRange, rows: usize) -> Result<(), Error> {
         let is_each = self.is_per_row();
         let count = if is_each { rows } else { rows.min(1) };
-        (0..count).try_for_each(|row| within(range, is_each.then_some(row), self.of(row)))
+        (0..count).try_for_each(|row| check_parameter_range(range, is_each.then_some(row), self.value_for_row(row)))
     }
 }
 
 impl<T: Copy + core::fmt::Debug, M: Memory> core::fmt::Debug for Parameter<'_, T, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match &self.0 {
-            Place::Immediate(value) => value.fmt(f),
-            Place::Shared(_) => write!(f, "one number in {}", M::NAME),
-            Place::Rows(_) => write!(f, "one number per row in {}", M::NAME),
+            ParameterSource::Immediate(value) => value.fmt(f),
+            ParameterSource::Shared(_) => write!(f, "one number in {}", M::NAME),
+            ParameterSource::PerRow(_) => write!(f, "one number per row in {}", M::NAME),
         }
     }
 }
@@ -99,24 +99,24 @@ impl<'a, T: Copy + 'a, M: Memory> IntoParameter<'a, T, M> for Parameter<'a, T, M
 
 impl<'a, M: Memory> IntoParameter<'a, f32, M> for f32 {
     fn into_parameter(self) -> Parameter<'a, f32, M> {
-        Parameter(Place::Immediate(self))
+        Parameter(ParameterSource::Immediate(self))
     }
 }
 
 impl<'a, M: Memory> IntoParameter<'a, u64, M> for u64 {
     fn into_parameter(self) -> Parameter<'a, u64, M> {
-        Parameter(Place::Immediate(self))
+        Parameter(ParameterSource::Immediate(self))
     }
 }
 
 impl<'a, T: Number, M: Memory> IntoParameter<'a, T, M> for Deferred<'a, T, M> {
     fn into_parameter(self) -> Parameter<'a, T, M> {
-        Parameter(Place::Shared(self.view))
+        Parameter(ParameterSource::Shared(self.view))
     }
 }
 
 impl<'a, T: Number, M: Memory> IntoParameter<'a, T, M> for DeferredSequence<'a, T, M> {
     fn into_parameter(self) -> Parameter<'a, T, M> {
-        Parameter(Place::Rows(self.view))
+        Parameter(ParameterSource::PerRow(self.view))
     }
 }

@@ -34,7 +34,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// For a slice with gaps, use [`array_slice`](Self::array_slice). The engine borrows one contiguous block
     /// of memory, but a view does not borrow its gaps, so other code could be writing to them.
     pub fn array<D: Dimension>(array: &'a ArrayRef<K, D>) -> Result<Self, Error> {
-        Self::within(array.as_slice_memory_order(), array.view())
+        Self::from_view(array.as_slice_memory_order(), array.view())
     }
 
     /// Treats the last axis of `array.slice(slice)` as the segments. Requires the `ndarray` feature.
@@ -62,15 +62,15 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
         slice: impl SliceArg<D>,
     ) -> Result<Self, Error> {
         // ndarray panics for a slice that does not fit.
-        if slice.in_ndim() != array.ndim() || !fits(slice.as_ref(), array.shape()) {
+        if slice.in_ndim() != array.ndim() || !slice_fits_shape(slice.as_ref(), array.shape()) {
             let slice = Vec::from_iter(slice.as_ref().iter().map(ToString::to_string)).join(", ");
             return Err(Error::BadSlice { slice: format!("[{slice}]"), shape: array.shape().to_vec() });
         }
-        Self::within(array.as_slice_memory_order(), array.slice(slice))
+        Self::from_view(array.as_slice_memory_order(), array.slice(slice))
     }
 
     /// The rows of a view whose elements lie in `memory`.
-    fn within<D: Dimension>(memory: Option<&'a [K]>, view: ArrayView<'_, K, D>) -> Result<Self, Error> {
+    fn from_view<D: Dimension>(memory: Option<&'a [K]>, view: ArrayView<'_, K, D>) -> Result<Self, Error> {
         let shape = view.shape();
         let (&length, outer) = shape.split_last().unwrap_or((&1, &[]));
         let count = outer.iter().product::<usize>();
@@ -101,7 +101,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
 
 /// Whether all indices of a slice lie within the axes, which are as many as it takes.
 #[inline]
-fn fits(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
+fn slice_fits_shape(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
     slice.iter().filter(|element| !element.is_new_axis()).zip(shape).all(|(element, &length)| {
         let length = length as isize;
         match *element {

@@ -8,31 +8,31 @@
 //! The candidates of a rank are the items that it selects from its shard, min(`k`, length) of each segment.
 //! If the ranks exchange samples first, they are fewer, and how many depends on the keys.
 
-use super::terms::{PayloadCode, Terms};
-use crate::args::{IntView, LIMIT, Lowered, Source};
-use crate::call::{Call, Eligible, Fill, Form, IndexMap, PayloadOut};
-use crate::cpu::filled;
+use super::terms::{PayloadCode, ShardTerms};
+use crate::args::{IntView, LIMIT, LoweredArg, ArgSource};
+use crate::call::{Call, EligibilityOptions, Fill, SegmentLayout, IndexMap, PayloadOut};
+use crate::cpu::try_filled_vec;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use crate::validate::{long_enough, output_rows};
+use crate::validate::{check_buffer_len, checked_output_rows};
 use cluster_topk_abi::params::RegularSamples;
 
 /// The alignment of both parts of the buffer, in bytes; the buffer's size is a multiple of it.
-pub(super) const ALIGN: usize = 16;
+pub(super) const BUFFER_ALIGN: usize = 16;
 
 /// The layout of the buffer, which is the same on every rank.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Candidates {
+pub(super) struct CandidateLayout {
     rank: usize,
-    segments: usize,
+    segment_count: usize,
     k: usize,
     /// For each rank, how many items those before it select from their shards; and how many all select.
-    columns: Vec<usize>,
+    column_offsets: Vec<usize>,
     /// The index in the segment of each shard's first key, and the length of the whole segment.
-    firsts: Vec<usize>,
+    shard_offsets: Vec<usize>,
     key_bytes: usize,
     payload: PayloadCode,
     /// The samples that the ranks exchange first, if they do.
@@ -40,12 +40,12 @@ pub(super) struct Candidates {
 }
 
 /// Where the payloads of `items` keys begin, in bytes.
-pub(super) const fn payload_at(items: usize, key_bytes: usize) -> usize {
-    (items * key_bytes).next_multiple_of(ALIGN)
+pub(super) const fn aligned_array_bytes(items: usize, key_bytes: usize) -> usize {
+    (items * key_bytes).next_multiple_of(BUFFER_ALIGN)
 }
 
 /// Sums before each of the numbers, and that of all.
-fn running_sums(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
+fn prefix_sums(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut sums = vec![0];
     sums.extend(numbers.scan(0usize, |sum, number| {
         *sum = sum.saturating_add(number);
@@ -54,46 +54,46 @@ fn running_sums(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
     sums
 }
 
-impl Candidates {
+impl CandidateLayout {
     /// Of the ranks' terms, which agree; `rank` is one of them. The ranks exchange samples first if that
     /// saves more than `worth` bytes.
-    pub(super) fn of<K: Key>(rank: usize, ranks: &[Terms], worth: usize) -> Result<Self, Error> {
-        let firsts = running_sums(ranks.iter().map(Terms::length));
-        let columns = running_sums(ranks.iter().map(|terms| terms.length().min(terms.k())));
-        let (length, row) = (firsts[ranks.len()], columns[ranks.len()]);
+    pub(super) fn new<K: Key>(rank: usize, ranks: &[ShardTerms], worth: usize) -> Result<Self, Error> {
+        let shard_offsets = prefix_sums(ranks.iter().map(ShardTerms::shard_length));
+        let column_offsets = prefix_sums(ranks.iter().map(|terms| terms.shard_length().min(terms.k())));
+        let (length, row) = (shard_offsets[ranks.len()], column_offsets[ranks.len()]);
         if length as u128 > LIMIT as u128 {
             let (argument, segment) = (ArgumentName::SegmentSize, None);
             let (hi, value) = (LIMIT.into(), length as i128);
             return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value });
         }
         let terms = &ranks[rank];
-        let (segments, k, payload) = (terms.segments(), terms.k(), terms.payload());
-        let items = segments as u128 * row as u128;
-        let required = items * (size_of::<K>() + payload.bytes()) as u128 + 2 * ALIGN as u128;
+        let (segment_count, k, payload) = (terms.segment_count(), terms.k(), terms.payload());
+        let items = segment_count as u128 * row as u128;
+        let required = items * (size_of::<K>() + payload.bytes()) as u128 + 2 * BUFFER_ALIGN as u128;
         // So that no later sum or product overflows.
-        long_enough(BufferName::Workspace, required, isize::MAX as usize)?;
+        check_buffer_len(BufferName::Workspace, required, isize::MAX as usize)?;
         let key_bytes = size_of::<K>();
-        let all = Self { rank, segments, k, columns, firsts, key_bytes, payload, samples: None };
-        let samples = all.useful_samples(terms.contract().tie_break, worth);
+        let all = Self { rank, segment_count, k, column_offsets, shard_offsets, key_bytes, payload, samples: None };
+        let samples = all.samples_if_worthwhile(terms.contract().tie_break, worth);
         Ok(Self { samples, ..all })
     }
 
     /// The samples of these candidates, if exchanging them first saves more than `worth` bytes.
-    fn useful_samples(&self, tie_break: TieBreak, worth: usize) -> Option<RegularSamples> {
-        let ranks = self.columns.len() - 1;
+    fn samples_if_worthwhile(&self, tie_break: TieBreak, worth: usize) -> Option<RegularSamples> {
+        let ranks = self.column_offsets.len() - 1;
         // Of equal keys the last ones would be candidates, but lists have them in the order of their indices.
-        if self.items() == 0 || tie_break == TieBreak::PreferLargerIndex {
+        if self.total_slots() == 0 || tie_break == TieBreak::PreferLargerIndex {
             return None;
         }
         let samples = RegularSamples::new(u32::try_from(ranks).ok()?, self.k as u32);
-        let lists = (0..ranks).map(|rank| samples.count_in_list(self.list(rank) as u32) as usize);
+        let lists = (0..ranks).map(|rank| samples.count_in_list(self.list_len(rank) as u32) as usize);
         let most = usize::try_from(samples.max_candidates()).ok()?;
-        if lists.sum::<usize>() < samples.samples_for_k as usize || most >= self.row() {
+        if lists.sum::<usize>() < samples.samples_for_k as usize || most >= self.row_len() {
             return None;
         }
-        let saved = (self.row() - most) * (self.key_bytes + self.payload.bytes());
+        let saved = (self.row_len() - most) * (self.key_bytes + self.payload.bytes());
         let saved = saved.checked_sub(ranks * samples.max_per_list as usize * self.key_bytes)?;
-        (saved.saturating_mul(self.segments) > worth).then_some(samples)
+        (saved.saturating_mul(self.segment_count) > worth).then_some(samples)
     }
 
     /// The samples that the ranks exchange first.
@@ -105,46 +105,46 @@ impl Candidates {
         self.rank
     }
 
-    pub(super) const fn segments(&self) -> usize {
-        self.segments
+    pub(super) const fn segment_count(&self) -> usize {
+        self.segment_count
     }
 
     /// How many items a rank selects of each segment.
-    pub(super) fn list(&self, rank: usize) -> usize {
-        self.columns[rank + 1] - self.columns[rank]
+    pub(super) fn list_len(&self, rank: usize) -> usize {
+        self.column_offsets[rank + 1] - self.column_offsets[rank]
     }
 
     /// The same for all ranks.
-    pub(super) fn lists(&self) -> Vec<u32> {
-        (0..self.columns.len() - 1).map(|rank| self.list(rank) as u32).collect()
+    pub(super) fn list_lengths(&self) -> Vec<u32> {
+        (0..self.column_offsets.len() - 1).map(|rank| self.list_len(rank) as u32).collect()
     }
 
     /// The length of a row: no segment has more candidates.
-    pub(super) fn row(&self) -> usize {
+    pub(super) fn row_len(&self) -> usize {
         match self.samples {
             Some(samples) => samples.max_candidates() as usize,
-            None => self.columns.last().copied().unwrap_or(0),
+            None => self.column_offsets.last().copied().unwrap_or(0),
         }
     }
 
     /// All candidates.
-    pub(super) fn items(&self) -> usize {
-        self.segments * self.row()
+    pub(super) fn total_slots(&self) -> usize {
+        self.segment_count * self.row_len()
     }
 
     /// The items before the first one of this rank, at most all; without samples.
-    pub(super) fn own(&self) -> usize {
-        self.columns[self.rank].min(self.items())
+    pub(super) fn first_local_slot(&self) -> usize {
+        self.column_offsets[self.rank].min(self.total_slots())
     }
 
     /// The length of the whole segment, in keys.
-    pub(super) fn length(&self) -> usize {
-        self.firsts.last().copied().unwrap_or(0)
+    pub(super) fn segment_length(&self) -> usize {
+        self.shard_offsets.last().copied().unwrap_or(0)
     }
 
     /// The index in the segment of this rank's first key.
-    pub(super) fn first(&self) -> usize {
-        self.firsts[self.rank]
+    pub(super) fn first_index(&self) -> usize {
+        self.shard_offsets[self.rank]
     }
 
     pub(super) const fn key_bytes(&self) -> usize {
@@ -156,25 +156,25 @@ impl Candidates {
     }
 
     /// Where the payloads begin, in bytes.
-    pub(super) fn payload_at(&self) -> usize {
-        payload_at(self.items(), self.key_bytes)
+    pub(super) fn payload_offset(&self) -> usize {
+        aligned_array_bytes(self.total_slots(), self.key_bytes)
     }
 
     /// The size of the buffer.
-    pub(super) fn bytes(&self) -> usize {
-        self.payload_at() + (self.items() * self.payload.bytes()).next_multiple_of(ALIGN)
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.payload_offset() + (self.total_slots() * self.payload.bytes()).next_multiple_of(BUFFER_ALIGN)
     }
 
     /// The offsets of the other ranks' shards. Ranks write indices within their shards; the first rank
     /// contributes these words, so that the sum over all ranks gives indices in the segment. `None` on
     /// the other ranks, without indices, and with samples: then each rank adds its own offset.
-    pub(super) fn offsets(&self) -> Result<Option<Vec<u32>>, Error> {
-        if self.rank > 0 || !self.payload.is_index() || self.items() == 0 || self.samples.is_some() {
+    pub(super) fn shard_offset_words(&self) -> Result<Option<Vec<u32>>, Error> {
+        if self.rank > 0 || !self.payload.is_index() || self.total_slots() == 0 || self.samples.is_some() {
             return Ok(None);
         }
-        let mut words = filled(0u32, self.items() * self.payload.bytes() / 4)?;
-        for row in words.chunks_exact_mut(self.row() * self.payload.bytes() / 4) {
-            for (&[start, end], first) in self.columns.array_windows().zip(&self.firsts) {
+        let mut words = try_filled_vec(0u32, self.total_slots() * self.payload.bytes() / 4)?;
+        for row in words.chunks_exact_mut(self.row_len() * self.payload.bytes() / 4) {
+            for (&[start, end], first) in self.column_offsets.array_windows().zip(&self.shard_offsets) {
                 // Little-endian or not: the low word of an index of 8 bytes.
                 let low = if cfg!(target_endian = "big") { self.payload.bytes() / 4 - 1 } else { 0 };
                 for item in start..end {
@@ -186,27 +186,27 @@ impl Candidates {
     }
 
     /// Checks that the call's outputs hold what is selected of the whole segments.
-    pub(super) fn fit_outputs<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>) -> Result<(), Error> {
-        let (segments, k, length) = (self.segments as u64, self.k as u64, self.length() as u64);
-        let is_filled = call.fill().is_some();
-        let rows = |name, pitch| output_rows(segments, k, length, name, pitch, is_filled);
-        let output = rows(ArgumentName::OutputPitch, call.pitch)?;
-        let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.pitch))?;
+    pub(super) fn check_output_lengths<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>) -> Result<(), Error> {
+        let (segments, k, length) = (self.segment_count as u64, self.k as u64, self.segment_length() as u64);
+        let is_filled = call.effective_fill().is_some();
+        let rows = |name, pitch| checked_output_rows(segments, k, length, name, pitch, is_filled);
+        let output = rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
-            long_enough(BufferName::KeysOut, keys_output.elements, M::view_mut_len::<K>(out))?;
+            check_buffer_len(BufferName::KeysOut, keys_output.required_elements, M::view_mut_len::<K>(out))?;
         }
         match &call.payload {
             PayloadOut::None => Ok(()),
-            PayloadOut::Index(out) => long_enough(BufferName::IndicesOut, output.elements, out.len()),
+            PayloadOut::Index(out) => check_buffer_len(BufferName::IndicesOut, output.required_elements, out.len()),
             PayloadOut::Values { width, output: out, .. } => {
-                long_enough(BufferName::ValuesOut, output.elements, M::view_mut_len::<u8>(out) / width)
+                check_buffer_len(BufferName::ValuesOut, output.required_elements, M::view_mut_len::<u8>(out) / width)
             }
         }
     }
 
     /// The selection from this rank's shard. `keys` begins at this rank's first column of the first row, and
     /// so does the payload's output; with samples they are rows of this rank alone.
-    pub(super) fn own_call<'i, 's, K: Key, M: Memory>(
+    pub(super) fn local_selection_call<'i, 's, K: Key, M: Memory>(
         &self,
         call: &Call<'i, '_, K, M>,
         keys: M::ViewMut<'s, K>,
@@ -218,20 +218,20 @@ impl Candidates {
             payload,
             index_map: match self.samples {
                 Some(_) if self.payload.is_index() => {
-                    let first = Source::Immediate(self.first() as i128);
-                    IndexMap { offset: Some(Lowered::any(first)), ..IndexMap::NONE }
+                    let first = ArgSource::Immediate(self.first_index() as i128);
+                    IndexMap { offset: Some(LoweredArg::unbounded(first)), ..IndexMap::NONE }
                 }
                 _ => IndexMap::NONE,
             },
-            pitch: Some(if self.samples.is_some() { self.list(self.rank) } else { self.row() }),
-            eligible: Eligible::with_nans(call.eligible.nans),
-            ..Call::new(call.keys, call.form, call.direction, call.k)
+            output_pitch: Some(if self.samples.is_some() { self.list_len(self.rank) } else { self.row_len() }),
+            eligibility: EligibilityOptions::with_nan_order(call.eligibility.nan_order),
+            ..Call::new(call.keys, call.layout, call.direction, call.k)
         }
     }
 
     /// The selection from all candidates into the outputs of `call`. Payloads are copied as bytes. With
     /// samples `counts` has the number of each segment's candidates.
-    pub(super) fn merging_call<'s, 'o, K: Key, M: Memory>(
+    pub(super) fn merge_call<'s, 'o, K: Key, M: Memory>(
         &self,
         call: Call<'_, 'o, K, M>,
         keys: M::View<'s, K>,
@@ -239,26 +239,26 @@ impl Candidates {
         counts: Option<M::View<'s, u32>>,
     ) -> Call<'s, 'o, K, M> {
         let number = |value: usize| {
-            let source = Source::Immediate(value as i128);
-            Lowered { source, lo: 0, hi: LIMIT.into() }
+            let source = ArgSource::Immediate(value as i128);
+            LoweredArg { source, lo: 0, hi: LIMIT.into() }
         };
         let size = match counts {
             Some(counts) => {
-                let source = Source::Sequence(IntView::U32(counts));
-                Lowered { source, lo: 0, hi: self.row() as i128 }
+                let source = ArgSource::Sequence(IntView::U32(counts));
+                LoweredArg { source, lo: 0, hi: self.row_len() as i128 }
             }
-            None => number(self.row()),
+            None => number(self.row_len()),
         };
         let (width, input) = (self.payload.bytes(), payload);
         let values = |output| PayloadOut::Values { width, input, output };
         let is_index = self.payload.is_index();
-        let fill = call.fill().map(|fill| if is_index { index_as_value(fill, width) } else { fill });
-        let form = Form::Rows {
-            count: self.segments as i128,
+        let fill = call.effective_fill().map(|fill| if is_index { index_fill_as_value(fill, width) } else { fill });
+        let form = SegmentLayout::Rows {
+            count: self.segment_count as i128,
             size,
-            pitch: Some(self.row()),
+            pitch: Some(self.row_len()),
             starts: None,
-            rule: crate::call::SizeRule::PLAIN,
+            size_rule: crate::call::SizeRule::PLAIN,
         };
         Call {
             keys_out: call.keys_out,
@@ -269,17 +269,17 @@ impl Candidates {
                 PayloadOut::Index(IndexOut::I32(out)) => values(M::bytes_mut::<i32>(out)),
                 PayloadOut::Index(IndexOut::I64(out)) => values(M::bytes_mut::<i64>(out)),
             },
-            pitch: call.pitch,
+            output_pitch: call.output_pitch,
             keys_pitch: call.keys_pitch,
-            filling: fill.into(),
-            eligible: Eligible::with_nans(call.eligible.nans),
+            fill_mode: fill.into(),
+            eligibility: EligibilityOptions::with_nan_order(call.eligibility.nan_order),
             ..Call::new(keys, form, call.direction, number(self.k))
         }
     }
 }
 
 /// The fill of an index output, as that of values of the same width.
-fn index_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
+fn index_fill_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
     let mut value = [0; 16];
     if width == 4 {
         value[..4].copy_from_slice(&(fill.index as u32).to_ne_bytes());
@@ -290,7 +290,7 @@ fn index_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
 }
 
 /// The contract of the selection from all candidates. Each rank runs it, so it must be fully deterministic.
-pub(super) fn merging_contract(asked: Contract) -> Contract {
+pub(super) fn merge_contract(asked: Contract) -> Contract {
     let tie_break = match asked.tie_break {
         TieBreak::Unspecified => TieBreak::PreferSmallerIndex,
         pinned => pinned,
@@ -301,11 +301,11 @@ pub(super) fn merging_contract(asked: Contract) -> Contract {
 /// The contract of the selection from one shard. Its output is stable-sorted, so that equal candidates are in
 /// the order of their indices. It may be unsorted only without samples, and if neither the set nor the order
 /// of equal keys matters.
-pub(super) fn own_contract(asked: Contract, has_samples: bool) -> Contract {
+pub(super) fn local_contract(asked: Contract, has_samples: bool) -> Contract {
     let stable = asked.ordering == OutputOrdering::StableSorted;
     if asked.determinism == Determinism::NotGuaranteed && !stable && !has_samples {
         Contract::WEAKEST
     } else {
-        merging_contract(asked)
+        merge_contract(asked)
     }
 }

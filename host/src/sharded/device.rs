@@ -1,15 +1,15 @@
 //! Sharded calls on buffers in device memory.
 #![allow(unsafe_code, reason = "addresses that callers vouch for")]
 
-use super::candidates::Candidates;
-use super::memory::{Prepared, ShardMemory, Specs};
-use super::steps::{enqueue, load, scratch_bytes};
-use super::workspace::Workspace;
+use super::candidates::CandidateLayout;
+use super::memory::{ShardState, ShardMemory, ShardSpecs};
+use super::device_steps::{enqueue, load_kernels, selection_scratch_bytes};
+use super::workspace::ShardWorkspaceLayout;
 use super::{Communicator, Place};
 use crate::call::Call;
-use crate::cpu::filled;
+use crate::cpu::try_filled_vec;
 use crate::error::Error;
-use crate::gpu::{DeviceMemory, Gpu, Lifetimes};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode};
 use crate::key::Key;
 
 /// A communicator that can all-reduce buffers in device memory: `Nccl` or [`ThroughHost`].
@@ -93,12 +93,12 @@ impl<C: Communicator> Communicator for ThroughHost<C> {
 
 impl<C: Communicator> DeviceCommunicator for ThroughHost<C> {
     unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
-        let mut sums = filled(0, words)?;
+        let mut sums = try_filled_vec(0, words)?;
         // SAFETY: the caller's promise.
-        unsafe { gpu.read(address, &mut sums) }?;
+        unsafe { gpu.read_words(address, &mut sums) }?;
         self.0.all_reduce_sum(&mut sums)?;
         // SAFETY: as above.
-        unsafe { gpu.write(&sums, address) }
+        unsafe { gpu.write_words(&sums, address) }
     }
 }
 
@@ -107,10 +107,10 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
     fn workspace_bytes<K: Key>(
         gpu: &Gpu,
         call: &Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        specs: &Specs,
+        candidates: &CandidateLayout,
+        specs: &ShardSpecs,
     ) -> Result<usize, Error> {
-        Ok(Workspace::of(candidates, scratch_bytes(gpu, call, candidates, specs, u64::MAX)?).bytes())
+        Ok(ShardWorkspaceLayout::new(candidates, selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?).total_bytes())
     }
 
     /// Loads the kernels, so that calls can be captured, and puts the table on the device.
@@ -118,15 +118,15 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
     fn prepare<K: Key>(
         gpu: &Gpu,
         call: &Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        specs: &Specs,
-    ) -> Result<Prepared, Error> {
-        let scratch = scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
+        candidates: &CandidateLayout,
+        specs: &ShardSpecs,
+    ) -> Result<ShardState, Error> {
+        let scratch = selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
         // Calls may come with less workspace than they ask for.
-        load(gpu, call, candidates, specs, scratch, Gpu::prepare_with_substitute)?;
+        load_kernels(gpu, call, candidates, specs, scratch, Gpu::prepare_with_fallback)?;
         let table =
-            if candidates.samples().is_some() { Some(candidates.lists()) } else { candidates.offsets()? };
-        Ok(Prepared::on_device(table.map(|words| gpu.upload(&words)).transpose()?))
+            if candidates.samples().is_some() { Some(candidates.list_lengths()) } else { candidates.shard_offset_words()? };
+        Ok(ShardState::for_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }
 
     #[allow(private_interfaces, reason = "a sealed link between modules")]
@@ -134,11 +134,11 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         communicator: &C,
         gpu: &Gpu,
         call: Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        prepared: &Prepared,
-        specs: &Specs,
+        candidates: &CandidateLayout,
+        prepared: &ShardState,
+        specs: &ShardSpecs,
     ) -> Result<(), Error> {
         // SAFETY: nothing is captured.
-        unsafe { enqueue(communicator, gpu, call, candidates, prepared, specs, Lifetimes::Ordered) }
+        unsafe { enqueue(communicator, gpu, call, candidates, prepared, specs, LaunchMode::Eager) }
     }
 }

@@ -1,10 +1,10 @@
 //! Sharded calls on buffers in host memory.
 
 use super::Communicator;
-use super::candidates::{ALIGN, Candidates, payload_at};
-use super::memory::{Prepared, ShardMemory, Specs};
-use crate::call::{Call, PayloadOut, Spec};
-use crate::cpu::{collected, filled, reserve};
+use super::candidates::{BUFFER_ALIGN, CandidateLayout, aligned_array_bytes};
+use super::memory::{ShardState, ShardMemory, ShardSpecs};
+use crate::call::{Call, PayloadOut, EnvSpec};
+use crate::cpu::{try_collect_vec, try_filled_vec, try_reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::key::Key;
@@ -14,36 +14,36 @@ use cluster_topk_abi::key_order::{KeyBits, Ranking};
 use cluster_topk_abi::params::RegularSamples;
 
 /// Items: their keys, then their payloads, aligned for every type.
-struct Items {
+struct HostItemBuffer {
     words: Vec<u128>,
-    payload_at: usize,
+    payload_offset: usize,
     /// Bytes of keys, without what aligns the payload.
-    keys: usize,
+    keys_len_bytes: usize,
 }
 
-impl Items {
+impl HostItemBuffer {
     /// `count` zeros with `width` bytes beside each key.
-    fn zeros<K: Key>(count: usize, width: usize) -> Result<Self, Error> {
-        let payload_at = payload_at(count, size_of::<K>());
-        let words = filled(0, (payload_at + count * width).div_ceil(ALIGN))?;
-        Ok(Self { words, payload_at, keys: count * size_of::<K>() })
+    fn zeroed<K: Key>(count: usize, width: usize) -> Result<Self, Error> {
+        let payload_offset = aligned_array_bytes(count, size_of::<K>());
+        let words = try_filled_vec(0, (payload_offset + count * width).div_ceil(BUFFER_ALIGN))?;
+        Ok(Self { words, payload_offset, keys_len_bytes: count * size_of::<K>() })
     }
 
     fn keys<K: Key>(&self) -> &[K] {
-        bytemuck::cast_slice(&bytemuck::must_cast_slice::<_, u8>(&self.words)[..self.keys])
+        bytemuck::cast_slice(&bytemuck::must_cast_slice::<_, u8>(&self.words)[..self.keys_len_bytes])
     }
 
     fn payload(&self) -> &[u8] {
-        &bytemuck::must_cast_slice(&self.words)[self.payload_at..]
+        &bytemuck::must_cast_slice(&self.words)[self.payload_offset..]
     }
 
-    fn parts<K: Key>(&mut self) -> (&mut [K], &mut [u8]) {
+    fn keys_and_payload_mut<K: Key>(&mut self) -> (&mut [K], &mut [u8]) {
         let bytes = bytemuck::must_cast_slice_mut::<_, u8>(&mut self.words);
-        let (keys, payload) = bytes.split_at_mut(self.payload_at);
-        (bytemuck::cast_slice_mut(&mut keys[..self.keys]), payload)
+        let (keys, payload) = bytes.split_at_mut(self.payload_offset);
+        (bytemuck::cast_slice_mut(&mut keys[..self.keys_len_bytes]), payload)
     }
 
-    fn add_up(&mut self, communicator: &impl Communicator) -> Result<(), Error> {
+    fn all_reduce(&mut self, communicator: &impl Communicator) -> Result<(), Error> {
         communicator.all_reduce_sum(bytemuck::must_cast_slice_mut(&mut self.words))
     }
 }
@@ -53,8 +53,8 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
     fn workspace_bytes<K: Key>(
         _engine: &E,
         _call: &Call<'_, '_, K, Self>,
-        _candidates: &Candidates,
-        _specs: &Specs,
+        _candidates: &CandidateLayout,
+        _specs: &ShardSpecs,
     ) -> Result<usize, Error> {
         Ok(0)
     }
@@ -63,10 +63,10 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
     fn prepare<K: Key>(
         _engine: &E,
         _call: &Call<'_, '_, K, Self>,
-        _candidates: &Candidates,
-        _specs: &Specs,
-    ) -> Result<Prepared, Error> {
-        Ok(Prepared::default())
+        _candidates: &CandidateLayout,
+        _specs: &ShardSpecs,
+    ) -> Result<ShardState, Error> {
+        Ok(ShardState::default())
     }
 
     #[allow(private_interfaces, reason = "a sealed link between modules")]
@@ -74,53 +74,53 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
         communicator: &C,
         engine: &E,
         call: Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        prepared: &Prepared,
-        specs: &Specs,
+        candidates: &CandidateLayout,
+        prepared: &ShardState,
+        specs: &ShardSpecs,
     ) -> Result<(), Error> {
         let width = candidates.payload().bytes();
-        let mut all = Items::zeros::<K>(candidates.items(), width)?;
+        let mut all = HostItemBuffer::zeroed::<K>(candidates.total_slots(), width)?;
         let mut counts = None;
-        if candidates.items() > 0 {
+        if candidates.total_slots() > 0 {
             if let Some(samples) = candidates.samples() {
-                let own = candidates.list(candidates.rank());
-                let mut lists = Items::zeros::<K>(candidates.segments() * own, width)?;
-                let (keys, payload) = lists.parts::<K>();
-                select_own(engine, &call, candidates, &specs.own, keys, payload)?;
+                let own = candidates.list_len(candidates.rank());
+                let mut lists = HostItemBuffer::zeroed::<K>(candidates.segment_count() * own, width)?;
+                let (keys, payload) = lists.keys_and_payload_mut::<K>();
+                select_from_shard(engine, &call, candidates, &specs.local, keys, payload)?;
                 prepared.begin_exchange();
                 let sampled = exchange_samples::<K>(communicator, candidates, samples, &lists)?;
-                let of_ranks = candidates.lists();
-                let ranking = Ranking::of(K::TYPE, call.direction, call.eligible.nans);
+                let of_ranks = candidates.list_lengths();
+                let ranking = Ranking::of(K::TYPE, call.direction, call.eligibility.nan_order);
                 let row = (samples.lists * samples.max_per_list) as usize;
-                let mut best = filled(0, candidates.segments() * of_ranks.len())?;
+                let mut best = try_filled_vec(0, candidates.segment_count() * of_ranks.len())?;
                 for (row, best) in sampled.keys::<K>().chunks_exact(row).zip(best.chunks_mut(of_ranks.len()))
                 {
                     count_best_samples(row, samples, &of_ranks, ranking, best)?;
                 }
                 counts = Some(copy_candidates::<K>(candidates, samples, &best, &mut lists, &mut all)?);
             } else {
-                let (keys, payload) = all.parts::<K>();
-                if let Some(offsets) = candidates.offsets()? {
+                let (keys, payload) = all.keys_and_payload_mut::<K>();
+                if let Some(offsets) = candidates.shard_offset_words()? {
                     payload[..offsets.len() * 4].copy_from_slice(bytemuck::must_cast_slice(&offsets));
                 }
-                let own = candidates.own();
+                let own = candidates.first_local_slot();
                 let (keys, payload) = (&mut keys[own..], &mut payload[own * width..]);
-                select_own(engine, &call, candidates, &specs.own, keys, payload)?;
+                select_from_shard(engine, &call, candidates, &specs.local, keys, payload)?;
             }
             prepared.begin_exchange();
-            all.add_up(communicator)?;
+            all.all_reduce(communicator)?;
         }
-        let merging = candidates.merging_call(call, all.keys(), all.payload(), counts.as_deref());
-        engine.run(merging, &specs.merging)
+        let merging = candidates.merge_call(call, all.keys(), all.payload(), counts.as_deref());
+        engine.run(merging, &specs.merge)
     }
 }
 
 /// Selects the items of this rank's shard.
-fn select_own<K: Key>(
+fn select_from_shard<K: Key>(
     engine: &impl Engine<HostMemory>,
     call: &Call<'_, '_, K, HostMemory>,
-    candidates: &Candidates,
-    spec: &Spec,
+    candidates: &CandidateLayout,
+    spec: &EnvSpec,
     keys: &mut [K],
     output: &mut [u8],
 ) -> Result<(), Error> {
@@ -135,28 +135,28 @@ fn select_own<K: Key>(
         }
         PayloadOut::Index(_) => PayloadOut::Index(IndexOut::U32(bytemuck::cast_slice_mut(output))),
     };
-    engine.run(candidates.own_call(call, keys, payload), spec)
+    engine.run(candidates.local_selection_call(call, keys, payload), spec)
 }
 
 /// The samples of all ranks' lists, of which `lists` are this rank's: for each segment
 /// [`RegularSamples::max_per_list`] places for each rank.
 fn exchange_samples<K: Key>(
     communicator: &impl Communicator,
-    candidates: &Candidates,
+    candidates: &CandidateLayout,
     samples: RegularSamples,
-    lists: &Items,
-) -> Result<Items, Error> {
+    lists: &HostItemBuffer,
+) -> Result<HostItemBuffer, Error> {
     let (rank, max_per_list, step) =
         (candidates.rank(), samples.max_per_list as usize, samples.step as usize);
     let row = samples.lists as usize * max_per_list;
-    let mut sampled = Items::zeros::<K>(candidates.segments() * row, 0)?;
+    let mut sampled = HostItemBuffer::zeroed::<K>(candidates.segment_count() * row, 0)?;
     // An empty list has no samples.
-    let lists = lists.keys::<K>().chunks_exact(candidates.list(rank).max(1));
-    for (row, list) in sampled.parts::<K>().0.chunks_exact_mut(row).zip(lists) {
+    let lists = lists.keys::<K>().chunks_exact(candidates.list_len(rank).max(1));
+    for (row, list) in sampled.keys_and_payload_mut::<K>().0.chunks_exact_mut(row).zip(lists) {
         let keys = list.iter().skip(step - 1).step_by(step);
         row[rank * max_per_list..].iter_mut().zip(keys).for_each(|(sample, key)| *sample = *key);
     }
-    sampled.add_up(communicator)?;
+    sampled.all_reduce(communicator)?;
     Ok(sampled)
 }
 
@@ -170,12 +170,12 @@ fn count_best_samples<K: Key>(
     best: &mut [u32],
 ) -> Result<(), Error> {
     let rank_of = move |key: &K| {
-        let directed = key.ordered().to_u64() ^ ranking.direction.mask();
+        let directed = key.to_ordered_bits().to_u64() ^ ranking.direction.mask();
         directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
     };
     let places = row.chunks_exact(samples.max_per_list as usize).zip(lists).enumerate();
     let mut all = Vec::new();
-    reserve(&mut all, row.len())?;
+    try_reserve(&mut all, row.len())?;
     for (rank, (keys, &items)) in places {
         all.extend(keys[..samples.count_in_list(items) as usize].iter().map(|key| (rank_of(key), rank)));
     }
@@ -190,19 +190,19 @@ fn count_best_samples<K: Key>(
 /// candidates for each segment. `best` has, for each segment, the samples of each list that are among the
 /// best.
 fn copy_candidates<K: Key>(
-    candidates: &Candidates,
+    candidates: &CandidateLayout,
     samples: RegularSamples,
     best: &[u32],
-    lists: &mut Items,
-    all: &mut Items,
+    lists: &mut HostItemBuffer,
+    all: &mut HostItemBuffer,
 ) -> Result<Vec<u32>, Error> {
     let (own, row, width) =
-        (candidates.list(candidates.rank()), candidates.row(), candidates.payload().bytes());
-    let (from_keys, from_payload) = lists.parts::<K>();
-    let (to_keys, to_payload) = all.parts::<K>();
+        (candidates.list_len(candidates.rank()), candidates.row_len(), candidates.payload().bytes());
+    let (from_keys, from_payload) = lists.keys_and_payload_mut::<K>();
+    let (to_keys, to_payload) = all.keys_and_payload_mut::<K>();
     let segment = |(segment, best): (usize, &[u32])| {
         let parts = candidates
-            .lists()
+            .list_lengths()
             .into_iter()
             .zip(best)
             .map(|(items, &best)| samples.candidates_in_list(items, best));
@@ -215,5 +215,5 @@ fn copy_candidates<K: Key>(
             .copy_from_slice(&from_payload[from * width..][..items * width]);
         parts.iter().sum()
     };
-    collected(best.chunks(samples.lists as usize).enumerate().map(segment))
+    try_collect_vec(best.chunks(samples.lists as usize).enumerate().map(segment))
 }

@@ -1,8 +1,8 @@
 //! What a communicator does for the engines of one kind of memory.
 
 use super::Communicator;
-use super::candidates::{Candidates, merging_contract, own_contract};
-use crate::call::{Call, Spec};
+use super::candidates::{CandidateLayout, merge_contract, local_contract};
+use crate::call::{Call, EnvSpec};
 use crate::env::{BackendOverride, Engine};
 use crate::error::{Error, ShardError};
 use crate::key::Key;
@@ -11,40 +11,40 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 /// The contracts of the two selections.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Specs {
-    pub(super) own: Spec,
-    pub(super) merging: Spec,
+pub(crate) struct ShardSpecs {
+    pub(super) local: EnvSpec,
+    pub(super) merge: EnvSpec,
 }
 
-impl Specs {
-    pub(super) fn of(asked: &Spec, candidates: &Candidates) -> Self {
-        let own = own_contract(asked.contract, candidates.samples().is_some());
+impl ShardSpecs {
+    pub(super) fn new(asked: &EnvSpec, candidates: &CandidateLayout) -> Self {
+        let own = local_contract(asked.contract, candidates.samples().is_some());
         Self {
-            own: Spec { contract: own, ..*asked },
+            local: EnvSpec { contract: own, ..*asked },
             // A forced backend is meant for the shards' lengths.
-            merging: Spec { contract: merging_contract(asked.contract), backend: BackendOverride::Automatic },
+            merge: EnvSpec { contract: merge_contract(asked.contract), backend: BackendOverride::Automatic },
         }
     }
 }
 
 /// What is made once and used by every call.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared {
+pub(crate) struct ShardState {
     /// Whether it is for buffers in device memory, which need the table and loaded kernels.
     #[cfg(feature = "gpu")]
     pub(super) is_on_device: bool,
-    /// [`Candidates::offsets`] in device memory, or with samples [`Candidates::lists`].
+    /// [`CandidateLayout::offsets`] in device memory, or with samples [`CandidateLayout::lists`].
     #[cfg(feature = "gpu")]
-    pub(super) table: Option<cudarc::driver::CudaSlice<u32>>,
+    pub(super) device_table: Option<cudarc::driver::CudaSlice<u32>>,
     /// Set from the first exchange of a call until the call has succeeded.
     is_exchanging: AtomicBool,
 }
 
-impl Prepared {
+impl ShardState {
     /// For buffers in device memory.
     #[cfg(feature = "gpu")]
-    pub(super) fn on_device(table: Option<cudarc::driver::CudaSlice<u32>>) -> Self {
-        Self { is_on_device: true, table, is_exchanging: AtomicBool::new(false) }
+    pub(super) fn for_device(device_table: Option<cudarc::driver::CudaSlice<u32>>) -> Self {
+        Self { is_on_device: true, device_table, is_exchanging: AtomicBool::new(false) }
     }
 
     /// Called before each all-reduce: from here on the call cannot be repeated.
@@ -53,7 +53,7 @@ impl Prepared {
     }
 
     /// Makes a call, unless an earlier one has ended between its first exchange and its success.
-    pub(super) fn in_step(
+    pub(super) fn run_if_in_step(
         &self,
         communicator: &impl Communicator,
         call: impl FnOnce() -> Result<(), Error>,
@@ -72,10 +72,10 @@ impl Prepared {
 }
 
 #[cfg(feature = "gpu")]
-impl Drop for Prepared {
+impl Drop for ShardState {
     fn drop(&mut self) {
         // cudarc may free the table in whichever context is current. An error has nowhere to go.
-        if let Some(table) = &self.table {
+        if let Some(table) = &self.device_table {
             table.context().record_err(table.context().bind_to_thread());
         }
     }
@@ -91,8 +91,8 @@ pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
     fn workspace_bytes<K: Key>(
         engine: &E,
         call: &Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        specs: &Specs,
+        candidates: &CandidateLayout,
+        specs: &ShardSpecs,
     ) -> Result<usize, Error>;
 
     #[doc(hidden)]
@@ -100,9 +100,9 @@ pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
     fn prepare<K: Key>(
         engine: &E,
         call: &Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        specs: &Specs,
-    ) -> Result<Prepared, Error>;
+        candidates: &CandidateLayout,
+        specs: &ShardSpecs,
+    ) -> Result<ShardState, Error>;
 
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "a sealed link between modules")]
@@ -110,8 +110,8 @@ pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
         communicator: &C,
         engine: &E,
         call: Call<'_, '_, K, Self>,
-        candidates: &Candidates,
-        prepared: &Prepared,
-        specs: &Specs,
+        candidates: &CandidateLayout,
+        prepared: &ShardState,
+        specs: &ShardSpecs,
     ) -> Result<(), Error>;
 }

@@ -101,7 +101,7 @@ mod memory;
 #[cfg(feature = "nccl")]
 mod nccl;
 #[cfg(feature = "gpu")]
-mod steps;
+mod device_steps;
 mod terms;
 mod threads;
 #[cfg(feature = "gpu")]
@@ -115,16 +115,16 @@ pub use nccl::{Nccl, NcclId};
 pub use threads::Threads;
 
 use crate::args::Argument;
-use crate::call::{Call, Spec};
+use crate::call::{Call, EnvSpec};
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{Error, ShardError};
 use crate::key::Key;
 use crate::memory::Memory;
 use crate::request::Request;
 use crate::requirement::Requirements;
-use candidates::Candidates;
-use memory::{Prepared, Specs};
-use terms::Terms;
+use candidates::CandidateLayout;
+use memory::{ShardState, ShardSpecs};
+use terms::ShardTerms;
 
 /// The position of a rank in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -190,10 +190,10 @@ impl<C: Communicator + ?Sized> Communicator for &C {
 #[derive(Debug)]
 pub struct Sharded<C> {
     communicator: C,
-    terms: Terms,
-    candidates: Candidates,
+    terms: ShardTerms,
+    layout: CandidateLayout,
     /// In a box, so that this type has no interior mutability of its own.
-    prepared: Box<Prepared>,
+    prepared: Box<ShardState>,
 }
 
 impl<C: Communicator> Sharded<C> {
@@ -238,14 +238,14 @@ impl<C: Communicator> Sharded<C> {
         let spec = Request::<K, M, S, O>::spec(env);
         let (engine, call) = (&env.engine, &request.call);
         // The engine checks the request for the same errors as if it ran.
-        let mine = engine.workspace_bytes(call, &spec).and_then(|_| Terms::of(call, &spec));
-        let (all, worth) = terms::exchange(&communicator, place, mine)?;
-        let candidates = Candidates::of::<K>(rank, &all, worth)?;
-        let prepared = candidates
-            .fit_outputs(call)
-            .and_then(|()| M::prepare(engine, call, &candidates, &Specs::of(&spec, &candidates)));
-        let prepared = Box::new(terms::all_ready(&communicator, place, prepared)?);
-        Ok(Self { terms: all[rank], communicator, candidates, prepared })
+        let mine = engine.workspace_bytes(call, &spec).and_then(|_| ShardTerms::from_call(call, &spec));
+        let (all, worth) = terms::exchange_terms(&communicator, place, mine)?;
+        let layout = CandidateLayout::new::<K>(rank, &all, worth)?;
+        let prepared = layout
+            .check_output_lengths(call)
+            .and_then(|()| M::prepare(engine, call, &layout, &ShardSpecs::new(&spec, &layout)));
+        let prepared = Box::new(terms::check_all_ranks_ready(&communicator, place, prepared)?);
+        Ok(Self { terms: all[rank], communicator, layout, prepared })
     }
 
     /// Selects the best `k` items of each whole segment, and writes them on every rank.
@@ -286,11 +286,11 @@ impl<C: Communicator> Sharded<C> {
     {
         let spec = Request::<K, M, S, O>::spec(env);
         let call = request.call;
-        self.check(&call, &spec)?;
-        let Self { communicator, candidates, prepared, .. } = self;
-        let specs = Specs::of(&spec, candidates);
+        self.check_call(&call, &spec)?;
+        let Self { communicator, layout, prepared, .. } = self;
+        let specs = ShardSpecs::new(&spec, layout);
         prepared
-            .in_step(communicator, || M::run(communicator, &env.engine, call, candidates, prepared, &specs))
+            .run_if_in_step(communicator, || M::run(communicator, &env.engine, call, layout, prepared, &specs))
     }
 
     /// Returns the size in bytes of the workspace that [`run`](Self::run) needs.
@@ -319,14 +319,14 @@ impl<C: Communicator> Sharded<C> {
         B: BackendChoice,
     {
         let spec = Request::<K, M, S, O>::spec(env);
-        self.check(&request.call, &spec)?;
-        M::workspace_bytes(&env.engine, &request.call, &self.candidates, &Specs::of(&spec, &self.candidates))
+        self.check_call(&request.call, &spec)?;
+        M::workspace_bytes(&env.engine, &request.call, &self.layout, &ShardSpecs::new(&spec, &self.layout))
     }
 
     /// Refuses a call that was not agreed on, or whose outputs are too short.
-    fn check<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<(), Error> {
-        Terms::of(call, spec)?.must_be(&self.terms)?;
-        self.candidates.fit_outputs(call)
+    fn check_call<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<(), Error> {
+        ShardTerms::from_call(call, spec)?.check_matches(&self.terms)?;
+        self.layout.check_output_lengths(call)
     }
 
     /// Returns the communicator.
@@ -338,12 +338,12 @@ impl<C: Communicator> Sharded<C> {
     /// Returns the global index of the first key in this rank's shard.
     #[must_use]
     pub fn first_index(&self) -> usize {
-        self.candidates.first()
+        self.layout.first_index()
     }
 
     /// Returns the length of a whole segment, which is the sum of the shard lengths.
     #[must_use]
     pub fn segment_length(&self) -> usize {
-        self.candidates.length()
+        self.layout.segment_length()
     }
 }

@@ -1,65 +1,65 @@
 //! What a rank asks for, in numbers that other ranks can read.
 
 use super::{Communicator, Place};
-use crate::args::{Lowered, Source};
-use crate::call::{Call, Eligible, Form, PayloadOut, Spec};
+use crate::args::{LoweredArg, ArgSource};
+use crate::call::{Call, EligibilityOptions, SegmentLayout, PayloadOut, EnvSpec};
 use crate::error::{ArgumentName, Error, ShardError, ShardTerm};
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use crate::validate::{known_k, known_size, segment_count};
+use crate::validate::{checked_k, checked_segment_size, checked_segment_count};
 
 /// How many numbers describe a request.
-const TERMS: usize = 8;
+const TERM_COUNT: usize = 8;
 
 /// What a number means, and how an error shows it.
-type Meaning = (ShardTerm, fn(u32) -> String);
-const MEANINGS: [Meaning; TERMS] = [
-    (ShardTerm::KeyType, |code| shown(KeyType::ALL.get(code as usize))),
-    (ShardTerm::Direction, |code| shown(Direction::ALL.get(code as usize))),
-    (ShardTerm::Contract, |code| shown(contract(code).as_ref())),
+type TermDescriptor = (ShardTerm, fn(u32) -> String);
+const TERM_DESCRIPTORS: [TermDescriptor; TERM_COUNT] = [
+    (ShardTerm::KeyType, |code| display_or_unknown(KeyType::ALL.get(code as usize))),
+    (ShardTerm::Direction, |code| display_or_unknown(Direction::ALL.get(code as usize))),
+    (ShardTerm::Contract, |code| display_or_unknown(decode_contract(code).as_ref())),
     (ShardTerm::PayloadType, |code| PayloadCode(code).to_string()),
     (ShardTerm::SegmentCount, |number| number.to_string()),
     (ShardTerm::K, |number| number.to_string()),
     (ShardTerm::NanOrder, |code| {
-        shown(NanOrder::ALL.get(code as usize).map(|nans| format!("{nans:?}")).as_ref())
+        display_or_unknown(NanOrder::ALL.get(code as usize).map(|nans| format!("{nans:?}")).as_ref())
     }),
     (ShardTerm::Length, |number| number.to_string()),
 ];
 
-fn shown(value: Option<&impl ToString>) -> String {
+fn display_or_unknown(value: Option<&impl ToString>) -> String {
     value.map_or_else(|| "something unknown".into(), ToString::to_string)
 }
 
 /// A rank's request. All its numbers but the length are the same on every rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Terms([u32; TERMS]);
+pub(super) struct ShardTerms([u32; TERM_COUNT]);
 
-/// What is exchanged beside each key: nothing (0), a value of 1 to 16 bytes, or an index of `INDEX` + 4 or 8
+/// What is exchanged beside each key: nothing (0), a value of 1 to 16 bytes, or an index of `INDEX_FLAG` + 4 or 8
 /// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PayloadCode(u32);
 
 impl PayloadCode {
-    const INDEX: u32 = 32;
+    const INDEX_FLAG: u32 = 32;
 
-    fn of<M: Memory>(payload: &PayloadOut<'_, '_, M>) -> Self {
+    fn from_payload_out<M: Memory>(payload: &PayloadOut<'_, '_, M>) -> Self {
         Self(match payload {
             PayloadOut::None => 0,
             PayloadOut::Values { width, .. } => *width as u32,
-            PayloadOut::Index(IndexOut::U32(_) | IndexOut::I32(_)) => Self::INDEX + 4,
-            PayloadOut::Index(IndexOut::I64(_)) => Self::INDEX + 8,
+            PayloadOut::Index(IndexOut::U32(_) | IndexOut::I32(_)) => Self::INDEX_FLAG + 4,
+            PayloadOut::Index(IndexOut::I64(_)) => Self::INDEX_FLAG + 8,
         })
     }
 
     /// Its width in bytes.
     pub(super) const fn bytes(self) -> usize {
-        (self.0 % Self::INDEX) as usize
+        (self.0 % Self::INDEX_FLAG) as usize
     }
 
     pub(super) const fn is_index(self) -> bool {
-        self.0 > Self::INDEX
+        self.0 > Self::INDEX_FLAG
     }
 }
 
@@ -74,11 +74,11 @@ impl core::fmt::Display for PayloadCode {
 }
 
 /// The place of `value` in `all`, which has it.
-fn code<T: PartialEq>(all: &[T], value: &T) -> u32 {
+fn encode_variant<T: PartialEq>(all: &[T], value: &T) -> u32 {
     all.iter().position(|other| other == value).unwrap_or(all.len()) as u32
 }
 
-fn contract(code: u32) -> Option<Contract> {
+fn decode_contract(code: u32) -> Option<Contract> {
     let code = code as usize;
     Some(Contract {
         determinism: *Determinism::ALL.get(code / 9)?,
@@ -88,43 +88,43 @@ fn contract(code: u32) -> Option<Contract> {
 }
 
 /// An argument that the host knows; it stands for all segments.
-fn known<M: Memory>(
+fn checked_immediate<M: Memory>(
     argument: ArgumentName,
-    number: &Lowered<'_, M>,
+    number: &LoweredArg<'_, M>,
     check: fn(Option<usize>, i128, i128, i128) -> Result<usize, Error>,
 ) -> Result<u32, Error> {
     match number.source {
         // Both checks keep to 2^31 − 1, if the bounds do.
-        Source::Immediate(value) => Ok(check(None, value, number.lo, number.hi)? as u32),
+        ArgSource::Immediate(value) => Ok(check(None, value, number.lo, number.hi)? as u32),
         _ => Err(ShardError::NotOneNumber { argument }.into()),
     }
 }
 
-impl Terms {
+impl ShardTerms {
     /// Those of a call that the engine has found valid.
-    pub(super) fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, spec: &Spec) -> Result<Self, Error> {
-        if let Form::Axis { .. } = &call.form {
+    pub(super) fn from_call<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<Self, Error> {
+        if let SegmentLayout::Axis { .. } = &call.layout {
             return Err(ShardError::Unsupported { method: "Segments::axis" }.into());
         }
-        let Form::Rows { count, size, starts, rule, .. } = &call.form else {
+        let SegmentLayout::Rows { count, size, starts, size_rule, .. } = &call.layout else {
             return Err(ShardError::NotOneNumber { argument: ArgumentName::SegmentSize }.into());
         };
-        let Eligible { mask, first, last, nans, skips_negative_infinity, by_magnitude } = &call.eligible;
+        let EligibilityOptions { mask, always_first, always_last, nan_order: nans, skips_negative_infinity, by_magnitude } = &call.eligibility;
         for (is_used, method) in [
             (call.index_map.offset.is_some(), "index_offsets"),
             (call.index_map.pages.is_some(), "page_table"),
             (mask.is_some(), "mask"),
-            (call.kth.keys.is_some(), "kth_keys"),
-            (call.kth.better.is_some(), "better_counts"),
-            (call.kth.ties.is_some(), "tie_counts"),
-            (*first > 0, "always_first"),
-            (*last > 0, "always_last"),
+            (call.kth_out.keys.is_some(), "kth_keys"),
+            (call.kth_out.better_counts.is_some(), "better_counts"),
+            (call.kth_out.tie_counts.is_some(), "tie_counts"),
+            (*always_first > 0, "always_first"),
+            (*always_last > 0, "always_last"),
             (spec.contract.is_by_index(), "SortedByIndex"),
             (*skips_negative_infinity, "skip_negative_infinity"),
             (*by_magnitude, "by_magnitude"),
             (starts.is_some(), "starts"),
-            (rule.are_ends, "ends"),
-            (rule.next_n != 1, "next_n"),
+            (size_rule.are_ends, "ends"),
+            (size_rule.next_n != 1, "next_n"),
             (call.raw_indices.is_some(), "raw_indices"),
             (call.item_counts.is_some(), "item_counts"),
             (call.fills_to_pitch, "fill_to_pitch"),
@@ -134,31 +134,31 @@ impl Terms {
             }
         }
         let Contract { determinism, tie_break, ordering } = spec.contract;
-        let contract = code(&Determinism::ALL, &determinism) * 9
-            + code(&TieBreak::ALL, &tie_break) * 3
-            + code(&OutputOrdering::ALL, &ordering);
+        let contract = encode_variant(&Determinism::ALL, &determinism) * 9
+            + encode_variant(&TieBreak::ALL, &tie_break) * 3
+            + encode_variant(&OutputOrdering::ALL, &ordering);
         Ok(Self([
-            code(&KeyType::ALL, &K::TYPE),
-            code(&Direction::ALL, &call.direction),
+            encode_variant(&KeyType::ALL, &K::TYPE),
+            encode_variant(&Direction::ALL, &call.direction),
             contract,
-            PayloadCode::of(&call.payload).0,
-            segment_count(*count, 1)? as u32,
-            known(ArgumentName::K, &call.k, known_k)?,
-            code(&NanOrder::ALL, nans),
-            known(ArgumentName::SegmentSize, size, known_size)?,
+            PayloadCode::from_payload_out(&call.payload).0,
+            checked_segment_count(*count, 1)? as u32,
+            checked_immediate(ArgumentName::K, &call.k, checked_k)?,
+            encode_variant(&NanOrder::ALL, nans),
+            checked_immediate(ArgumentName::SegmentSize, size, checked_segment_size)?,
         ]))
     }
 
     /// The contract that was asked for. No rank says any but one that it has encoded.
     pub(super) fn contract(&self) -> Contract {
-        contract(self.0[2]).unwrap_or(Contract::DEFAULT)
+        decode_contract(self.0[2]).unwrap_or(Contract::DEFAULT)
     }
 
     pub(super) const fn payload(&self) -> PayloadCode {
         PayloadCode(self.0[3])
     }
 
-    pub(super) const fn segments(&self) -> usize {
+    pub(super) const fn segment_count(&self) -> usize {
         self.0[4] as usize
     }
 
@@ -167,20 +167,20 @@ impl Terms {
     }
 
     /// The keys that the rank has of each segment.
-    pub(super) const fn length(&self) -> usize {
+    pub(super) const fn shard_length(&self) -> usize {
         self.0[7] as usize
     }
 
     /// The first of the `count` first numbers that differs: its meaning, the other's and this one's.
-    fn difference(&self, other: &Self, count: usize) -> Option<(ShardTerm, String, String)> {
-        let pairs = MEANINGS.iter().zip(other.0.iter().zip(&self.0)).take(count);
+    fn first_difference(&self, other: &Self, count: usize) -> Option<(ShardTerm, String, String)> {
+        let pairs = TERM_DESCRIPTORS.iter().zip(other.0.iter().zip(&self.0)).take(count);
         let mut different = pairs.filter(|(_, (theirs, ours))| theirs != ours);
         different.next().map(|((term, show), (&theirs, &ours))| (*term, show(theirs), show(ours)))
     }
 
     /// Refuses a call that is not the one agreed on.
-    pub(super) fn must_be(&self, agreed: &Self) -> Result<(), Error> {
-        match self.difference(agreed, TERMS) {
+    pub(super) fn check_matches(&self, agreed: &Self) -> Result<(), Error> {
+        match self.first_difference(agreed, TERM_COUNT) {
             None => Ok(()),
             Some((term, agreed, given)) => Err(ShardError::NotAgreed { term, agreed, given }.into()),
         }
@@ -189,13 +189,13 @@ impl Terms {
 
 /// The terms of all ranks, the same but for the lengths, and the bytes that an additional exchange is worth,
 /// which the first rank decides. Every rank finds out if one refuses its request, or asks for something else.
-pub(super) fn exchange(
+pub(super) fn exchange_terms(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,
-    mine: Result<Terms, Error>,
-) -> Result<(Vec<Terms>, usize), Error> {
+    mine: Result<ShardTerms, Error>,
+) -> Result<(Vec<ShardTerms>, usize), Error> {
     // A word that says whether there are terms, and these.
-    const WORDS: usize = 1 + TERMS;
+    const WORDS: usize = 1 + TERM_COUNT;
     let mut words = vec![0; ranks * WORDS + 1];
     if let (Ok(terms), Some(slot)) = (&mine, words.as_chunks_mut::<WORDS>().0.get_mut(rank)) {
         slot[0] = 1;
@@ -208,12 +208,12 @@ pub(super) fn exchange(
     let mine = mine?;
     let worth = words[ranks * WORDS] as usize;
     let all = words.as_chunks::<WORDS>().0.iter().enumerate().map(|(rank, slot)| {
-        let mut terms = Terms([0; TERMS]);
+        let mut terms = ShardTerms([0; TERM_COUNT]);
         terms.0.copy_from_slice(&slot[1..]);
         if slot[0] != 1 {
             return Err(ShardError::Refused { rank }.into());
         }
-        match mine.difference(&terms, TERMS - 1) {
+        match mine.first_difference(&terms, TERM_COUNT - 1) {
             None => Ok(terms),
             Some((term, theirs, ours)) => Err(ShardError::Disagreement { rank, term, theirs, ours }.into()),
         }
@@ -222,7 +222,7 @@ pub(super) fn exchange(
 }
 
 /// Has every rank know whether all are ready: its own error, or who else has one.
-pub(super) fn all_ready<T>(
+pub(super) fn check_all_ranks_ready<T>(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,
     mine: Result<T, Error>,

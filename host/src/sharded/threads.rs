@@ -1,7 +1,7 @@
 //! Ranks that are threads of one process.
 
 use super::{Communicator, Place};
-use crate::cpu::reserve;
+use crate::cpu::try_reserve;
 use crate::error::{Error, ShardError};
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -31,7 +31,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub struct Threads {
     place: Place,
-    meeting: Arc<Meeting>,
+    rendezvous: Arc<Rendezvous>,
     /// Two threads of one rank would add their words to the same sum. This makes the type `!Sync`.
     not_sync: PhantomData<Cell<()>>,
 }
@@ -39,53 +39,53 @@ static_assertions::assert_impl_all!(Threads: Send);
 static_assertions::assert_not_impl_any!(Threads: Sync);
 
 #[derive(Debug, Default)]
-struct Meeting {
-    state: Mutex<State>,
-    changed: Condvar,
+struct Rendezvous {
+    state: Mutex<AllReduceState>,
+    state_changed: Condvar,
 }
 
 /// One sum after the other: ranks add their words, then read the result, and only then does the next sum
 /// begin.
 #[derive(Debug, Default)]
-struct State {
+struct AllReduceState {
     sums: Vec<u32>,
     /// Ranks that have added their words.
-    added: usize,
+    arrived_ranks: usize,
     /// Ranks that have yet to read the result; not 0 only when all have added.
-    unread: usize,
+    pending_readers: usize,
     /// The number of words of a rank that has another number than the first.
-    unequal: Option<usize>,
+    mismatched_len: Option<usize>,
     /// Whether a rank has been dropped.
-    left: bool,
+    has_rank_left: bool,
 }
 
 impl Threads {
     /// Creates a group of `ranks` connected ranks, in rank order. Give one to each thread.
     #[must_use]
     pub fn group(ranks: usize) -> Vec<Self> {
-        let meeting = Arc::<Meeting>::default();
+        let meeting = Arc::<Rendezvous>::default();
         let rank =
-            |rank| Self { place: Place { rank, ranks }, meeting: meeting.clone(), not_sync: PhantomData };
+            |rank| Self { place: Place { rank, ranks }, rendezvous: meeting.clone(), not_sync: PhantomData };
         (0..ranks).map(rank).collect()
     }
 }
 
-impl Meeting {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl Rendezvous {
+    fn lock(&self) -> MutexGuard<'_, AllReduceState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until `ready` holds; fails if it does not, and a rank is gone.
-    fn wait<'m>(
+    fn wait_until<'m>(
         &self,
-        mut state: MutexGuard<'m, State>,
-        ready: impl Fn(&State) -> bool,
-    ) -> Result<MutexGuard<'m, State>, Error> {
+        mut state: MutexGuard<'m, AllReduceState>,
+        ready: impl Fn(&AllReduceState) -> bool,
+    ) -> Result<MutexGuard<'m, AllReduceState>, Error> {
         while !ready(&state) {
-            if state.left {
+            if state.has_rank_left {
                 return Err(ShardError::Left.into());
             }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.state_changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         Ok(state)
     }
@@ -97,31 +97,31 @@ impl Communicator for Threads {
     }
 
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
-        let meeting = &*self.meeting;
+        let meeting = &*self.rendezvous;
         // Slower ranks may still read the sum before. Without all ranks there is no other.
-        let mut state = meeting.wait(meeting.lock(), |state| state.unread == 0 && !state.left)?;
-        if state.added == 0 {
+        let mut state = meeting.wait_until(meeting.lock(), |state| state.pending_readers == 0 && !state.has_rank_left)?;
+        if state.arrived_ranks == 0 {
             state.sums.clear();
-            reserve(&mut state.sums, words.len())?;
+            try_reserve(&mut state.sums, words.len())?;
             state.sums.extend_from_slice(words);
-            state.unequal = None;
+            state.mismatched_len = None;
         } else if state.sums.len() == words.len() {
             state.sums.iter_mut().zip(&*words).for_each(|(sum, word)| *sum = sum.wrapping_add(*word));
         } else {
-            state.unequal = Some(words.len());
+            state.mismatched_len = Some(words.len());
         }
-        state.added += 1;
-        if state.added == self.place.ranks {
-            (state.added, state.unread) = (0, self.place.ranks);
-            meeting.changed.notify_all();
+        state.arrived_ranks += 1;
+        if state.arrived_ranks == self.place.ranks {
+            (state.arrived_ranks, state.pending_readers) = (0, self.place.ranks);
+            meeting.state_changed.notify_all();
         } else {
-            state = meeting.wait(state, |state| state.unread > 0)?;
+            state = meeting.wait_until(state, |state| state.pending_readers > 0)?;
         }
-        state.unread -= 1;
-        if state.unread == 0 {
-            meeting.changed.notify_all();
+        state.pending_readers -= 1;
+        if state.pending_readers == 0 {
+            meeting.state_changed.notify_all();
         }
-        match state.unequal {
+        match state.mismatched_len {
             None => {
                 words.copy_from_slice(&state.sums);
                 Ok(())
@@ -141,8 +141,8 @@ impl Communicator for Threads {
 
     /// Makes the other ranks return [`ShardError::Left`] instead of waiting for this rank.
     fn leave(&self) {
-        self.meeting.lock().left = true;
-        self.meeting.changed.notify_all();
+        self.rendezvous.lock().has_rank_left = true;
+        self.rendezvous.state_changed.notify_all();
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
     use std::thread;
 
     /// What each rank answers, by its number.
-    fn each<T: Send>(ranks: usize, work: impl Fn(Threads) -> T + Sync) -> Vec<T> {
+    fn run_on_each_rank<T: Send>(ranks: usize, work: impl Fn(Threads) -> T + Sync) -> Vec<T> {
         thread::scope(|scope| {
             let work = &work;
             let start = |rank| scope.spawn(move || work(rank));
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn sums_follow_each_other() {
         for ranks in [1, 2, 5] {
-            let all = each(ranks, |communicator| {
+            let all = run_on_each_rank(ranks, |communicator| {
                 let rank = communicator.place().rank as u32;
                 let sum = |i| {
                     let mut words = vec![rank + i, u32::MAX, i];
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn ranks_notice_what_others_do() {
-        let left = each(3, |communicator| match communicator.place().rank {
+        let left = run_on_each_rank(3, |communicator| match communicator.place().rank {
             0 => Ok(()),
             _ => {
                 let first = communicator.all_reduce_sum(&mut [1]);
@@ -198,7 +198,7 @@ mod tests {
         });
         assert_eq!(left, [Ok(()), Err(ShardError::Left.into()), Err(ShardError::Left.into())]);
 
-        let unequal = each(2, |communicator| {
+        let unequal = run_on_each_rank(2, |communicator| {
             let rank = communicator.place().rank;
             let first = communicator.all_reduce_sum(&mut vec![0; 3 + rank]);
             // The next sum is a new one.

@@ -30,8 +30,8 @@ mod device;
 mod host;
 mod thresholds;
 
-use crate::args::{KArg, Lowered};
-use crate::call::{Call, Eligible, PayloadOut, Spec};
+use crate::args::{KArg, LoweredArg};
+use crate::call::{Call, EligibilityOptions, PayloadOut, EnvSpec};
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
@@ -39,10 +39,10 @@ use crate::memory::{Memory, Output};
 use crate::payload::IndexOut;
 use crate::request::select;
 use crate::requirement::{Contract, OutputOrdering};
-use crate::rows::{Rows, mask_covers, most_items};
+use crate::rows::{InputRows, check_mask_size, checked_max_k};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, Stated};
-use crate::validate::{long_enough, pitched_rows};
+use crate::table::{Mask, DeclaredLengths};
+use crate::validate::{check_buffer_len, required_output_len};
 
 /// Copies `rows` to `sparse_out`, keeping the best `k` keys of each row and setting the rest to zero.
 ///
@@ -53,8 +53,8 @@ pub fn sparsify<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     sparse_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Sparsifying<'i, 'o, G::Key, G::Memory> {
-    let rows = Rows::Apart(rows.into_segments().unbounded());
-    Sparsifying::new(direction, rows, k.lower(), Out::Keys(sparse_out.into_view_mut()))
+    let rows = InputRows::OutOfPlace(rows.into_segments().erase_static_bound());
+    Sparsifying::new(direction, rows, k.lower(), SparseOutput::Keys(sparse_out.into_view_mut()))
 }
 
 /// Sparsifies like [`sparsify`], but overwrites the input. `shape` is `[rows, length]`.
@@ -64,7 +64,7 @@ pub fn sparsify_in_place<'i, 'o, K: Key, M: Memory>(
     shape: [usize; 2],
     k: impl KArg<'i, M>,
 ) -> Sparsifying<'i, 'o, K, M> {
-    Sparsifying::new(direction, Rows::InPlace(shape), k.lower(), Out::Keys(keys.into_view_mut()))
+    Sparsifying::new(direction, InputRows::InPlace(shape), k.lower(), SparseOutput::Keys(keys.into_view_mut()))
 }
 
 /// Writes a dense mask with 1 for each key that [`sparsify`] would keep, and 0 for all other keys.
@@ -74,53 +74,53 @@ pub fn flag_best<'i, 'o, G: IntoSegments<'i>>(
     k: impl KArg<'i, G::Memory>,
     flags_out: impl Output<'o, Elem = u8, Memory = G::Memory>,
 ) -> Sparsifying<'i, 'o, G::Key, G::Memory> {
-    let rows = Rows::Apart(rows.into_segments().unbounded());
-    Sparsifying::new(direction, rows, k.lower(), Out::Flags(flags_out.into_view_mut()))
+    let rows = InputRows::OutOfPlace(rows.into_segments().erase_static_bound());
+    Sparsifying::new(direction, rows, k.lower(), SparseOutput::Flags(flags_out.into_view_mut()))
 }
 
 /// A sparsification that is ready to `run`. Returned by [`sparsify`], [`sparsify_in_place`] and
 /// [`flag_best`].
 #[must_use = "nothing is written before `run`"]
 pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
-    goal: Goal,
-    keys: Rows<'i, K, M>,
-    k: Lowered<'i, M>,
+    params: SparsifyParams,
+    keys: InputRows<'i, K, M>,
+    k: LoweredArg<'i, M>,
     mask: Option<Mask<'i, M>>,
-    out: Out<'o, K, M>,
+    out: SparseOutput<'o, K, M>,
     pitch: Option<usize>,
     workspace: Option<M::ViewMut<'o, u8>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Goal {
+struct SparsifyParams {
     direction: Direction,
-    nans: NanOrder,
+    nan_order: NanOrder,
     by_magnitude: bool,
-    has_keys: bool,
+    writes_keys: bool,
 }
 
-enum Out<'o, K: Key, M: Memory> {
+enum SparseOutput<'o, K: Key, M: Memory> {
     Keys(M::ViewMut<'o, K>),
     Flags(M::ViewMut<'o, u8>),
 }
 
 /// The numbers of a valid call.
 #[derive(Clone, Copy)]
-struct Shape {
+struct SparsifyShape {
     rows: usize,
     length: usize,
     /// The most items of a row.
-    items: usize,
+    max_items: usize,
     pitch: usize,
     /// The elements from the first that is written to the last.
-    written: usize,
+    output_len: usize,
 }
 
 impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
-    fn new(direction: Direction, keys: Rows<'i, K, M>, k: Lowered<'i, M>, out: Out<'o, K, M>) -> Self {
-        let has_keys = matches!(out, Out::Keys(_));
-        let goal = Goal { direction, nans: NanOrder::default(), by_magnitude: false, has_keys };
-        Self { goal, keys, k, mask: None, out, pitch: None, workspace: None }
+    fn new(direction: Direction, keys: InputRows<'i, K, M>, k: LoweredArg<'i, M>, out: SparseOutput<'o, K, M>) -> Self {
+        let writes_keys = matches!(out, SparseOutput::Keys(_));
+        let params = SparsifyParams { direction, nan_order: NanOrder::default(), by_magnitude: false, writes_keys };
+        Self { params, keys, k, mask: None, out, pitch: None, workspace: None }
     }
 
     /// Restricts the selection to keys whose bit is set, like [`Request::mask`](crate::Request::mask).
@@ -141,12 +141,12 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
 
     /// Compares keys by absolute value. See [`Request::by_magnitude`](crate::Request::by_magnitude).
     pub fn by_magnitude(self) -> Self {
-        Self { goal: Goal { by_magnitude: true, ..self.goal }, ..self }
+        Self { params: SparsifyParams { by_magnitude: true, ..self.params }, ..self }
     }
 
     /// Sets where NaNs rank among the keys. See [`Request::nan_order`](crate::Request::nan_order).
     pub fn nan_order(self, nans: NanOrder) -> Self {
-        Self { goal: Goal { nans, ..self.goal }, ..self }
+        Self { params: SparsifyParams { nan_order: nans, ..self.params }, ..self }
     }
 
     /// Sets the row stride of the output, in elements.
@@ -163,36 +163,36 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
     }
 
     /// Checks what the host knows in any memory.
-    fn checked(&self) -> Result<Shape, Error> {
+    fn validate(&self) -> Result<SparsifyShape, Error> {
         let [rows, length] = self.keys.dimensions()?;
-        let (items, pitch) = (most_items(self.k, rows)?.min(length), self.pitch.unwrap_or(length));
-        mask_covers(self.mask, rows, Stated::Each(length))?;
-        let written = pitched_rows(rows, length, pitch)?;
+        let (max_items, pitch) = (checked_max_k(self.k, rows)?.min(length), self.pitch.unwrap_or(length));
+        check_mask_size(self.mask, rows, DeclaredLengths::Exactly(length))?;
+        let written = required_output_len(rows, length, pitch)?;
         let given = match &self.out {
-            Out::Keys(out) => M::view_mut_len::<K>(out),
-            Out::Flags(out) => M::view_mut_len::<u8>(out),
+            SparseOutput::Keys(out) => M::view_mut_len::<K>(out),
+            SparseOutput::Flags(out) => M::view_mut_len::<u8>(out),
         };
-        long_enough(BufferName::Sparse, written, given)?;
+        check_buffer_len(BufferName::Sparse, written, given)?;
         let pitch = if rows > 1 { pitch } else { length };
-        Ok(Shape { rows, length, items, pitch, written: written as usize })
+        Ok(SparsifyShape { rows, length, max_items, pitch, output_len: written as usize })
     }
 }
 
-impl Goal {
+impl SparsifyParams {
     /// The selection, without outputs.
-    fn selection<'i, 'o, G: IntoSegments<'i>>(
+    fn selection_call<'i, 'o, G: IntoSegments<'i>>(
         self,
         rows: G,
-        k: Lowered<'i, G::Memory>,
+        k: LoweredArg<'i, G::Memory>,
         mask: Option<Mask<'i, G::Memory>>,
     ) -> Call<'i, 'o, G::Key, G::Memory> {
-        let call = select(self.direction, rows, k).request::<()>(None, PayloadOut::None).call;
-        let eligible = Eligible { mask, nans: self.nans, by_magnitude: self.by_magnitude, ..Eligible::ALL };
-        Call { eligible, ..call }
+        let call = select(self.direction, rows, k).into_request::<()>(None, PayloadOut::None).call;
+        let eligibility = EligibilityOptions { mask, nan_order: self.nan_order, by_magnitude: self.by_magnitude, ..EligibilityOptions::ALL_KEYS };
+        Call { eligibility, ..call }
     }
 
     /// Has the selection write its items, into rows of `items`. `keys` are not written for flags.
-    fn listing<'i, 'o, K: Key, M: Memory>(
+    fn with_item_outputs<'i, 'o, K: Key, M: Memory>(
         self,
         selection: Call<'i, 'o, K, M>,
         items: usize,
@@ -200,23 +200,23 @@ impl Goal {
         indices: impl Output<'o, Elem = u32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         Call {
-            keys_out: self.has_keys.then(|| keys.into_view_mut()),
+            keys_out: self.writes_keys.then(|| keys.into_view_mut()),
             payload: PayloadOut::Index(IndexOut::U32(indices.into_view_mut())),
-            pitch: Some(items),
+            output_pitch: Some(items),
             ..selection
         }
     }
 }
 
-const fn spec(asked: Contract) -> Spec {
+const fn selection_spec(asked: Contract) -> EnvSpec {
     let contract = Contract { ordering: OutputOrdering::Unsorted, ..asked };
-    Spec { contract, backend: BackendOverride::Automatic }
+    EnvSpec { contract, backend: BackendOverride::Automatic }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Sparsifying<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Sparsifying")
-            .field("goal", &self.goal)
+            .field("goal", &self.params)
             .field("k", &self.k.source)
             .finish_non_exhaustive()
     }

@@ -1,10 +1,10 @@
 //! Sparse rows in host memory that keep many of their keys. A list of the items would take more memory than
 //! the rows, so each key is compared with the k-th of its row instead.
 
-use super::{Out, Rows, Shape, Sparsifying};
-use crate::call::{Call, KthOut, Spec};
-use crate::cpu::threshold::{Cut, Kth, Order, Row, TILE, histogram_bytes};
-use crate::cpu::{self, Cpu, filled, replace_masked, reserve};
+use super::{SparseOutput, InputRows, SparsifyShape, Sparsifying};
+use crate::call::{Call, KthOut, EnvSpec};
+use crate::cpu::threshold::{RowCutoff, ThresholdKey, KeyPreference, ThresholdRow, KEYS_PER_TILE, histogram_bytes};
+use crate::cpu::{self, Cpu, try_filled_vec, replace_masked, try_reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::key::Key;
@@ -13,44 +13,44 @@ use crate::plan::{CpuStrategy, EnginePlan, Plan};
 use crate::validate::HostShape;
 
 /// From this length on, the candidates that a selection gathers for the k-th key of one row are too many.
-const LONG: usize = 1 << 18;
+const MIN_LEN_FOR_HISTOGRAMS: usize = 1 << 18;
 
 /// The keys that are written at a time. They stay in the cache between a copy and their comparison.
-const PIECE: usize = 32 * TILE;
+const KEYS_PER_PIECE: usize = 32 * KEYS_PER_TILE;
 
-impl Shape {
+impl SparsifyShape {
     /// Whether a list of the items would be large, beside the rows and in itself. For shorter rows the
     /// thresholds would be, too.
-    pub(super) const fn has_thresholds(self) -> bool {
+    pub(super) const fn uses_thresholds(self) -> bool {
         // The candidates of a long row take several times the memory of its items.
-        let share = if self.length >= LONG { 64 } else { 16 };
-        self.length >= 256 && self.items >= self.length / share && self.rows * self.items >= 1 << 16
+        let share = if self.length >= MIN_LEN_FOR_HISTOGRAMS { 64 } else { 16 };
+        self.length >= 256 && self.max_items >= self.length / share && self.rows * self.max_items >= 1 << 16
     }
 }
 
 /// The k-th key of each row, and its counts.
-struct Found<K> {
+struct KthKeyBuffers<K> {
     keys: Vec<K>,
-    better: Vec<u32>,
-    ties: Vec<u32>,
+    better_counts: Vec<u32>,
+    tie_counts: Vec<u32>,
 }
 
-impl<K: Key> Found<K> {
+impl<K: Key> KthKeyBuffers<K> {
     /// A row without items keeps its 0 ties.
     fn new(rows: usize) -> Result<Self, Error> {
-        Ok(Self { keys: filled(K::zeroed(), rows)?, better: filled(0, rows)?, ties: filled(0, rows)? })
+        Ok(Self { keys: try_filled_vec(K::zeroed(), rows)?, better_counts: try_filled_vec(0, rows)?, tie_counts: try_filled_vec(0, rows)? })
     }
 
-    fn written_by<'i, 'o>(
+    fn attach_to_call<'i, 'o>(
         &'o mut self,
         selection: Call<'i, 'o, K, HostMemory>,
     ) -> Call<'i, 'o, K, HostMemory> {
-        let Self { keys, better, ties } = self;
+        let Self { keys, better_counts, tie_counts } = self;
         Call {
-            kth: KthOut {
+            kth_out: KthOut {
                 keys: Some(&mut keys[..]),
-                better: Some(&mut better[..]),
-                ties: Some(&mut ties[..]),
+                better_counts: Some(&mut better_counts[..]),
+                tie_counts: Some(&mut tie_counts[..]),
             },
             ..selection
         }
@@ -58,19 +58,19 @@ impl<K: Key> Found<K> {
 }
 
 impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
-    pub(super) fn plan_thresholds(
+    pub(super) fn plan_with_thresholds(
         &self,
         engine: &impl Engine<HostMemory>,
-        spec: &Spec,
-        shape: Shape,
+        spec: &EnvSpec,
+        shape: SparsifyShape,
     ) -> Result<Plan, Error> {
-        let mut found = Found::new(shape.rows)?;
-        let call = found.written_by(self.selection(shape));
-        if shape.length < LONG {
+        let mut found = KthKeyBuffers::new(shape.rows)?;
+        let call = found.attach_to_call(self.selection_call(shape));
+        if shape.length < MIN_LEN_FOR_HISTOGRAMS {
             return engine.plan(&call, spec);
         }
         let mut plan = cpu::plan(
-            &engine.cpu(),
+            &engine.cpu_engine(),
             &call,
             spec,
             "long rows that keep many keys are searched where they lie",
@@ -83,41 +83,41 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         Ok(plan)
     }
 
-    pub(super) fn run_by_thresholds(
+    pub(super) fn run_with_thresholds(
         self,
         engine: &impl Engine<HostMemory>,
-        spec: &Spec,
-        shape: Shape,
+        spec: &EnvSpec,
+        shape: SparsifyShape,
     ) -> Result<(), Error> {
-        let cpu = engine.cpu();
-        let order = Order::new(self.goal.direction, self.goal.nans, self.goal.by_magnitude, spec.contract);
-        let cuts = self.cuts(engine, spec, shape, order)?;
+        let cpu = engine.cpu_engine();
+        let order = KeyPreference::new(self.params.direction, self.params.nan_order, self.params.by_magnitude, spec.contract);
+        let cuts = self.find_cutoffs(engine, spec, shape, order)?;
         // Only rows with items have had their row of the mask checked, and only they read it.
-        let mask_of = |row: usize| self.mask.filter(|_| !cuts[row].is_empty()).and_then(|mask| mask.row(row));
+        let mask_of = |row: usize| self.mask.filter(|_| !cuts[row].rejects_all()).and_then(|mask| mask.words_for_segment(row));
         let selection = match self.keys {
-            Rows::Apart(rows) => Some(self.goal.selection(rows, self.k, None)),
-            Rows::InPlace(_) => None,
+            InputRows::OutOfPlace(rows) => Some(self.params.selection_call(rows, self.k, None)),
+            InputRows::InPlace(_) => None,
         };
         let resolved = selection.as_ref().map(HostShape::resolve).transpose()?;
         let apart = selection.map(|call| (call.keys, call.element_stride)).zip(resolved);
         let row_of = |row: usize| {
             let ((keys, stride), resolved) = apart.as_ref()?;
             let keys = &keys[resolved.segment(row).start..];
-            Some(Row { keys, stride: *stride, len: shape.length, mask: None, order })
+            Some(ThresholdRow { keys, stride: *stride, len: shape.length, mask: None, order })
         };
         match self.out {
-            Out::Keys(out) => in_pieces(&cpu, shape, out, |row, first, out| {
+            SparseOutput::Keys(out) => for_each_piece(&cpu, shape, out, |row, first, out| {
                 if let Some(row) = row_of(row) {
-                    row.copy(first, out);
+                    row.copy_keys(first, out);
                 }
-                cuts[row].keep(order, first, out);
+                cuts[row].zero_rejected_keys(order, first, out);
                 if let Some(words) = mask_of(row) {
                     replace_masked(out, &words[first / 32..], K::zeroed());
                 }
             }),
-            Out::Flags(out) => in_pieces(&cpu, shape, out, |row, first, out| {
+            SparseOutput::Flags(out) => for_each_piece(&cpu, shape, out, |row, first, out| {
                 if let Some(keys) = row_of(row) {
-                    cuts[row].flag(keys, first, out);
+                    cuts[row].write_flags(keys, first, out);
                 }
                 if let Some(words) = mask_of(row) {
                     replace_masked(out, &words[first / 32..], 0);
@@ -128,39 +128,39 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     }
 
     /// Checks the call, and finds which keys each row keeps.
-    fn cuts(
+    fn find_cutoffs(
         &self,
         engine: &impl Engine<HostMemory>,
-        spec: &Spec,
-        shape: Shape,
-        order: Order<K>,
-    ) -> Result<Vec<Cut<K>>, Error> {
-        let cpu = engine.cpu();
-        let selection = self.selection(shape);
+        spec: &EnvSpec,
+        shape: SparsifyShape,
+        order: KeyPreference<K>,
+    ) -> Result<Vec<RowCutoff<K>>, Error> {
+        let cpu = engine.cpu_engine();
+        let selection = self.selection_call(shape);
         let resolved = HostShape::resolve(&selection)?;
-        let Call { keys, element_stride: stride, eligible, .. } = selection;
+        let Call { keys, element_stride: stride, eligibility, .. } = selection;
         let row_of = |row: usize| {
-            let mask = eligible.mask.and_then(|mask| mask.row(row));
-            Row { keys: &keys[resolved.segment(row).start..], stride, len: shape.length, mask, order }
+            let mask = eligibility.mask.and_then(|mask| mask.words_for_segment(row));
+            ThresholdRow { keys: &keys[resolved.segment(row).start..], stride, len: shape.length, mask, order }
         };
-        let mut cuts = filled(Cut::NOTHING, shape.rows)?;
-        if shape.length >= LONG {
+        let mut cuts = try_filled_vec(RowCutoff::REJECT_ALL, shape.rows)?;
+        if shape.length >= MIN_LEN_FOR_HISTOGRAMS {
             for (row, cut) in cuts.iter_mut().enumerate() {
                 let k = resolved.segment(row).k;
                 if k > 0 {
-                    *cut = row_of(row).cut(k, row_of(row).kth(&cpu, k)?);
+                    *cut = row_of(row).cutoff(k, row_of(row).find_kth(&cpu, k)?);
                 }
             }
             return Ok(cuts);
         }
-        let mut found = Found::new(shape.rows)?;
-        engine.run(found.written_by(self.selection(shape)), spec)?;
+        let mut found = KthKeyBuffers::new(shape.rows)?;
+        engine.run(found.attach_to_call(self.selection_call(shape)), spec)?;
         let all = (shape.rows * shape.length) as u64;
-        cpu.share(&mut cuts, all, shape.rows.div_ceil(4 * cpu.threads()), |first, cuts| {
-            for (row, cut) in (first..).zip(cuts).filter(|&(row, _)| found.ties[row] > 0) {
+        cpu.for_each_part(&mut cuts, all, shape.rows.div_ceil(4 * cpu.threads()), |first, cuts| {
+            for (row, cut) in (first..).zip(cuts).filter(|&(row, _)| found.tie_counts[row] > 0) {
                 let rank = order.rank(found.keys[row]);
-                let kth = Kth { rank, better: found.better[row], ties: found.ties[row] };
-                *cut = row_of(row).cut(resolved.segment(row).k, kth);
+                let kth = ThresholdKey { rank, better_count: found.better_counts[row], tie_count: found.tie_counts[row] };
+                *cut = row_of(row).cutoff(resolved.segment(row).k, kth);
             }
         });
         Ok(cuts)
@@ -169,22 +169,22 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
 
 /// Has threads call `write` for the pieces of all rows of `out`, with the number of the row and the index of
 /// the piece's first element.
-fn in_pieces<T: Send>(
+fn for_each_piece<T: Send>(
     cpu: &Cpu,
-    shape: Shape,
+    shape: SparsifyShape,
     out: &mut [T],
     write: impl Fn(usize, usize, &mut [T]) + Send + Sync,
 ) -> Result<(), Error> {
-    let Shape { length, pitch, written, .. } = shape;
-    let per_row = length.div_ceil(PIECE);
-    let rows = out[..written].chunks_mut(pitch);
+    let SparsifyShape { length, pitch, output_len, .. } = shape;
+    let per_row = length.div_ceil(KEYS_PER_PIECE);
+    let rows = out[..output_len].chunks_mut(pitch);
     let mut pieces = Vec::new();
-    reserve(&mut pieces, rows.len() * per_row)?;
-    pieces.extend(rows.flat_map(|row| row[..length].chunks_mut(PIECE)));
+    try_reserve(&mut pieces, rows.len() * per_row)?;
+    pieces.extend(rows.flat_map(|row| row[..length].chunks_mut(KEYS_PER_PIECE)));
     let per_task = pieces.len().div_ceil(4 * cpu.threads());
-    cpu.share(&mut pieces, written as u64, per_task, |first, pieces| {
+    cpu.for_each_part(&mut pieces, output_len as u64, per_task, |first, pieces| {
         for (nth, piece) in (first..).zip(pieces) {
-            write(nth / per_row, nth % per_row * PIECE, piece);
+            write(nth / per_row, nth % per_row * KEYS_PER_PIECE, piece);
         }
     });
     Ok(())

@@ -1,6 +1,6 @@
 //! Which keys of a segment may be selected.
 
-use super::{Spacing, TableRows, row_of};
+use super::{Spacing, TableLayout, table_row_index};
 use crate::args::{IntView, Integer};
 use crate::error::Error;
 use crate::memory::{HostMemory, Input, Memory};
@@ -26,11 +26,11 @@ use crate::memory::{HostMemory, Input, Memory};
 #[derive(Clone, Copy)]
 pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
-    pub(crate) rows: TableRows,
+    pub(crate) rows: TableLayout,
     /// The row of each segment; a negative one stands for no mask. Without a map, segment `i` has row `i`.
     pub(crate) row_map: Option<IntView<'a, M>>,
     /// Known if a [`MaskBits`](crate::MaskBits) has made it.
-    pub(crate) lengths: Option<MaskLengths>,
+    pub(crate) length_range: Option<MaskLengthRange>,
     /// The keys that each of its rows was made for. Empty unless they are known, and borrowed with the
     /// words.
     pub(crate) row_lengths: &'a [usize],
@@ -38,29 +38,29 @@ pub struct Mask<'a, M: Memory> {
 
 /// The least and the most keys that a row of a mask was made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MaskLengths {
-    pub(crate) shortest: usize,
-    pub(crate) longest: usize,
+pub(crate) struct MaskLengthRange {
+    pub(crate) min_len: usize,
+    pub(crate) max_len: usize,
 }
 
 /// What a call states about the lengths of its segments.
 #[derive(Clone, Copy)]
-pub(crate) enum Stated {
-    Each(usize),
+pub(crate) enum DeclaredLengths {
+    Exactly(usize),
     AtMost(usize),
-    Nothing,
+    Unknown,
 }
 
 /// The length of a mask, and the other one that its call states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Misfit {
-    mask: usize,
-    keys: usize,
+pub(crate) struct MaskLengthMismatch {
+    mask_len: usize,
+    segment_len: usize,
 }
 
-impl From<Misfit> for Error {
-    fn from(Misfit { mask, keys }: Misfit) -> Self {
-        Self::MaskLength { segment: None, mask, keys }
+impl From<MaskLengthMismatch> for Error {
+    fn from(MaskLengthMismatch { mask_len, segment_len }: MaskLengthMismatch) -> Self {
+        Self::MaskLength { segment: None, mask: mask_len, keys: segment_len }
     }
 }
 
@@ -78,22 +78,22 @@ impl<'a> Mask<'a, HostMemory> {
 
     /// The words from the row of a segment on, unless it has no mask. The row was checked.
     #[inline]
-    pub(crate) fn row(&self, segment: usize) -> Option<&'a [u32]> {
-        let (words, row) = (self.words(), usize::try_from(row_of(&self.row_map, segment)).ok()?);
+    pub(crate) fn words_for_segment(&self, segment: usize) -> Option<&'a [u32]> {
+        let (words, row) = (self.words(), usize::try_from(table_row_index(&self.row_map, segment)).ok()?);
         Some(&words[row * self.rows.pitch()..])
     }
 
     /// Refuses a mask whose row for a `segment` was made for fewer than its `keys`.
-    pub(crate) fn reaches(&self, segment: usize, keys: usize) -> Result<(), Error> {
-        let (Some(lengths), Ok(row)) = (self.lengths, usize::try_from(row_of(&self.row_map, segment))) else {
+    pub(crate) fn check_covers_segment(&self, segment: usize, keys: usize) -> Result<(), Error> {
+        let (Some(lengths), Ok(row)) = (self.length_range, usize::try_from(table_row_index(&self.row_map, segment))) else {
             return Ok(());
         };
-        let mask = *self.row_lengths.get(row).unwrap_or(&lengths.longest);
+        let mask = *self.row_lengths.get(row).unwrap_or(&lengths.max_len);
         (mask >= keys).ok_or(Error::MaskLength { segment: Some(segment), mask, keys })
     }
 
     /// The same mask, borrowed for less time. The compiler cannot tell that for every memory.
-    pub(crate) fn shortened<'s>(self) -> Mask<'s, HostMemory>
+    pub(crate) fn shorten_lifetime<'s>(self) -> Mask<'s, HostMemory>
     where
         'a: 's,
     {
@@ -101,27 +101,27 @@ impl<'a> Mask<'a, HostMemory> {
             words: self.words.shortened(),
             rows: self.rows,
             row_map: self.row_map.map(|map| map.shortened()),
-            lengths: self.lengths,
+            length_range: self.length_range,
             row_lengths: self.row_lengths,
         }
     }
 }
 
 impl<'a, M: Memory> Mask<'a, M> {
-    fn new<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, rows: TableRows) -> Self {
+    fn new<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, rows: TableLayout) -> Self {
         let words = W::int_view::<M>(words.into_view());
-        Self { words, rows, row_map: None, lengths: None, row_lengths: &[] }
+        Self { words, rows, row_map: None, length_range: None, row_lengths: &[] }
     }
 
     /// Refuses a mask that was made for other lengths. Every engine can tell that without reading a buffer.
-    pub(crate) fn fits(&self, stated: Stated) -> Result<(), Misfit> {
-        let Some(MaskLengths { shortest, longest }) = self.lengths else { return Ok(()) };
+    pub(crate) fn check_declared_lengths(&self, stated: DeclaredLengths) -> Result<(), MaskLengthMismatch> {
+        let Some(MaskLengthRange { min_len, max_len }) = self.length_range else { return Ok(()) };
         match stated {
-            Stated::Each(keys) if shortest != keys => Err(Misfit { mask: shortest, keys }),
-            Stated::Each(keys) if longest != keys => Err(Misfit { mask: longest, keys }),
+            DeclaredLengths::Exactly(segment_len) if min_len != segment_len => Err(MaskLengthMismatch { mask_len: min_len, segment_len }),
+            DeclaredLengths::Exactly(segment_len) if max_len != segment_len => Err(MaskLengthMismatch { mask_len: max_len, segment_len }),
             // A shared row may meet a segment of any length up to the bound.
-            Stated::AtMost(keys) if longest > keys || (longest < keys && self.rows == TableRows::Shared) => {
-                Err(Misfit { mask: longest, keys })
+            DeclaredLengths::AtMost(segment_len) if max_len > segment_len || (max_len < segment_len && self.rows == TableLayout::Shared) => {
+                Err(MaskLengthMismatch { mask_len: max_len, segment_len })
             }
             _ => Ok(()),
         }
@@ -130,7 +130,7 @@ impl<'a, M: Memory> Mask<'a, M> {
     /// Creates a mask that applies the same bits to every segment.
     #[must_use]
     pub fn shared<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>) -> Self {
-        Self::new(words, TableRows::Shared)
+        Self::new(words, TableLayout::Shared)
     }
 
     /// Creates a mask with one row of `pitch` words per segment.
@@ -138,19 +138,19 @@ impl<'a, M: Memory> Mask<'a, M> {
     /// The buffer may have more rows than the call has segments.
     #[must_use]
     pub fn rows<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, pitch: usize) -> Self {
-        Self::spaced(words, pitch, pitch)
+        Self::rows_with_pitch(words, pitch, pitch)
     }
 
     /// Rows of `width` words that begin `pitch` words apart, so they may have gaps or overlap. The buffer may
     /// end with the last row. This is for the Python package, whose arrays may be views.
     #[doc(hidden)]
     #[must_use]
-    pub fn spaced<W: MaskWord>(
+    pub fn rows_with_pitch<W: MaskWord>(
         words: impl Input<'a, Elem = W, Memory = M>,
         width: usize,
         pitch: usize,
     ) -> Self {
-        Self::new(words, TableRows::Pitched(Spacing { width, pitch }))
+        Self::new(words, TableLayout::Pitched(Spacing { width, pitch }))
     }
 
     /// Chooses a mask row for each segment: segment `i` uses row `map[i]`.
@@ -175,12 +175,12 @@ impl<'a, M: Memory> Mask<'a, M> {
     /// The mask rows must still cover the longest segment, even if that segment is not masked.
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
+        Self { rows: self.rows.with_row_map(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 
     /// The mask of a call, for another call whose segments have the `rows` that it names.
-    pub(crate) fn with_rows(self, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
-        if self.rows == TableRows::Shared && self.row_map.is_none() { self } else { self.row_map(rows) }
+    pub(crate) fn remap_rows(self, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
+        if self.rows == TableLayout::Shared && self.row_map.is_none() { self } else { self.row_map(rows) }
     }
 }
 

@@ -6,12 +6,12 @@ mod pages;
 use crate::args::IntView;
 use crate::memory::HostMemory;
 pub use mask::{Mask, MaskWord};
-pub(crate) use mask::{MaskLengths, Misfit, Stated};
+pub(crate) use mask::{MaskLengthRange, MaskLengthMismatch, DeclaredLengths};
 pub use pages::PageTable;
 
 /// How the buffer of a table is cut into rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TableRows {
+pub(crate) enum TableLayout {
     /// The buffer is one row, which all segments share.
     Shared,
     /// Each segment has a row. More may follow.
@@ -34,7 +34,7 @@ impl Spacing {
     }
 }
 
-impl TableRows {
+impl TableLayout {
     /// The elements of a row, in a buffer of `elements`.
     pub(crate) const fn width(self, elements: usize) -> usize {
         match self {
@@ -52,7 +52,7 @@ impl TableRows {
     }
 
     /// The number of rows that a row map may name.
-    pub(crate) fn count(self, elements: usize, segments: usize) -> usize {
+    pub(crate) fn row_count(self, elements: usize, segments: usize) -> usize {
         match self {
             Self::Shared => 1,
             Self::Mapped(Spacing { width, pitch }) => {
@@ -64,13 +64,13 @@ impl TableRows {
     }
 
     /// The rows of a table that gets a row map.
-    const fn mapped(self) -> Self {
+    const fn with_row_map(self) -> Self {
         if let Self::Pitched(rows) = self { Self::Mapped(rows) } else { self }
     }
 }
 
 /// The number of a segment's row, which may be outside the table.
 #[inline]
-pub(crate) fn row_of(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
+pub(crate) fn table_row_index(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
     row_map.and_then(|map| map.get(segment)).unwrap_or(segment as i128)
 }

@@ -1,6 +1,6 @@
 //! Where the pages of each segment lie.
 
-use super::{Spacing, TableRows};
+use super::{Spacing, TableLayout};
 use crate::args::{IntView, Integer};
 use crate::memory::{Input, Memory};
 
@@ -10,7 +10,7 @@ use crate::memory::{Input, Memory};
 #[derive(Clone, Copy)]
 pub struct PageTable<'a, M: Memory> {
     pub(crate) entries: IntView<'a, M>,
-    pub(crate) rows: TableRows,
+    pub(crate) rows: TableLayout,
     /// The row of each segment. Without a map, segment `i` has row `i`.
     pub(crate) row_map: Option<IntView<'a, M>>,
 }
@@ -23,7 +23,7 @@ impl<'a, M: Memory> PageTable<'a, M> {
     pub fn rows<T: Integer>(entries: impl Input<'a, Elem = T, Memory = M>, pitch: usize) -> Self {
         Self {
             entries: T::int_view::<M>(entries.into_view()),
-            rows: TableRows::Pitched(Spacing::dense(pitch)),
+            rows: TableLayout::Pitched(Spacing::dense(pitch)),
             row_map: None,
         }
     }
@@ -47,7 +47,7 @@ impl<'a, M: Memory> PageTable<'a, M> {
     /// map is in device memory, such an entry is clamped to the nearest row instead.
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        Self { rows: self.rows.mapped(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
+        Self { rows: self.rows.with_row_map(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 }
 

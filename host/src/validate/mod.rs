@@ -9,16 +9,16 @@ mod host;
 mod host_tests;
 mod tables;
 
-pub use host::numbers;
+pub use host::partial_checks;
 pub(crate) use host::{HostSegment, HostShape};
-pub(crate) use tables::{IndexRange, mask_words, pages_per_segment};
+pub(crate) use tables::{IndexRange, checked_mask_width, checked_page_table_width};
 
 use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use cluster_topk_abi::params::AxisStrides;
 
 /// The bounds of an argument: 0 ≤ hi ≤ 2^31 − 1 and lo ≤ hi. A lower bound below 0 is no fault.
-pub(crate) fn usable_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result<u64, Error> {
+pub(crate) fn check_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result<u64, Error> {
     if (0..=i128::from(LIMIT)).contains(&hi) && lo <= hi {
         Ok(hi as u64)
     } else {
@@ -28,7 +28,7 @@ pub(crate) fn usable_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Resul
 
 /// How many sizes `segments` rows need, `next_n` of which share one.
 #[inline]
-pub(crate) fn shared_sizes(segments: u64, next_n: usize, is_sequence: bool) -> Result<u64, Error> {
+pub(crate) fn required_size_count(segments: u64, next_n: usize, is_sequence: bool) -> Result<u64, Error> {
     let (argument, value) = (ArgumentName::NextN, next_n as i128);
     match next_n {
         1 => Ok(segments),
@@ -51,12 +51,12 @@ pub(crate) fn implied_pitch(rows: u64, bound: u64, elements: usize) -> Result<u6
 }
 
 /// The bound of the longest segment: that declared, else the largest there may be.
-pub(crate) fn declared_length(max_length: Option<i128>) -> Result<u64, Error> {
-    max_length.map_or(Ok(LIMIT as u64), |bound| usable_bounds(ArgumentName::SegmentSize, 0, bound))
+pub(crate) fn checked_max_length(max_length: Option<i128>) -> Result<u64, Error> {
+    max_length.map_or(Ok(LIMIT as u64), |bound| check_bounds(ArgumentName::SegmentSize, 0, bound))
 }
 
 /// A number of segments, for a launch that spends `cluster_width` thread blocks on each.
-pub(crate) fn segment_count(count: i128, cluster_width: u32) -> Result<u64, Error> {
+pub(crate) fn checked_segment_count(count: i128, cluster_width: u32) -> Result<u64, Error> {
     let limit = LIMIT as u64 / u64::from(cluster_width.max(1));
     match u64::try_from(count) {
         Err(_) if count.is_negative() => Err(Error::OutOfBounds {
@@ -72,7 +72,7 @@ pub(crate) fn segment_count(count: i128, cluster_width: u32) -> Result<u64, Erro
 }
 
 /// A size the host knows: at most its bound; a negative one is an empty segment.
-pub(crate) fn known_size(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
+pub(crate) fn checked_segment_size(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
     if value > hi {
         return Err(Error::OutOfBounds { argument: ArgumentName::SegmentSize, segment, lo, hi, value });
     }
@@ -81,7 +81,7 @@ pub(crate) fn known_size(segment: Option<usize>, value: i128, lo: i128, hi: i128
 
 /// A `k` the host knows: within its bounds and not negative.
 #[inline]
-pub(crate) fn known_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
+pub(crate) fn checked_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
     let lo = lo.max(0);
     if (lo..=hi).contains(&value) {
         Ok(usize::try_from(value).unwrap_or(0))
@@ -91,13 +91,13 @@ pub(crate) fn known_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -
 }
 
 /// A buffer of at least `required` elements.
-pub(crate) fn long_enough(buffer: BufferName, required: u128, given: usize) -> Result<(), Error> {
+pub(crate) fn check_buffer_len(buffer: BufferName, required: u128, given: usize) -> Result<(), Error> {
     let given = given as u128;
     (required <= given).ok_or(Error::BufferTooShort { buffer, required, given })
 }
 
 /// The elements of the key buffer up to the last key of `rows` rows of `size` keys; 0 where there is no key.
-pub(crate) fn row_elements(rows: u64, pitch: u64, size: u64, stride: usize) -> u128 {
+pub(crate) fn elements_spanned_by_rows(rows: u64, pitch: u64, size: u64, stride: usize) -> u128 {
     if rows == 0 || size == 0 {
         return 0;
     }
@@ -105,27 +105,27 @@ pub(crate) fn row_elements(rows: u64, pitch: u64, size: u64, stride: usize) -> u
 }
 
 /// The elements of an output whose `rows` get `length` each.
-pub(crate) fn pitched_rows(rows: usize, length: usize, pitch: usize) -> Result<u128, Error> {
+pub(crate) fn required_output_len(rows: usize, length: usize, pitch: usize) -> Result<u128, Error> {
     let [rows, required, given] = [rows, length, pitch].map(|count| count as u64);
     if rows > 1 && given < required {
         return Err(Error::PitchTooSmall { argument: ArgumentName::OutputPitch, required, given });
     }
-    Ok(row_elements(rows, given, required, 1))
+    Ok(elements_spanned_by_rows(rows, given, required, 1))
 }
 
 /// The output rows of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutputRows {
     /// The most items that are selected or filled in a row.
-    pub(crate) len: u64,
+    pub(crate) row_len: u64,
     pub(crate) pitch: u64,
     /// The elements that every output must hold.
-    pub(crate) elements: u128,
+    pub(crate) required_elements: u128,
 }
 
 /// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is
 /// that of the pitch.
-pub(crate) fn output_rows(
+pub(crate) fn checked_output_rows(
     segments: u64,
     max_k: u64,
     max_size: u64,
@@ -138,23 +138,23 @@ pub(crate) fn output_rows(
     if segments > 1 && pitch < row {
         return Err(Error::PitchTooSmall { argument: name, required: row, given: pitch });
     }
-    let elements = match (segments, row) {
+    let required_elements = match (segments, row) {
         (0, _) | (_, 0) => 0,
         _ => u128::from(segments - 1) * u128::from(pitch) + u128::from(row),
     };
-    Ok(OutputRows { len: row, pitch, elements })
+    Ok(OutputRows { row_len: row, pitch, required_elements })
 }
 
 /// The number of lines of an array of that shape along its middle axis, and how they lie, `element_stride`
 /// elements from one to the next. They are declared to have at most `max_length` keys.
-pub(crate) fn along_axis(
+pub(crate) fn resolve_axis(
     [outer, length, inner]: [i128; 3],
     element_stride: usize,
     max_length: i128,
 ) -> Result<(u64, AxisStrides), Error> {
-    let lines = segment_count(outer.saturating_mul(inner), 1)?;
-    usable_bounds(ArgumentName::SegmentSize, 0, max_length)?;
-    known_size(None, length, 0, max_length)?;
+    let lines = checked_segment_count(outer.saturating_mul(inner), 1)?;
+    check_bounds(ArgumentName::SegmentSize, 0, max_length)?;
+    checked_segment_size(None, length, 0, max_length)?;
     let outer_stride = length.saturating_mul(inner).saturating_mul(element_stride as i128);
     let outer_stride = u64::try_from(outer_stride).unwrap_or(u64::MAX);
     // Not more than there are lines, unless there are none.
@@ -163,7 +163,7 @@ pub(crate) fn along_axis(
 }
 
 /// The elements of the key buffer up to the last key of `lines` lines of `length` keys along an axis.
-pub(crate) fn elements_along(axis: AxisStrides, lines: u64, length: u64) -> u128 {
+pub(crate) fn elements_spanned_by_axis(axis: AxisStrides, lines: u64, length: u64) -> u128 {
     if lines == 0 || length == 0 {
         return 0;
     }
@@ -171,8 +171,8 @@ pub(crate) fn elements_along(axis: AxisStrides, lines: u64, length: u64) -> u128
     u128::from(lines) * u128::from(length) * u128::from(axis.inner_stride) - u128::from(axis.inner_stride) + 1
 }
 
-/// [`output_rows`] along an axis: `pitch` items lie between lines that are [`AxisStrides::inner`] apart.
-pub(crate) fn output_along(
+/// [`checked_output_rows`] along an axis: `pitch` items lie between lines that are [`AxisStrides::inner`] apart.
+pub(crate) fn checked_axis_output_rows(
     axis: AxisStrides,
     segments: u64,
     max_k: u64,
@@ -182,12 +182,12 @@ pub(crate) fn output_along(
     is_filled: bool,
 ) -> Result<OutputRows, Error> {
     let inner = u64::from(axis.inner_size);
-    let rows = output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, is_filled)?;
-    Ok(OutputRows { elements: rows.elements * u128::from(inner), ..rows })
+    let rows = checked_output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, is_filled)?;
+    Ok(OutputRows { required_elements: rows.required_elements * u128::from(inner), ..rows })
 }
 
 /// The rows of an output that is filled up to its pitch, along an axis or not. `name` is that of the pitch.
-pub(crate) fn whole_rows(
+pub(crate) fn checked_full_pitch_rows(
     segments: u64,
     max_k: u64,
     name: ArgumentName,
@@ -197,12 +197,12 @@ pub(crate) fn whole_rows(
     if segments > 0 && pitch < max_k {
         return Err(Error::PitchTooSmall { argument: name, required: max_k, given: pitch });
     }
-    Ok(OutputRows { len: pitch, pitch, elements: u128::from(segments) * u128::from(pitch) })
+    Ok(OutputRows { row_len: pitch, pitch, required_elements: u128::from(segments) * u128::from(pitch) })
 }
 
 /// Checks that no output shares bytes with an input or another output. Each entry is a name, an address and a
 /// length in bytes.
-pub(crate) fn no_overlap(
+pub(crate) fn check_no_overlap(
     written: &[(BufferName, u64, u64)],
     read: &[(BufferName, u64, u64)],
 ) -> Result<(), Error> {
@@ -225,15 +225,15 @@ pub(crate) fn no_overlap(
 mod tests {
     use super::*;
 
-    const MOST: i128 = i32::MAX as i128;
+    const MAX_COUNT: i128 = i32::MAX as i128;
 
     #[test]
     fn bounds_lie_within_the_limit() {
-        let k = |lo, hi| usable_bounds(ArgumentName::K, lo, hi);
-        for (lo, hi) in [(0, 0), (-9, 0), (5, 5), (0, MOST), (MOST, MOST)] {
+        let k = |lo, hi| check_bounds(ArgumentName::K, lo, hi);
+        for (lo, hi) in [(0, 0), (-9, 0), (5, 5), (0, MAX_COUNT), (MAX_COUNT, MAX_COUNT)] {
             assert_eq!(k(lo, hi), Ok(hi as u64));
         }
-        for (lo, hi) in [(0, -1), (-9, -1), (6, 5), (0, MOST + 1), (MOST + 1, MOST + 1)] {
+        for (lo, hi) in [(0, -1), (-9, -1), (6, 5), (0, MAX_COUNT + 1), (MAX_COUNT + 1, MAX_COUNT + 1)] {
             assert_eq!(k(lo, hi), Err(Error::BadBounds { argument: ArgumentName::K, lo, hi }));
         }
     }
@@ -241,19 +241,19 @@ mod tests {
     /// A grid has 2^31 − 1 blocks at most.
     #[test]
     fn segments_share_the_blocks_of_a_grid() {
-        for (cluster_width, limit) in [(0, MOST), (1, MOST), (2, (1 << 30) - 1), (8, (1 << 28) - 1)] {
+        for (cluster_width, limit) in [(0, MAX_COUNT), (1, MAX_COUNT), (2, (1 << 30) - 1), (8, (1 << 28) - 1)] {
             for count in [0, 1, limit] {
-                assert_eq!(segment_count(count, cluster_width), Ok(count as u64));
+                assert_eq!(checked_segment_count(count, cluster_width), Ok(count as u64));
             }
             for given in [limit + 1, i64::MAX.into(), i128::MAX] {
                 let refused =
                     Error::TooManySegments { given: given as u128, limit: limit as u64, cluster_width };
-                assert_eq!(segment_count(given, cluster_width), Err(refused));
+                assert_eq!(checked_segment_count(given, cluster_width), Err(refused));
             }
             for value in [-1, i128::MIN] {
                 let argument = ArgumentName::SegmentCount;
                 let refused = Error::OutOfBounds { argument, segment: None, lo: 0, hi: limit, value };
-                assert_eq!(segment_count(value, cluster_width), Err(refused));
+                assert_eq!(checked_segment_count(value, cluster_width), Err(refused));
             }
         }
     }
@@ -261,19 +261,19 @@ mod tests {
     #[test]
     fn a_negative_size_is_an_empty_segment_and_a_negative_k_an_error() {
         for (value, size) in [(-3, 0), (0, 0), (7, 7), (9, 9)] {
-            assert_eq!(known_size(Some(4), value, 5, 9), Ok(size));
+            assert_eq!(checked_segment_size(Some(4), value, 5, 9), Ok(size));
         }
         let outside =
             |argument, lo, value| Error::OutOfBounds { argument, segment: Some(4), lo, hi: 9, value };
-        assert_eq!(known_size(Some(4), 10, 5, 9), Err(outside(ArgumentName::SegmentSize, 5, 10)));
+        assert_eq!(checked_segment_size(Some(4), 10, 5, 9), Err(outside(ArgumentName::SegmentSize, 5, 10)));
         for k in [5, 9] {
-            assert_eq!(known_k(Some(4), k, 5, 9), Ok(k as usize));
+            assert_eq!(checked_k(Some(4), k, 5, 9), Ok(k as usize));
         }
         for k in [-1, 4, 10] {
-            assert_eq!(known_k(Some(4), k, 5, 9), Err(outside(ArgumentName::K, 5, k)));
+            assert_eq!(checked_k(Some(4), k, 5, 9), Err(outside(ArgumentName::K, 5, k)));
         }
-        assert_eq!(known_k(Some(4), 0, -5, 9), Ok(0));
-        assert_eq!(known_k(Some(4), -1, -5, 9), Err(outside(ArgumentName::K, 0, -1)));
+        assert_eq!(checked_k(Some(4), 0, -5, 9), Ok(0));
+        assert_eq!(checked_k(Some(4), -1, -5, 9), Err(outside(ArgumentName::K, 0, -1)));
     }
 
     #[test]
@@ -283,13 +283,13 @@ mod tests {
             [((100, 8), (104, 8), true), ((100, 0), (96, 8), false), ((96, 8), (100, 0), false)]
         {
             let [written, read] = [written, read].map(|(address, bytes)| buffer(address, bytes));
-            assert_eq!(no_overlap(&[written], &[read]).is_err(), overlaps, "{written:?} {read:?}");
+            assert_eq!(check_no_overlap(&[written], &[read]).is_err(), overlaps, "{written:?} {read:?}");
         }
     }
 
     #[test]
     fn buffers_may_be_longer() {
-        let given = |given| long_enough(BufferName::Keys, 5, given);
+        let given = |given| check_buffer_len(BufferName::Keys, 5, given);
         assert_eq!((given(5), given(6)), (Ok(()), Ok(())));
         assert_eq!(given(4), Err(Error::BufferTooShort { buffer: BufferName::Keys, required: 5, given: 4 }));
     }
@@ -297,22 +297,22 @@ mod tests {
     /// Along the middle axis of an array of shape [2, 5, 3], every second element of the buffer.
     #[test]
     fn lines_of_an_array() {
-        let (lines, axis) = along_axis([2, 5, 3], 2, MOST).unwrap();
+        let (lines, axis) = resolve_axis([2, 5, 3], 2, MAX_COUNT).unwrap();
         assert_eq!(
             (lines, axis),
             (6, AxisStrides { outer_stride: 30, inner_stride: 2, inner_size: 3, reserved: 0 })
         );
         let last = (0..lines).map(|line| axis.first_key_offset(line) + 4 * 3 * 2).max().unwrap();
-        assert_eq!(elements_along(axis, lines, 5), u128::from(last + 1));
+        assert_eq!(elements_spanned_by_axis(axis, lines, 5), u128::from(last + 1));
         let argument = ArgumentName::OutputPitch;
-        let rows = |pitch, filled| output_along(axis, lines, 7, 5, argument, pitch, filled);
-        assert_eq!(rows(None, false), Ok(OutputRows { len: 5, pitch: 7, elements: 3 * 12 }));
-        assert_eq!(rows(Some(5), false), Ok(OutputRows { len: 5, pitch: 5, elements: 3 * 10 }));
+        let rows = |pitch, filled| checked_axis_output_rows(axis, lines, 7, 5, argument, pitch, filled);
+        assert_eq!(rows(None, false), Ok(OutputRows { row_len: 5, pitch: 7, required_elements: 3 * 12 }));
+        assert_eq!(rows(Some(5), false), Ok(OutputRows { row_len: 5, pitch: 5, required_elements: 3 * 10 }));
         assert_eq!(rows(Some(5), true), Err(Error::PitchTooSmall { argument, required: 7, given: 5 }));
-        assert_eq!(along_axis([2, 0, 3], 1, MOST).unwrap().0, 6);
-        assert_eq!(along_axis([0, 5, 3], 1, MOST).unwrap().0, 0);
-        for (shape, most) in [([1, 1 << 31, 1], MOST), ([1 << 31, 1, 1], MOST), ([2, 5, 3], 4)] {
-            assert!(along_axis(shape, 1, most).is_err());
+        assert_eq!(resolve_axis([2, 0, 3], 1, MAX_COUNT).unwrap().0, 6);
+        assert_eq!(resolve_axis([0, 5, 3], 1, MAX_COUNT).unwrap().0, 0);
+        for (shape, most) in [([1, 1 << 31, 1], MAX_COUNT), ([1 << 31, 1, 1], MAX_COUNT), ([2, 5, 3], 4)] {
+            assert!(resolve_axis(shape, 1, most).is_err());
         }
     }
 
@@ -325,20 +325,20 @@ mod tests {
             let elements = (0..rows).flat_map(|row| (0..size).map(move |key| row * pitch + key * stride));
             let expected = elements.max().map_or(0, |last| u128::from(last + 1));
             assert_eq!(
-                row_elements(rows, pitch, size, stride as usize),
+                elements_spanned_by_rows(rows, pitch, size, stride as usize),
                 expected,
                 "{rows} {size} {pitch} {stride}"
             );
         }
         let most = u128::from(u64::MAX);
-        assert_eq!(row_elements(3, u64::MAX, 5, usize::MAX), 6 * most + 1);
+        assert_eq!(elements_spanned_by_rows(3, u64::MAX, 5, usize::MAX), 6 * most + 1);
     }
 
     #[test]
     fn output_rows_hold_what_is_selected_or_filled() {
         let argument = ArgumentName::KeysPitch;
-        let rows = |segments, pitch, filled| output_rows(segments, 7, 4, argument, pitch, filled);
-        let expected = |len, pitch, elements| Ok(OutputRows { len, pitch, elements });
+        let rows = |segments, pitch, filled| checked_output_rows(segments, 7, 4, argument, pitch, filled);
+        let expected = |len, pitch, required_elements| Ok(OutputRows { row_len: len, pitch, required_elements });
         // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
         assert_eq!(rows(3, None, false), expected(4, 7, 18));
         assert_eq!(rows(3, None, true), expected(7, 7, 21));
@@ -348,8 +348,8 @@ mod tests {
         // A pitch lies between rows.
         assert_eq!(rows(1, Some(0), false), expected(4, 0, 4));
         assert_eq!(rows(0, Some(0), true), expected(7, 0, 0));
-        assert_eq!(output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
-        assert_eq!(output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
+        assert_eq!(checked_output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
+        assert_eq!(checked_output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
     }
 
     /// Every pair of places of two buffers of up to three bytes, in every pair of roles.
@@ -364,13 +364,13 @@ mod tests {
             let expected =
                 |first, second| if shared { Err(Error::Overlap { first, second }) } else { Ok(()) };
             let outputs = [near(KeysOut), other(IndicesOut)];
-            assert_eq!(no_overlap(&outputs, &[far]), expected(KeysOut, IndicesOut), "{at} {len}");
+            assert_eq!(check_no_overlap(&outputs, &[far]), expected(KeysOut, IndicesOut), "{at} {len}");
             let outputs = [(IndicesOut, 50, 8), near(KeysOut)];
             let inputs = [far, other(Offsets)];
-            assert_eq!(no_overlap(&outputs, &inputs), expected(KeysOut, Offsets), "{at} {len}");
+            assert_eq!(check_no_overlap(&outputs, &inputs), expected(KeysOut, Offsets), "{at} {len}");
             // Inputs are only read.
-            assert_eq!(no_overlap(&[(KeysOut, 50, 8)], &[near(Keys), other(Offsets)]), Ok(()));
+            assert_eq!(check_no_overlap(&[(KeysOut, 50, 8)], &[near(Keys), other(Offsets)]), Ok(()));
         }
-        assert_eq!(no_overlap(&[(KeysOut, u64::MAX - 3, 4), (IndicesOut, 0, 4)], &[]), Ok(()));
+        assert_eq!(check_no_overlap(&[(KeysOut, u64::MAX - 3, 4), (IndicesOut, 0, 4)], &[]), Ok(()));
     }
 }

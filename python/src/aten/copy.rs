@@ -1,7 +1,7 @@
 //! Copies on the calling thread. torch's own copy shares far less work between threads than its `topk` does,
 //! and `threads` says why we must not.
 
-use super::interface::Failed;
+use super::stable_abi::TorchError;
 use super::tensor::Tensor;
 use crate::dtype;
 use cluster_topk::KeyType;
@@ -13,14 +13,14 @@ use std::ptr;
 ///
 /// Both tensors are on the CPU, and have one shape and that dtype. Their storages hold their elements, and
 /// nothing else reads or writes that of `to`.
-pub(super) unsafe fn copy_on_this_thread(to: &Tensor, from: &Tensor, dtype: KeyType) -> Result<(), Failed> {
+pub(super) unsafe fn copy_on_this_thread(to: &Tensor, from: &Tensor, dtype: KeyType) -> Result<(), TorchError> {
     let copy = match dtype::size(dtype) {
         1 => copy_elements::<1>,
         2 => copy_elements::<2>,
         4 => copy_elements::<4>,
         _ => copy_elements::<8>,
     };
-    let (target, source) = (to.buffer(0, dtype)?.address, from.address()?);
+    let (target, source) = (to.output_buffer(0, dtype)?.address, from.address()?);
     // SAFETY: the caller's promise.
     unsafe { copy(to.shape()?, (target, to.strides()?), (source, from.strides()?)) };
     Ok(())

@@ -8,25 +8,25 @@
 //! | `kernel` | the function that torch calls; which calls it hands back, and what it tells the user |
 //! | `exception` | how a bad call becomes torch's own exception |
 //! | `selection` | a call that is served: its views, its results and its copies |
-//! | `order` | what torch's order has with `sorted=False`, and ours must have, too |
+//! | `unsorted_order` | what torch's order has with `sorted=False`, and ours must have, too |
 //! | `copy` | copies that start no threads |
-//! | `threads`, `engines` | the engine of a call on the CPU, and of one on a GPU |
+//! | `cpu_engine`, `gpu_engine` | the engine of a call on the CPU, and of one on a GPU |
 //! | `tensor` | a reference to a tensor |
-//! | `interface` | torch's functions |
+//! | `stable_abi` | torch's functions |
 //!
 //! The last two also serve the module `storage`.
 
 mod copy;
-mod engines;
+mod gpu_engine;
 mod exception;
-pub(crate) mod interface;
+pub(crate) mod stable_abi;
 mod kernel;
-mod order;
+mod unsorted_order;
 mod selection;
 pub(crate) mod tensor;
-mod threads;
+mod cpu_engine;
 
-use interface::{Interface, Registration};
+use stable_abi::{TorchApi, KernelRegistration};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ffi::CString;
@@ -35,15 +35,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
 /// Locked only under the GIL, so that no thread holds the lock when another forks.
-static REGISTRATIONS: Mutex<Vec<Registration>> = Mutex::new(Vec::new());
+static REGISTRATIONS: Mutex<Vec<KernelRegistration>> = Mutex::new(Vec::new());
 
 /// Makes the kernel that of `aten::topk` for a dispatch key, which is `CPU` or `CUDA`. `extension` is the
 /// file of torch's native module. The tuning table must have been read, and the operator's schema checked.
 #[pyfunction]
 pub(crate) fn aten_register(extension: PathBuf, dispatch_key: CString) -> PyResult<()> {
-    let torch = Interface::look_up(&extension).map_err(PyRuntimeError::new_err)?;
+    let torch = TorchApi::get_or_load(&extension).map_err(PyRuntimeError::new_err)?;
     let registration = torch
-        .register(&dispatch_key, kernel::topk)
+        .register_topk_kernel(&dispatch_key, kernel::topk)
         .map_err(|_| PyRuntimeError::new_err("torch has refused the kernel"))?;
     REGISTRATIONS.lock().unwrap_or_else(PoisonError::into_inner).push(registration);
     Ok(())
@@ -58,5 +58,5 @@ pub(crate) fn aten_unregister() {
 /// Returns how many calls the kernel has served, and how many it has handed back.
 #[pyfunction]
 pub(crate) fn aten_counts() -> (u64, u64) {
-    (kernel::SERVED.load(Ordering::Relaxed), kernel::HANDED_BACK.load(Ordering::Relaxed))
+    (kernel::HANDLED_CALLS.load(Ordering::Relaxed), kernel::FALLBACK_CALLS.load(Ordering::Relaxed))
 }

@@ -1,8 +1,8 @@
 //! A reference to one of torch's tensors.
 
-use super::interface::{Failed, Getter, Handle, Interface};
+use super::stable_abi::{TorchError, TensorGetterFn, TensorHandle, TorchApi};
 use crate::argument::Object;
-use crate::array::{self, Dims, View};
+use crate::array::{self, Dims, StridedView};
 use crate::buffer::Buffer;
 use crate::dtype;
 use cluster_topk::KeyType;
@@ -11,21 +11,21 @@ use std::{ptr, slice};
 
 /// The type and the index of a device, in torch's numbers.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
-    pub(super) kind: i32,
+pub(super) struct TorchDevice {
+    pub(super) device_type: i32,
     pub(super) index: i32,
 }
 
 /// Where a tensor lies in its storage, which a program may have freed or shrunk.
-pub(crate) struct Storage {
+pub(crate) struct StorageExtent {
     pub(crate) bytes: usize,
     /// How many elements lie before the first of the tensor.
     pub(crate) offset: usize,
 }
 
-impl Storage {
+impl StorageExtent {
     /// Whether it has memory for a `span` of elements, the first of which has that `address`.
-    pub(crate) const fn holds(&self, address: usize, span: usize, dtype: KeyType) -> bool {
+    pub(crate) const fn contains_span(&self, address: usize, span: usize, dtype: KeyType) -> bool {
         let size = dtype::size(dtype);
         // That of torch's tensors of zeros has a size, but begins at null.
         address != self.offset * size && self.offset + span <= self.bytes / size
@@ -34,148 +34,148 @@ impl Storage {
 
 /// It keeps the tensor alive until it is dropped.
 pub(crate) struct Tensor {
-    pub(super) torch: &'static Interface,
-    handle: Handle,
+    pub(super) torch: &'static TorchApi,
+    handle: TensorHandle,
 }
 
 impl Tensor {
     /// # Safety
     ///
     /// The entry of a stack is a tensor, and the caller owns it.
-    pub(super) const unsafe fn from_stack(torch: &'static Interface, entry: u64) -> Self {
+    pub(super) const unsafe fn from_stack_entry(torch: &'static TorchApi, entry: u64) -> Self {
         Self { torch, handle: ptr::with_exposed_provenance_mut(entry as usize) }
     }
 
     /// None if this version of torch has no function for that, or if it fails.
-    pub(crate) fn of_object(torch: &'static Interface, object: &Object<'_>) -> Option<Self> {
-        let of_object = torch.of_object?;
+    pub(crate) fn from_pyobject(torch: &'static TorchApi, object: &Object<'_>) -> Option<Self> {
+        let of_object = torch.tensor_from_pyobject?;
         let mut handle = ptr::null_mut();
         // SAFETY: the object is alive, this thread has the GIL, and the place is there to be written.
-        unsafe { of_object(object.as_ptr().cast(), &raw mut handle) }.checked().ok()?;
+        unsafe { of_object(object.as_ptr().cast(), &raw mut handle) }.into_result().ok()?;
         Some(Self { torch, handle })
     }
 
     /// Gives the reference up, to whoever takes the entry.
-    pub(super) fn into_stack(self) -> u64 {
+    pub(super) fn into_stack_entry(self) -> u64 {
         ManuallyDrop::new(self).handle.expose_provenance() as u64
     }
 
-    pub(super) const fn handle(&self) -> Handle {
+    pub(super) const fn handle(&self) -> TensorHandle {
         self.handle
     }
 
     /// A new tensor, from torch's allocator.
     pub(super) fn empty(
-        torch: &'static Interface,
+        torch: &'static TorchApi,
         (shape, strides): (&[usize], &[i64]),
         dtype: i32,
-        Place { kind, index }: Place,
-    ) -> Result<Self, Failed> {
+        TorchDevice { device_type, index }: TorchDevice,
+    ) -> Result<Self, TorchError> {
         assert_eq!(shape.len(), strides.len());
         let (rank, mut handle) = (shape.len() as i64, ptr::null_mut());
-        let empty = torch.functions.empty;
+        let empty = torch.functions.empty_strided;
         // SAFETY: both lists have `rank` numbers of 64 bits, and the place is there to be written.
-        unsafe { empty(rank, shape.as_ptr(), strides.as_ptr(), dtype, kind, index, &raw mut handle) }
-            .checked()?;
+        unsafe { empty(rank, shape.as_ptr(), strides.as_ptr(), dtype, device_type, index, &raw mut handle) }
+            .into_result()?;
         Ok(Self { torch, handle })
     }
 
     /// A reference to no tensor.
-    pub(super) fn undefined(torch: &'static Interface) -> Result<Self, Failed> {
+    pub(super) fn undefined(torch: &'static TorchApi) -> Result<Self, TorchError> {
         let mut handle = ptr::null_mut();
         // SAFETY: the place is there to be written.
-        unsafe { (torch.functions.undefined)(&raw mut handle) }.checked()?;
+        unsafe { (torch.functions.new_undefined_tensor)(&raw mut handle) }.into_result()?;
         Ok(Self { torch, handle })
     }
 
-    pub(super) fn another_reference(&self) -> Result<Self, Failed> {
+    pub(super) fn clone_reference(&self) -> Result<Self, TorchError> {
         let other = Self::undefined(self.torch)?;
         // SAFETY: both handles are alive.
-        unsafe { (self.torch.functions.assign)(self.handle, other.handle) }.checked()?;
+        unsafe { (self.torch.functions.assign)(self.handle, other.handle) }.into_result()?;
         Ok(other)
     }
 
-    fn get<T>(&self, getter: Getter<T>) -> Result<T, Failed> {
+    fn get_property<T>(&self, getter: TensorGetterFn<T>) -> Result<T, TorchError> {
         let mut value = MaybeUninit::uninit();
         // SAFETY: the handle is alive, and the place is there to be written.
-        unsafe { getter(self.handle, value.as_mut_ptr()) }.checked()?;
+        unsafe { getter(self.handle, value.as_mut_ptr()) }.into_result()?;
         // SAFETY: a getter that succeeds has written it.
         Ok(unsafe { value.assume_init() })
     }
 
-    fn for_each_dimension<T>(&self, getter: Getter<*const T>) -> Result<&[T], Failed> {
-        let rank = self.get(self.torch.functions.rank)? as usize;
+    fn get_per_dim_property<T>(&self, getter: TensorGetterFn<*const T>) -> Result<&[T], TorchError> {
+        let rank = self.get_property(self.torch.functions.ndim)? as usize;
         if rank == 0 {
             return Ok(&[]);
         }
-        let numbers = self.get(getter)?;
+        let numbers = self.get_property(getter)?;
         // SAFETY: the tensor has so many, and keeps them until it is resized. As for torch's own kernels, the
         // user's other threads do not do that during a call.
         Ok(unsafe { slice::from_raw_parts(numbers, rank) })
     }
 
     /// torch's sizes have 64 bits, as has every platform of torch, and are never negative.
-    pub(super) fn shape(&self) -> Result<&[usize], Failed> {
-        self.for_each_dimension(self.torch.functions.sizes)
+    pub(super) fn shape(&self) -> Result<&[usize], TorchError> {
+        self.get_per_dim_property(self.torch.functions.sizes)
     }
 
-    pub(super) fn dtype(&self) -> Result<i32, Failed> {
-        self.get(self.torch.functions.dtype)
+    pub(super) fn dtype(&self) -> Result<i32, TorchError> {
+        self.get_property(self.torch.functions.dtype)
     }
 
-    pub(super) fn place(&self) -> Result<Place, Failed> {
+    pub(super) fn device(&self) -> Result<TorchDevice, TorchError> {
         let functions = &self.torch.functions;
-        Ok(Place { kind: self.get(functions.device_type)?, index: self.get(functions.device_index)? })
+        Ok(TorchDevice { device_type: self.get_property(functions.device_type)?, index: self.get_property(functions.device_index)? })
     }
 
-    pub(super) fn strides(&self) -> Result<&[i64], Failed> {
-        self.for_each_dimension(self.torch.functions.strides)
+    pub(super) fn strides(&self) -> Result<&[i64], TorchError> {
+        self.get_per_dim_property(self.torch.functions.strides)
     }
 
     /// See [`array::span`]. torch makes no tensor that has none.
-    pub(super) fn span(&self) -> Result<usize, Failed> {
-        array::span(self.shape()?, self.strides()?).map(|(span, _)| span).ok_or(Failed)
+    pub(super) fn element_span(&self) -> Result<usize, TorchError> {
+        array::element_span(self.shape()?, self.strides()?).map(|(span, _)| span).ok_or(TorchError)
     }
 
-    pub(crate) fn storage(&self) -> Result<Storage, Failed> {
+    pub(crate) fn storage(&self) -> Result<StorageExtent, TorchError> {
         let functions = &self.torch.functions;
-        Ok(Storage {
-            bytes: self.get(functions.storage_bytes)? as usize,
-            offset: self.get(functions.storage_offset)? as usize,
+        Ok(StorageExtent {
+            bytes: self.get_property(functions.storage_bytes)? as usize,
+            offset: self.get_property(functions.storage_offset)? as usize,
         })
     }
 
     /// Whether its storage holds all its elements, of which there are some.
-    pub(super) fn has_memory(&self, dtype: KeyType) -> Result<bool, Failed> {
-        Ok(self.storage()?.holds(self.address()?, self.span()?, dtype))
+    pub(super) fn fits_in_storage(&self, dtype: KeyType) -> Result<bool, TorchError> {
+        Ok(self.storage()?.contains_span(self.address()?, self.element_span()?, dtype))
     }
 
     /// That of its first element, for reading.
-    pub(super) fn address(&self) -> Result<usize, Failed> {
-        Ok(self.get(self.torch.functions.const_data)?.expose_provenance())
+    pub(super) fn address(&self) -> Result<usize, TorchError> {
+        Ok(self.get_property(self.torch.functions.const_data)?.expose_provenance())
     }
 
     /// The elements, of which there are some, for reading. None if they are unaligned.
-    pub(super) fn view(&self, dtype: KeyType) -> Result<Option<View<'_>>, Failed> {
-        Ok(View::new(self.address()?, dtype, self.shape()?, self.strides()?))
+    pub(super) fn view(&self, dtype: KeyType) -> Result<Option<StridedView<'_>>, TorchError> {
+        Ok(StridedView::new(self.address()?, dtype, self.shape()?, self.strides()?))
     }
 
     /// The memory of a new tensor of `len` elements without gaps, for writing.
-    pub(super) fn buffer(&self, len: usize, dtype: KeyType) -> Result<Buffer, Failed> {
-        Ok(Buffer { address: self.get(self.torch.functions.mutable_data)?.expose_provenance(), len, dtype })
+    pub(super) fn output_buffer(&self, len: usize, dtype: KeyType) -> Result<Buffer, TorchError> {
+        Ok(Buffer { address: self.get_property(self.torch.functions.mutable_data)?.expose_provenance(), len, dtype })
     }
 
     /// Takes the elements of a tensor of the same shape and device, by torch's kernel, which may start threads.
-    pub(super) fn copy_from(&self, source: &Self) -> Result<(), Failed> {
+    pub(super) fn copy_from(&self, source: &Self) -> Result<(), TorchError> {
         // SAFETY: both handles are alive.
-        unsafe { (self.torch.functions.copy)(self.handle, source.handle, 0) }.checked()
+        unsafe { (self.torch.functions.copy)(self.handle, source.handle, 0) }.into_result()
     }
 }
 
 impl Drop for Tensor {
     fn drop(&mut self) {
         // SAFETY: the handle is alive, and nothing else has it.
-        let _ = unsafe { (self.torch.functions.release)(self.handle) };
+        let _ = unsafe { (self.torch.functions.delete_tensor)(self.handle) };
     }
 }
 

@@ -1,14 +1,14 @@
 //! `filter_logits`.
 
-use super::parameters::RowFilters;
-use super::{LOGITS, MaskedRows, Source, in_place, split};
-use crate::argument::{Argument, Arguments, Object};
-use crate::buffer::{Addressed, Buffer};
+use super::parameters::SamplingFilters;
+use super::{LOGIT_DTYPES, MaskedRows, KeySource, aliased_rows, split_last_dim};
+use crate::argument::{Argument, NamedArguments, Object};
+use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
-use crate::error::without_panic;
+use crate::error::catch_panic;
 use crate::framework::Framework;
-use crate::inputs::{Inputs, Masked, Table, element_count};
-use crate::outcome::{Layout, Outcome, Target, common_pitch};
+use crate::inputs::{CallInputs, MaskedKeys, RowTable, element_count};
+use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch};
 use cluster_topk::Logit;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Filtering};
@@ -22,72 +22,72 @@ pub(crate) fn filter_logits<'py>(
     logits: &Object<'py>,
     arguments: Bound<'py, PyDict>,
 ) -> PyResult<Object<'py>> {
-    without_panic(|| {
-        let (framework, logits) = Framework::of(adapter, "logits", logits, LOGITS)?;
-        let arguments = Arguments(arguments);
-        let (of_rows, length) = split(&logits)?;
+    catch_panic(|| {
+        let (framework, logits) = Framework::from_first_array(adapter, "logits", logits, LOGIT_DTYPES)?;
+        let arguments = NamedArguments(arguments);
+        let (of_rows, length) = split_last_dim(&logits)?;
         let shape = logits.shape.clone();
         let dtype = logits.dtype;
-        let keeps_ties = arguments.get("keep_ties")?.flag()?;
-        let inputs = &mut Inputs::new(&framework);
-        let filters = RowFilters::of(inputs, &arguments, &of_rows, length)?;
+        let keeps_ties = arguments.get("keep_ties")?.to_bool()?;
+        let inputs = &mut CallInputs::new(&framework);
+        let filters = SamplingFilters::from_arguments(inputs, &arguments, &of_rows, length)?;
         let out = arguments
-            .optional("out", |Argument { name, value }| framework.output(name, value, &shape, &[dtype]))?;
-        let keys = Masked { shape: &shape, dim: of_rows.len(), options: None };
-        let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &of_rows, keys))?;
+            .optional("out", |Argument { name, value }| framework.import_output(name, value, &shape, &[dtype]))?;
+        let keys = MaskedKeys { shape: &shape, dim: of_rows.len(), options: None };
+        let mask = arguments.optional("mask", |mask| inputs.import_mask((mask, None), &of_rows, keys))?;
         let run = |source, out, pitch| {
-            let call = Call { source, mask, filters: &filters, keeps_ties, out, pitch };
+            let call = FilterCall { source, mask, filters: &filters, keeps_ties, out, pitch };
             with_type!(dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
                 // SAFETY: the arrays live until this function returns, in the memory of the engine. The
                 // output overlaps no input, unless it is the logits themselves.
-                run!(&of_rows, &framework, M => unsafe { call.filtering::<K, M>() })
+                run_job!(&of_rows, &framework, M => unsafe { call.to_job::<K, M>() })
             })
         };
         if let Some(out) = &out
             && let Some((buffer, pitch)) =
-                in_place(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
+                aliased_rows(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
-            run(Source::InPlace([element_count(&of_rows), length]), buffer, pitch)?;
+            run(KeySource::InPlace([element_count(&of_rows), length]), buffer, pitch)?;
             return Ok(out.object.clone());
         }
-        let rows = MaskedRows::of(inputs, logits, None)?;
-        let target = out.map(Target::Given);
-        let pitch = common_pitch(&[&target], &[], inputs, rows.keys);
-        let layout = Layout { shape: &shape, moved: None, pitch, among: None };
+        let rows = MaskedRows::import(inputs, logits, None)?;
+        let target = out.map(OutputTarget::Provided);
+        let pitch = common_pitch(&[&target], &[], inputs, rows.buffer);
+        let layout = OutputLayout { shape: &shape, moved_dim: None, pitch, superset: None };
         let outcome =
-            Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, dtype), None, rows.keys)?;
-        run(Source::Apart(rows), outcome.buffer, pitch.unwrap_or(length))?;
+            PreparedOutput::prepare(inputs, target.unwrap_or(OutputTarget::New), (layout, dtype), None, rows.buffer)?;
+        run(KeySource::OutOfPlace(rows), outcome.buffer, pitch.unwrap_or(length))?;
         outcome.finish(&framework)
     })
 }
 
-struct Call<'f> {
-    source: Source,
-    mask: Option<Table>,
-    filters: &'f RowFilters,
+struct FilterCall<'f> {
+    source: KeySource,
+    mask: Option<RowTable>,
+    filters: &'f SamplingFilters,
     keeps_ties: bool,
     out: Buffer,
     pitch: usize,
 }
 
-impl Call<'_> {
+impl FilterCall<'_> {
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The logits are `K`s.
-    unsafe fn filtering<'a, K: Logit, M: Addressed>(&self) -> Filtering<'a, 'a, K, M> {
+    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs. The logits are `K`s.
+    unsafe fn to_job<'a, K: Logit, M: BorrowableMemory>(&self) -> Filtering<'a, 'a, K, M> {
         // SAFETY: the caller's promise, here and below.
-        let out = unsafe { M::written::<K>(self.out) };
+        let out = unsafe { M::borrow_output::<K>(self.out) };
         // SAFETY: as above.
-        let (k, [temperature, min_p, top_p]) = unsafe { self.filters.read::<M>() };
+        let (k, [temperature, min_p, top_p]) = unsafe { self.filters.to_parameters::<M>() };
         let call = match self.source {
             // SAFETY: as above.
-            Source::Apart(rows) => sampling::filter_logits(unsafe { rows.read::<K, M>() }.0, k, out),
-            Source::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
+            KeySource::OutOfPlace(rows) => sampling::filter_logits(unsafe { rows.as_segments_and_mask::<K, M>() }.0, k, out),
+            KeySource::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
         };
         let call = call.temperature(temperature).min_p(min_p).top_p(top_p);
         let call = call.top_p_among(self.filters.top_p_among).output_pitch(self.pitch);
         // SAFETY: as above.
-        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
+        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.as_mask() }) } else { call };
         if self.keeps_ties { call.keep_ties() } else { call }
     }
 }

@@ -6,9 +6,9 @@
 ///
 /// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`.
 /// The result has the library's error.
-macro_rules! attempt {
+macro_rules! try_run_job {
     ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
-        use crate::engine::{Engine, is_capturing, keeping_context};
+        use crate::engine::{Engine, is_capturing, with_context_restored};
         use cluster_topk::{Env, gpu::DeviceMemory, memory::HostMemory};
         match Engine::of($framework)? {
             Engine::Cpu(cpu) => {
@@ -34,7 +34,7 @@ macro_rules! attempt {
                 );
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
-                    keeping_context(|| match attempt!(@given $call, buffer $(, $with_workspace)?) {
+                    with_context_restored(|| match attempt!(@given $call, buffer $(, $with_workspace)?) {
                         // SAFETY: the engine is never dropped. The framework and the user keep the arrays of
                         // a graph, as for the framework's kernels.
                         call if is_capturing(&gpu) => unsafe { call.capture(&env) },
@@ -54,15 +54,15 @@ macro_rules! attempt {
     (@given $call:expr, $buffer:ident, with_workspace) => {
         // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream,
         // which is the engine's.
-        $call.workspace(unsafe { <DeviceMemory as crate::buffer::Addressed>::written($buffer) })
+        $call.workspace(unsafe { <DeviceMemory as crate::buffer::BorrowableMemory>::written($buffer) })
     };
 }
 
-/// `attempt!` with the error as an exception. `$rows` is the shape of the rows, for its message.
-macro_rules! run {
+/// `try_run_job!` with the error as an exception. `$rows` is the shape of the rows, for its message.
+macro_rules! run_job {
     ($rows:expr, $($call:tt)*) => {
         attempt!($($call)*)
-            .map_err(|error| crate::error::raised_for(&error, crate::wording::RowNames::of($rows)))
+            .map_err(|error| crate::error::to_py_err_with_rows(&error, crate::wording::RowLabels::of($rows)))
     };
 }
 
@@ -71,162 +71,162 @@ pub(crate) mod log_softmax;
 pub(crate) mod merge;
 pub(crate) mod pack;
 mod parameters;
-pub(crate) mod parts;
+pub(crate) mod stack;
 pub(crate) mod route;
 pub(crate) mod sample;
 pub(crate) mod sparsify;
 
-pub(crate) use parameters::least_k;
+pub(crate) use parameters::min_allowed_k;
 
-use crate::argument::{Argument, Arguments};
-use crate::array::{Array, Device, Dims, View};
-use crate::buffer::{Addressed, Buffer};
+use crate::argument::{Argument, NamedArguments};
+use crate::array::{Array, Device, Dims, StridedView};
+use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
-use crate::error::raised;
-use crate::inputs::{Elements, Inputs, Masked, Table, element_count, with_last};
-use crate::topk::options::nan_order;
-use crate::topk::rows::{Reading, Rows};
-use crate::topk::uneven::by_starts;
-use cluster_topk::numbers::within_limits;
+use crate::error::to_py_err;
+use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, element_count, append_dim};
+use crate::topk::options::parse_nan_order;
+use crate::topk::rows::{AllowedLayouts, RowLayout};
+use crate::topk::uneven::layout_with_row_starts;
+use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::requirement::{Contract, TieBreak};
 use cluster_topk::{Direction, Key, KeyType, Mask, NanOrder, Segments};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-const LOGITS: &[KeyType] = &[KeyType::F32, KeyType::F16, KeyType::BF16];
+const LOGIT_DTYPES: &[KeyType] = &[KeyType::F32, KeyType::F16, KeyType::BF16];
 
 /// The shape of an array without its last dimension, and that dimension, if the library takes such rows.
-fn split(array: &Array<'_>) -> PyResult<(Dims, usize)> {
+fn split_last_dim(array: &Array<'_>) -> PyResult<(Dims, usize)> {
     let name = array.name;
     let missing = || PyValueError::new_err(format!("{name} has no dimensions: it must have at least one"));
     let (&length, rows) = array.shape.split_last().ok_or_else(missing)?;
-    within_limits(element_count(rows), length).map_err(raised)?;
+    check_shape_limits(element_count(rows), length).map_err(to_py_err)?;
     Ok((rows.into(), length))
 }
 
 /// The ids of the columns of these `rows`, which have that `length`, and the distance between those of two rows.
-fn id_rows<'py>(
-    inputs: &mut Inputs<'_, 'py>,
+fn import_ids<'py>(
+    inputs: &mut CallInputs<'_, 'py>,
     given: &Argument<'py>,
     rows: &[usize],
     length: usize,
 ) -> PyResult<(Buffer, usize)> {
-    let ids = inputs.given(given, Elements::INT64)?;
-    ids.expect_shape(&with_last(if ids.shape.len() < 2 { &[] } else { rows }, length))?;
+    let ids = inputs.import_array_or_list(given, DtypeRule::INT64)?;
+    ids.check_shape(&append_dim(if ids.shape.len() < 2 { &[] } else { rows }, length))?;
     // A row that is broadcast is read, converted and checked only once.
-    let is_broadcast = ids.step(0..ids.shape.len() - 1) == Some(0);
+    let is_broadcast = ids.merged_stride(0..ids.shape.len() - 1) == Some(0);
     let ids = if is_broadcast { inputs.framework.first_row(&ids)? } else { ids };
     let is_shared = ids.shape.len() < 2;
-    let ids = if ids.dtype == KeyType::U32 { inputs.framework.signed_ids(&ids)? } else { ids };
-    Ok((inputs.readable(ids, Elements::INT64)?, if is_shared { 0 } else { length }))
+    let ids = if ids.dtype == KeyType::U32 { inputs.framework.to_signed_ids(&ids)? } else { ids };
+    Ok((inputs.convert_for_engine(ids, DtypeRule::INT64)?, if is_shared { 0 } else { length }))
 }
 
 /// Which keys are the best.
 #[derive(Clone, Copy)]
-struct Order {
+struct KeyRanking {
     direction: Direction,
     nans: NanOrder,
     by_magnitude: bool,
     contract: Contract,
 }
 
-impl Order {
-    fn of(arguments: &Arguments<'_>) -> PyResult<Self> {
-        let tie_break = arguments.get("tie_break")?.choice(&TieBreak::ALL, TieBreak::word)?;
+impl KeyRanking {
+    fn from_arguments(arguments: &NamedArguments<'_>) -> PyResult<Self> {
+        let tie_break = arguments.get("tie_break")?.parse_choice(&TieBreak::ALL, TieBreak::word)?;
         Ok(Self {
-            direction: if arguments.get("largest")?.flag()? {
+            direction: if arguments.get("largest")?.to_bool()? {
                 Direction::Largest
             } else {
                 Direction::Smallest
             },
-            nans: nan_order(arguments.get("nans")?)?,
-            by_magnitude: arguments.get("by_magnitude")?.flag()?,
+            nans: parse_nan_order(arguments.get("nans")?)?,
+            by_magnitude: arguments.get("by_magnitude")?.to_bool()?,
             contract: Contract { tie_break, ..Contract::DEFAULT },
         })
     }
 }
 
 /// The memory and the pitch of both arrays, which have one shape, if they are the same rows.
-fn in_place(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
-    let (buffer, pitch) = (out.buffer?, out.pitch()?);
-    (keys.buffer?.address == buffer.address && keys.pitch()? == pitch).then_some((buffer, pitch))
+fn aliased_rows(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
+    let (buffer, pitch) = (out.buffer?, out.row_pitch()?);
+    (keys.buffer?.address == buffer.address && keys.row_pitch()? == pitch).then_some((buffer, pitch))
 }
 
 /// The keys of a call that writes rows of their length.
 #[derive(Clone, Copy)]
-enum Source {
-    Apart(MaskedRows),
+enum KeySource {
+    OutOfPlace(MaskedRows),
     /// The output, which has so many rows of such a length.
     InPlace([usize; 2]),
 }
 
 #[derive(Clone, Copy)]
 struct MaskedRows {
-    keys: Buffer,
-    count: usize,
+    buffer: Buffer,
+    row_count: usize,
     length: usize,
     pitch: usize,
     stride: usize,
     /// The key with which each row begins, if they have no common pitch.
     starts: Option<Buffer>,
-    mask: Option<Table>,
+    mask: Option<RowTable>,
 }
 
 impl MaskedRows {
     /// Describes `count` unmasked rows that follow each other without gaps.
     const fn contiguous(keys: Buffer, count: usize, length: usize) -> Self {
-        Self { keys, count, length, pitch: length, stride: 1, starts: None, mask: None }
+        Self { buffer: keys, row_count: count, length, pitch: length, stride: 1, starts: None, mask: None }
     }
 
     /// The rows along the last dimension, which `x` has, and their mask.
-    fn of<'py>(inputs: &mut Inputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
+    fn import<'py>(inputs: &mut CallInputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
         let last = x.shape.len() - 1;
-        let keys = Masked { shape: &x.shape, dim: last, options: None };
-        let mask = mask.map(|mask| inputs.mask((mask, None), &x.shape[..last], keys)).transpose()?;
-        let (rows, keys, starts) = match Self::started(inputs, &x)? {
+        let keys = MaskedKeys { shape: &x.shape, dim: last, options: None };
+        let mask = mask.map(|mask| inputs.import_mask((mask, None), &x.shape[..last], keys)).transpose()?;
+        let (rows, keys, starts) = match Self::try_with_row_starts(inputs, &x)? {
             Some((rows, keys, starts)) => {
-                inputs.keep(x);
+                inputs.keep_alive(x);
                 (rows, keys, Some(starts))
             }
             None => {
-                let (rows, keys, copy) = Rows::of(inputs.framework, &x, last, Reading::Rows)?;
-                inputs.keep(copy.unwrap_or(x));
+                let (rows, keys, copy) = RowLayout::view_or_copy(inputs.framework, &x, last, AllowedLayouts::PitchedOnly)?;
+                inputs.keep_alive(copy.unwrap_or(x));
                 (rows, keys, None)
             }
         };
-        let Rows::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
-        Ok(Self { keys, count, length, pitch, stride, starts, mask })
+        let RowLayout::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
+        Ok(Self { buffer: keys, row_count: count, length, pitch, stride, starts, mask })
     }
 
     /// The rows of a view, its memory and their starts, if it takes these to read it in place.
-    fn started<'py>(
-        inputs: &mut Inputs<'_, 'py>,
+    fn try_with_row_starts<'py>(
+        inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
-    ) -> PyResult<Option<(Rows, Buffer, Buffer)>> {
-        let is_uneven = |&view: &View<'_>| Rows::in_place(view, x.shape.len() - 1, Reading::Rows).is_none();
+    ) -> PyResult<Option<(RowLayout, Buffer, Buffer)>> {
+        let is_uneven = |&view: &StridedView<'_>| RowLayout::try_from_view(view, x.shape.len() - 1, AllowedLayouts::PitchedOnly).is_none();
         let Some(view) = x.view().filter(is_uneven) else { return Ok(None) };
-        let Some((rows, dimensions)) = by_starts(view, x.device != Device::Cpu) else { return Ok(None) };
+        let Some((rows, dimensions)) = layout_with_row_starts(view, x.device != Device::Cpu) else { return Ok(None) };
         // The fast path of a GPU takes only starts of 32 bits.
         let dtype = if i32::try_from(view.buffer.len).is_ok() { KeyType::I32 } else { KeyType::I64 };
-        let starts = inputs.contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
+        let starts = inputs.keep_contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
         Ok(Some((rows, view.buffer, starts)))
     }
 
     /// # Safety
     ///
-    /// The buffers are as [`Addressed::read`] requires, and the keys are `K`s.
-    unsafe fn read<'a, K: Key, M: Addressed>(self) -> (Segments<'a, K, M, usize>, Option<Mask<'a, M>>) {
+    /// The buffers are as [`BorrowableMemory::read`] requires, and the keys are `K`s.
+    unsafe fn as_segments_and_mask<'a, K: Key, M: BorrowableMemory>(self) -> (Segments<'a, K, M, usize>, Option<Mask<'a, M>>) {
         // SAFETY: the caller's promise.
-        let keys = unsafe { M::read::<K>(self.keys) };
+        let keys = unsafe { M::borrow_input::<K>(self.buffer) };
         // SAFETY: as above.
-        let mask = self.mask.map(|mask| unsafe { mask.mask() });
+        let mask = self.mask.map(|mask| unsafe { mask.as_mask() });
         let rows =
-            Segments::rows(keys, self.count, self.length).pitch(self.pitch).element_stride(self.stride);
+            Segments::rows(keys, self.row_count, self.length).pitch(self.pitch).element_stride(self.stride);
         let Some(starts) = self.starts else { return (rows, mask) };
         let rows = with_type!(starts.dtype, T in [I32 i32, I64 i64] => {
             // SAFETY: as above; the buffer has chosen the type.
-            rows.starts(unsafe { M::read::<T>(starts) })
+            rows.starts(unsafe { M::borrow_input::<T>(starts) })
         });
-        (rows.starts_within(self.keys.len.div_ceil(self.stride)), mask)
+        (rows.starts_within(self.buffer.len.div_ceil(self.stride)), mask)
     }
 }

@@ -1,16 +1,16 @@
 //! `sparsify`.
 
-use super::{MaskedRows, Order, Source, in_place};
-use crate::argument::{Argument, Arguments, Object};
+use super::{MaskedRows, KeyRanking, KeySource, aliased_rows};
+use crate::argument::{Argument, NamedArguments, Object};
 use crate::array::{Array, Dims};
-use crate::buffer::{Addressed, Buffer};
+use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
-use crate::error::{raised, without_panic};
+use crate::error::{to_py_err, catch_panic};
 use crate::framework::Framework;
-use crate::inputs::{Elements, Inputs, Masked, Table, bounded, element_count, with_last};
-use crate::outcome::{Layout, Outcome, Target, common_pitch};
-use crate::topk::keys::{LargeK, checked};
-use cluster_topk::numbers::within_limits;
+use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, lower_with_max, element_count, append_dim};
+use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch};
+use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
+use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::sparsity::{self, Sparsifying};
 use cluster_topk::{Key, KeyType};
 use pyo3::prelude::*;
@@ -23,12 +23,12 @@ pub(crate) fn sparsify<'py>(
     x: &Object<'py>,
     arguments: Bound<'py, PyDict>,
 ) -> PyResult<Object<'py>> {
-    without_panic(|| {
-        let (framework, x) = Framework::of(adapter, "x", x, &KeyType::ALL)?;
-        let arguments = Arguments(arguments);
-        let order = Order::of(&arguments)?;
-        let are_flags = arguments.get("flags")?.flag()?;
-        let dim = arguments.optional("dim", |dim| dim.integer())?;
+    catch_panic(|| {
+        let (framework, x) = Framework::from_first_array(adapter, "x", x, &KeyType::ALL)?;
+        let arguments = NamedArguments(arguments);
+        let ranking = KeyRanking::from_arguments(&arguments)?;
+        let writes_flags = arguments.get("flags")?.to_bool()?;
+        let dim = arguments.optional("dim", |dim| dim.to_integer())?;
         let shape = x.shape.clone();
         let dtype = x.dtype;
 
@@ -36,43 +36,43 @@ pub(crate) fn sparsify<'py>(
         let is_whole = dim.is_none() || shape.is_empty();
         let all = element_count(&shape);
         let of_keys = if is_whole { Dims::from([all]) } else { shape.clone() };
-        let (dim, k) = checked(&of_keys, dim.unwrap_or(0), arguments.get("k")?.integer()?, LargeK::Refused)?;
+        let (dim, k) = checked_dim_and_k(&of_keys, dim.unwrap_or(0), arguments.get("k")?.to_integer()?, LargeKPolicy::Reject)?;
         let mut rows = of_keys.clone();
         let length = rows.remove(dim);
-        within_limits(element_count(&rows), length).map_err(raised)?;
+        check_shape_limits(element_count(&rows), length).map_err(to_py_err)?;
 
-        let inputs = &mut Inputs::new(&framework);
-        let masked = Masked { shape: &of_keys, dim, options: None };
-        let mask = arguments.optional("mask", |mask| inputs.mask((mask, None), &rows, masked))?;
-        let ks = arguments.optional("ks", |ks| inputs.of_shape(ks, &rows, Elements::INTEGERS))?;
+        let inputs = &mut CallInputs::new(&framework);
+        let masked = MaskedKeys { shape: &of_keys, dim, options: None };
+        let mask = arguments.optional("mask", |mask| inputs.import_mask((mask, None), &rows, masked))?;
+        let ks = arguments.optional("ks", |ks| inputs.import_with_shape(ks, &rows, DtypeRule::INTEGERS))?;
 
         // The engine writes flags as bytes, into the memory of the booleans that are returned.
-        let written = if are_flags { KeyType::U8 } else { dtype };
+        let written = if writes_flags { KeyType::U8 } else { dtype };
         let mut out = arguments.optional("out", Ok)?;
         let needs_format =
-            out.is_none() && x.contiguous.is_none() && arguments.get("preserve_format")?.flag()?;
+            out.is_none() && x.contiguous_buffer.is_none() && arguments.get("preserve_format")?.to_bool()?;
         if needs_format {
-            let name = if are_flags { "bool" } else { dtype::name(dtype) };
+            let name = if writes_flags { "bool" } else { dtype::name(dtype) };
             out = Some(Argument::new("out", framework.allocate_like(&x, name)?));
         }
         let mut flags = None;
-        if are_flags {
-            let booleans = flags.insert(framework.booleans(out, &shape)?);
-            out = Some(Argument::new("out", framework.bytes_of_flags(booleans)?));
+        if writes_flags {
+            let booleans = flags.insert(framework.boolean_output(out, &shape)?);
+            out = Some(Argument::new("out", framework.view_bools_as_bytes(booleans)?));
         }
         let out = out
-            .map(|Argument { name, value }| framework.output(name, value, &shape, &[written]))
+            .map(|Argument { name, value }| framework.import_output(name, value, &shape, &[written]))
             .transpose()?;
         let run = |source, out, pitch| {
-            let call = Call { source, order, k, ks, mask, are_flags, out, pitch };
+            let call = SparsifyCall { source, ranking, k, ks, mask, writes_flags, out, pitch };
             with_type!(dtype, K => {
-                run!(
+                run_job!(
                     &rows,
                     &framework,
                     // SAFETY: the arrays live until this function returns, in the memory of the engine. The
                     // output overlaps no input, unless it is the keys themselves.
-                    M => unsafe { call.sparsifying::<K, M>() },
-                    with_workspace under order.contract
+                    M => unsafe { call.to_job::<K, M>() },
+                    with_workspace under ranking.contract
                 )
             })
         };
@@ -87,34 +87,34 @@ pub(crate) fn sparsify<'py>(
             && let Some((keys, buffer)) = dense_rows(&x, dim).zip(dense_rows(out, dim))
             && x.strides == out.strides
         {
-            run(Source::Apart(MaskedRows::contiguous(keys, all / length, length)), buffer, length)?;
+            run(KeySource::OutOfPlace(MaskedRows::contiguous(keys, all / length, length)), buffer, length)?;
             return Ok(flags.map_or_else(|| out.object.clone(), |flags| flags.value));
         }
 
         // The engine works along the last dimension. Any other is moved there.
         let is_moved = dim < rows.len();
-        if !are_flags
+        if !writes_flags
             && !is_moved
             && let Some(out) = &out
-            && (!is_whole || out.contiguous.is_some())
-            && let Some((buffer, pitch)) = in_place(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
+            && (!is_whole || out.contiguous_buffer.is_some())
+            && let Some((buffer, pitch)) = aliased_rows(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
-            run(Source::InPlace([all / length.max(1), length]), buffer, if is_whole { all } else { pitch })?;
+            run(KeySource::InPlace([all / length.max(1), length]), buffer, if is_whole { all } else { pitch })?;
             return Ok(out.object.clone());
         }
         let keys = if is_whole {
-            MaskedRows::contiguous(inputs.contiguous(x)?, 1, length)
+            MaskedRows::contiguous(inputs.keep_contiguous(x)?, 1, length)
         } else {
-            MaskedRows::of(inputs, if is_moved { framework.moved_last(&x, dim)? } else { x }, None)?
+            MaskedRows::import(inputs, if is_moved { framework.move_dim_last(&x, dim)? } else { x }, None)?
         };
-        let target = out.map(Target::Given);
-        let moved = with_last(&rows, length);
-        let pitch = common_pitch(&[&target], &[], inputs, keys.keys).filter(|_| !is_whole && !is_moved);
+        let target = out.map(OutputTarget::Provided);
+        let moved = append_dim(&rows, length);
+        let pitch = common_pitch(&[&target], &[], inputs, keys.buffer).filter(|_| !is_whole && !is_moved);
         let layout =
-            Layout { shape: &shape, moved: is_moved.then_some((dim, &moved[..])), pitch, among: None };
+            OutputLayout { shape: &shape, moved_dim: is_moved.then_some((dim, &moved[..])), pitch, superset: None };
         let outcome =
-            Outcome::prepare(inputs, target.unwrap_or(Target::New), (layout, written), None, keys.keys)?;
-        run(Source::Apart(keys), outcome.buffer, pitch.unwrap_or(length))?;
+            PreparedOutput::prepare(inputs, target.unwrap_or(OutputTarget::New), (layout, written), None, keys.buffer)?;
+        run(KeySource::OutOfPlace(keys), outcome.buffer, pitch.unwrap_or(length))?;
         let result = outcome.finish(&framework)?;
         Ok(flags.map_or(result, |flags| flags.value))
     })
@@ -125,40 +125,40 @@ fn dense_rows(array: &Array<'_>, dim: usize) -> Option<Buffer> {
     array.buffer.filter(|buffer| buffer.len == element_count(&array.shape) && array.strides[dim] == 1)
 }
 
-struct Call {
-    source: Source,
-    order: Order,
+struct SparsifyCall {
+    source: KeySource,
+    ranking: KeyRanking,
     k: usize,
     ks: Option<Buffer>,
-    mask: Option<Table>,
-    are_flags: bool,
+    mask: Option<RowTable>,
+    writes_flags: bool,
     out: Buffer,
     pitch: usize,
 }
 
-impl Call {
+impl SparsifyCall {
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`Addressed`] requires for inputs and outputs. The keys are `K`s,
+    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs. The keys are `K`s,
     /// and the output holds those or flags.
-    unsafe fn sparsifying<'a, K: Key, M: Addressed>(&self) -> Sparsifying<'a, 'a, K, M> {
-        let Order { direction, nans, by_magnitude, .. } = self.order;
+    unsafe fn to_job<'a, K: Key, M: BorrowableMemory>(&self) -> Sparsifying<'a, 'a, K, M> {
+        let KeyRanking { direction, nans, by_magnitude, .. } = self.ranking;
         // SAFETY: the caller's promise, here and below.
-        let k = unsafe { bounded::<M>(self.ks, self.k) };
+        let k = unsafe { lower_with_max::<M>(self.ks, self.k) };
         // SAFETY: as above.
-        let keys = |rows: MaskedRows| unsafe { rows.read::<K, M>() }.0;
+        let keys = |rows: MaskedRows| unsafe { rows.as_segments_and_mask::<K, M>() }.0;
         // SAFETY: as above.
-        let out = || unsafe { M::written::<K>(self.out) };
+        let out = || unsafe { M::borrow_output::<K>(self.out) };
         let call = match self.source {
-            Source::Apart(rows) if self.are_flags => {
+            KeySource::OutOfPlace(rows) if self.writes_flags => {
                 // SAFETY: as above.
-                sparsity::flag_best(direction, keys(rows), k, unsafe { M::written(self.out) })
+                sparsity::flag_best(direction, keys(rows), k, unsafe { M::borrow_output(self.out) })
             }
-            Source::Apart(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
-            Source::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
+            KeySource::OutOfPlace(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
+            KeySource::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
         };
         // SAFETY: as above.
-        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.mask() }) } else { call };
+        let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.as_mask() }) } else { call };
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans).output_pitch(self.pitch)
     }
 }

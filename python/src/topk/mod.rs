@@ -9,48 +9,48 @@ pub(crate) mod ragged;
 mod results;
 pub(crate) mod rows;
 mod run;
-mod selection;
+mod request;
 pub(crate) mod uneven;
 mod windows;
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
-use crate::dtype::{self, INDICES};
+use crate::dtype::{self, INDEX_DTYPES};
 use crate::engine::Engine;
-use crate::error::without_panic;
+use crate::error::catch_panic;
 use crate::framework::Framework;
-use crate::inputs::Inputs;
-use crate::outcome::Outcome;
+use crate::inputs::CallInputs;
+use crate::output::PreparedOutput;
 use crate::tuning::Status;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
-use fill::Filling;
-use keys::{Keys, Terms};
-use options::{Options, nan_order, needs, read};
-use prepare::Preparation;
-pub(crate) use prepare::prepare_again;
+use fill::OutputFills;
+use keys::{SelectionKeys, CallProperties};
+use options::{Options, parse_nan_order, check_prerequisite, take_option};
+use prepare::KernelPreparation;
+pub(crate) use prepare::repeat_preparations;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use results::{Outputs, Wanted};
-use run::{Answer, Goal};
-use selection::Selection;
+use results::{Outputs, OutputRequest};
+use run::{OperationResult, EngineOperation};
+use request::RawSelection;
 
 /// The arguments of `torch.topk` from `x` to `sorted`, and the options.
-type Arguments<'py> = (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
+type TopkArguments<'py> = (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
 
 /// Returns the values and the indices.
 #[pyfunction]
 pub(crate) fn topk<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     out: Option<&Object<'py>>,
 ) -> PyResult<(Option<Object<'py>>, Option<Object<'py>>)> {
-    with_call(adapter, arguments, Outputs::of_pair(out)?, Function::TopK, |call| {
-        call.run(Goal::Results, None)?;
-        Ok((call.result(&call.outcomes.values)?, call.result(&call.outcomes.indices)?))
+    with_checked_call(adapter, arguments, Outputs::for_topk(out)?, EntryPoint::TopK, |call| {
+        call.run(EngineOperation::Run, None)?;
+        Ok((call.finish_output(&call.prepared_outputs.values)?, call.finish_output(&call.prepared_outputs.indices)?))
     })
 }
 
@@ -58,15 +58,15 @@ pub(crate) fn topk<'py>(
 #[pyfunction]
 pub(crate) fn select<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     outputs: [Object<'py>; 7],
 ) -> PyResult<Vec<Option<Object<'py>>>> {
-    let wanted = Outputs::of_all(outputs)?;
-    let is_wanted = wanted.each().map(|wanted| !wanted.is_no());
-    with_call(adapter, arguments, wanted, Function::Select, |call| {
-        call.run(Goal::Results, None)?;
-        let result = |(outcome, is_wanted)| if is_wanted { call.result(outcome) } else { Ok(None) };
-        call.outcomes.each().into_iter().zip(is_wanted).map(result).collect()
+    let wanted = Outputs::for_select(outputs)?;
+    let is_wanted = wanted.each().map(|wanted| !wanted.is_omitted());
+    with_checked_call(adapter, arguments, wanted, EntryPoint::Select, |call| {
+        call.run(EngineOperation::Run, None)?;
+        let result = |(outcome, is_wanted)| if is_wanted { call.finish_output(outcome) } else { Ok(None) };
+        call.prepared_outputs.each().into_iter().zip(is_wanted).map(result).collect()
     })
 }
 
@@ -74,21 +74,21 @@ pub(crate) fn select<'py>(
 #[pyfunction]
 pub(crate) fn plan<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     out: Option<&Object<'py>>,
     outputs: Option<[Object<'py>; 7]>,
 ) -> PyResult<String> {
     let (wanted, of) = match outputs {
-        Some(outputs) => (Outputs::of_all(outputs)?, Function::Select),
-        None => (Outputs::of_pair(out)?, Function::TopK),
+        Some(outputs) => (Outputs::for_select(outputs)?, EntryPoint::Select),
+        None => (Outputs::for_topk(out)?, EntryPoint::TopK),
     };
-    with_call(adapter, arguments, wanted, of, |call| {
-        let (plan, groups) = match call.run(Goal::Plan, None)? {
-            Answer::Plan(plan) => (plan, 0),
-            Answer::PlanOfGroups(plan, groups) => (plan, groups),
+    with_checked_call(adapter, arguments, wanted, of, |call| {
+        let (plan, groups) = match call.run(EngineOperation::Plan, None)? {
+            OperationResult::Plan(plan) => (plan, 0),
+            OperationResult::GroupedPlan(plan, groups) => (plan, groups),
             _ => unreachable!("it was the goal"),
         };
-        let note = call.notes(plan.max_segment_size, groups);
+        let note = call.plan_notes(plan.max_segment_size, groups);
         // The first line ends in the type of the keys.
         let key_type = plan.key_type;
         let text =
@@ -102,14 +102,14 @@ pub(crate) fn plan<'py>(
 #[pyfunction]
 pub(crate) fn prepare_select<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     outputs: [Object<'py>; 7],
     shapes: Vec<[usize; 2]>,
 ) -> PyResult<()> {
-    with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
-        match (Engine::of(call.framework)?, call.framework.device) {
+    with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
+        match (Engine::for_call(call.framework)?, call.framework.device) {
             (Engine::Gpu(gpu), Device::Gpu(ordinal)) => {
-                Preparation::of(&call.selection, shapes).make(adapter.py(), &gpu, ordinal)
+                KernelPreparation::new(&call.selection, shapes).load_and_register(adapter.py(), &gpu, ordinal)
             }
             _ => Ok(()),
         }
@@ -120,11 +120,11 @@ pub(crate) fn prepare_select<'py>(
 #[pyfunction]
 pub(crate) fn tuning_status<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     outputs: [Object<'py>; 7],
 ) -> PyResult<Option<Status>> {
-    with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
-        let Answer::Status(status) = call.run(Goal::Status, None)? else { return Ok(None) };
+    with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
+        let OperationResult::Status(status) = call.run(EngineOperation::TuningStatus, None)? else { return Ok(None) };
         Ok(Some(*status))
     })
 }
@@ -134,19 +134,19 @@ pub(crate) fn tuning_status<'py>(
 #[pyfunction]
 pub(crate) fn variants<'py>(
     adapter: &Object<'py>,
-    arguments: Arguments<'py>,
+    arguments: TopkArguments<'py>,
     outputs: [Object<'py>; 7],
     to_load: Option<String>,
 ) -> PyResult<Vec<&'static str>> {
-    with_call(adapter, arguments, Outputs::of_all(outputs)?, Function::Select, |call| {
+    with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
         let mut kernels = Vec::new();
-        let Answer::Variants(all) = call.run(Goal::Variants, None)? else { return Ok(kernels) };
+        let OperationResult::Variants(all) = call.run(EngineOperation::ListVariants, None)? else { return Ok(kernels) };
         for variant in all {
-            if let Answer::Plan(plan) = call.run(Goal::Plan, Some(variant))?
+            if let OperationResult::Plan(plan) = call.run(EngineOperation::Plan, Some(variant))?
                 && let EnginePlan::Gpu(plan) = &plan.engine
             {
                 if to_load.as_deref() == Some(plan.kernel) {
-                    call.run(Goal::Kernels, Some(variant))?;
+                    call.run(EngineOperation::LoadKernels, Some(variant))?;
                 }
                 kernels.push(plan.kernel);
             }
@@ -157,42 +157,42 @@ pub(crate) fn variants<'py>(
 
 /// Only the `k` of `select` may exceed the length.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Function {
+enum EntryPoint {
     TopK,
     Select,
 }
 
 /// A checked call, all of whose arrays exist.
-struct Call<'c, 'py> {
+struct CheckedCall<'c, 'py> {
     framework: &'c Framework<'py>,
-    selection: Selection<'c>,
-    outcomes: &'c Outputs<Option<Outcome<'py>>>,
-    keys: &'c Keys<'py>,
+    selection: RawSelection<'c>,
+    prepared_outputs: &'c Outputs<Option<PreparedOutput<'py>>>,
+    keys: &'c SelectionKeys<'py>,
 }
 
-impl<'py> Call<'_, 'py> {
-    fn run(&self, goal: Goal<'_>, variant: Option<Variant>) -> PyResult<Answer> {
+impl<'py> CheckedCall<'_, 'py> {
+    fn run(&self, goal: EngineOperation<'_>, variant: Option<Variant>) -> PyResult<OperationResult> {
         let Self { framework, selection, keys, .. } = self;
         match &keys.uneven {
             // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-            None => unsafe { run::run(framework, (selection, keys.row_names()), goal, variant) },
+            None => unsafe { run::execute(framework, (selection, keys.row_names()), goal, variant) },
             // SAFETY: as above.
-            Some(uneven) => unsafe { run::run_uneven(framework, (selection, uneven), goal, variant) },
+            Some(uneven) => unsafe { run::execute_uneven(framework, (selection, uneven), goal, variant) },
         }
     }
 
     /// The lines of a plan that tell what the binding does around the library's call. The plan is for rows of at
     /// most so many `keys`, and for one of so many `groups` of windows, if there are any.
-    fn notes(&self, keys: u64, groups: usize) -> String {
+    fn plan_notes(&self, keys: u64, groups: usize) -> String {
         let mut notes = match (&self.keys.copy, &self.keys.uneven) {
             (Some(_), _) => "\nx is copied first, for its layout".into(),
-            (_, Some(uneven)) => uneven.note(),
+            (_, Some(uneven)) => uneven.plan_note(),
             _ => String::new(),
         };
-        let may_be_cut = self.framework.device != Device::Cpu && self.keys.tables.pages.is_some();
-        if self.keys.is_cut_first {
+        let may_be_cut = self.framework.device != Device::Cpu && self.keys.row_options.pages.is_some();
+        if self.keys.is_clamped_by_framework {
             notes += "\neach row is cut to its page_table first, by further launches, since index_offsets is an array";
-        } else if may_be_cut && groups == 0 && keys < self.selection.most_keys_of_a_row() as u64 {
+        } else if may_be_cut && groups == 0 && keys < self.selection.max_row_length() as u64 {
             notes += &format!("\nrows are cut to the {keys} keys that page_table covers");
         }
         if groups > 0 {
@@ -203,68 +203,68 @@ impl<'py> Call<'_, 'py> {
         notes
     }
 
-    fn result(&self, outcome: &Option<Outcome<'py>>) -> PyResult<Option<Object<'py>>> {
+    fn finish_output(&self, outcome: &Option<PreparedOutput<'py>>) -> PyResult<Option<Object<'py>>> {
         outcome.as_ref().map(|outcome| outcome.finish(self.framework)).transpose()
     }
 }
 
 /// Checks the arguments, imports and allocates the arrays, and keeps them while `then` runs.
-fn with_call<'py, T>(
+fn with_checked_call<'py, T>(
     adapter: &Object<'py>,
-    (x, k, dim, largest, sorted, given): Arguments<'py>,
-    wanted: Outputs<Wanted<'py>>,
-    of: Function,
-    then: impl FnOnce(&Call<'_, 'py>) -> PyResult<T>,
+    (x, k, dim, largest, sorted, given): TopkArguments<'py>,
+    wanted: Outputs<OutputRequest<'py>>,
+    of: EntryPoint,
+    then: impl FnOnce(&CheckedCall<'_, 'py>) -> PyResult<T>,
 ) -> PyResult<T> {
-    without_panic(|| {
+    catch_panic(|| {
         let options = &mut Options::default();
         options.read(&given)?;
-        let k = Argument::new("k", k).integer()?;
-        let dim = Argument::new("dim", dim).integer()?;
+        let k = Argument::new("k", k).to_integer()?;
+        let dim = Argument::new("dim", dim).to_integer()?;
         let direction =
-            if Argument::new("largest", largest).flag()? { Direction::Largest } else { Direction::Smallest };
-        let contract = options.contract(Argument::new("sorted", sorted).flag()?)?;
-        let nans = read(&mut options.nans, nan_order)?.unwrap_or(NanOrder::Largest);
-        check_indices(options, &wanted)?;
+            if Argument::new("largest", largest).to_bool()? { Direction::Largest } else { Direction::Smallest };
+        let contract = options.take_contract(Argument::new("sorted", sorted).to_bool()?)?;
+        let nans = take_option(&mut options.nans, parse_nan_order)?.unwrap_or(NanOrder::Largest);
+        check_index_options(options, &wanted)?;
 
-        let (framework, x) = &Framework::of(adapter, "x", &x, &KeyType::ALL)?;
-        let inputs = &mut Inputs::new(framework);
-        let terms = Terms { may_exceed: of == Function::Select, has_row_results: wanted.has_row_results() };
-        let keys = &Keys::of(inputs, x, options, [dim, k], terms)?;
-        let named = read(&mut options.index_dtype, |given| framework.dtype(given, INDICES))?;
+        let (framework, x) = &Framework::from_first_array(adapter, "x", &x, &KeyType::ALL)?;
+        let inputs = &mut CallInputs::new(framework);
+        let terms = CallProperties { allows_large_k: of == EntryPoint::Select, has_row_results: wanted.has_row_results() };
+        let keys = &SelectionKeys::import(inputs, x, options, [dim, k], terms)?;
+        let named = take_option(&mut options.index_dtype, |given| framework.parse_dtype(given, INDEX_DTYPES))?;
         let has_kth = wanted.has_kth();
-        let (targets, index) = wanted.imported(framework, keys, named)?;
-        let filling = &Filling::of(framework.py(), options, keys, (direction, index), has_kth)?;
-        let pitch = targets.pitch(inputs, keys);
+        let (targets, index) = wanted.import(framework, keys, named)?;
+        let filling = &OutputFills::new(framework.py(), options, keys, (direction, index), has_kth)?;
+        let output_pitch = targets.item_pitch(inputs, keys);
         let fill = filling.bytes();
-        let outcomes = targets.prepared(inputs, keys, (index, pitch), filling)?;
+        let outcomes = targets.prepare(inputs, keys, (index, output_pitch), filling)?;
 
-        let &Keys { buffer, rows, ragged, k, ref tables, .. } = keys;
+        let &SelectionKeys { buffer, rows, ragged, k, ref row_options, .. } = keys;
         let outputs = &outcomes.buffers()?;
-        let selection = Selection {
+        let selection = RawSelection {
             direction,
-            contract: framework.repeating(contract, cheapest_fixed_order(keys))?,
+            contract: framework.reproducible_contract(contract, cheapest_fixed_order(keys))?,
             nans,
             keys: buffer,
             rows,
             ragged,
             k,
-            tables,
+            row_options,
             fill,
             outputs,
-            pitch,
+            output_pitch,
         };
-        then(&Call { framework, selection, outcomes: &outcomes, keys })
+        then(&CheckedCall { framework, selection, prepared_outputs: &outcomes, keys })
     })
 }
 
 /// The kernels for rows with lengths make indices ascend on their fast path, and leave it to sort by
 /// value. For all other calls it is the ascending order that takes slower kernels, or more.
 ///
-/// `_torch/calls/repeating.py` has the same rule.
-fn cheapest_fixed_order(keys: &Keys<'_>) -> OutputOrdering {
-    const MOST_ASCENDING: usize = 4096;
-    if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MOST_ASCENDING {
+/// `_torch/calls/reproducible_contract.py` has the same rule.
+fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
+    const MAX_K_FOR_INDEX_ORDER: usize = 4096;
+    if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MAX_K_FOR_INDEX_ORDER {
         OutputOrdering::SortedByIndex
     } else {
         OutputOrdering::StableSorted
@@ -272,11 +272,11 @@ fn cheapest_fixed_order(keys: &Keys<'_>) -> OutputOrdering {
 }
 
 /// Refuses what needs indices, if there are none.
-fn check_indices(options: &Options<'_>, wanted: &Outputs<Wanted<'_>>) -> PyResult<()> {
-    let has_indices = !wanted.indices.is_no();
-    needs(&options.index_offsets, has_indices, "indices")?;
-    needs(&options.page_table, has_indices, "indices")?;
-    if !has_indices && !wanted.raw_indices.is_no() {
+fn check_index_options(options: &Options<'_>, wanted: &Outputs<OutputRequest<'_>>) -> PyResult<()> {
+    let has_indices = !wanted.indices.is_omitted();
+    check_prerequisite(&options.index_offsets, has_indices, "indices")?;
+    check_prerequisite(&options.page_table, has_indices, "indices")?;
+    if !has_indices && !wanted.raw_indices.is_omitted() {
         return Err(PyValueError::new_err("raw_indices needs indices"));
     }
     Ok(())

@@ -3,49 +3,49 @@
 //! Such rows may overlap. So where a GPU copies their keys, each row gets room for the longest that is
 //! allowed. These calls wait for the lengths, and take the rows in groups, each with its own longest row.
 
-use super::ragged::Ragged;
-use super::rows::Rows;
-use super::selection::Selection;
+use super::ragged::RaggedRows;
+use super::rows::RowLayout;
+use super::request::RawSelection;
 use crate::buffer::Buffer;
 use crate::dtype::{self, with_type};
-use crate::engine::keeping_context;
-use crate::error::raised;
+use crate::engine::with_context_restored;
+use crate::error::to_py_err;
 use bytemuck::{cast_slice, cast_slice_mut};
 use cluster_topk::cudarc::driver::{DriverError, result};
-use cluster_topk::{Gpu, filled};
+use cluster_topk::{Gpu, try_filled_vec};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ops::Range;
 
 /// A group may have room for so many keys however few `x` has. To copy them takes longer than a launch.
-const LEAST_ROOM: usize = 1 << 21;
+const MIN_GROUP_CAPACITY: usize = 1 << 21;
 
 /// The most bytes that a copy takes for a key and its index.
-const BYTES_OF_A_KEY: usize = 12;
+const WORKSPACE_BYTES_PER_KEY: usize = 12;
 
 /// Neighbouring rows.
-pub(super) struct Group {
+pub(super) struct WindowGroup {
     pub(super) rows: Range<usize>,
-    pub(super) longest: usize,
+    pub(super) max_length: usize,
 }
 
-impl Selection<'_> {
+impl RawSelection<'_> {
     /// For how many keys a group has room.
-    fn room(&self) -> usize {
-        LEAST_ROOM.max(2 * self.keys.len)
+    fn group_capacity(&self) -> usize {
+        MIN_GROUP_CAPACITY.max(2 * self.keys.len)
     }
 
     /// Whether its rows are windows that exceed the room of one group, and so does their `workspace`.
     pub(super) fn needs_groups(&self, workspace: usize) -> bool {
         let Some(ragged) = self.ragged.filter(|ragged| ragged.windows().is_some()) else { return false };
-        let all_keys = ragged.count().saturating_mul(self.most_keys_of_a_row());
-        all_keys > self.room() && workspace / BYTES_OF_A_KEY > self.room()
+        let all_keys = ragged.row_count().saturating_mul(self.max_row_length());
+        all_keys > self.group_capacity() && workspace / WORKSPACE_BYTES_PER_KEY > self.group_capacity()
     }
 
     /// As the call states it.
-    pub(super) fn most_keys_of_a_row(&self) -> usize {
-        let (Rows::Pitched { length, .. } | Rows::Axis { shape: [_, length, _], .. }) = self.rows;
-        let bound = self.ragged.map_or(self.tables.lengths.map(|lengths| lengths.most), Ragged::max_length);
+    pub(super) fn max_row_length(&self) -> usize {
+        let (RowLayout::Pitched { length, .. } | RowLayout::Axis { shape: [_, length, _], .. }) = self.rows;
+        let bound = self.ragged.map_or(self.row_options.lengths.map(|lengths| lengths.max_length), RaggedRows::max_length);
         bound.unwrap_or(length).min(length)
     }
 
@@ -54,13 +54,13 @@ impl Selection<'_> {
     /// # Safety
     ///
     /// The buffers lie on the engine's device, and are alive.
-    pub(super) unsafe fn groups(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<Vec<Group>> {
-        let [begins, ends] = self.ragged.and_then(Ragged::windows).expect("only windows need groups");
+    pub(super) unsafe fn split_into_groups(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<Vec<WindowGroup>> {
+        let [begins, ends] = self.ragged.and_then(RaggedRows::windows).expect("only windows need groups");
         let read = |buffer: Buffer| {
-            let mut words = filled(0u64, buffer.len).map_err(raised)?;
+            let mut words = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
             // SAFETY: the caller's promise.
-            let copied = py.detach(|| keeping_context(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
-            copied.map_err(raised)?.map_err(|error| {
+            let copied = py.detach(|| with_context_restored(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
+            copied.map_err(to_py_err)?.map_err(|error| {
                 PyRuntimeError::new_err(format!("the lengths of the rows cannot be read: {error}"))
             })?;
             PyResult::Ok(
@@ -69,32 +69,32 @@ impl Selection<'_> {
         };
         let (rows, begin, end) = (begins.len.min(ends.len), read(begins)?, read(ends)?);
         // As a kernel clamps them, or more.
-        let most = self.most_keys_of_a_row() as i128;
+        let most = self.max_row_length() as i128;
         let lengths = (0..rows).map(|row| (end(row) - begin(row)).clamp(0, most) as usize);
-        Ok(grouped(lengths, self.room()))
+        Ok(group_rows(lengths, self.group_capacity()))
     }
 
     /// Calls `work` with the selection of a group's rows.
-    pub(super) fn with_group<T>(&self, group: &Group, work: impl FnOnce(&Selection<'_>) -> T) -> T {
+    pub(super) fn with_group<T>(&self, group: &WindowGroup, work: impl FnOnce(&RawSelection<'_>) -> T) -> T {
         let first = group.rows.start;
-        work(&Selection {
-            ragged: self.ragged.map(|ragged| ragged.part(group.rows.clone()).cut_to(group.longest)),
-            tables: &self.tables.skip(first),
-            outputs: &self.outputs.skip(first, self.pitch.unwrap_or(self.k)),
+        work(&RawSelection {
+            ragged: self.ragged.map(|ragged| ragged.slice_rows(group.rows.clone()).clamp_length(group.max_length)),
+            row_options: &self.row_options.skip_rows(first),
+            outputs: &self.outputs.skip_rows(first, self.output_pitch.unwrap_or(self.k)),
             ..*self
         })
     }
 }
 
 /// The fewest groups of which each has at most `room` keys, if all its rows count as its longest.
-fn grouped(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<Group> {
-    let mut groups = Vec::<Group>::new();
+fn group_rows(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<WindowGroup> {
+    let mut groups = Vec::<WindowGroup>::new();
     for (row, length) in lengths.enumerate() {
         match groups.last_mut() {
-            Some(last) if (last.rows.len() + 1).saturating_mul(last.longest.max(length)) <= room => {
-                *last = Group { rows: last.rows.start..row + 1, longest: last.longest.max(length) };
+            Some(last) if (last.rows.len() + 1).saturating_mul(last.max_length.max(length)) <= room => {
+                *last = WindowGroup { rows: last.rows.start..row + 1, max_length: last.max_length.max(length) };
             }
-            _ => groups.push(Group { rows: row..row + 1, longest: length }),
+            _ => groups.push(WindowGroup { rows: row..row + 1, max_length: length }),
         }
     }
     groups

@@ -1,12 +1,12 @@
 //! The call that the adapters make for a server's indexer.
 
-use super::machine::{Fallible, attempt, elements_of, kernels_of, on_machine};
+use super::backend::{BackendResult, run_without_gil, elements_from_bytes, describe_kernels, with_backend};
 use crate::argument::{Argument, Object};
 use crate::array::Device;
-use crate::counters::counting;
+use crate::counters::engine_with_counters;
 use crate::dtype::{self, with_type};
-use crate::engine::default_gpu;
-use crate::error::{raised, without_panic};
+use crate::engine::default_stream_gpu;
+use crate::error::{to_py_err, catch_panic};
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::half::bf16;
@@ -19,13 +19,13 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
 /// The reason that a plan gives if the variant that was named serves the call.
-const AS_NAMED: &str = "the least time by measurement";
+const PINNED_VARIANT_REASON: &str = "the least time by measurement";
 /// What a slot holds until it is written. No index and no fill equals it.
 const UNWRITTEN: i32 = -2;
 
 /// `IndexerCase` of `_commands/servers.py`.
 #[derive(FromPyObject)]
-struct Case {
+struct IndexerCase {
     width: usize,
     k: usize,
     keys: PyBackedBytes,
@@ -38,7 +38,7 @@ struct Case {
 }
 
 /// The kernels or the method, and the indices of each launch.
-type Answer = (String, Vec<i32>);
+type IndexerTrialResult = (String, Vec<i32>);
 
 /// Makes the call twice in a row, so that on a GPU the second launch may begin while the first runs. Returns
 /// `None` if the `variant` that is named does not serve the case.
@@ -47,47 +47,47 @@ pub(crate) fn trial_of_indexer(
     case: &Object<'_>,
     ordinal: Option<usize>,
     variant: Option<&str>,
-) -> PyResult<Option<Answer>> {
-    without_panic(|| {
+) -> PyResult<Option<IndexerTrialResult>> {
+    catch_panic(|| {
         let py = case.py();
         let dtype = Argument::new("dtype", case.getattr("dtype")?);
-        let dtype = dtype.choice(&[KeyType::F32, KeyType::BF16], dtype::name)?;
-        let variant = variant.map(variant_named).transpose()?;
-        let case = case.extract::<Case>()?;
-        let gpu = ordinal.map(|ordinal| as_in_a_server(py, ordinal, variant)).transpose()?;
+        let dtype = dtype.parse_choice(&[KeyType::F32, KeyType::BF16], dtype::name)?;
+        let variant = variant.map(parse_variant).transpose()?;
+        let case = case.extract::<IndexerCase>()?;
+        let gpu = ordinal.map(|ordinal| server_engine(py, ordinal, variant)).transpose()?;
         let is_named = variant.is_some();
-        attempt(py, gpu, |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_named)))
+        run_without_gil(py, gpu, |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_named)))
     })
 }
 
-fn variant_named(name: &str) -> PyResult<Variant> {
+fn parse_variant(name: &str) -> PyResult<Variant> {
     let unknown = || PyValueError::new_err(format!("no variant is called '{name}'"));
     Variant::named(name).ok_or_else(unknown)
 }
 
 /// An engine with dependent launches, and with the counters that divided launches pass on to each other.
-fn as_in_a_server(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> PyResult<Gpu> {
-    let gpu = default_gpu(py, ordinal)?.with_dependent_launches();
-    let gpu = counting(&gpu, Device::Gpu(ordinal), 0).map_err(raised)?;
+fn server_engine(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> PyResult<Gpu> {
+    let gpu = default_stream_gpu(py, ordinal)?.with_dependent_launches();
+    let gpu = engine_with_counters(&gpu, Device::Gpu(ordinal), 0).map_err(to_py_err)?;
     Ok(variant.into_iter().fold(gpu, Gpu::with_variant))
 }
 
-impl Case {
-    fn run<K: Key + DeviceRepr>(&self, gpu: Option<Gpu>, is_named: bool) -> Fallible<Option<Answer>> {
+impl IndexerCase {
+    fn run<K: Key + DeviceRepr>(&self, gpu: Option<Gpu>, is_named: bool) -> BackendResult<Option<IndexerTrialResult>> {
         let rows = self.lengths.len();
         let pages_of_row = self.page_table.first().map_or(0, Vec::len);
         let bound = self.width.min(pages_of_row * self.page_size);
         let ordering =
             if self.is_ascending { OutputOrdering::SortedByIndex } else { OutputOrdering::Unsorted };
-        on_machine!(gpu, machine => {
+        with_backend!(gpu, machine => {
             let env = machine.env().require_contract(Contract { ordering, ..Contract::DEFAULT })?;
-            let keys = machine.put(&elements_of::<K>(&self.keys))?;
-            let lengths = machine.put(&self.lengths)?;
-            let starts = self.starts.as_deref().map(|starts| machine.put(starts)).transpose()?;
-            let entries = machine.put(&self.page_table.concat())?;
-            let page_rows = self.page_rows.as_deref().map(|map| machine.put(map)).transpose()?;
-            let mut first_out = machine.put(&vec![UNWRITTEN; rows * self.k])?;
-            let mut second_out = machine.put(&vec![UNWRITTEN; rows * self.k])?;
+            let keys = machine.upload(&elements_from_bytes::<K>(&self.keys))?;
+            let lengths = machine.upload(&self.lengths)?;
+            let starts = self.starts.as_deref().map(|starts| machine.upload(starts)).transpose()?;
+            let entries = machine.upload(&self.page_table.concat())?;
+            let page_rows = self.page_rows.as_deref().map(|map| machine.upload(map)).transpose()?;
+            let mut first_out = machine.upload(&vec![UNWRITTEN; rows * self.k])?;
+            let mut second_out = machine.upload(&vec![UNWRITTEN; rows * self.k])?;
 
             let [first, second] = [&mut first_out, &mut second_out].map(|out| {
                 let lengths = DeferredSequence::new(&lengths).bounds(0..=bound);
@@ -104,16 +104,16 @@ impl Case {
             });
             // Both exist before the first launch, so that no copy lies between the two.
             let no_bytes = vec![0u8; first.workspace_bytes(&env)?.max(1)];
-            let mut first_workspace = machine.put(&no_bytes)?;
-            let mut second_workspace = machine.put(&no_bytes)?;
+            let mut first_workspace = machine.upload(&no_bytes)?;
+            let mut second_workspace = machine.upload(&no_bytes)?;
             let first = first.workspace(&mut first_workspace);
             let plan = first.plan(&env)?;
-            if is_named && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != AS_NAMED) {
+            if is_named && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != PINNED_VARIANT_REASON) {
                 return Ok(None);
             }
             first.run(&env)?;
             second.workspace(&mut second_workspace).run(&env)?;
-            Ok(Some((kernels_of(&plan), [machine.take(first_out)?, machine.take(second_out)?].concat())))
+            Ok(Some((describe_kernels(&plan), [machine.download(first_out)?, machine.download(second_out)?].concat())))
         })
     }
 }

@@ -2,12 +2,12 @@
 
 pub(crate) mod indexer;
 pub(crate) mod jobs;
-mod machine;
+mod backend;
 pub(crate) mod rows;
 pub(crate) mod selection;
 
-use crate::engine::default_gpu;
-use crate::error::without_panic;
+use crate::engine::default_stream_gpu;
+use crate::error::catch_panic;
 use cluster_topk::cudarc::driver::sys;
 use cluster_topk::plan::KernelCode;
 use cluster_topk_abi::plan::Family;
@@ -22,8 +22,8 @@ pub(crate) fn families() -> Vec<&'static str> {
 /// The name of a GPU, its compute capability, the CUDA of its driver, and the code that it runs.
 #[pyfunction]
 pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
-    without_panic(|| {
-        let gpu = default_gpu(py, ordinal)?;
+    catch_panic(|| {
+        let gpu = default_stream_gpu(py, ordinal)?;
         let name =
             gpu.stream().context().name().map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
         let mut version = 0;
@@ -42,14 +42,14 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
 /// Whether the driver compiles the kernels for a GPU.
 #[pyfunction]
 pub(crate) fn falls_back_to_ptx(py: Python<'_>, ordinal: usize) -> PyResult<bool> {
-    without_panic(|| Ok(matches!(default_gpu(py, ordinal)?.kernel_code(), KernelCode::Ptx(_))))
+    catch_panic(|| Ok(matches!(default_stream_gpu(py, ordinal)?.kernel_code(), KernelCode::Ptx(_))))
 }
 
 #[pyfunction]
 pub(crate) fn multiprocessors(py: Python<'_>, ordinal: usize) -> PyResult<i32> {
-    without_panic(|| {
+    catch_panic(|| {
         let attribute = sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
-        let count = default_gpu(py, ordinal)?.stream().context().attribute(attribute);
+        let count = default_stream_gpu(py, ordinal)?.stream().context().attribute(attribute);
         count.map_err(|error| PyRuntimeError::new_err(error.to_string()))
     })
 }

@@ -1,8 +1,8 @@
 //! The calls that join, thin out or pack rows. Their results are the same on every engine, bit for bit, so
 //! they are returned as bytes.
 
-use super::jobs::{Answer, as_in_a_server};
-use super::machine::{OnGpu, elements_of, kernels_of, on_machine, run_job};
+use super::jobs::{JobTrialResult, run_with_server_engine};
+use super::backend::{GpuBackend, elements_from_bytes, describe_kernels, with_backend, run_with_workspace};
 use crate::masks::pack_on_cpu;
 use bytemuck::cast_slice;
 use cluster_topk::gpu::BooleanRows;
@@ -47,20 +47,20 @@ pub(crate) struct MaskCase {
 
 /// Merges the parts of each row. The results are the values, and then their ids.
 #[pyfunction]
-pub(crate) fn trial_of_merge(py: Python<'_>, case: MergeCase, ordinal: Option<usize>) -> PyResult<Answer> {
+pub(crate) fn trial_of_merge(py: Python<'_>, case: MergeCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
     let MergeCase { parts, rows, length, k, values, ids } = case;
-    as_in_a_server(py, ordinal, |gpu| {
-        on_machine!(gpu, machine => {
-            let values = machine.put(&elements_of::<f32>(&values))?;
-            let ids = machine.put(&elements_of::<i64>(&ids))?;
-            let mut best = machine.put(&vec![f32::NAN; rows * k])?;
-            let mut best_ids = machine.put(&vec![UNWRITTEN_ID; rows * k])?;
+    run_with_server_engine(py, ordinal, |gpu| {
+        with_backend!(gpu, machine => {
+            let values = machine.upload(&elements_from_bytes::<f32>(&values))?;
+            let ids = machine.upload(&elements_from_bytes::<i64>(&ids))?;
+            let mut best = machine.upload(&vec![f32::NAN; rows * k])?;
+            let mut best_ids = machine.upload(&vec![UNWRITTEN_ID; rows * k])?;
             let lists = Lists::new(&values, &ids, [parts, rows, length]);
             let job = merge(Direction::Largest, lists, k, &mut best, &mut best_ids);
-            let plan = run_job!(machine, &machine.env(), job);
-            let mut results = cast_slice(&machine.take(best)?).to_vec();
-            results.extend_from_slice(cast_slice(&machine.take(best_ids)?));
-            Ok((kernels_of(&plan), results))
+            let plan = run_with_workspace!(machine, &machine.env(), job);
+            let mut results = cast_slice(&machine.download(best)?).to_vec();
+            results.extend_from_slice(cast_slice(&machine.download(best_ids)?));
+            Ok((describe_kernels(&plan), results))
         })
     })
 }
@@ -71,34 +71,34 @@ pub(crate) fn trial_of_sparsify(
     py: Python<'_>,
     case: SparsifyCase,
     ordinal: Option<usize>,
-) -> PyResult<Answer> {
+) -> PyResult<JobTrialResult> {
     let SparsifyCase { rows, length, k, keys } = case;
-    as_in_a_server(py, ordinal, |gpu| {
-        on_machine!(gpu, machine => {
-            let keys = machine.put(&elements_of::<f32>(&keys))?;
-            let mut out = machine.put(&vec![f32::NAN; rows * length])?;
+    run_with_server_engine(py, ordinal, |gpu| {
+        with_backend!(gpu, machine => {
+            let keys = machine.upload(&elements_from_bytes::<f32>(&keys))?;
+            let mut out = machine.upload(&vec![f32::NAN; rows * length])?;
             let job = sparsify(Direction::Largest, Segments::rows(&keys, rows, length), k, &mut out);
-            let plan = run_job!(machine, &machine.env(), job);
-            Ok((kernels_of(&plan), cast_slice(&machine.take(out)?).to_vec()))
+            let plan = run_with_workspace!(machine, &machine.env(), job);
+            Ok((describe_kernels(&plan), cast_slice(&machine.download(out)?).to_vec()))
         })
     })
 }
 
 /// Makes the words of a mask.
 #[pyfunction]
-pub(crate) fn trial_of_pack_mask(py: Python<'_>, case: MaskCase, ordinal: Option<usize>) -> PyResult<Answer> {
+pub(crate) fn trial_of_pack_mask(py: Python<'_>, case: MaskCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
     let MaskCase { rows, length, booleans } = case;
-    as_in_a_server(py, ordinal, |gpu| {
+    run_with_server_engine(py, ordinal, |gpu| {
         let mut words = vec![UNWRITTEN_WORD; rows * length.div_ceil(32)];
-        let Some(machine) = gpu.map(OnGpu) else {
+        let Some(machine) = gpu.map(GpuBackend) else {
             pack_on_cpu(&booleans, length, &mut words);
             return Ok(("the CPU".to_owned(), cast_slice(&words).to_vec()));
         };
-        let booleans = machine.put::<u8>(&booleans)?;
-        let mut words = machine.put(&words)?;
+        let booleans = machine.upload::<u8>(&booleans)?;
+        let mut words = machine.upload(&words)?;
         let layout = BooleanRows { shape: [1, rows, length], strides: [0, length, 1] };
         // SAFETY: nothing is captured.
         unsafe { machine.0.pack_mask(&booleans, layout, &mut words) }?;
-        Ok(("pack_mask_32".to_owned(), cast_slice(&machine.take(words)?).to_vec()))
+        Ok(("pack_mask_32".to_owned(), cast_slice(&machine.download(words)?).to_vec()))
     })
 }

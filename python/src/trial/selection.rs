@@ -1,10 +1,10 @@
 //! A selection by a family of kernels. The library copies its buffers to the GPU and back.
 
-use super::machine::kernels_of;
+use super::backend::describe_kernels;
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
-use crate::engine::{default_gpu, keeping_context};
-use crate::error::{raised, without_panic};
+use crate::engine::{default_stream_gpu, with_context_restored};
+use crate::error::{to_py_err, catch_panic};
 use cluster_topk::args::{Argument as _, DeferredSequence};
 use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
@@ -15,11 +15,11 @@ use cluster_topk_abi::plan::Family;
 use pyo3::prelude::*;
 
 /// One of each width.
-const KEYS: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
+const KEY_DTYPES: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
 
-/// `Case` of `_commands/check.py`.
+/// `SelectionCase` of `_commands/check.py`.
 #[derive(FromPyObject)]
-pub(crate) struct Case {
+pub(crate) struct SelectionCase {
     rows: usize,
     length: usize,
     pitch: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Case {
 }
 
 /// The kernels or the method, the bytes of the values, and the indices.
-type Answer = (String, Vec<u8>, Vec<i32>);
+type SelectionTrialResult = (String, Vec<u8>, Vec<i32>);
 
 /// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the
 /// case.
@@ -42,23 +42,23 @@ pub(crate) fn trial(
     case: &Object<'_>,
     ordinal: Option<usize>,
     family: Option<Object<'_>>,
-) -> PyResult<Option<Answer>> {
-    without_panic(|| {
+) -> PyResult<Option<SelectionTrialResult>> {
+    catch_panic(|| {
         let py = case.py();
-        let dtype = Argument::new("dtype", case.getattr("dtype")?).choice(KEYS, dtype::name)?;
+        let dtype = Argument::new("dtype", case.getattr("dtype")?).parse_choice(KEY_DTYPES, dtype::name)?;
         let family = family
-            .map(|word| Argument::new("family", word).choice(Family::ALL, |family| family.words().name));
+            .map(|word| Argument::new("family", word).parse_choice(Family::ALL, |family| family.words().name));
         let family = family.transpose()?;
-        let case = case.extract::<Case>()?;
-        let gpu = ordinal.map(|ordinal| default_gpu(py, ordinal)).transpose()?;
+        let case = case.extract::<SelectionCase>()?;
+        let gpu = ordinal.map(|ordinal| default_stream_gpu(py, ordinal)).transpose()?;
         let gpu = gpu.map(|gpu| family.into_iter().fold(gpu, Gpu::with_variant));
         let run = || with_type!(dtype, K in [U8 u8, BF16 bf16, F32 f32, I64 i64] => case.run::<K>(gpu.clone(), family.is_some()));
-        py.detach(|| if gpu.is_some() { keeping_context(run) } else { run() }).map_err(raised)
+        py.detach(|| if gpu.is_some() { with_context_restored(run) } else { run() }).map_err(to_py_err)
     })
 }
 
-impl Case {
-    fn run<K: Key>(&self, gpu: Option<Gpu>, is_forced: bool) -> Result<Option<Answer>, Error> {
+impl SelectionCase {
+    fn run<K: Key>(&self, gpu: Option<Gpu>, is_forced: bool) -> Result<Option<SelectionTrialResult>, Error> {
         let has_gpu = gpu.is_some();
         let &Self { rows, length, pitch, k, .. } = self;
         let contract = Contract {
@@ -86,7 +86,7 @@ impl Case {
         let plan = request.plan(&env)?;
         let method = match &plan.engine {
             EnginePlan::Gpu(plan) if is_forced && plan.why != "forced" => return Ok(None),
-            EnginePlan::Gpu(_) => kernels_of(&plan),
+            EnginePlan::Gpu(_) => describe_kernels(&plan),
             // To compare the CPU engine with itself would show nothing.
             _ if has_gpu => return Err(Error::Unsupported { reason: plan.reason.to_string() }),
             _ => "the CPU engine".to_owned(),

@@ -1,27 +1,27 @@
 //! What XLA passes to a handler, and the services that it offers: errors and the stream.
 
 use super::abi::*;
-use crate::wording::{RowNames, message};
+use crate::messages::{RowLabels, error_message};
 use cluster_topk::Error;
 use std::ffi::{CString, c_int, c_void};
 use std::ptr::null_mut;
 
-pub(super) enum Failure {
+pub(super) enum HandlerError {
     /// One of XLA's codes, and a message.
-    Own(c_int, String),
+    Message(c_int, String),
     /// What a function of XLA has returned. It goes back to XLA, which destroys it.
-    OfXla(Status),
+    XlaStatus(Status),
 }
 
-impl From<Error> for Failure {
+impl From<Error> for HandlerError {
     fn from(error: Error) -> Self {
-        let refusal = |text: &str| Self::Own(XLA_FFI_Error_Code_FAILED_PRECONDITION, text.into());
-        let text = message(&error, RowNames::default());
+        let refusal = |text: &str| Self::Message(XLA_FFI_Error_Code_FAILED_PRECONDITION, text.into());
+        let text = error_message(&error, RowLabels::default());
         match error {
             Error::NotPrimaryContext => refusal("XLA's stream is not in the primary context of its device"),
             Error::NotPrepared => refusal("XLA records the call in a graph, but has not initialised it"),
-            Error::OutOfMemory { .. } => Self::Own(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, text),
-            Error::Driver { .. } => Self::Own(XLA_FFI_Error_Code_INTERNAL, text),
+            Error::OutOfMemory { .. } => Self::Message(XLA_FFI_Error_Code_RESOURCE_EXHAUSTED, text),
+            Error::Driver { .. } => Self::Message(XLA_FFI_Error_Code_INTERNAL, text),
             _ => refusal(&text),
         }
     }
@@ -35,7 +35,7 @@ impl From<Error> for Failure {
 /// # Safety
 ///
 /// The frame is XLA's.
-pub(super) unsafe fn answer_with_metadata(frame: &XLA_FFI_CallFrame) -> bool {
+pub(super) unsafe fn try_answer_metadata_query(frame: &XLA_FFI_CallFrame) -> bool {
     // SAFETY: it is null, or the first of a list that lives as long as the frame.
     let first = unsafe { frame.extension_start.as_ref() };
     if first.is_none_or(|extension| extension.r#type != XLA_FFI_Extension_Metadata) {
@@ -61,12 +61,12 @@ pub(super) unsafe fn answer_with_metadata(frame: &XLA_FFI_CallFrame) -> bool {
 }
 
 /// A call frame of XLA that is to do work. Its pointers are valid while it lives.
-pub(super) struct Frame<'x> {
+pub(super) struct CallFrame<'x> {
     raw: &'x XLA_FFI_CallFrame,
     api: &'x XLA_FFI_Api,
 }
 
-impl<'x> Frame<'x> {
+impl<'x> CallFrame<'x> {
     /// # Safety
     ///
     /// The frame is XLA's, and does not ask for metadata.
@@ -80,7 +80,7 @@ impl<'x> Frame<'x> {
     }
 
     /// Refuses an XLA whose structures may differ from ours.
-    pub(super) fn check_version(&self) -> Result<(), Failure> {
+    pub(super) fn check_version(&self) -> Result<(), HandlerError> {
         let XLA_FFI_Api_Version { major_version, minor_version, .. } = self.api.api_version;
         let oldest = *MINOR_VERSIONS.start();
         if major_version == MAJOR_VERSION && minor_version >= oldest {
@@ -90,14 +90,14 @@ impl<'x> Frame<'x> {
             "XLA's foreign function interface has the version {major_version}.{minor_version}: it must be \
              {MAJOR_VERSION}.{oldest} or a later {MAJOR_VERSION}.x"
         );
-        Err(Failure::Own(XLA_FFI_Error_Code_FAILED_PRECONDITION, text))
+        Err(HandlerError::Message(XLA_FFI_Error_Code_FAILED_PRECONDITION, text))
     }
 
     /// What a handler returns for a failure.
-    pub(super) fn status_of(&self, failure: Failure) -> Status {
+    pub(super) fn error_status(&self, failure: HandlerError) -> Status {
         let (errc, text) = match failure {
-            Failure::Own(code, text) => (code, text),
-            Failure::OfXla(status) => return status,
+            HandlerError::Message(code, text) => (code, text),
+            HandlerError::XlaStatus(status) => return status,
         };
         let text = format!("cluster_topk.jax.top_k: {text}").replace('\0', " ");
         let message = CString::new(text).unwrap_or_default();
@@ -112,7 +112,7 @@ impl<'x> Frame<'x> {
     }
 
     /// The `CUstream` that the call belongs on.
-    pub(super) fn stream(&self) -> Result<*mut c_void, Failure> {
+    pub(super) fn stream(&self) -> Result<*mut c_void, HandlerError> {
         let mut arguments = XLA_FFI_Stream_Get_Args {
             struct_size: size_of::<XLA_FFI_Stream_Get_Args>(),
             extension_start: null_mut(),
@@ -121,6 +121,6 @@ impl<'x> Frame<'x> {
         };
         // SAFETY: the context is this frame's, and the arguments outlive the call.
         let status = unsafe { (self.api.XLA_FFI_Stream_Get)(&raw mut arguments) };
-        if status.is_null() { Ok(arguments.stream) } else { Err(Failure::OfXla(status)) }
+        if status.is_null() { Ok(arguments.stream) } else { Err(HandlerError::XlaStatus(status)) }
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `engines` | the selection on the CPU and on a GPU |
-//! | `gpus` | what is kept of a GPU between calls: its engines, and the calls that are prepared |
+//! | `handlers` | the selection on the CPU and on a GPU |
+//! | `engine_cache` | what is kept of a GPU between calls: its engines, and the calls that are prepared |
 //! | `workspace` | the scratch memory that a program reserves for a call |
 //! | `call` | the buffers of a call, checked |
 //! | `frame` | what XLA passes to a handler, and the services that it offers |
@@ -15,16 +15,16 @@
 
 mod abi;
 mod call;
-mod engines;
+mod handlers;
 mod frame;
-mod gpus;
+mod engine_cache;
 mod workspace;
 
 pub(crate) use workspace::xla_workspace_bytes;
 
-use crate::error::text_of;
+use crate::error::panic_message;
 use abi::{Handler, Status, XLA_FFI_CallFrame, XLA_FFI_Error_Code_INTERNAL};
-use frame::{Failure, Frame};
+use frame::{HandlerError, CallFrame};
 use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
@@ -32,7 +32,7 @@ use std::ptr;
 /// Returns the addresses of the handlers for the CPU and for CUDA.
 #[pyfunction]
 pub(crate) fn xla_handlers() -> (usize, usize) {
-    (on_cpu as Handler as usize, on_cuda as Handler as usize)
+    (cpu_handler as Handler as usize, cuda_handler as Handler as usize)
 }
 
 /// Returns expressions of C with the values that they must have with XLA's header. For a test.
@@ -44,17 +44,17 @@ pub(crate) fn xla_layout() -> Vec<(String, usize)> {
 /// # Safety
 ///
 /// XLA calls it, with buffers in the host's memory.
-unsafe extern "C" fn on_cpu(frame: *mut XLA_FFI_CallFrame) -> Status {
+unsafe extern "C" fn cpu_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
     // SAFETY: the caller's promise.
-    unsafe { handle(frame, engines::on_cpu) }
+    unsafe { dispatch_frame(frame, handlers::handle_cpu_call) }
 }
 
 /// # Safety
 ///
 /// XLA calls it, with buffers in the memory of the stream's device.
-unsafe extern "C" fn on_cuda(frame: *mut XLA_FFI_CallFrame) -> Status {
+unsafe extern "C" fn cuda_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
     // SAFETY: the caller's promise.
-    unsafe { handle(frame, engines::on_cuda) }
+    unsafe { dispatch_frame(frame, handlers::handle_cuda_call) }
 }
 
 /// Answers XLA's question for metadata, or does the `work`. A panic becomes an error.
@@ -62,18 +62,18 @@ unsafe extern "C" fn on_cuda(frame: *mut XLA_FFI_CallFrame) -> Status {
 /// # Safety
 ///
 /// The frame is XLA's, and is as `work` requires.
-unsafe fn handle(
+unsafe fn dispatch_frame(
     frame: *mut XLA_FFI_CallFrame,
-    work: unsafe fn(&Frame<'_>) -> Result<(), Failure>,
+    work: unsafe fn(&CallFrame<'_>) -> Result<(), HandlerError>,
 ) -> Status {
     // SAFETY: XLA keeps the frame until the handler returns.
     let frame = unsafe { &*frame };
     // SAFETY: the caller's promise.
-    if unsafe { frame::answer_with_metadata(frame) } {
+    if unsafe { frame::try_answer_metadata_query(frame) } {
         return ptr::null_mut();
     }
     // SAFETY: the caller's promise, and XLA has not asked for metadata.
-    let frame = unsafe { Frame::new(frame) };
+    let frame = unsafe { CallFrame::new(frame) };
     let checked_work = || {
         frame.check_version()?;
         // SAFETY: the caller's promise.
@@ -81,7 +81,7 @@ unsafe fn handle(
     };
     match catch_unwind(AssertUnwindSafe(checked_work)) {
         Ok(Ok(())) => ptr::null_mut(),
-        Ok(Err(failure)) => frame.status_of(failure),
-        Err(panic) => frame.status_of(Failure::Own(XLA_FFI_Error_Code_INTERNAL, text_of(&*panic).into())),
+        Ok(Err(failure)) => frame.error_status(failure),
+        Err(panic) => frame.error_status(HandlerError::Message(XLA_FFI_Error_Code_INTERNAL, panic_message(&*panic).into())),
     }
 }

@@ -1,7 +1,7 @@
 //! The size of a call's workspace. XLA must know it when it compiles a program, which may be for any GPU.
 
 use super::abi::DATA_TYPES;
-use super::engines::CONTRACT;
+use super::handlers::LAX_TOP_K_CONTRACT;
 use crate::dtype;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyKind;
@@ -11,7 +11,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 
 /// The workspace is sized for so many, and so a call uses no more of a larger GPU.
-pub(super) const MOST_MULTIPROCESSORS: u32 = 256;
+pub(super) const MAX_SM_COUNT: u32 = 256;
 
 /// Returns the bytes of workspace that suffice for a call on every GPU.
 ///
@@ -24,17 +24,17 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
         return Err(PyTypeError::new_err(format!("the custom call takes no keys of the dtype {dtype}")));
     };
     let mut flags = CallFlags::empty();
-    flags.set(CallFlags::SORTED, CONTRACT.is_sorted());
+    flags.set(CallFlags::SORTED, LAX_TOP_K_CONTRACT.is_sorted());
     flags.set(CallFlags::FLOATS | CallFlags::FAST_ROWS, key_type.kind() == KeyKind::Float);
     let demand = Problem::of(key_type.width(), [rows, length, k], flags);
     let most_on = |planner: Planner| {
         planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.total_workspace_bytes()).max()
     };
-    Ok(largest_gpus().filter_map(most_on).max().unwrap_or(0))
+    Ok(planners_for_largest_gpus().filter_map(most_on).max().unwrap_or(0))
 }
 
 /// One of each architecture that the library knows.
-fn largest_gpus() -> impl Iterator<Item = Planner> {
+fn planners_for_largest_gpus() -> impl Iterator<Item = Planner> {
     let capabilities =
         (0..=u8::MAX).flat_map(|major| (0..=9).map(move |minor| ComputeCapability::new(major, minor)));
     capabilities.filter_map(|capability| {
@@ -42,7 +42,7 @@ fn largest_gpus() -> impl Iterator<Item = Planner> {
         let limits = DeviceLimits {
             smem_per_block_optin_bytes: of_architecture.smem_per_block_optin_bytes,
             max_cluster_width: of_architecture.max_cluster_width,
-            multiprocessors: MOST_MULTIPROCESSORS,
+            multiprocessors: MAX_SM_COUNT,
             ..DeviceLimits::H200
         };
         Some(Planner { capability, limits, ..Planner::H200 })

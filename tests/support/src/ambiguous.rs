@@ -43,9 +43,9 @@ macro_rules! ambiguous_calls {
 
         let (mut tokens, mut ids) = ($upload(&[7i32; 2][..]), $upload(&[0i64; 2][..]));
         let (mut dense, seeds) = ($upload(&[0f32; 12][..]), $upload(&[1u64, 2][..]));
-        let of_length = |length| MaskBits::except(length, [0]).unwrap();
-        let mixed = |length| MaskBits::from_iter([of_length(6), of_length(length)]);
-        for (bits, mask) in [(of_length(3), 3), (of_length(12), 12), (mixed(5), 5), (mixed(7), 7)] {
+        let for_planning = |length| MaskBits::except(length, [0]).unwrap();
+        let mixed = |length| MaskBits::from_iter([for_planning(6), for_planning(length)]);
+        for (bits, mask) in [(for_planning(3), 3), (for_planning(12), 12), (mixed(5), 5), (mixed(7), 7)] {
             let (words, rows) = ($upload(bits.words()), Segments::rows(&keys, 2, 6));
             let (misfit, mask) =
                 (Err(Error::MaskLength { segment: None, mask, keys: 6 }), bits.mask_in(&words));
@@ -60,7 +60,7 @@ macro_rules! ambiguous_calls {
             assert_eq!(accumulator.add(rows).mask(mask).run($env), misfit);
         }
         let offsets = $upload(&[0u32, 6, 12][..]);
-        for (bits, mask) in [(of_length(3), 3), (of_length(12), 12), (mixed(7), 7)] {
+        for (bits, mask) in [(for_planning(3), 3), (for_planning(12), 12), (mixed(7), 7)] {
             let (words, misfit) =
                 ($upload(bits.words()), Err(Error::MaskLength { segment: None, mask, keys: 6 }));
             let (mask, ragged) = (bits.mask_in(&words), Segments::ragged(&keys, &offsets).max_length(6));

@@ -4,7 +4,7 @@
 use super::device::Device;
 use super::harness::{Outcome, Tests};
 use cluster_topk::env::BackendOverride;
-use cluster_topk::gpu::{ClusterCaps, Forced};
+use cluster_topk::gpu::{ClusterCaps, PlannerOverride};
 use cluster_topk::plan::{Backend, GpuPlan, Plan, WidthReason};
 use cluster_topk::prelude::*;
 use cluster_topk_abi::plan::Family;
@@ -68,7 +68,7 @@ fn every_width(device: &'static Device, chunks: usize) -> Outcome {
                 let runner = device.runner.on_clusters(caps).with_variant(Family::ClusterRadix);
                 // The planner might take narrower clusters than the cap allows.
                 let width = max_cluster_width.unwrap_or(8).min(device.widest_cluster());
-                let runner = runner.with_variant(Forced::Width(width.isolate_highest_one()));
+                let runner = runner.with_variant(PlannerOverride::Width(width.isolate_highest_one()));
                 for (pair, k) in PAIRS.into_iter().zip([1, 100, len / 3, len - 1, len]) {
                     let requirement = Requirement::of(pair, Order::Unsorted);
                     let written = Written::KeysAndIndices(IndexType::U32);

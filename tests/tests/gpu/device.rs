@@ -123,7 +123,7 @@ impl Device {
         let wide = ClusterCaps { max_cluster_width: Some(16), ..ClusterCaps::NONE };
         let runner =
             self.runner.with(self.runner.gpu().clone().with_cluster_caps(wide).expect("they are valid"));
-        let variants = max_keys(&keys, 1, &mut best).every_variant(runner.env()).expect("it is served");
+        let variants = max_keys(&keys, 1, &mut best).all_variants(runner.env()).expect("it is served");
         variants.iter().map(|variant| variant.width).max().expect("one serves it")
     }
 

@@ -114,7 +114,7 @@ fn unsupported(device: &'static Device) {
 /// Clusters on a device without.
 fn without_clusters(device: &'static Device) {
     let mut b = Buffers::new(device);
-    let env = Env::gpu(device.runner.gpu().clone().treated_as(8, 0)).lenient();
+    let env = Env::gpu(device.runner.gpu().clone().with_max_compute_capability(8, 0)).lenient();
     refused!(
         b,
         env.clone().backend(BackendOverride::ForceCluster),

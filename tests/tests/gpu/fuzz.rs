@@ -368,7 +368,7 @@ impl Recipe {
             .with_variant(self.mode);
         // SAFETY: all cases run on the device's one stream.
         let gpu = if self.has_counters { unsafe { gpu.with_counters(counters) }.unwrap() } else { gpu };
-        let gpu = if self.has_clusters { gpu } else { gpu.treated_as(8, 0) };
+        let gpu = if self.has_clusters { gpu } else { gpu.with_max_compute_capability(8, 0) };
         let gpu = self.forced.into_iter().fold(gpu, Gpu::with_variant);
         let gpu = self
             .forced

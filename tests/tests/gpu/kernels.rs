@@ -3,7 +3,7 @@
 
 use super::long_rows;
 use cluster_topk::Gpu;
-use cluster_topk::gpu::Forced;
+use cluster_topk::gpu::PlannerOverride;
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::{KeyKind, KeyWidth};
@@ -219,7 +219,7 @@ pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
         let gpu = forcing(gpu, family)?.with_max_multiprocessors(4).unwrap();
         Some(match family {
             Family::SampledCooperative => gpu.with_variant(named("sampled-cooperative")),
-            _ => gpu.with_variant(Forced::Width(4)),
+            _ => gpu.with_variant(PlannerOverride::Width(4)),
         })
     };
     let mut all: Vec<Call> = Vec::new();
@@ -261,8 +261,8 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
             let mut calls = vec![
                 call(gpu.clone(), 1, row, Kind::Options),
                 call(gpu.clone().with_variant(ServingMode::UnreliableSample), 1, 36_000, Kind::Options),
-                call(gpu.clone().with_variant(Forced::Width(2)), 3, in_registers, Kind::Indexer),
-                call(gpu.clone().with_variant(Forced::Width(2)), 1, in_registers + 2000, Kind::LongRow),
+                call(gpu.clone().with_variant(PlannerOverride::Width(2)), 3, in_registers, Kind::Indexer),
+                call(gpu.clone().with_variant(PlannerOverride::Width(2)), 1, in_registers + 2000, Kind::LongRow),
             ];
             if width == 1 {
                 calls.push(call(with_multiprocessors(2), 100, 40_000, Kind::Ragged));
@@ -314,7 +314,7 @@ pub(crate) const THROUGH_RING: ClusterCaps =
 
 /// The kernels of cluster radix that only caps or a large `k` reach. Both engines force that family.
 fn further_radix_calls<K: TestKey>(gpu: &Gpu, whole_gpu: Gpu) -> [Call; 4] {
-    let capped = |caps| gpu.clone().with_cluster_caps(caps).unwrap().with_variant(Forced::Width(2));
+    let capped = |caps| gpu.clone().with_cluster_caps(caps).unwrap().with_variant(PlannerOverride::Width(2));
     let call = |kernel: KernelName, gpu, k| Call {
         gpu,
         shape: Shape { segments: 1, row: beyond_the_ring::<K>(), k },
@@ -328,7 +328,7 @@ fn further_radix_calls<K: TestKey>(gpu: &Gpu, whole_gpu: Gpu) -> [Call; 4] {
         // Too many items for delegates. More than one block sorts them.
         call(large_k, capped(ClusterCaps::NONE), 16_500),
         // With more blocks, these have small shares, and another kernel.
-        Call { gpu: whole_gpu.with_variant(Forced::Width(2)), ..call(large_k, gpu.clone(), 16_500) },
-        call(large_k, capped(ClusterCaps::NONE).with_variant(Forced::Width(1)), 3000),
+        Call { gpu: whole_gpu.with_variant(PlannerOverride::Width(2)), ..call(large_k, gpu.clone(), 16_500) },
+        call(large_k, capped(ClusterCaps::NONE).with_variant(PlannerOverride::Width(1)), 3000),
     ]
 }

@@ -34,7 +34,7 @@ fn output<'a, T>(nth: u64, len: usize) -> DeviceViewMut<'a, T> {
 
 fn selections() {
     let whole = Gpu::new(0).unwrap();
-    let half = whole.clone().with_max_cooperative_multiprocessors(whole.multiprocessors() / 2);
+    let half = whole.clone().with_max_cooperative_multiprocessors(whole.sm_count() / 2);
     let mut faster_with_more = 0;
     for (nth, rows) in [1, 3, 40, 300].into_iter().enumerate() {
         for length in [3000, 20_000, 500_000, 1 << 23] {
@@ -69,7 +69,7 @@ fn selections_of<K: Key>(gpu: &Gpu, shape @ [rows, length, k]: [usize; 3]) -> us
             if by_magnitude { request.by_magnitude() } else { request }
         };
         let mut needs = Vec::new();
-        for variant in request().every_variant(&env(gpu)).unwrap() {
+        for variant in request().all_variants(&env(gpu)).unwrap() {
             for engine in [gpu.clone(), gpu.clone().without_cooperative_launches()] {
                 needs
                     .push((request().workspace_bytes(&env(&engine.with_variant(variant))).unwrap(), variant));

@@ -9,7 +9,7 @@ use super::emulated;
 use super::harness::{Outcome, Skip, Tests};
 use super::long::{Long, LongKey, assert_streaming};
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream};
-use cluster_topk::gpu::{ClusterCaps, Forced, Streaming};
+use cluster_topk::gpu::{ClusterCaps, PlannerOverride, Streaming};
 use cluster_topk::plan::WidthReason;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_tests::cases::DIRECTIONS;
@@ -242,7 +242,7 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
                 .runner
                 .on_clusters(caps)
                 .with_variant(Family::ClusterRadix)
-                .with_variant(Forced::Width(2));
+                .with_variant(PlannerOverride::Width(2));
             for (start, direction) in (0..).zip(DIRECTIONS) {
                 let segment = Long { gpu: runner.gpu(), keys: &buffer.slice(start..start + len), stride: 1 };
                 for k in [len / 20, len - 1, 5] {

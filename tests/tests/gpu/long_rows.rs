@@ -4,7 +4,7 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Outcome, Tests, quietly};
 use super::kernels::{divided, divided_if_any, forcing};
-use cluster_topk::gpu::Forced;
+use cluster_topk::gpu::PlannerOverride;
 use cluster_topk::{Gpu, NanOrder};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
@@ -123,7 +123,7 @@ fn small_launches(gpu: &Gpu) -> Vec<SmallLaunch> {
     let gpu = gpu.clone().with_max_multiprocessors(2).unwrap();
     let all = [
         (gpu.clone(), Family::Serving(T256), 4000, 12_000),
-        (gpu.clone().with_variant(Forced::Width(2)), Family::ServingCluster(T256), 8000, 12_000),
+        (gpu.clone().with_variant(PlannerOverride::Width(2)), Family::ServingCluster(T256), 8000, 12_000),
         (gpu.with_variant(divided(Family::Serving(T512))), Family::Serving(T512), 8192, 24_000),
     ];
     let launches = (0..).step_by(1001).zip(all).filter_map(|(first_seed, (gpu, family, short_row, row))| {
@@ -145,7 +145,7 @@ fn in_every_launch(device: &Device, gpu: &Gpu, seeds: Range<u64>) {
     for (size, row) in [(T256, 70_000), (T512, 140_000), (T1024, 300_000)] {
         let blocks = gpu.clone().with_variant(Family::Serving(size));
         let clusters =
-            |width| Some(forcing(gpu, Family::ServingCluster(size))?.with_variant(Forced::Width(width)));
+            |width| Some(forcing(gpu, Family::ServingCluster(size))?.with_variant(PlannerOverride::Width(width)));
         let dividing =
             divided_if_any(Family::Serving(size)).map(|divided| blocks.clone().with_variant(divided));
         let launches = [Some(blocks), clusters(2), clusters(widest), dividing].into_iter().flatten();

@@ -4,7 +4,7 @@
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};
 use cluster_topk::env::{BackendOverride, BestAvailable};
-use cluster_topk::gpu::Forced;
+use cluster_topk::gpu::PlannerOverride;
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Gpu};
@@ -139,7 +139,7 @@ fn narrow_clusters() {
     for (length, k) in [(20_000, 8), (300_000, 8), (40_000, 5000)] {
         let width_on = |gpu| select_by(BackendOverride::ForceCluster, gpu, length, k).1;
         let gpu = Gpu::new(0).unwrap();
-        let [planned, widest] = [gpu.clone(), gpu.with_variant(Forced::Width(most))].map(width_on);
+        let [planned, widest] = [gpu.clone(), gpu.with_variant(PlannerOverride::Width(most))].map(width_on);
         assert!(planned <= most && widest == most, "{planned} and {widest} blocks for {length} keys");
     }
 }

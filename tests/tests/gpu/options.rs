@@ -122,7 +122,7 @@ fn mostly_short<K: TestKey>(mut case: Case<K>) -> Option<Case<K>> {
 /// So many segments that each gets a warp first.
 fn warps_first<K: TestKey>(gpu: &Gpu, cases: usize) {
     let blocks = gpu.clone().with_variant(Family::Serving(T512));
-    let many = 8 * gpu.multiprocessors() as usize;
+    let many = 8 * gpu.sm_count() as usize;
     let all = (0..).map(|seed| case::<K>(seed, 9000..=12_000, 2 * many));
     let ragged = all.filter(|case| case.request.form.count() >= many).filter_map(mostly_short);
     let run = |(nth, case)| run_every_other_plain(&blocks, nth, case);

@@ -8,7 +8,7 @@ use super::eligible::run_case;
 use super::harness::Tests;
 use super::kernels::divided;
 use cluster_topk::Gpu;
-use cluster_topk::gpu::Forced;
+use cluster_topk::gpu::PlannerOverride;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::plan::ServingBlockSize::{self, T256, T512, T1024};
 use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
@@ -61,7 +61,7 @@ fn long_rows_of_servers(device: &'static Device) {
         return;
     }
     let clusters = |size: ServingBlockSize, width: u32| {
-        let width = Forced::Width(width.min(device.widest_cluster()));
+        let width = PlannerOverride::Width(width.min(device.widest_cluster()));
         gpu.clone().with_variant(Family::ServingCluster(size)).with_variant(width)
     };
     assert_eq!(

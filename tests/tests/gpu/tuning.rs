@@ -417,7 +417,7 @@ fn further_launches_compete_only_for_options_that_the_serving_kernel_lacks() {
     let mut best = gpu.stream().alloc_zeros::<u32>(ROWS * LENGTH).unwrap();
     let mut names = |k: usize| {
         let request = max_indices(Segments::rows(&call.keys, ROWS, LENGTH), k, &mut best).index_offsets(5);
-        [request.variants(&env), request.every_variant(&env)]
+        [request.variants(&env), request.all_variants(&env)]
             .map(|variants| Vec::from_iter(variants.unwrap().iter().map(ToString::to_string)))
     };
     let around = |names: &[String]| names.iter().filter(|name| name.ends_with("-around")).count();

@@ -28,7 +28,7 @@ pub(crate) fn add(tests: &mut Tests) {
     }
     tests.add("workspace::many_sorted_items_of_short_segments", |device| {
         let gpu = device.runner.gpu();
-        for gpu in [gpu.clone(), gpu.clone().treated_as(8, 0)] {
+        for gpu in [gpu.clone(), gpu.clone().with_max_compute_capability(8, 0)] {
             many_items(&gpu, (GpuToGpu, PreferSmallerIndex, StableSorted), &[1, 0]);
             // A block sorts all of these indices, so no part of the workspace is optional.
             many_items(&gpu, (GpuToGpu, PreferSmallerIndex, SortedByIndex), &[0]);

@@ -3,7 +3,7 @@
 use super::manifest::{Manifest, Module};
 use super::prebuilt;
 use super::ptx::Ptx;
-use super::source_hash::{hash_of, source_hash};
+use super::source_hash::{hash_paths, source_hash};
 use super::target::{TARGETS, Target};
 use super::toolchain::Toolchain;
 use super::{fixed_version, ptx, rust_src};
@@ -46,7 +46,7 @@ pub(crate) fn compile_all(force: bool, features: &[&str]) -> Result<Manifest> {
     for (target, text) in compiled {
         modules.extend(split(target, &text)?);
     }
-    let core_hash = hash_of(&library, &["core/src"])?;
+    let core_hash = hash_paths(&library, &["core/src"])?;
     let manifest = Manifest { source_hash, builder_hash, compiler, core_hash, flags, modules };
     manifest.write()?;
     println!("{} device modules under {}", manifest.modules.len(), workspace::device_dir().display());
@@ -64,7 +64,7 @@ pub(crate) fn unpack_prebuilt() -> Result<Option<Manifest>> {
         source_hash: source_hash(workspace::root())?,
         builder_hash: builder_hash()?,
         compiler: toolchain.compiler(),
-        core_hash: hash_of(&rust_src::find(&toolchain)?, &["core/src"])?,
+        core_hash: hash_paths(&rust_src::find(&toolchain)?, &["core/src"])?,
         flags: all_flags(&[]),
         modules: modules.collect(),
     };
@@ -74,7 +74,7 @@ pub(crate) fn unpack_prebuilt() -> Result<Option<Manifest>> {
 /// A change of these files can change the modules, although their sources stay the same.
 fn builder_hash() -> Result<String> {
     let files = ["build.rs", "fixed_version.rs", "ptx.rs", "target.rs", "toolchain.rs"];
-    Ok(hash_of(&workspace::root().join("xtask/src/device"), &files)?)
+    Ok(hash_paths(&workspace::root().join("xtask/src/device"), &files)?)
 }
 
 /// The compiler's flags and the crate's features, of all targets.

@@ -103,7 +103,7 @@ impl Folder {
         let mut text = HEAD.to_owned();
         for Job { assembly, .. } in jobs {
             let Entry { module, ptx_hash, cubin_hash, text_hash } =
-                Entry::of_files(&host(), &self.path, &assembly.module, &text_hash(assembly))?;
+                Entry::from_files(&host(), &self.path, &assembly.module, &text_hash(assembly))?;
             writeln!(text, "{module} {ptx_hash} {cubin_hash} {text_hash}").ok()?;
         }
         Some(text)

@@ -1,7 +1,7 @@
 //! The text of a module as ptxas gets it for one architecture. The library gives the driver the same text of
 //! each kernel, if it falls back to PTX.
 
-use super::kernel_text::{ENTRY, PORTABLE, alone, waiting};
+use super::kernel_text::{ENTRY_DIRECTIVE, PORTABLE, alone, waiting};
 use super::manifest::Module;
 use anyhow::{Context, Result};
 
@@ -23,7 +23,7 @@ pub(super) fn text(module: &Module, stored: &str, arch: &str) -> Result<String> 
     for entry in with_portable_form(module) {
         let kernel = alone(stored, &format!("{entry}{PORTABLE}")).with_context(|| format!("no {entry}"))?;
         // It comes with the module's head, which must stand only once.
-        text += &kernel[kernel.find(ENTRY).context("no entry point")?..];
+        text += &kernel[kernel.find(ENTRY_DIRECTIVE).context("no entry point")?..];
     }
     Ok(if arch == "sm_80" { text } else { waiting(&text) })
 }

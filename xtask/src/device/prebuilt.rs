@@ -4,7 +4,7 @@
 use super::cubins::Folder;
 use super::manifest::Manifest;
 use super::numbering;
-use super::source_hash::{hash_of, source_hash};
+use super::source_hash::{hash_paths, source_hash};
 use crate::workspace;
 use anyhow::{Context, Result, ensure};
 use rayon::prelude::*;
@@ -48,8 +48,8 @@ impl Statement {
     fn of(manifest: &Manifest) -> Result<Self> {
         Ok(Self {
             source_hash: manifest.source_hash.clone(),
-            abi_hash: hash_of(&workspace::root().join("abi"), &["src"])?,
-            modules_hash: hash_of(&directory(), &["modules"])?,
+            abi_hash: hash_paths(&workspace::root().join("abi"), &["src"])?,
+            modules_hash: hash_paths(&directory(), &["modules"])?,
             builder_hash: manifest.builder_hash.clone(),
             compiler: manifest.compiler.clone(),
             core_hash: manifest.core_hash.clone(),

@@ -23,7 +23,7 @@ pub(super) fn further_cubins(tools: &Tools) -> PathBuf {
 pub(super) fn wheel(tools: &Tools, platform: &Platform, paths: &BuilderPaths, out: &Path) -> Result<PathBuf> {
     let mut maturin = tools.builder("maturin", platform)?;
     maturin.env("CARGO_ENCODED_RUSTFLAGS", paths.rustflags());
-    maturin.env(cubin_index::FURTHER_FOLDERS, further_cubins(tools));
+    maturin.env(cubin_index::EXTRA_CUBINS_ENV_VAR, further_cubins(tools));
     maturin.args([
         "build",
         "--release",

@@ -193,7 +193,7 @@ fn compared<K: Key>(options: Options, a: K, b: K) -> Ordering {
     if options.has(Extra::Magnitude) {
         magnitude(a).cmp(&magnitude(b))
     } else if options.has(Extra::BySign) {
-        a.ordered().cmp(&b.ordered())
+        a.to_ordered_bits().cmp(&b.to_ordered_bits())
     } else {
         a.key_cmp(b)
     }

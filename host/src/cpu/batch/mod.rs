@@ -9,31 +9,31 @@ mod sorted;
 pub(super) mod tournament;
 mod transposed;
 
-use crate::cpu::runtime::scratch::Pooled;
+use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{Simd, has_wide_registers};
 use crate::key::Key;
 use crate::validate::HostShape;
-pub(super) use items::{Padding, sort_by_index};
-pub(super) use options::{Options, Searched, copied_keys};
+pub(super) use items::{RowPadding, sort_by_index};
+pub(super) use options::{BatchOptions, SearchedSegments, batch_copy_len};
 use packed::PackedSelector;
-pub(super) use segments::{Batch, Extremes, Indices, LANES};
+pub(super) use segments::{Batch, BatchShape, BatchIndices, SEGMENTS_PER_BATCH};
 use segments::{MAX_K, MAX_TRANSPOSED_LEN, PerSegment};
-use transposed::Transposed;
+use transposed::TransposedSelector;
 
 /// How the batches of a call are selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
+pub(super) enum BatchMethod {
     /// See [`transposed`].
     Transposed,
     /// See [`tournament`]. Batches that are [`sorted`], or that suit [`packed`], need no trees.
     Tournament,
 }
 
-impl Method {
+impl BatchMethod {
     /// The fastest method for a call, unless it is faster to select from one segment at a time.
-    pub(super) fn of<K: Key>(shape: &HostShape<'_>) -> Option<Self> {
-        let (len, k) = (shape.max_size as usize, shape.max_k.min(shape.max_size) as usize);
-        if shape.num_segments < LANES || len > tournament::MAX_LEN {
+    pub(super) fn choose<K: Key>(shape: &HostShape<'_>) -> Option<Self> {
+        let (len, k) = (shape.max_segment_size as usize, shape.max_k.min(shape.max_segment_size) as usize);
+        if shape.num_segments < SEGMENTS_PER_BATCH || len > tournament::MAX_LEN {
             return None;
         }
         if len <= MAX_TRANSPOSED_LEN {
@@ -56,19 +56,19 @@ impl Method {
 
 /// The memory for selecting from one batch after another.
 pub(super) struct BatchSelector<R> {
-    /// `None` for [`Method::Tournament`].
-    transposed: Option<Transposed<R>>,
+    /// `None` for [`BatchMethod::Tournament`].
+    transposed: Option<TransposedSelector<R>>,
     packed: PackedSelector,
-    indices: Indices,
+    indices: BatchIndices,
 }
 
-impl<R: Pooled> BatchSelector<R> {
+impl<R: RankWithScratch> BatchSelector<R> {
     /// `keys` is the input. Batches may also lie in copies of it, if these are padded as [`Transposed::new`]
     /// requires.
     #[inline(always)]
-    pub(super) fn new<K: Key<Ordered = R>>(method: Method, keys: &[K]) -> Self {
-        let transposed = (method == Method::Transposed).then(|| Transposed::new(keys));
-        Self { transposed, packed: PackedSelector::default(), indices: [[0; LANES]; MAX_K] }
+    pub(super) fn new<K: Key<Ordered = R>>(method: BatchMethod, keys: &[K]) -> Self {
+        let transposed = (method == BatchMethod::Transposed).then(|| TransposedSelector::new(keys));
+        Self { transposed, packed: PackedSelector::default(), indices: [[0; SEGMENTS_PER_BATCH]; MAX_K] }
     }
 
     /// Selects from `batch`. The best key comes first, and of equal ones that which ties prefer.
@@ -77,23 +77,23 @@ impl<R: Pooled> BatchSelector<R> {
         &mut self,
         simd: impl Simd,
         batch: Batch<'_, K>,
-    ) -> &mut Indices {
-        let indices = &mut self.indices[..batch.extremes.most_items];
+    ) -> &mut BatchIndices {
+        let indices = &mut self.indices[..batch.shape.max_items];
         match &mut self.transposed {
             Some(transposed) => transposed.select(simd, batch, &mut self.packed, indices),
-            None => batch.select_long(&mut self.packed, indices),
+            None => batch.select_from_long_segments(&mut self.packed, indices),
         }
         &mut self.indices
     }
 }
 
-impl<K: Key<Ordered: Pooled>> Batch<'_, K> {
-    /// Selects by [`Method::Tournament`].
+impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
+    /// Selects by [`BatchMethod::Tournament`].
     #[inline(never)]
-    fn select_long(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) {
+    fn select_from_long_segments(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) {
         // With registers of 128 bits, the networks took up to 1.5 times as long as a tournament.
         if !(self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices))) {
-            self.complete(tournament::select(self, indices), indices);
+            self.complete_with_zero_ranks(tournament::select(self, indices), indices);
         }
     }
 }

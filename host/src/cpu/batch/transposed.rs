@@ -6,45 +6,45 @@
 //!
 //! For several items, [sorting networks](super::packed) are tried before the sweeps.
 //!
-//! [Adjacent](crate::cpu::io::gather) segments lie in this order already.
+//! [Adjacent](crate::cpu::io::load_strided) segments lie in this order already.
 
 use super::packed::PackedSelector;
-use super::segments::{Batch, Extremes, LANES, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
-use super::sorted::select_first;
-use crate::cpu::ranks::Ranks;
-use crate::cpu::rules::Ties;
-use crate::cpu::runtime::prefetch::{Cache, LINE, prefetch};
-use crate::cpu::runtime::scratch::Pooled;
-use crate::cpu::runtime::simd::{Block, Lane, Simd, transpose};
+use super::segments::{Batch, BatchShape, SEGMENTS_PER_BATCH, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
+use super::sorted::select_first_keys;
+use crate::cpu::ranks::SegmentRanks;
+use crate::cpu::rules::PreferredTies;
+use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
+use crate::cpu::runtime::scratch::RankWithScratch;
+use crate::cpu::runtime::simd::{Vector128, SimdRank, Simd, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
 /// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of
 /// 64 bits it does not.
-const MAX_LEN_OF_VECTOR_REMOVAL: usize = 16;
+const MAX_LEN_FOR_VECTOR_REMOVAL: usize = 16;
 /// How far ahead the keys of adjacent segments are prefetched, in bytes.
-const ADJACENT_AHEAD: usize = 4 * LINE;
+const ADJACENT_PREFETCH_BYTES: usize = 4 * CACHE_LINE_BYTES;
 
 /// The memory for selecting from batches of one key buffer.
 #[repr(C, align(64))]
-pub(super) struct Transposed<R> {
+pub(super) struct TransposedSelector<R> {
     /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a
     /// segment's end.
     ranks: [PerSegment<R>; MAX_LEN],
     /// The first half ends with the buffer's last keys, and the second is padding. Loads that would leave
     /// the buffer read from here.
-    tail: [R; 2 * MAX_LEN],
+    padded_tail: [R; 2 * MAX_LEN],
 }
 
-impl<R: Pooled> Transposed<R> {
+impl<R: RankWithScratch> TransposedSelector<R> {
     /// The keys of every batch must end where `keys` ends, or have [`MAX_LEN`] elements of padding behind the
     /// last segment.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(keys: &[K]) -> Self {
         let last = &keys[keys.len().saturating_sub(MAX_LEN)..];
-        let mut tail = [R::ZERO; _];
-        tail[MAX_LEN - last.len()..MAX_LEN].copy_from_slice(bytemuck::cast_slice(last));
-        Self { ranks: [[R::ZERO; LANES]; _], tail }
+        let mut padded_tail = [R::ZERO; _];
+        padded_tail[MAX_LEN - last.len()..MAX_LEN].copy_from_slice(bytemuck::cast_slice(last));
+        Self { ranks: [[R::ZERO; SEGMENTS_PER_BATCH]; _], padded_tail }
     }
 
     /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer
@@ -58,38 +58,38 @@ impl<R: Pooled> Transposed<R> {
         indices: &mut [PerSegment<u16>],
     ) {
         if batch.stride == 1 {
-            self.transpose(simd, batch);
+            self.load_contiguous(simd, batch);
         } else {
-            self.gather(simd, batch);
+            self.load_strided(simd, batch);
         }
-        self.pad(batch);
-        let (k, longest) = (indices.len(), batch.extremes.longest);
+        self.pad_short_segments(batch);
+        let (k, longest) = (indices.len(), batch.shape.max_len);
         // For descending keys the test takes about as long as one sweep. For random keys it ends at the first
         // comparison.
-        if k > 1 && batch.ties == Ties::First && is_descending(simd, &self.ranks[..longest]) {
-            return select_first(indices);
+        if k > 1 && batch.ties == PreferredTies::First && is_descending(simd, &self.ranks[..longest]) {
+            return select_first_keys(indices);
         }
         if packed.select_transposed::<S, K>(batch, &mut self.ranks, indices) {
             return;
         }
-        let mut found = [0; LANES];
+        let mut found = [0; SEGMENTS_PER_BATCH];
         for (offset, indices) in indices.iter_mut().enumerate() {
-            let (best, positions) = sweep(simd, &self.ranks[..longest], batch.ties);
-            for lane in 0..LANES {
+            let (best, positions) = find_best_per_lane(simd, &self.ranks[..longest], batch.ties);
+            for lane in 0..SEGMENTS_PER_BATCH {
                 found[lane] += u16::from(best[lane] != R::ZERO);
                 indices[lane] = positions[lane].to_u64() as u16;
             }
             if offset + 1 < k {
-                self.remove(simd, &positions, longest);
+                self.remove_keys(simd, &positions, longest);
             }
         }
-        batch.complete(found, indices);
+        batch.complete_with_zero_ranks(found, indices);
     }
 
     /// Sets the rank at one position of each lane to zero. The positions are below `longest`.
     #[inline(always)]
-    fn remove<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, longest: usize) {
-        if longest <= MAX_LEN_OF_VECTOR_REMOVAL && R::Vector::<S>::LEN == LANES {
+    fn remove_keys<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, longest: usize) {
+        if longest <= MAX_LEN_FOR_VECTOR_REMOVAL && R::Vector::<S>::LEN == SEGMENTS_PER_BATCH {
             let zero = R::Vector::<S>::splat(simd, R::ZERO);
             let mut distances = R::Vector::<S>::from_slice(simd, positions);
             for ranks in &mut self.ranks[..longest] {
@@ -108,14 +108,14 @@ impl<R: Pooled> Transposed<R> {
 
     /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, for contiguous keys.
     #[inline(always)]
-    fn transpose<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
-        let Batch { keys, segments, order, extremes: &Extremes { longest, .. }, .. } = batch;
+    fn load_contiguous<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
+        let Batch { keys, segments, order, shape: &BatchShape { max_len, .. }, .. } = batch;
         let bits: &[R] = bytemuck::cast_slice(keys);
-        let in_tail = |keys_left| self.tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
-        let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); LANES];
+        let in_tail = |keys_left| self.padded_tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
+        let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); SEGMENTS_PER_BATCH];
         // Evenly spaced rows need one bounds check for all.
-        let window = bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ LANES * MAX_LEN }>);
-        if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.extremes.pitch) {
+        let window = bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ SEGMENTS_PER_BATCH * MAX_LEN }>);
+        if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.shape.pitch) {
             for (lane, row) in rows.iter_mut().enumerate() {
                 *row = window[lane * pitch..].first_chunk().expect("the window holds all rows");
             }
@@ -129,15 +129,15 @@ impl<R: Pooled> Transposed<R> {
                 });
             }
         }
-        let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
+        let (side, lanes) = (Vector128::<S, R>::LEN, R::Vector::<S>::LEN);
         // Unless the segments are far apart, the keys of later batches follow the last one.
-        let next = Ranks::new(batch.keys_from(&segments[segments.len() - 1]), order);
-        for start in (0..longest.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
-            next.prefetch_ahead(start * LANES, LANES * side);
+        let next = SegmentRanks::new(batch.keys_from(&segments[segments.len() - 1]), order);
+        for start in (0..max_len.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
+            next.prefetch_ahead(start * SEGMENTS_PER_BATCH, SEGMENTS_PER_BATCH * side);
             for (number, rows) in rows.chunks_exact(lanes).enumerate() {
                 let columns = transpose_tiles(simd, rows, start);
                 for (ranks, &column) in self.ranks[start..][..side].iter_mut().zip(&columns) {
-                    order.ranks::<K, S, _>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
+                    order.rank_vector::<K, S, _>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
                 }
             }
         }
@@ -145,44 +145,44 @@ impl<R: Pooled> Transposed<R> {
 
     /// The same for strided keys.
     #[inline(always)]
-    fn gather<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
+    fn load_strided<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
         let Batch { keys, segments, stride, order, .. } = batch;
-        let &Extremes { shortest, longest, pitch, .. } = batch.extremes;
-        let (bits, ranks): (&[R], _) = (bytemuck::cast_slice(keys), &mut self.ranks[..longest]);
+        let &BatchShape { min_len, max_len, pitch, .. } = batch.shape;
+        let (bits, ranks): (&[R], _) = (bytemuck::cast_slice(keys), &mut self.ranks[..max_len]);
         // Batches share their extremes. To compare the segments of each would take as long as a sweep.
-        let are_adjacent = pitch == Some(1) && shortest == longest;
-        if segments.len() == LANES && are_adjacent {
+        let are_adjacent = pitch == Some(1) && min_len == max_len;
+        if segments.len() == SEGMENTS_PER_BATCH && are_adjacent {
             for (index, to) in ranks.iter_mut().enumerate() {
-                let from = &bits[segments[0].start + index * stride..][..LANES];
-                for line in (0..size_of_val(from)).step_by(LINE) {
-                    prefetch(from.as_ptr().wrapping_byte_add(line + ADJACENT_AHEAD), Cache::L2);
+                let from = &bits[segments[0].start + index * stride..][..SEGMENTS_PER_BATCH];
+                for line in (0..size_of_val(from)).step_by(CACHE_LINE_BYTES) {
+                    prefetch(from.as_ptr().wrapping_byte_add(line + ADJACENT_PREFETCH_BYTES), CacheLevel::L2);
                 }
                 to.copy_from_slice(from);
             }
         } else {
-            for (lane, segment) in (0..LANES).zip(segments).filter(|(_, segment)| segment.k > 0) {
+            for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(segments).filter(|(_, segment)| segment.k > 0) {
                 for (index, to) in ranks[..segment.len].iter_mut().enumerate() {
                     to[lane] = bits[segment.start + index * stride];
                 }
             }
         }
         for ranks in ranks.as_flattened_mut().chunks_exact_mut(R::Vector::<S>::LEN) {
-            order.ranks::<K, S, _>(R::Vector::<S>::from_slice(simd, ranks)).store_slice(ranks);
+            order.rank_vector::<K, S, _>(R::Vector::<S>::from_slice(simd, ranks)).store_slice(ranks);
         }
     }
 
     /// Stores zero from the end of each segment to that of the longest.
     #[inline(always)]
-    fn pad<K: Key>(&mut self, batch: Batch<'_, K>) {
-        let Batch { segments, extremes: &Extremes { shortest, longest, .. }, .. } = batch;
-        if shortest < longest {
-            let mut lengths = [R::ZERO; LANES];
+    fn pad_short_segments<K: Key>(&mut self, batch: Batch<'_, K>) {
+        let Batch { segments, shape: &BatchShape { min_len, max_len, .. }, .. } = batch;
+        if min_len < max_len {
+            let mut lengths = [R::ZERO; SEGMENTS_PER_BATCH];
             for (length, segment) in lengths.iter_mut().zip(segments) {
                 *length = R::from_u64(segment.len as u64);
             }
-            for (index, ranks) in (shortest..).zip(&mut self.ranks[shortest..longest]) {
+            for (index, ranks) in (min_len..).zip(&mut self.ranks[min_len..max_len]) {
                 let index = R::from_u64(index as u64);
-                for lane in 0..LANES {
+                for lane in 0..SEGMENTS_PER_BATCH {
                     ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
                 }
                 // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by
@@ -193,27 +193,27 @@ impl<R: Pooled> Transposed<R> {
     }
 }
 
-/// The columns of `rows` from column `start` on, as many as a [`Block`] has keys. There is a row for each
+/// The columns of `rows` from column `start` on, as many as a [`Vector128`] has keys. There is a row for each
 /// lane of a vector.
 ///
 /// Each block of the vectors holds a square tile, so one shuffle works on several tiles.
 #[inline(always)]
-fn transpose_tiles<S: Simd, R: Lane>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [R::Vector<S>; LANES] {
-    let (side, lanes) = (Block::<S, R>::LEN, R::Vector::<S>::LEN);
-    let mut tiles = [R::Vector::<S>::splat(simd, R::ZERO); LANES];
+fn transpose_tiles<S: Simd, R: SimdRank>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [R::Vector<S>; SEGMENTS_PER_BATCH] {
+    let (side, lanes) = (Vector128::<S, R>::LEN, R::Vector::<S>::LEN);
+    let mut tiles = [R::Vector::<S>::splat(simd, R::ZERO); SEGMENTS_PER_BATCH];
     for row in 0..side {
-        let mut blocks = [Block::<S, R>::splat(simd, R::ZERO); 4];
+        let mut blocks = [Vector128::<S, R>::splat(simd, R::ZERO); 4];
         for tile in 0..lanes / side {
             blocks[tile] = SimdBase::from_slice(simd, &rows[tile * side + row][start..start + side]);
         }
-        tiles[row] = R::concat::<S>(blocks);
+        tiles[row] = R::concat_blocks::<S>(blocks);
     }
     transpose(tiles, side, R::interleave_blocks::<S>)
 }
 
 /// Whether no rank is above the one before it, in any lane.
 #[inline(always)]
-fn is_descending<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>]) -> bool {
+fn is_descending<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>]) -> bool {
     let lanes = R::Vector::<S>::LEN;
     for [before, ranks] in ranks.array_windows() {
         for (before, ranks) in before.chunks_exact(lanes).zip(ranks.chunks_exact(lanes)) {
@@ -228,15 +228,15 @@ fn is_descending<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>]) -> bool {
 
 /// The largest rank of each lane, and its index. There is at least one rank.
 #[inline(always)]
-fn sweep<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>], ties: Ties) -> (PerSegment<R>, PerSegment<R>) {
+fn find_best_per_lane<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>], ties: PreferredTies) -> (PerSegment<R>, PerSegment<R>) {
     let lanes = R::Vector::<S>::LEN;
-    let mut out = ([R::ZERO; LANES], [R::ZERO; LANES]);
-    for first in (0..LANES / lanes).map(|number| number * lanes) {
+    let mut out = ([R::ZERO; SEGMENTS_PER_BATCH], [R::ZERO; SEGMENTS_PER_BATCH]);
+    for first in (0..SEGMENTS_PER_BATCH / lanes).map(|number| number * lanes) {
         let vectors = ranks.iter().map(|ranks| &ranks[first..][..lanes]);
         let (best, index) = match ties {
-            Ties::First => last_maximum(simd, vectors.rev()),
-            Ties::Last => {
-                let (best, following) = last_maximum(simd, vectors);
+            PreferredTies::First => find_last_maximum(simd, vectors.rev()),
+            PreferredTies::Last => {
+                let (best, following) = find_last_maximum(simd, vectors);
                 (best, R::Vector::<S>::splat(simd, R::from_u64(ranks.len() as u64 - 1)) - following)
             }
         };
@@ -248,7 +248,7 @@ fn sweep<S: Simd, R: Lane>(simd: S, ranks: &[PerSegment<R>], ties: Ties) -> (Per
 
 /// The largest rank of each lane, and how many ranks follow its last occurrence.
 #[inline(always)]
-fn last_maximum<'r, S: Simd, R: Lane>(
+fn find_last_maximum<'r, S: Simd, R: SimdRank>(
     simd: S,
     vectors: impl Iterator<Item = &'r [R]>,
 ) -> (R::Vector<S>, R::Vector<S>) {

@@ -4,43 +4,43 @@
 //! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are
 //! in its cache.
 
-use super::output::{Beside, Pitches, Row, RowPayload, RowsOut};
+use super::output::{AuxiliaryOutputs, OutputPitches, RowPosition, RowPayload, OutputBuffers};
 use crate::call::KthOut;
-use crate::cpu::runtime::scratch::aligned;
+use crate::cpu::runtime::scratch::cache_aligned_slice;
 use crate::key::Key;
 use crate::validate::{HostShape, OutputRows};
 use bytemuck::cast_slice_mut;
 use core::mem;
 
 /// The keys and the payloads of a range of segments along an axis.
-pub(crate) struct AxisOut<'o> {
-    keys: Option<Columns<'o>>,
-    payload: Option<Columns<'o>>,
-    raw_indices: Option<Columns<'o>>,
+pub(crate) struct AxisOutputs<'o> {
+    keys: Option<OutputColumns<'o>>,
+    payload: Option<OutputColumns<'o>>,
+    raw_indices: Option<OutputColumns<'o>>,
     /// Gives bytes the type of the call's indices or values. The second argument is the bytes of an element.
-    as_payload: for<'b> fn(&'b mut [u8], usize) -> RowPayload<'b>,
+    payload_from_bytes: for<'b> fn(&'b mut [u8], usize) -> RowPayload<'b>,
     /// Whether the call writes every item of every row. Otherwise the rows start as a copy of the output.
-    writes_all: bool,
+    writes_all_slots: bool,
 }
 
-impl<'o> AxisOut<'o> {
+impl<'o> AxisOutputs<'o> {
     /// The lengths of ordinary rows, if the outputs of a call are not ordinary rows already.
-    pub(crate) fn rows(shape: &HostShape<'_>) -> Option<Pitches> {
-        let rows = Pitches { keys: shape.keys_output.len as usize, payload: shape.output.len as usize };
-        let is_one_item = rows.payload == 1 && shape.output.pitch == 1 && shape.keys_output.pitch == 1;
+    pub(crate) fn staging_pitches(shape: &HostShape<'_>) -> Option<OutputPitches> {
+        let rows = OutputPitches { keys: shape.key_output_rows.row_len as usize, payload: shape.output_rows.row_len as usize };
+        let is_one_item = rows.payload == 1 && shape.output_rows.pitch == 1 && shape.key_output_rows.pitch == 1;
         (shape.axis.inner_size > 1 && !is_one_item).then_some(rows)
     }
 
     /// Takes the keys, the payloads and the raw indices from `out`.
-    pub(crate) fn take<K: Key>(out: &mut RowsOut<'o, K>, shape: &HostShape<'_>, writes_all: bool) -> Self {
-        let columns = |bytes, width, output: OutputRows| {
-            let (inner, row) = (shape.axis.inner_size as usize, output.len as usize);
+    pub(crate) fn take_from<K: Key>(out: &mut OutputBuffers<'o, K>, shape: &HostShape<'_>, writes_all_slots: bool) -> Self {
+        let columns = |bytes, element_bytes, output: OutputRows| {
+            let (inner_size, row_len) = (shape.axis.inner_size as usize, output.row_len as usize);
             // With one outer index the pitch has no effect, and may be any number.
-            let pitch = if shape.num_segments == inner { row } else { output.pitch as usize };
-            let layout = Layout { pitch, inner, row, width };
-            Columns { layout, count: shape.num_segments, head: Vec::new(), body: bytes, tail: Vec::new() }
+            let pitch = if shape.num_segments == inner_size { row_len } else { output.pitch as usize };
+            let layout = AxisLayout { pitch, inner_size, row_len, element_bytes };
+            OutputColumns { layout, segment_count: shape.num_segments, head: Vec::new(), body: bytes, tail: Vec::new() }
         };
-        let (payload, as_payload): (_, fn(&mut [u8], usize) -> RowPayload<'_>) =
+        let (payload, payload_from_bytes): (_, fn(&mut [u8], usize) -> RowPayload<'_>) =
             match mem::replace(&mut out.payload, RowPayload::None) {
                 RowPayload::None => (None, |_, _| RowPayload::None),
                 RowPayload::U32(out) => {
@@ -56,19 +56,19 @@ impl<'o> AxisOut<'o> {
                     (Some((bytes, width)), |bytes, width| RowPayload::Values { width, bytes })
                 }
             };
-        let raw_indices = Some(mem::take(&mut out.beside.raw_indices)).filter(|raw| !raw.is_empty());
+        let raw_indices = Some(mem::take(&mut out.auxiliary.raw_indices)).filter(|raw| !raw.is_empty());
         Self {
             raw_indices: raw_indices
                 .zip(payload.as_ref())
-                .map(|(bytes, &(_, width))| columns(bytes, width, shape.output)),
+                .map(|(bytes, &(_, width))| columns(bytes, width, shape.output_rows)),
             keys: out
                 .keys
                 .take()
                 .map(as_bytes)
-                .map(|(bytes, width)| columns(bytes, width, shape.keys_output)),
-            payload: payload.map(|(bytes, width)| columns(bytes, width, shape.output)),
-            as_payload,
-            writes_all,
+                .map(|(bytes, width)| columns(bytes, width, shape.key_output_rows)),
+            payload: payload.map(|(bytes, width)| columns(bytes, width, shape.output_rows)),
+            payload_from_bytes,
+            writes_all_slots,
         }
     }
 
@@ -81,29 +81,29 @@ impl<'o> AxisOut<'o> {
 
     /// Lets `select` write ordinary rows in `memory`, and copies them to the outputs. `out` has the outputs
     /// with an element for each segment.
-    pub(crate) fn write<K: Key>(
+    pub(crate) fn write_via_staging<K: Key>(
         &mut self,
-        out: RowsOut<'_, K>,
+        out: OutputBuffers<'_, K>,
         [keys, payload, raw]: &mut [Vec<u64>; 3],
-        select: impl FnOnce(RowsOut<'_, K>),
+        select: impl FnOnce(OutputBuffers<'_, K>),
     ) {
-        let mut keys = self.keys.as_mut().map(|out| (out.rows(keys, self.writes_all), out));
-        let mut payload = self.payload.as_mut().map(|out| (out.rows(payload, self.writes_all), out));
-        let mut raw = self.raw_indices.as_mut().map(|out| (out.rows(raw, self.writes_all), out));
-        select(RowsOut {
+        let mut keys = self.keys.as_mut().map(|out| (out.staging_rows(keys, self.writes_all_slots), out));
+        let mut payload = self.payload.as_mut().map(|out| (out.staging_rows(payload, self.writes_all_slots), out));
+        let mut raw = self.raw_indices.as_mut().map(|out| (out.staging_rows(raw, self.writes_all_slots), out));
+        select(OutputBuffers {
             keys: keys.as_mut().map(|(rows, _)| cast_slice_mut(rows)),
             payload: payload
                 .as_mut()
-                .map_or(RowPayload::None, |(rows, out)| (self.as_payload)(rows, out.layout.width)),
-            beside: Beside {
+                .map_or(RowPayload::None, |(rows, out)| (self.payload_from_bytes)(rows, out.layout.element_bytes)),
+            auxiliary: AuxiliaryOutputs {
                 raw_indices: raw.as_mut().map_or(&mut [], |(rows, _)| rows),
-                item_counts: out.beside.item_counts,
+                item_counts: out.auxiliary.item_counts,
             },
-            kth: KthOut { keys: out.kth.keys, better: out.kth.better, ties: out.kth.ties },
-            row: Row::FIRST,
+            kth: KthOut { keys: out.kth.keys, better_counts: out.kth.better_counts, tie_counts: out.kth.tie_counts },
+            current_row: RowPosition::FIRST,
         });
         for (rows, out) in [keys, payload, raw].into_iter().flatten() {
-            out.copy(rows, Towards::Output);
+            out.copy(rows, CopyDirection::ToOutput);
         }
     }
 }
@@ -115,20 +115,20 @@ fn as_bytes<T: bytemuck::Pod>(elements: &mut [T]) -> (&mut [u8], usize) {
 
 /// The shape of an output, without its first axis.
 #[derive(Clone, Copy)]
-struct Layout {
+struct AxisLayout {
     pitch: usize,
-    inner: usize,
+    inner_size: usize,
     /// The most items of a segment. It is at most `pitch`.
-    row: usize,
+    row_len: usize,
     /// The bytes of an element.
-    width: usize,
+    element_bytes: usize,
 }
 
 /// The direction of a copy.
 #[derive(Clone, Copy)]
-enum Towards {
-    Output,
-    Rows,
+enum CopyDirection {
+    ToOutput,
+    ToStaging,
 }
 
 /// One output of a range of segments. Each outer index has a matrix of `pitch` × `inner` elements, with a
@@ -136,10 +136,10 @@ enum Towards {
 ///
 /// The range may start and end within a matrix. Such a part of a matrix is not contiguous, so it is held as
 /// one slice for each item.
-struct Columns<'o> {
-    layout: Layout,
+struct OutputColumns<'o> {
+    layout: AxisLayout,
     /// The number of segments.
-    count: usize,
+    segment_count: usize,
     /// The columns before the first whole matrix.
     head: Vec<&'o mut [u8]>,
     /// The whole matrices. The last one may end with its last item.
@@ -148,24 +148,24 @@ struct Columns<'o> {
     tail: Vec<&'o mut [u8]>,
 }
 
-impl<'o> Columns<'o> {
+impl<'o> OutputColumns<'o> {
     /// Removes the first `count` columns, and returns them. The range must end with a whole matrix.
-    fn split_off(&mut self, count: usize) -> Self {
-        let layout @ Layout { inner, row, width, .. } = self.layout;
-        let in_head = count.min(self.count % inner);
+    fn split_off(&mut self, segment_count: usize) -> Self {
+        let layout @ AxisLayout { inner_size, row_len, element_bytes, .. } = self.layout;
+        let in_head = segment_count.min(self.segment_count % inner_size);
         let head = self.split_off_head(in_head);
-        let body = self.split_off_matrices((count - in_head) / inner);
-        let in_tail = (count - in_head) % inner;
+        let body = self.split_off_matrices((segment_count - in_head) / inner_size);
+        let in_tail = (segment_count - in_head) % inner_size;
         if in_tail > 0 {
-            self.head = self.split_off_matrices(1).chunks_mut(inner * width).take(row).collect();
+            self.head = self.split_off_matrices(1).chunks_mut(inner_size * element_bytes).take(row_len).collect();
         }
-        self.count -= count;
-        Self { layout, count, head, body, tail: self.split_off_head(in_tail) }
+        self.segment_count -= segment_count;
+        Self { layout, segment_count, head, body, tail: self.split_off_head(in_tail) }
     }
 
     fn split_off_head(&mut self, columns: usize) -> Vec<&'o mut [u8]> {
         let (slices, bytes) =
-            (if columns > 0 { &mut self.head[..] } else { &mut [] }, columns * self.layout.width);
+            (if columns > 0 { &mut self.head[..] } else { &mut [] }, columns * self.layout.element_bytes);
         slices
             .iter_mut()
             .map(|slice| slice.split_off_mut(..bytes).expect("the head has the columns"))
@@ -173,24 +173,24 @@ impl<'o> Columns<'o> {
     }
 
     fn split_off_matrices(&mut self, count: usize) -> &'o mut [u8] {
-        let Layout { pitch, inner, width, .. } = self.layout;
-        let bytes = count.saturating_mul(pitch * inner * width).min(self.body.len());
+        let AxisLayout { pitch, inner_size, element_bytes, .. } = self.layout;
+        let bytes = count.saturating_mul(pitch * inner_size * element_bytes).min(self.body.len());
         self.body.split_off_mut(..bytes).expect("they are within the body")
     }
 
     /// Ordinary rows in `memory`. They hold the items of the output, unless the call overwrites all of them.
-    fn rows<'m>(&mut self, memory: &'m mut Vec<u64>, writes_all: bool) -> &'m mut [u8] {
-        let bytes = self.count * self.layout.row * self.layout.width;
-        let rows = &mut cast_slice_mut(aligned(memory, bytes.div_ceil(size_of::<u64>())))[..bytes];
+    fn staging_rows<'m>(&mut self, memory: &'m mut Vec<u64>, writes_all: bool) -> &'m mut [u8] {
+        let bytes = self.segment_count * self.layout.row_len * self.layout.element_bytes;
+        let rows = &mut cast_slice_mut(cache_aligned_slice(memory, bytes.div_ceil(size_of::<u64>())))[..bytes];
         if !writes_all {
-            self.copy(rows, Towards::Rows);
+            self.copy(rows, CopyDirection::ToStaging);
         }
         rows
     }
 
-    fn copy(&mut self, rows: &mut [u8], towards: Towards) {
+    fn copy(&mut self, rows: &mut [u8], towards: CopyDirection) {
         // A copy of a constant size takes one or two instructions instead of a call.
-        match self.layout.width {
+        match self.layout.element_bytes {
             1 => self.copy_elements::<1>(rows, 1, towards),
             2 => self.copy_elements::<2>(rows, 1, towards),
             4 => self.copy_elements::<4>(rows, 1, towards),
@@ -200,39 +200,39 @@ impl<'o> Columns<'o> {
     }
 
     /// An element consists of `pieces` pieces of `WIDTH` bytes.
-    fn copy_elements<const WIDTH: usize>(&mut self, rows: &mut [u8], pieces: usize, towards: Towards) {
+    fn copy_elements<const WIDTH: usize>(&mut self, rows: &mut [u8], pieces: usize, towards: CopyDirection) {
         let rows = rows.as_chunks_mut::<WIDTH>().0;
-        let Layout { pitch, inner, row, .. } = self.layout;
+        let AxisLayout { pitch, inner_size, row_len, .. } = self.layout;
         // `slice` has the items at `offset` of the columns from `first` on.
         let mut copy = |first: usize, offset: usize, slice: &mut [[u8; WIDTH]]| {
             if WIDTH == 1 && pieces > 1 {
-                let rows = rows[first * row * pieces..].chunks_exact_mut(row * pieces);
+                let rows = rows[first * row_len * pieces..].chunks_exact_mut(row_len * pieces);
                 for (item, row) in slice.chunks_exact_mut(pieces).zip(rows) {
                     let in_row = &mut row[offset * pieces..][..pieces];
                     match towards {
-                        Towards::Output => item.copy_from_slice(in_row),
-                        Towards::Rows => in_row.copy_from_slice(item),
+                        CopyDirection::ToOutput => item.copy_from_slice(in_row),
+                        CopyDirection::ToStaging => in_row.copy_from_slice(item),
                     }
                 }
                 return;
             }
-            let items = slice.iter_mut().zip(rows[first * row..].chunks_exact_mut(row));
+            let items = slice.iter_mut().zip(rows[first * row_len..].chunks_exact_mut(row_len));
             match towards {
-                Towards::Output => items.for_each(|(item, row)| *item = row[offset]),
-                Towards::Rows => items.for_each(|(item, row)| row[offset] = *item),
+                CopyDirection::ToOutput => items.for_each(|(item, row)| *item = row[offset]),
+                CopyDirection::ToStaging => items.for_each(|(item, row)| row[offset] = *item),
             }
         };
         let columns = |part: &[&mut [u8]]| part.first().map_or(0, |slice| slice.len() / WIDTH / pieces);
-        let (body_start, tail_start) = (columns(&self.head), self.count - columns(&self.tail));
+        let (body_start, tail_start) = (columns(&self.head), self.segment_count - columns(&self.tail));
         for (first, part) in [(0, &mut self.head), (tail_start, &mut self.tail)] {
             (0..).zip(part).for_each(|(offset, slice)| copy(first, offset, slice.as_chunks_mut().0));
         }
         let (body, mut matrix) = (self.body.as_chunks_mut().0, 0);
-        for first in (body_start..tail_start).step_by(inner) {
-            (0..row).for_each(|offset| {
-                copy(first, offset, &mut body[(matrix + offset * inner) * pieces..][..inner * pieces])
+        for first in (body_start..tail_start).step_by(inner_size) {
+            (0..row_len).for_each(|offset| {
+                copy(first, offset, &mut body[(matrix + offset * inner_size) * pieces..][..inner_size * pieces])
             });
-            matrix += pitch * inner;
+            matrix += pitch * inner_size;
         }
     }
 }

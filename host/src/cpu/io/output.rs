@@ -1,7 +1,7 @@
 //! The output rows, and how selected items are written to them.
 
 use crate::call::{KthOut, PayloadOut};
-use crate::cpu::ranks::Order;
+use crate::cpu::ranks::RankOrder;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::payload::IndexOut;
@@ -9,26 +9,26 @@ use core::ops::Range;
 
 /// Elements from an output row to the next.
 #[derive(Clone, Copy)]
-pub(crate) struct Pitches {
+pub(crate) struct OutputPitches {
     pub(crate) keys: usize,
     /// Of indices or values.
     pub(crate) payload: usize,
 }
 
 /// The output rows of a range of segments, every buffer starting at the first of them.
-pub(crate) struct RowsOut<'o, K: Key> {
+pub(crate) struct OutputBuffers<'o, K: Key> {
     pub(crate) keys: Option<&'o mut [K]>,
     pub(crate) payload: RowPayload<'o>,
-    pub(crate) beside: Beside<'o>,
+    pub(crate) auxiliary: AuxiliaryOutputs<'o>,
     /// An element for each segment.
     pub(crate) kth: KthOut<'o, K, HostMemory>,
     /// The row that is written.
-    pub(crate) row: Row,
+    pub(crate) current_row: RowPosition,
 }
 
 /// The outputs that are written when a row is [finished](super::finish). Those that a call does not have are
 /// empty.
-pub(crate) struct Beside<'o> {
+pub(crate) struct AuxiliaryOutputs<'o> {
     /// The bytes of the raw indices, which lie as the indices do.
     pub(crate) raw_indices: &'o mut [u8],
     /// An element for each segment.
@@ -38,22 +38,22 @@ pub(crate) struct Beside<'o> {
 /// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight
 /// keys.)
 #[derive(Clone, Copy)]
-pub(crate) struct Row {
-    pub(crate) number: usize,
+pub(crate) struct RowPosition {
+    pub(crate) index: usize,
     /// Its first element among the keys.
-    pub(crate) keys: usize,
+    pub(crate) key_offset: usize,
     /// Its first element among the indices or values.
-    pub(crate) payload: usize,
+    pub(crate) payload_offset: usize,
 }
 
-impl Row {
-    pub(crate) const FIRST: Self = Self { number: 0, keys: 0, payload: 0 };
+impl RowPosition {
+    pub(crate) const FIRST: Self = Self { index: 0, key_offset: 0, payload_offset: 0 };
 
-    pub(crate) const fn of(number: usize, pitches: Pitches) -> Self {
+    pub(crate) const fn new(number: usize, pitches: OutputPitches) -> Self {
         Self {
-            number,
-            keys: number.wrapping_mul(pitches.keys),
-            payload: number.wrapping_mul(pitches.payload),
+            index: number,
+            key_offset: number.wrapping_mul(pitches.keys),
+            payload_offset: number.wrapping_mul(pitches.payload),
         }
     }
 }
@@ -73,7 +73,7 @@ impl<'v> StridedValues<'v> {
 
     /// The values of the segment that starts `elements` further. An empty segment may start anywhere.
     #[inline(always)]
-    pub(crate) const fn skip(self, elements: usize) -> Self {
+    pub(crate) const fn offset_by(self, elements: usize) -> Self {
         Self { start: self.start.wrapping_add(elements), ..self }
     }
 
@@ -94,7 +94,7 @@ pub(crate) enum RowPayload<'o> {
 
 impl<'o> RowPayload<'o> {
     /// The output of a call, and the bytes of its payloads; these are empty without any.
-    pub(crate) fn of<'i>(payload: PayloadOut<'i, 'o, HostMemory>) -> (&'i [u8], Self) {
+    pub(crate) fn from_payload_out<'i>(payload: PayloadOut<'i, 'o, HostMemory>) -> (&'i [u8], Self) {
         match payload {
             PayloadOut::None => (&[], Self::None),
             PayloadOut::Index(IndexOut::U32(out)) => (&[], Self::U32(out)),
@@ -105,7 +105,7 @@ impl<'o> RowPayload<'o> {
     }
 
     /// The bytes of the output, and the number of bytes of an element.
-    pub(crate) fn bytes(&mut self) -> (&mut [u8], usize) {
+    pub(crate) fn bytes_and_width(&mut self) -> (&mut [u8], usize) {
         match self {
             Self::None => (&mut [], 0),
             Self::U32(out) => (bytemuck::must_cast_slice_mut(out), 4),
@@ -131,23 +131,23 @@ impl<'o> RowPayload<'o> {
     }
 }
 
-impl<'o, K: Key> RowsOut<'o, K> {
+impl<'o, K: Key> OutputBuffers<'o, K> {
     /// A single row of indices.
-    pub(crate) const fn of_indices(indices: &'o mut [u32]) -> Self {
-        let beside = Beside { raw_indices: &mut [], item_counts: &mut [] };
-        Self { keys: None, payload: RowPayload::U32(indices), beside, kth: KthOut::NONE, row: Row::FIRST }
+    pub(crate) const fn from_indices(indices: &'o mut [u32]) -> Self {
+        let auxiliary = AuxiliaryOutputs { raw_indices: &mut [], item_counts: &mut [] };
+        Self { keys: None, payload: RowPayload::U32(indices), auxiliary, kth: KthOut::NONE, current_row: RowPosition::FIRST }
     }
 
     /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
     #[inline(always)]
-    pub(crate) fn split_at(mut self, rows: usize, pitches: Pitches) -> (Self, Self) {
+    pub(crate) fn split_at(mut self, rows: usize, pitches: OutputPitches) -> (Self, Self) {
         let elements = rows.saturating_mul(pitches.payload);
         fn split<T>(buffer: &mut [T], elements: usize) -> (&mut [T], &mut [T]) {
             buffer.split_at_mut(elements.min(buffer.len()))
         }
         let (raw_indices, raw_back) =
-            split(self.beside.raw_indices, elements.saturating_mul(self.payload.bytes().1));
-        let (item_counts, counts_back) = split(self.beside.item_counts, rows);
+            split(self.auxiliary.raw_indices, elements.saturating_mul(self.payload.bytes_and_width().1));
+        let (item_counts, counts_back) = split(self.auxiliary.item_counts, rows);
         let (front, back) = match self.payload {
             RowPayload::None => (RowPayload::None, RowPayload::None),
             RowPayload::U32(out) => {
@@ -170,29 +170,29 @@ impl<'o, K: Key> RowsOut<'o, K> {
         let of_keys = rows.saturating_mul(pitches.keys);
         let (keys, keys_back) = self.keys.map(|keys| split(keys, of_keys)).unzip();
         let (kth, kth_back) = self.kth.keys.map(|keys| split(keys, rows)).unzip();
-        let (better, better_back) = self.kth.better.map(|counts| split(counts, rows)).unzip();
-        let (ties, ties_back) = self.kth.ties.map(|counts| split(counts, rows)).unzip();
+        let (better_counts, better_back) = self.kth.better_counts.map(|counts| split(counts, rows)).unzip();
+        let (tie_counts, ties_back) = self.kth.tie_counts.map(|counts| split(counts, rows)).unzip();
         (
             Self {
                 keys,
                 payload: front,
-                beside: Beside { raw_indices, item_counts },
-                kth: KthOut { keys: kth, better, ties },
-                row: Row::FIRST,
+                auxiliary: AuxiliaryOutputs { raw_indices, item_counts },
+                kth: KthOut { keys: kth, better_counts, tie_counts },
+                current_row: RowPosition::FIRST,
             },
             Self {
                 keys: keys_back,
                 payload: back,
-                beside: Beside { raw_indices: raw_back, item_counts: counts_back },
-                kth: KthOut { keys: kth_back, better: better_back, ties: ties_back },
-                row: Row::FIRST,
+                auxiliary: AuxiliaryOutputs { raw_indices: raw_back, item_counts: counts_back },
+                kth: KthOut { keys: kth_back, better_counts: better_back, tie_counts: ties_back },
+                current_row: RowPosition::FIRST,
             },
         )
     }
 
     /// Writes the item with index `index` at `offset` of the row.
     #[inline(always)]
-    pub(crate) fn write(
+    pub(crate) fn write_item(
         &mut self,
         offset: usize,
         index: usize,
@@ -200,9 +200,9 @@ impl<'o, K: Key> RowsOut<'o, K> {
         values: StridedValues<'_>,
     ) {
         if let Some(keys) = &mut self.keys {
-            keys[self.row.keys + offset] = key();
+            keys[self.current_row.key_offset + offset] = key();
         }
-        let offset = self.row.payload + offset;
+        let offset = self.current_row.payload_offset + offset;
         match &mut self.payload {
             RowPayload::None => {}
             RowPayload::U32(out) => out[offset] = index as u32,
@@ -227,51 +227,51 @@ impl<'o, K: Key> RowsOut<'o, K> {
         values: StridedValues<'_>,
     ) {
         if let Some(out) = &mut self.keys {
-            indices.clone().zip(&mut out[self.row.keys + offset..]).for_each(|(index, to)| *to = key(index));
+            indices.clone().zip(&mut out[self.current_row.key_offset + offset..]).for_each(|(index, to)| *to = key(index));
         }
-        self.payload.write(self.row.payload + offset, indices, values);
+        self.payload.write(self.current_row.payload_offset + offset, indices, values);
     }
 }
 
 /// The output row of one segment, written offset by offset.
-pub(crate) struct RowSink<'r, 'o, K: Key> {
-    pub(crate) out: &'r mut RowsOut<'o, K>,
+pub(crate) struct RowWriter<'r, 'o, K: Key> {
+    pub(crate) out: &'r mut OutputBuffers<'o, K>,
     /// The keys of the segment, side by side.
     pub(crate) keys: &'r [K],
     pub(crate) values: StridedValues<'r>,
-    pub(crate) order: Order<K::Ordered>,
+    pub(crate) order: RankOrder<K::Ordered>,
 }
 
-impl<K: Key> RowSink<'_, '_, K> {
+impl<K: Key> RowWriter<'_, '_, K> {
     /// Whether no index is needed, and every rank from `lowest` up stands for a single bit pattern, so that
     /// the key follows from it.
-    pub(crate) fn ranks_suffice(&self, lowest: K::Ordered) -> bool {
-        matches!(self.out.payload, RowPayload::None) && self.order.names_keys::<K>(lowest)
+    pub(crate) fn can_write_from_ranks(&self, lowest: K::Ordered) -> bool {
+        matches!(self.out.payload, RowPayload::None) && self.order.is_invertible_from::<K>(lowest)
     }
 
     /// Writes the key with this index.
     #[inline(always)]
-    pub(crate) fn item(&mut self, offset: usize, index: usize) {
-        self.out.write(offset, index, || self.keys[index], self.values);
+    pub(crate) fn write_item(&mut self, offset: usize, index: usize) {
+        self.out.write_item(offset, index, || self.keys[index], self.values);
     }
 
     /// Writes neighbouring keys to neighbouring offsets.
     #[inline(always)]
-    pub(crate) fn items(&mut self, first_offset: usize, indices: Range<usize>) {
+    pub(crate) fn write_range(&mut self, first_offset: usize, indices: Range<usize>) {
         let offsets = first_offset..first_offset + indices.len();
         if indices.len() < 8 {
-            return offsets.zip(indices).for_each(|(offset, index)| self.item(offset, index));
+            return offsets.zip(indices).for_each(|(offset, index)| self.write_item(offset, index));
         }
         if let Some(keys) = &mut self.out.keys {
-            keys[self.out.row.keys..][offsets].copy_from_slice(&self.keys[indices.clone()]);
+            keys[self.out.current_row.key_offset..][offsets].copy_from_slice(&self.keys[indices.clone()]);
         }
-        self.out.payload.write(self.out.row.payload + first_offset, indices, self.values);
+        self.out.payload.write(self.out.current_row.payload_offset + first_offset, indices, self.values);
     }
 
     /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.
-    pub(crate) fn reversed(&mut self, indices: Range<usize>) {
+    pub(crate) fn write_range_reversed(&mut self, indices: Range<usize>) {
         if let Some(keys) = &mut self.out.keys {
-            for (out, key) in keys[self.out.row.keys..].iter_mut().zip(self.keys[indices].iter().rev()) {
+            for (out, key) in keys[self.out.current_row.key_offset..].iter_mut().zip(self.keys[indices].iter().rev()) {
                 *out = *key;
             }
         }
@@ -279,9 +279,9 @@ impl<K: Key> RowSink<'_, '_, K> {
 
     /// Writes the key of this rank. Only where ranks suffice.
     #[inline(always)]
-    pub(crate) fn rank(&mut self, offset: usize, rank: K::Ordered) {
+    pub(crate) fn write_from_rank(&mut self, offset: usize, rank: K::Ordered) {
         if let Some(keys) = &mut self.out.keys {
-            keys[self.out.row.keys + offset] = self.order.key(rank);
+            keys[self.out.current_row.key_offset + offset] = self.order.key_from_rank(rank);
         }
     }
 }

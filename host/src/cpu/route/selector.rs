@@ -1,7 +1,7 @@
 //! The engine's own selection, as the router calls it.
 
 use crate::args::Argument;
-use crate::call::{Call, Eligible, PayloadOut, Spec};
+use crate::call::{Call, EligibilityOptions, PayloadOut, EnvSpec};
 use crate::cpu::engine::Cpu;
 use crate::cpu::runtime::parallel::Pool;
 use crate::error::Error;
@@ -12,23 +12,23 @@ use crate::requirement::Contract;
 use crate::segments::Segments;
 use cluster_topk_abi::selector::BackendOverride;
 
-type Selection<'i, 'o> = Call<'i, 'o, f32, HostMemory>;
+type SelectionCall<'i, 'o> = Call<'i, 'o, f32, HostMemory>;
 
 /// It runs on the calling thread, which is a worker already.
 #[derive(Clone, Copy)]
-pub(super) struct Selector(pub(super) fn(&Cpu, Selection<'_, '_>, &Spec) -> Result<(), Error>);
+pub(super) struct RouterSelector(pub(super) fn(&Cpu, SelectionCall<'_, '_>, &EnvSpec) -> Result<(), Error>);
 
-impl Selector {
-    pub(super) fn largest_keys<S>(
+impl RouterSelector {
+    pub(super) fn select_largest_keys<S>(
         self,
         rows: Segments<'_, f32, HostMemory, S>,
         k: usize,
         out: &mut [f32],
     ) -> Result<(), Error> {
-        self.run(Call { keys_out: Some(out), ..selection(Direction::Largest, rows, k) }, Contract::DEFAULT)
+        self.run(Call { keys_out: Some(out), ..selection_call(Direction::Largest, rows, k) }, Contract::DEFAULT)
     }
 
-    pub(super) fn indices<S>(
+    pub(super) fn select_indices<S>(
         self,
         direction: Direction,
         rows: Segments<'_, f32, HostMemory, S>,
@@ -37,23 +37,23 @@ impl Selector {
         out: &mut [u32],
     ) -> Result<(), Error> {
         self.run(
-            Call { payload: PayloadOut::Index(IndexOut::U32(out)), ..selection(direction, rows, k) },
+            Call { payload: PayloadOut::Index(IndexOut::U32(out)), ..selection_call(direction, rows, k) },
             contract,
         )
     }
 
-    fn run(self, call: Selection<'_, '_>, contract: Contract) -> Result<(), Error> {
-        self.0(&Cpu { pool: Pool::ALONE }, call, &Spec { contract, backend: BackendOverride::Automatic })
+    fn run(self, call: SelectionCall<'_, '_>, contract: Contract) -> Result<(), Error> {
+        self.0(&Cpu { pool: Pool::SINGLE_THREADED }, call, &EnvSpec { contract, backend: BackendOverride::Automatic })
     }
 }
 
-fn selection<'i, 'o, S>(
+fn selection_call<'i, 'o, S>(
     direction: Direction,
     rows: Segments<'i, f32, HostMemory, S>,
     k: usize,
-) -> Selection<'i, 'o> {
+) -> SelectionCall<'i, 'o> {
     let (keys, form, element_stride) = rows.lower();
     // The experts of groups that are left out have a negative NaN, which must come last.
-    let eligible = Eligible::with_nans(NanOrder::BySignAndPayload);
-    Call { element_stride, eligible, ..Call::new(keys, form, direction, k.lower()) }
+    let eligibility = EligibilityOptions::with_nan_order(NanOrder::BySignAndPayload);
+    Call { element_stride, eligibility, ..Call::new(keys, form, direction, k.lower()) }
 }

@@ -1,88 +1,88 @@
 //! The weights of the selected experts.
 
-use super::scores::Scores;
-use super::tile::{Rows, Tile};
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use super::scores::RouterScores;
+use super::tile::{TileView, RouterTile};
+use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use cluster_topk_abi::params::{RouterConfig, Scaling};
 
 /// The memory to compute weights. Its tiles have a float for each selected expert.
 #[derive(Default)]
-pub(super) struct Weights {
+pub(super) struct RouterWeightScratch {
     /// Where the row of each selected expert begins.
-    starts: Vec<u32>,
-    logits: Tile,
-    scores: Scores,
+    row_starts: Vec<u32>,
+    logits: RouterTile,
+    scores: RouterScores,
     sums: Vec<f32>,
 }
 
-impl Weights {
+impl RouterWeightScratch {
     /// The weights of `k` `experts` for each row of `given`. `scores` are what these were selected by,
     /// without the bias.
-    pub(super) fn of(
+    pub(super) fn compute(
         &mut self,
-        rule: RouterConfig,
-        given: Rows<'_>,
-        scores: Rows<'_>,
+        config: RouterConfig,
+        given: TileView<'_>,
+        scores: TileView<'_>,
         experts: &[u32],
-    ) -> Rows<'_> {
-        let (k, may_lift) = (experts.len() / given.count, rule.scaling == Scaling::Normalize);
-        if self.starts.len() < experts.len() {
-            let starts = (0..given.count).map(|token| (token * given.length) as u32);
-            self.starts = starts.flat_map(|start| core::iter::repeat_n(start, k)).collect();
+    ) -> TileView<'_> {
+        let (k, may_lift) = (experts.len() / given.row_count, config.scaling == Scaling::Normalize);
+        if self.row_starts.len() < experts.len() {
+            let starts = (0..given.row_count).map(|token| (token * given.row_len) as u32);
+            self.row_starts = starts.flat_map(|start| core::iter::repeat_n(start, k)).collect();
         }
-        let gather = |from: Rows<'_>, to: &mut Tile| {
-            let (from, places) = (from.all(), self.starts.iter().zip(experts));
-            for (to, (start, expert)) in to.reshape(given.count, k).iter_mut().zip(places) {
+        let gather = |from: TileView<'_>, to: &mut RouterTile| {
+            let (from, places) = (from.as_slice(), self.row_starts.iter().zip(experts));
+            for (to, (start, expert)) in to.reshape(given.row_count, k).iter_mut().zip(places) {
                 *to = from[(start + expert) as usize];
             }
         };
-        if rule.selects_by_logits {
+        if config.selects_by_logits {
             gather(given, &mut self.logits);
-            self.scores.activate(rule.scoring, may_lift, self.logits.rows());
+            self.scores.compute(config.scoring, may_lift, self.logits.view());
         } else {
             gather(scores, &mut self.scores.tile);
-            if rule.recomputes_tiny_scores(false) && self.scores.tile.rows().each().any(is_faint) {
-                let mut remade = Scores::default();
+            if config.recomputes_tiny_scores(false) && self.scores.tile.view().iter_rows().any(are_all_tiny) {
+                let mut remade = RouterScores::default();
                 gather(given, &mut self.logits);
-                remade.activate(rule.scoring, may_lift, self.logits.rows());
+                remade.compute(config.scoring, may_lift, self.logits.view());
                 for ((scores, remade), given) in
-                    self.scores.tile.each_mut().zip(remade.tile.rows().each()).zip(given.each())
+                    self.scores.tile.iter_rows_mut().zip(remade.tile.view().iter_rows()).zip(given.iter_rows())
                 {
-                    if is_faint(scores) && rule.recomputes_tiny_scores(given.contains(&f32::INFINITY)) {
+                    if are_all_tiny(scores) && config.recomputes_tiny_scores(given.contains(&f32::INFINITY)) {
                         scores.copy_from_slice(remade);
                     }
                 }
             }
         }
-        let Scores { tile: scores, spare: weights, .. } = &mut self.scores;
-        dispatch(Scale { rule, scores: scores.rows(), sums: &mut self.sums, weights });
-        weights.rows()
+        let RouterScores { tile: scores, spare_tile: weights, .. } = &mut self.scores;
+        dispatch(ScaleWeightsOp { config, scores: scores.view(), sums: &mut self.sums, weights });
+        weights.view()
     }
 }
 
-fn is_faint(scores: &[f32]) -> bool {
+fn are_all_tiny(scores: &[f32]) -> bool {
     scores.iter().all(|&score| score < RouterConfig::TINY_SCORE)
 }
 
-struct Scale<'a> {
-    rule: RouterConfig,
-    scores: Rows<'a>,
+struct ScaleWeightsOp<'a> {
+    config: RouterConfig,
+    scores: TileView<'a>,
     sums: &'a mut Vec<f32>,
-    weights: &'a mut Tile,
+    weights: &'a mut RouterTile,
 }
 
-impl Vectorized for Scale<'_> {
+impl SimdOp for ScaleWeightsOp<'_> {
     type Output = ();
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { rule, scores, sums, weights } = self;
-        if rule.scaling != Scaling::Normalize {
-            return weights.map(scores, |score| rule.weight(score, 0.0));
+        let Self { config, scores, sums, weights } = self;
+        if config.scaling != Scaling::Normalize {
+            return weights.map_from(scores, |score| config.weight(score, 0.0));
         }
         sums.clear();
         // From 0.0 on, one after the other, as on the GPU.
-        sums.extend(scores.each().map(|row| row.iter().fold(0.0, |sum, score| sum + score)));
-        weights.map_by_row(simd, scores, sums, |score, sum| rule.weight(score, sum));
+        sums.extend(scores.iter_rows().map(|row| row.iter().fold(0.0, |sum, score| sum + score)));
+        weights.map_with_row_values(simd, scores, sums, |score, sum| config.weight(score, sum));
     }
 }

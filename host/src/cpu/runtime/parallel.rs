@@ -25,8 +25,8 @@ static HAS_GLOBAL_POOL: LazyLock<bool> =
 /// process.
 pub(crate) fn start_thread(thread: rayon::ThreadBuilder) -> io::Result<()> {
     /// Rust's default stack, and as much again.
-    const BYTES: usize = 4 << 20;
-    expect_mappable(BYTES).map_err(|_| io::ErrorKind::OutOfMemory)?;
+    const BYTES_PER_THREAD: usize = 4 << 20;
+    check_mappable(BYTES_PER_THREAD).map_err(|_| io::ErrorKind::OutOfMemory)?;
     std::thread::Builder::new().spawn(|| thread.run()).map(drop)
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn start_thread(thread: rayon::ThreadBuilder) -> io::Result<()> {
 ///
 /// A trial allocation would not show that. glibc may serve it from the calling thread's heap, and keep it there
 /// after it is freed, where other threads cannot use it.
-pub(super) fn expect_mappable(bytes: usize) -> Result<(), Error> {
+pub(super) fn check_mappable(bytes: usize) -> Result<(), Error> {
     memmap2::MmapMut::map_anon(bytes).map(drop).map_err(|_| Error::OutOfMemory { bytes: bytes as u64 })
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum Pool {
 
 impl Pool {
     pub(crate) const GLOBAL: Self = Self::Global;
-    pub(crate) const ALONE: Self = Self::CallingThread;
+    pub(crate) const SINGLE_THREADED: Self = Self::CallingThread;
 
     pub(crate) fn threads(&self) -> usize {
         match self {
@@ -66,7 +66,7 @@ impl Pool {
     }
 
     /// Whether idle threads can help with a segment while others work on further segments.
-    pub(crate) const fn nests(&self) -> bool {
+    pub(crate) const fn supports_nesting(&self) -> bool {
         !matches!(self, Self::Lent(_))
     }
 
@@ -88,15 +88,15 @@ impl Pool {
     /// Runs `work` on the calling thread and, at the same time, on up to `others` threads of the pool. A call
     /// that has little work ends about as soon as if the calling thread were alone, since it does not
     /// wait for a thread to wake up before it starts.
-    pub(crate) fn run_beside(&self, others: usize, work: &(dyn Fn() + Sync)) {
-        fn share<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (dyn Fn() + Sync)) {
+    pub(crate) fn run_on_caller_and_pool(&self, others: usize, work: &(dyn Fn() + Sync)) {
+        fn spawn_and_run<'s>(scope: &rayon::Scope<'s>, others: usize, work: &'s (dyn Fn() + Sync)) {
             (0..others).for_each(|_| scope.spawn(|_| work()));
             work();
         }
         let work = &|| in_default_float_mode(work);
         match self {
-            Self::Own(pool) => pool.in_place_scope(|scope| share(scope, others, work)),
-            Self::Global => rayon::in_place_scope(|scope| share(scope, others, work)),
+            Self::Own(pool) => pool.in_place_scope(|scope| spawn_and_run(scope, others, work)),
+            Self::Global => rayon::in_place_scope(|scope| spawn_and_run(scope, others, work)),
             Self::Lent(lent) => (lent.run)(others + 1, work),
             Self::CallingThread => work(),
         }
@@ -109,15 +109,15 @@ pub(crate) fn for_each_chunk<T: Send>(
     len: usize,
     work: impl Fn(usize, &mut [T]) + Send + Sync,
 ) {
-    fn repeat(count: usize, work: &(dyn Fn() + Sync)) {
+    fn run_n_times(count: usize, work: &(dyn Fn() + Sync)) {
         match Lent::installed() {
-            Some(lent) => lent.repeat(count, work),
+            Some(lent) => lent.run_n_times(count, work),
             None => (0..count).into_par_iter().for_each(|_| work()),
         }
     }
     let count = items.len().div_ceil(len);
     let chunks = Mutex::new(items.chunks_mut(len).enumerate());
-    repeat(count, &|| {
+    run_n_times(count, &|| {
         let next = chunks.lock().unwrap_or_else(PoisonError::into_inner).next();
         if let Some((number, chunk)) = next {
             in_default_float_mode(|| work(number, chunk));

@@ -2,29 +2,29 @@
 //! during the other steps of a selection.
 
 /// The bytes of a cache line.
-pub(crate) const LINE: usize = 64;
+pub(crate) const CACHE_LINE_BYTES: usize = 64;
 /// The most bytes that a [`Prefetcher`] loads. More would be evicted before they are read.
-const MAX_BYTES: usize = 512 << 10;
+const MAX_PREFETCH_BYTES: usize = 512 << 10;
 
 /// The cache that a line is loaded into.
 #[derive(Clone, Copy)]
-pub(crate) enum Cache {
+pub(crate) enum CacheLevel {
     L1,
     L2,
 }
 
 /// Asks the processor to load the line that holds `address`. Does nothing on processors other than x86-64.
 #[inline(always)]
-pub(crate) fn prefetch<T>(address: *const T, cache: Cache) {
+pub(crate) fn prefetch<T>(address: *const T, cache: CacheLevel) {
     #[cfg(target_arch = "x86_64")]
     #[allow(unsafe_code, reason = "there is no safe function for it")]
     {
         use core::arch::x86_64::{_MM_HINT_T0, _MM_HINT_T1, _mm_prefetch};
         match cache {
             // SAFETY: this reads nothing that the program sees, and an address that is not mapped is ignored.
-            Cache::L1 => unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) },
+            CacheLevel::L1 => unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) },
             // SAFETY: as above.
-            Cache::L2 => unsafe { _mm_prefetch::<_MM_HINT_T1>(address.cast()) },
+            CacheLevel::L2 => unsafe { _mm_prefetch::<_MM_HINT_T1>(address.cast()) },
         }
     }
     #[cfg(not(target_arch = "x86_64"))]
@@ -41,11 +41,11 @@ pub(crate) struct Prefetcher {
 }
 
 impl Prefetcher {
-    /// Each step prefetches the next `bytes_per_step` bytes of `keys`, up to [`MAX_BYTES`] in all.
+    /// Each step prefetches the next `bytes_per_step` bytes of `keys`, up to [`MAX_PREFETCH_BYTES`] in all.
     #[inline(always)]
     pub(crate) fn new<K>(keys: &[K], bytes_per_step: usize) -> Self {
         let next = keys.as_ptr().cast::<u8>();
-        Self { next, end: next.wrapping_add(size_of_val(keys).min(MAX_BYTES)), bytes_per_step }
+        Self { next, end: next.wrapping_add(size_of_val(keys).min(MAX_PREFETCH_BYTES)), bytes_per_step }
     }
 
     /// Prefetches the lines of one step.
@@ -53,8 +53,8 @@ impl Prefetcher {
     pub(crate) fn step(&mut self) {
         let end = self.end.min(self.next.wrapping_add(self.bytes_per_step));
         while self.next < end {
-            prefetch(self.next, Cache::L2);
-            self.next = self.next.wrapping_add(LINE);
+            prefetch(self.next, CacheLevel::L2);
+            self.next = self.next.wrapping_add(CACHE_LINE_BYTES);
         }
     }
 }

@@ -20,7 +20,7 @@ impl Pool {
         work()
     }
 
-    pub(crate) fn run_beside(&self, _others: usize, work: &dyn Fn()) {
+    pub(crate) fn run_on_caller_and_pool(&self, _others: usize, work: &dyn Fn()) {
         work();
     }
 }
@@ -34,6 +34,6 @@ pub(crate) fn sort_descending<T: Ord>(items: &mut [T], _sort_part: Option<fn(&mu
 }
 
 /// Always succeeds, because there are no other threads that could lack memory.
-pub(super) const fn expect_mappable(_bytes: usize) -> Result<(), crate::error::Error> {
+pub(super) const fn check_mappable(_bytes: usize) -> Result<(), crate::error::Error> {
     Ok(())
 }

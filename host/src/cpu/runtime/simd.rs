@@ -1,6 +1,6 @@
 //! Vector types, and the choice of the instruction set at run time.
 
-use crate::key::Ranked;
+use crate::key::RankBits;
 pub(crate) use fearless_simd::Simd;
 use fearless_simd::{
     Level, SimdBase, SimdCombine, SimdInt, SimdIntElement, SimdMask, SimdNarrow, SimdSplit, SimdWiden, u8x16,
@@ -8,7 +8,7 @@ use fearless_simd::{
 };
 
 /// Work that is compiled for each instruction set.
-pub(crate) trait Vectorized {
+pub(crate) trait SimdOp {
     type Output;
 
     /// Does the work. This function and all that it calls must be inlined, or they are compiled for the
@@ -24,7 +24,7 @@ thread_local! {
 
 /// The best instruction set of this processor.
 #[inline(always)]
-fn level() -> Level {
+fn simd_level() -> Level {
     #[cfg(feature = "forced-level")]
     if let Some(level) = FORCED_LEVEL.get() {
         return level;
@@ -36,8 +36,8 @@ fn level() -> Level {
 /// processors from before 2013.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
-    match level() {
+pub(crate) fn dispatch<W: SimdOp>(work: W) -> W::Output {
+    match simd_level() {
         Level::Avx512(simd) => vectorize(simd, work),
         Level::Avx2(simd) => vectorize(simd, work),
         level => vectorize(level.as_sse2().expect("SSE2 is part of x86-64"), work),
@@ -47,14 +47,14 @@ pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
 /// Does `work` with the best instruction set of this processor.
 #[cfg(not(target_arch = "x86_64"))]
 #[inline(always)]
-pub(crate) fn dispatch<W: Vectorized>(work: W) -> W::Output {
+pub(crate) fn dispatch<W: SimdOp>(work: W) -> W::Output {
     fearless_simd::dispatch!(level(), simd => work.call(simd))
 }
 
 /// Does `work` if the processor has [wide](is_wide) registers. It is not compiled for narrower ones.
 #[inline(always)]
-pub(crate) fn dispatch_wide<W: Vectorized>(work: W) -> Option<W::Output> {
-    match level() {
+pub(crate) fn dispatch_wide<W: SimdOp>(work: W) -> Option<W::Output> {
+    match simd_level() {
         #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
         Level::Avx512(simd) => Some(vectorize(simd, work)),
         #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
@@ -68,7 +68,7 @@ pub(crate) fn dispatch_wide<W: Vectorized>(work: W) -> Option<W::Output> {
 
 #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
 #[inline(always)]
-fn vectorize<S: Simd, W: Vectorized>(simd: S, work: W) -> W::Output {
+fn vectorize<S: Simd, W: SimdOp>(simd: S, work: W) -> W::Output {
     simd.vectorize(
         #[inline(always)]
         || work.call(simd),
@@ -88,27 +88,27 @@ pub(crate) const fn has_fused_multiply_add<S: Simd>() -> bool {
 /// [`is_wide`] for the instruction set that [`dispatch`] chooses.
 #[inline(always)]
 pub(crate) fn has_wide_registers() -> bool {
-    struct Nothing;
-    impl Vectorized for Nothing {
+    struct NoOp;
+    impl SimdOp for NoOp {
         type Output = ();
 
         fn call<S: Simd>(self, _simd: S) {}
     }
-    dispatch_wide(Nothing).is_some()
+    dispatch_wide(NoOp).is_some()
 }
 
 /// A rank that has a vector type.
-pub(crate) trait Lane: Ranked + SimdIntElement {
+pub(crate) trait SimdRank: RankBits + SimdIntElement {
     /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same
     /// steps on all.
     type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
 
     /// The vector that [`high_words`](Self::high_words) takes. It has 8 lanes, or 16 if ranks have up to 16
     /// bits.
-    type Unpacked<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Unpacked<S>>;
+    type PackingInput<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::PackingInput<S>>;
 
     /// Concatenates as many of `blocks` as a vector holds.
-    fn concat<S: Simd>(blocks: [Block<S, Self>; 4]) -> Self::Vector<S>;
+    fn concat_blocks<S: Simd>(blocks: [Vector128<S, Self>; 4]) -> Self::Vector<S>;
 
     /// Interleaves each block of `a` with the same block of `b`. The first vector has the low halves, and the
     /// second the high ones.
@@ -119,11 +119,11 @@ pub(crate) trait Lane: Ranked + SimdIntElement {
 
     /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors
     /// hold the same.
-    fn high_words<S: Simd>(ranks: Self::Unpacked<S>) -> [u32x8<S>; 2];
+    fn high_words<S: Simd>(ranks: Self::PackingInput<S>) -> [u32x8<S>; 2];
 }
 
 /// A vector of 16 bytes.
-pub(crate) type Block<S, R> = <<R as Lane>::Vector<S> as SimdBase<S>>::Block;
+pub(crate) type Vector128<S, R> = <<R as SimdRank>::Vector<S> as SimdBase<S>>::Block;
 
 type Pair<V> = (V, V);
 
@@ -143,12 +143,12 @@ macro_rules! interleave_four_blocks {
     }};
 }
 
-impl Lane for u8 {
+impl SimdRank for u8 {
     type Vector<S: Simd> = u8x16<S>;
-    type Unpacked<S: Simd> = u8x16<S>;
+    type PackingInput<S: Simd> = u8x16<S>;
 
     #[inline(always)]
-    fn concat<S: Simd>([a, ..]: [Block<S, Self>; 4]) -> u8x16<S> {
+    fn concat_blocks<S: Simd>([a, ..]: [Vector128<S, Self>; 4]) -> u8x16<S> {
         a
     }
 
@@ -164,12 +164,12 @@ impl Lane for u8 {
     }
 }
 
-impl Lane for u16 {
+impl SimdRank for u16 {
     type Vector<S: Simd> = u16x16<S>;
-    type Unpacked<S: Simd> = u16x16<S>;
+    type PackingInput<S: Simd> = u16x16<S>;
 
     #[inline(always)]
-    fn concat<S: Simd>([a, b, ..]: [Block<S, Self>; 4]) -> u16x16<S> {
+    fn concat_blocks<S: Simd>([a, b, ..]: [Vector128<S, Self>; 4]) -> u16x16<S> {
         a.combine(b)
     }
 
@@ -185,12 +185,12 @@ impl Lane for u16 {
     }
 }
 
-impl Lane for u32 {
+impl SimdRank for u32 {
     type Vector<S: Simd> = u32x16<S>;
-    type Unpacked<S: Simd> = u32x8<S>;
+    type PackingInput<S: Simd> = u32x8<S>;
 
     #[inline(always)]
-    fn concat<S: Simd>([a, b, c, d]: [Block<S, Self>; 4]) -> u32x16<S> {
+    fn concat_blocks<S: Simd>([a, b, c, d]: [Vector128<S, Self>; 4]) -> u32x16<S> {
         a.combine(b).combine(c.combine(d))
     }
 
@@ -205,12 +205,12 @@ impl Lane for u32 {
     }
 }
 
-impl Lane for u64 {
+impl SimdRank for u64 {
     type Vector<S: Simd> = u64x8<S>;
-    type Unpacked<S: Simd> = u64x8<S>;
+    type PackingInput<S: Simd> = u64x8<S>;
 
     #[inline(always)]
-    fn concat<S: Simd>([a, b, c, d]: [Block<S, Self>; 4]) -> u64x8<S> {
+    fn concat_blocks<S: Simd>([a, b, c, d]: [Vector128<S, Self>; 4]) -> u64x8<S> {
         a.combine(b).combine(c.combine(d))
     }
 
@@ -227,7 +227,7 @@ impl Lane for u64 {
 }
 
 /// A square of [`tile_side`] blocks. Further elements of the array are unused.
-pub(crate) type Tile<S, R> = [Block<S, R>; 16];
+pub(crate) type SquareTile<S, R> = [Vector128<S, R>; 16];
 
 /// The number of keys in a [`Block`].
 pub(crate) const fn tile_side<K>() -> usize {
@@ -254,7 +254,7 @@ pub(crate) fn transpose<V: Copy>(
 
 /// The largest of `ranks`. `N` is a multiple of 16.
 #[inline(always)]
-pub(crate) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N]) -> R {
+pub(crate) fn max_rank<S: Simd, R: SimdRank, const N: usize>(simd: S, ranks: &[R; N]) -> R {
     const { assert!(N.is_multiple_of(16)) };
     let mut largest = R::Vector::<S>::splat(simd, R::ZERO);
     for ranks in ranks.chunks_exact(R::Vector::<S>::LEN) {
@@ -265,15 +265,15 @@ pub(crate) fn maximum<S: Simd, R: Lane, const N: usize>(simd: S, ranks: &[R; N])
 
 /// A comparison of ranks with a bound.
 #[derive(Clone, Copy)]
-pub(crate) enum Predicate<R> {
+pub(crate) enum RankPredicate<R> {
     Equal(R),
     AtLeast(R),
     Above(R),
 }
 
-impl<R: Lane> Predicate<R> {
+impl<R: SimdRank> RankPredicate<R> {
     #[inline(always)]
-    pub(crate) fn holds(self, rank: R) -> bool {
+    pub(crate) fn matches(self, rank: R) -> bool {
         match self {
             Self::Equal(bound) => rank == bound,
             Self::AtLeast(bound) => rank >= bound,

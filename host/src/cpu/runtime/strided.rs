@@ -1,7 +1,7 @@
 //! Reads keys that lie a stride apart.
 
 /// The keys of one step of the loop. With one key a step, the loop takes half as long again.
-const UNROLLED: usize = 8;
+const UNROLL_FACTOR: usize = 8;
 
 /// Fills `out` with what `convert` makes of every `stride`-th of `keys`, which has that many.
 ///
@@ -11,12 +11,12 @@ const UNROLLED: usize = 8;
 #[inline(always)]
 pub(crate) fn read_strided<K: Copy, T>(keys: &[K], stride: usize, out: &mut [T], convert: impl Fn(K) -> T) {
     let mut done = 0;
-    let steps = keys.chunks_exact(stride.saturating_mul(UNROLLED));
-    for (out, keys) in out.as_chunks_mut::<UNROLLED>().0.iter_mut().zip(steps) {
+    let steps = keys.chunks_exact(stride.saturating_mul(UNROLL_FACTOR));
+    for (out, keys) in out.as_chunks_mut::<UNROLL_FACTOR>().0.iter_mut().zip(steps) {
         for (nth, out) in out.iter_mut().enumerate() {
             *out = convert(keys[nth * stride]);
         }
-        done += UNROLLED;
+        done += UNROLL_FACTOR;
     }
     for (nth, out) in (done..).zip(&mut out[done..]) {
         *out = convert(keys[nth * stride]);

@@ -1,35 +1,35 @@
 //! Bounds the k-th of many ranks by bisection. Each step counts the ranks that reach a bound, which takes one
 //! vector instruction for several ranks.
 
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use crate::key::Ranked;
+use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
+use crate::key::RankBits;
 
 /// A lower bound of the k-th largest of `ranks`, and whether it has many ties. `k` is 1 to `ranks.len()`.
 ///
 /// Either `k` to `k + k / 8` ranks reach the bound, or it is the k-th rank itself. With many ties, more than
 /// `k` ranks are equal to it.
-pub(super) fn kth<R: Ranked>(ranks: &[R], k: usize) -> (R, bool) {
-    dispatch(Kth { ranks, k })
+pub(super) fn kth_lower_bound<R: RankBits>(ranks: &[R], k: usize) -> (R, bool) {
+    dispatch(BisectionOp { ranks, k })
 }
 
-/// The work of [`kth`]: each step halves the interval that holds the k-th rank.
-struct Kth<'r, R> {
+/// The work of [`kth_lower_bound`]: each step halves the interval that holds the k-th rank.
+struct BisectionOp<'r, R> {
     ranks: &'r [R],
     k: usize,
 }
 
-impl<R: Ranked> Vectorized for Kth<'_, R> {
+impl<R: RankBits> SimdOp for BisectionOp<'_, R> {
     type Output = (R, bool);
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> (R, bool) {
         let Self { ranks, k } = self;
-        let (mut least, mut greatest) = extremes_within(ranks, R::ZERO, R::ONES);
+        let (mut least, mut greatest) = min_max_within(ranks, R::ZERO, R::ONES);
         let mut reached_before = None;
         while least < greatest {
             let middle = greatest - (greatest - least) / 2;
             let bound = R::from_u64(middle);
-            let reached = count(ranks, |rank| rank >= bound);
+            let reached = count_where(ranks, |rank| rank >= bound);
             if reached < k {
                 greatest = middle - 1;
             } else if reached <= k + k / 8 {
@@ -40,17 +40,17 @@ impl<R: Ranked> Vectorized for Kth<'_, R> {
             // An equal count means that this step excluded no rank. Without shrinking the interval, tied
             // ranks would take a step for each bit.
             if reached_before.replace(reached) == Some(reached) {
-                (least, greatest) = extremes_within(ranks, R::from_u64(least), R::from_u64(greatest));
+                (least, greatest) = min_max_within(ranks, R::from_u64(least), R::from_u64(greatest));
             }
         }
         let bound = R::from_u64(least);
-        (bound, count(ranks, |rank| rank == bound) > k)
+        (bound, count_where(ranks, |rank| rank == bound) > k)
     }
 }
 
 /// The least and the greatest of the ranks in `from..=to`. There is at least one.
 #[inline(always)]
-fn extremes_within<R: Ranked>(ranks: &[R], from: R, to: R) -> (u64, u64) {
+fn min_max_within<R: RankBits>(ranks: &[R], from: R, to: R) -> (u64, u64) {
     let (mut least, mut greatest) = (R::ONES, R::ZERO);
     for &rank in ranks {
         least = least.min(if rank >= from { rank } else { R::ONES });
@@ -61,7 +61,7 @@ fn extremes_within<R: Ranked>(ranks: &[R], from: R, to: R) -> (u64, u64) {
 
 /// The number of ranks that pass a test.
 #[inline(always)]
-pub(super) fn count<R: Ranked>(ranks: &[R], test: impl Fn(R) -> bool) -> usize {
+pub(super) fn count_where<R: RankBits>(ranks: &[R], test: impl Fn(R) -> bool) -> usize {
     let mut count = 0u32;
     for &rank in ranks {
         count += u32::from(test(rank));
@@ -82,7 +82,7 @@ mod tests {
             let mut sorted = ranks.clone();
             sorted.sort_unstable_by(|a, b| b.cmp(a));
             for (k, &exact) in (1..).zip(&sorted) {
-                let (bound, many_ties) = kth(&ranks, k);
+                let (bound, many_ties) = kth_lower_bound(&ranks, k);
                 let reached = sorted.partition_point(|&rank| rank >= bound);
                 let equal = reached - sorted.partition_point(|&rank| rank > bound);
                 assert!(bound == exact || (k..=k + k / 8).contains(&reached), "{clusters}, {spread}, {k}");

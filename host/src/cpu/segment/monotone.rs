@@ -1,58 +1,58 @@
 //! Segments that are sorted already, all-equal ones among them: nothing is left to search.
 
-use crate::cpu::ranks::{BLOCK, Ranks};
-use crate::cpu::rules::Ties;
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
+use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
+use crate::cpu::rules::PreferredTies;
+use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::key::Key;
 use core::ops::Range;
 
 /// The direction in which a segment's ranks run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Run {
+pub(crate) enum SortDirection {
     /// None is above its predecessor. All-equal segments are of this kind.
-    Falling,
+    Descending,
     /// None is below its predecessor.
-    Rising,
+    Ascending,
 }
 
-impl Run {
+impl SortDirection {
     /// The direction of a segment of at least one key that has one. Stops at the first block of keys that
     /// breaks the run, so that other segments pay for a few keys only.
-    pub(crate) fn of<K: Key>(ranks: Ranks<'_, K>) -> Option<Self> {
+    pub(crate) fn detect<K: Key>(ranks: SegmentRanks<'_, K>) -> Option<Self> {
         // The first and the last key leave one possible direction.
-        let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Falling } else { Self::Rising };
-        run.holds(ranks).then_some(run)
+        let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Descending } else { Self::Ascending };
+        run.matches(ranks).then_some(run)
     }
 
     /// Whether a segment of at least one key has this direction.
-    pub(crate) fn holds<K: Key>(self, ranks: Ranks<'_, K>) -> bool {
-        dispatch(Holds { ranks, run: self })
+    pub(crate) fn matches<K: Key>(self, ranks: SegmentRanks<'_, K>) -> bool {
+        dispatch(IsSortedOp { ranks, direction: self })
     }
 
     /// Calls `found` with the k selected keys as runs of neighbours, 1 ≤ k ≤ len, best first, equal ones by
     /// ascending index.
     pub(crate) fn select<K: Key>(
         self,
-        ranks: Ranks<'_, K>,
+        ranks: SegmentRanks<'_, K>,
         k: usize,
-        ties: Ties,
+        ties: PreferredTies,
         mut found: impl FnMut(Range<usize>),
     ) {
-        if self == Self::Falling && ties == Ties::First {
+        if self == Self::Descending && ties == PreferredTies::First {
             return found(0..k);
         }
         let len = ranks.len();
         let (tied, wanted) = match self {
-            Self::Falling => {
+            Self::Descending => {
                 let bound = ranks.rank(k - 1);
-                let above = 0..first(0..k, |i| ranks.rank(i) <= bound);
-                let tied = above.end..first(k..len, |i| ranks.rank(i) < bound);
+                let above = 0..first_index_where(0..k, |i| ranks.rank(i) <= bound);
+                let tied = above.end..first_index_where(k..len, |i| ranks.rank(i) < bound);
                 found(above.clone());
                 (tied, k - above.len())
             }
-            Self::Rising => {
+            Self::Ascending => {
                 let bound = ranks.rank(len - k);
-                let above = first(len - k..len, |i| ranks.rank(i) > bound)..len;
+                let above = first_index_where(len - k..len, |i| ranks.rank(i) > bound)..len;
                 // From the back, one run of equal keys after the other.
                 let mut end = len;
                 while end > above.start {
@@ -64,19 +64,19 @@ impl Run {
                     found(start..end);
                     end = start;
                 }
-                (first(0..len - k, |i| ranks.rank(i) >= bound)..above.start, k - above.len())
+                (first_index_where(0..len - k, |i| ranks.rank(i) >= bound)..above.start, k - above.len())
             }
         };
         found(match ties {
-            Ties::First => tied.start..tied.start + wanted,
-            Ties::Last => tied.end - wanted..tied.end,
+            PreferredTies::First => tied.start..tied.start + wanted,
+            PreferredTies::Last => tied.end - wanted..tied.end,
         });
     }
 }
 
 /// The first index of a range from which on `holds` is true, given that it stays true; the end if it never
 /// is.
-fn first(mut range: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
+fn first_index_where(mut range: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
     while !range.is_empty() {
         let middle = range.start + range.len() / 2;
         if holds(middle) {
@@ -89,28 +89,28 @@ fn first(mut range: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
 }
 
 /// Tells whether the ranks have the direction `run`.
-struct Holds<'a, K: Key> {
-    ranks: Ranks<'a, K>,
-    run: Run,
+struct IsSortedOp<'a, K: Key> {
+    ranks: SegmentRanks<'a, K>,
+    direction: SortDirection,
 }
 
-impl<K: Key> Vectorized for Holds<'_, K> {
+impl<K: Key> SimdOp for IsSortedOp<'_, K> {
     type Output = bool;
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> bool {
-        let Self { ranks, run } = self;
+        let Self { ranks, direction } = self;
         // The places of the larger and the smaller rank in a pair of neighbours.
-        let (larger, smaller) = if run == Run::Falling { (0, 1) } else { (1, 0) };
+        let (larger, smaller) = if direction == SortDirection::Descending { (0, 1) } else { (1, 0) };
         let pairs = ranks.len() - 1;
-        if pairs < BLOCK {
+        if pairs < KEYS_PER_BLOCK {
             return (0..pairs).all(|i| ranks.rank(i + larger) >= ranks.rank(i + smaller));
         }
-        for start in (0..pairs).step_by(BLOCK) {
+        for start in (0..pairs).step_by(KEYS_PER_BLOCK) {
             // The last block overlaps the one before.
-            let start = start.min(pairs - BLOCK);
+            let start = start.min(pairs - KEYS_PER_BLOCK);
             let (larger, smaller) =
-                (ranks.block::<BLOCK>(start + larger), ranks.block::<BLOCK>(start + smaller));
+                (ranks.load_block::<KEYS_PER_BLOCK>(start + larger), ranks.load_block::<KEYS_PER_BLOCK>(start + smaller));
             let mut all = true;
             for (larger, smaller) in larger.into_iter().zip(smaller) {
                 all &= larger >= smaller;

@@ -3,59 +3,59 @@
 //! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of
 //! these.
 
-use super::candidate::{Candidate, write_best};
-use super::monotone::Run;
-use super::{bisection, counting, delegates, few, filter, sample, short, streamed};
-use crate::cpu::io::eligible::allowed::Allowed;
-use crate::cpu::io::output::{RowSink, RowsOut, StridedValues};
-use crate::cpu::ranks::Ranks;
-use crate::cpu::rules::Rules;
-use crate::cpu::runtime::scratch::{Indexed, KeyOnly, Pooled, Scratch};
-use crate::cpu::runtime::workers::Workers;
+use super::candidate::{SegmentCandidate, write_best};
+use super::monotone::SortDirection;
+use super::{bisection, counting, delegates, repeated_max, filter, key_sample, group_maxima, streamed};
+use crate::cpu::io::eligible::allowed::AllowedKeys;
+use crate::cpu::io::output::{RowWriter, OutputBuffers, StridedValues};
+use crate::cpu::ranks::SegmentRanks;
+use crate::cpu::rules::SelectionRules;
+use crate::cpu::runtime::scratch::{IndexedCandidate, KeyOnlyCandidate, RankWithScratch, SelectionScratch};
+use crate::cpu::runtime::workers::SegmentWorkers;
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::mem;
 
 /// In segments up to this length every key is a candidate: no bound is computed.
-const SHORT: usize = 64;
+const MAX_LEN_WITHOUT_BOUND: usize = 64;
 
 /// What is known of the k-th rank before the candidates are gathered.
 #[derive(Clone, Copy, Debug)]
-enum Bound<R> {
+enum SegmentBound<R> {
     /// Nothing: every key is a candidate.
     Unknown,
-    /// `bound` is the k-th largest delegate, hence at most the k-th rank. `many_ties`: more than k delegates
+    /// `bound` is the k-th largest delegate, hence at most the k-th rank. `has_many_ties`: more than k delegates
     /// are equal to it.
-    Delegates { group: usize, bound: R, many_ties: bool },
+    FromDelegates { group_size: usize, bound: R, has_many_ties: bool },
     /// It is probably not above the k-th rank.
-    Guessed { bound: R, slack: u32 },
+    FromSample { bound: R, slack: u32 },
 }
 
 /// How many candidates a bound has let pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Gathered {
+enum GatherOutcome {
     /// It was above the k-th rank.
     TooFew,
     Enough,
-    /// More than [`most_candidates`].
+    /// More than [`max_candidates`].
     TooMany,
 }
 
 /// The most candidates that are gathered without delegates. Only keys that mislead the sample give more.
-pub(crate) const fn most_candidates(k: usize) -> usize {
+pub(crate) const fn max_candidates(k: usize) -> usize {
     k.saturating_mul(2).saturating_add(1 << 16)
 }
 
 /// Fills `indices` with those of the best keys. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
-pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
-    ranks: Ranks<'_, K>,
-    rules: Rules,
-    workers: Workers,
+pub(crate) fn select_indices<K: Key<Ordered: RankWithScratch>>(
+    ranks: SegmentRanks<'_, K>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
     indices: &mut [u32],
 ) {
-    let (Ranks { keys, order, .. }, k) = (ranks, indices.len());
-    let mut out = RowsOut::of_indices(indices);
-    let mut sink = RowSink { out: &mut out, keys, values: StridedValues::NONE, order };
+    let (SegmentRanks { keys, order, .. }, k) = (ranks, indices.len());
+    let mut out = OutputBuffers::from_indices(indices);
+    let mut sink = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
     if !select_without_scratch(ranks, k, rules, &mut sink) {
         select_with_scratch(ranks, k, rules, workers, sink);
     }
@@ -63,176 +63,176 @@ pub(crate) fn select_indices<K: Key<Ordered: Pooled>>(
 
 /// Fills the front of `indices` with those of the best keys that are allowed, and returns their number. 1 ≤
 /// `indices.len()` ≤ len ≤ 2^31 − 1.
-pub(crate) fn select_allowed<K: Key<Ordered: Pooled>>(
-    allowed: Allowed<'_, K>,
-    rules: Rules,
-    workers: Workers,
+pub(crate) fn select_allowed<K: Key<Ordered: RankWithScratch>>(
+    allowed: AllowedKeys<'_, K>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
     indices: &mut [u32],
 ) -> usize {
-    let (Ranks { keys, order, .. }, k) = (allowed.ranks, indices.len());
-    let mut out = RowsOut::of_indices(indices);
-    let mut sink = RowSink { out: &mut out, keys, values: StridedValues::NONE, order };
+    let (SegmentRanks { keys, order, .. }, k) = (allowed.ranks, indices.len());
+    let mut out = OutputBuffers::from_indices(indices);
+    let mut sink = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
     K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, rules, workers, &mut sink))
 }
 
 /// Selects few items, or all. Returns false if no method for these applies; the caller selects again and
 /// overwrites the row.
 #[inline(always)]
-pub(crate) fn select_without_scratch<K: Key<Ordered: Pooled>>(
-    ranks: Ranks<'_, K>,
+pub(crate) fn select_without_scratch<K: Key<Ordered: RankWithScratch>>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    rules: Rules,
-    sink: &mut RowSink<'_, '_, K>,
+    rules: SelectionRules,
+    sink: &mut RowWriter<'_, '_, K>,
 ) -> bool {
-    if k >= ranks.len() && !rules.ordered {
-        sink.items(0, 0..ranks.len());
+    if k >= ranks.len() && !rules.sorts_by_key {
+        sink.write_range(0, 0..ranks.len());
         return true;
     }
-    few::select(ranks, k, rules, sink)
+    repeated_max::select(ranks, k, rules, sink)
         || counting::select(ranks, k, rules, sink)
-        || short::select(ranks, k, rules, sink)
+        || group_maxima::select(ranks, k, rules, sink)
 }
 
 /// Selects min(k, len) items, 1 ≤ k, 1 ≤ len ≤ 2^31 − 1.
-pub(crate) fn select_with_scratch<K: Key<Ordered: Pooled>>(
-    ranks: Ranks<'_, K>,
+pub(crate) fn select_with_scratch<K: Key<Ordered: RankWithScratch>>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    rules: Rules,
-    workers: Workers,
-    sink: RowSink<'_, '_, K>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
+    sink: RowWriter<'_, '_, K>,
 ) {
-    K::Ordered::with_scratch(|scratch| select_with(scratch, ranks, k, rules, workers, sink));
+    K::Ordered::with_scratch(|scratch| select_using_bound(scratch, ranks, k, rules, workers, sink));
 }
 
-fn select_with<K: Key<Ordered: Pooled>>(
-    scratch: &mut Scratch<K::Ordered>,
-    ranks: Ranks<'_, K>,
+fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
+    scratch: &mut SelectionScratch<K::Ordered>,
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    rules: Rules,
-    workers: Workers,
-    mut sink: RowSink<'_, '_, K>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
+    mut sink: RowWriter<'_, '_, K>,
 ) {
     let len = ranks.len();
     // Delegates bound up to a vector of sorted keys as tightly as others. In long segments they take less
     // time than the test for a run.
-    let is_bounded_tightly = k <= delegates::lanes::<K::Ordered>() && len / k >= 1024;
+    let is_bounded_tightly = k <= delegates::lane_count::<K::Ordered>() && len / k >= 1024;
     if k < len
         && !is_bounded_tightly
-        && let Some(run) = Run::of(ranks)
+        && let Some(run) = SortDirection::detect(ranks)
     {
-        if run == Run::Rising && sink.ranks_suffice(ranks.rank(len - k)) {
+        if run == SortDirection::Ascending && sink.can_write_from_ranks(ranks.rank(len - k)) {
             // Equal keys are the same to the bit, so it does not matter in which order they come.
-            return sink.reversed(len - k..len);
+            return sink.write_range_reversed(len - k..len);
         }
         let mut offset = 0;
         return run.select(ranks, k, rules.ties, |indices| {
             let count = indices.len();
-            sink.items(offset, indices);
+            sink.write_range(offset, indices);
             offset += count;
         });
     }
-    let mut bound = if k < len { bound(ranks, k, workers, scratch) } else { Bound::Unknown };
+    let mut bound = if k < len { find_bound(ranks, k, workers, scratch) } else { SegmentBound::Unknown };
     loop {
         let lowest = match bound {
-            Bound::Unknown => K::Ordered::ZERO,
-            Bound::Delegates { bound, .. } | Bound::Guessed { bound, .. } => bound,
+            SegmentBound::Unknown => K::Ordered::ZERO,
+            SegmentBound::FromDelegates { bound, .. } | SegmentBound::FromSample { bound, .. } => bound,
         };
-        let gathered = if sink.ranks_suffice(lowest) {
-            gather_and_write::<K, KeyOnly<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
+        let gathered = if sink.can_write_from_ranks(lowest) {
+            gather_and_write::<K, KeyOnlyCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
         } else {
-            gather_and_write::<K, Indexed<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
+            gather_and_write::<K, IndexedCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
         };
         match (gathered, bound) {
-            (Gathered::Enough, _) => return,
-            (Gathered::TooMany, _) => {
+            (GatherOutcome::Enough, _) => return,
+            (GatherOutcome::TooMany, _) => {
                 // Their memory is not needed beside that of the next attempt.
-                (scratch.indexed, scratch.key_only) = (Vec::new(), Vec::new());
-                streamed::select(scratch, Allowed::all(ranks), k, rules, workers, &mut sink);
+                (scratch.indexed_candidates, scratch.key_only_candidates) = (Vec::new(), Vec::new());
+                streamed::select(scratch, AllowedKeys::all(ranks), k, rules, workers, &mut sink);
                 return;
             }
-            (Gathered::TooFew, Bound::Guessed { slack, .. }) => bound = guess(ranks, k, slack + 2, scratch),
-            (Gathered::TooFew, _) => bound = Bound::Unknown,
+            (GatherOutcome::TooFew, SegmentBound::FromSample { slack, .. }) => bound = bound_from_key_sample(ranks, k, slack + 2, scratch),
+            (GatherOutcome::TooFew, _) => bound = SegmentBound::Unknown,
         }
     }
 }
 
-fn bound<K: Key>(
-    ranks: Ranks<'_, K>,
+fn find_bound<K: Key>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    workers: Workers,
-    scratch: &mut Scratch<K::Ordered>,
-) -> Bound<K::Ordered> {
+    workers: SegmentWorkers,
+    scratch: &mut SelectionScratch<K::Ordered>,
+) -> SegmentBound<K::Ordered> {
     let len = ranks.len();
-    if len <= SHORT {
-        return Bound::Unknown;
+    if len <= MAX_LEN_WITHOUT_BOUND {
+        return SegmentBound::Unknown;
     }
-    let Some(group) = delegates::group_size::<K>(len, k) else {
-        return guess(ranks, k, 0, scratch);
+    let Some(group_size) = delegates::group_size::<K>(len, k) else {
+        return bound_from_key_sample(ranks, k, 0, scratch);
     };
-    delegates::collect(ranks, group, workers, &mut scratch.delegates);
+    delegates::collect(ranks, group_size, workers, &mut scratch.delegates);
     // There are at least 4k delegates.
-    let (bound, many_ties) = bisection::kth(&scratch.delegates, k);
-    Bound::Delegates { group, bound, many_ties }
+    let (bound, has_many_ties) = bisection::kth_lower_bound(&scratch.delegates, k);
+    SegmentBound::FromDelegates { group_size, bound, has_many_ties }
 }
 
-fn guess<K: Key>(
-    ranks: Ranks<'_, K>,
+fn bound_from_key_sample<K: Key>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
     slack: u32,
-    scratch: &mut Scratch<K::Ordered>,
-) -> Bound<K::Ordered> {
-    match sample::bound(ranks, k, slack, &mut scratch.sample) {
-        Some(bound) => Bound::Guessed { bound, slack },
-        None => Bound::Unknown,
+    scratch: &mut SelectionScratch<K::Ordered>,
+) -> SegmentBound<K::Ordered> {
+    match key_sample::estimate_bound(ranks, k, slack, &mut scratch.key_sample) {
+        Some(bound) => SegmentBound::FromSample { bound, slack },
+        None => SegmentBound::Unknown,
     }
 }
 
-/// Gathers the candidates, and writes the k best of them if they are [enough](Gathered::Enough).
-fn gather_and_write<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
-    ranks: Ranks<'_, K>,
+/// Gathers the candidates, and writes the k best of them if they are [enough](GatherOutcome::Enough).
+fn gather_and_write<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    rules: Rules,
-    workers: Workers,
-    bound: Bound<K::Ordered>,
-    scratch: &mut Scratch<K::Ordered>,
-    sink: &mut RowSink<'_, '_, K>,
-) -> Gathered {
+    rules: SelectionRules,
+    workers: SegmentWorkers,
+    bound: SegmentBound<K::Ordered>,
+    scratch: &mut SelectionScratch<K::Ordered>,
+    sink: &mut RowWriter<'_, '_, K>,
+) -> GatherOutcome {
     let wanted = k.min(ranks.len());
-    if matches!(bound, Bound::Unknown) && ranks.len() > most_candidates(k) {
-        return Gathered::TooMany;
+    if matches!(bound, SegmentBound::Unknown) && ranks.len() > max_candidates(k) {
+        return GatherOutcome::TooMany;
     }
-    let mut candidates = mem::take(W::kept(scratch));
+    let mut candidates = mem::take(W::scratch_buffer(scratch));
     candidates.clear();
-    gather(ranks, k, rules, workers, bound, &scratch.delegates, &mut candidates);
+    gather_candidates(ranks, k, rules, workers, bound, &scratch.delegates, &mut candidates);
     let gathered = match bound {
-        _ if candidates.len() < wanted => Gathered::TooFew,
-        Bound::Guessed { .. } if candidates.len() > most_candidates(k) => Gathered::TooMany,
-        _ => Gathered::Enough,
+        _ if candidates.len() < wanted => GatherOutcome::TooFew,
+        SegmentBound::FromSample { .. } if candidates.len() > max_candidates(k) => GatherOutcome::TooMany,
+        _ => GatherOutcome::Enough,
     };
-    if gathered == Gathered::Enough {
+    if gathered == GatherOutcome::Enough {
         write_best(&mut candidates, wanted, rules, workers, sink);
     }
-    *W::kept(scratch) = candidates;
+    *W::scratch_buffer(scratch) = candidates;
     gathered
 }
 
 /// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are
 /// missing. Without a bound, all keys.
-fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
-    ranks: Ranks<'_, K>,
+fn gather_candidates<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
+    ranks: SegmentRanks<'_, K>,
     k: usize,
-    rules: Rules,
-    workers: Workers,
-    bound: Bound<K::Ordered>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
+    bound: SegmentBound<K::Ordered>,
     delegates: &[K::Ordered],
     candidates: &mut Vec<W>,
 ) {
     match bound {
-        Bound::Unknown => candidates.extend((0..ranks.len()).map(|i| W::new(rules, ranks.rank(i), i))),
-        Bound::Delegates { group, bound, many_ties: false }
-            if bound > K::Ordered::ZERO && delegates::is_second_pass_faster(ranks.len(), k, group) =>
+        SegmentBound::Unknown => candidates.extend((0..ranks.len()).map(|i| W::new(rules, ranks.rank(i), i))),
+        SegmentBound::FromDelegates { group_size, bound, has_many_ties: false }
+            if bound > K::Ordered::ZERO && delegates::is_second_pass_faster(ranks.len(), k, group_size) =>
         {
-            filter::above(
+            filter::gather_above(
                 ranks,
                 K::Ordered::from_u64(bound.to_u64() - 1),
                 usize::MAX,
@@ -241,25 +241,25 @@ fn gather<K: Key<Ordered: Pooled>, W: Candidate<K::Ordered>>(
                 candidates,
             );
         }
-        Bound::Delegates { group, bound, many_ties: false } => {
-            delegates::at_least(ranks, group, delegates, bound, rules, candidates);
+        SegmentBound::FromDelegates { group_size, bound, has_many_ties: false } => {
+            delegates::gather_at_least(ranks, group_size, delegates, bound, rules, candidates);
         }
-        Bound::Delegates { group, bound, many_ties: true } => {
+        SegmentBound::FromDelegates { group_size, bound, has_many_ties: true } => {
             if bound < K::Ordered::ONES {
                 let above = K::Ordered::from_u64(bound.to_u64() + 1);
-                delegates::at_least(ranks, group, delegates, above, rules, candidates);
+                delegates::gather_at_least(ranks, group_size, delegates, above, rules, candidates);
             }
             // If fewer than k keys are above this lower bound, it is the k-th rank itself, and only ties are
             // missing.
             let missing = k.saturating_sub(candidates.len());
-            delegates::ties(ranks, group, delegates, bound, missing, rules.ties, |i| {
+            delegates::for_each_tie(ranks, group_size, delegates, bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));
             });
         }
-        Bound::Guessed { bound, .. } => {
-            filter::above(ranks, bound, most_candidates(k), rules, workers, candidates);
+        SegmentBound::FromSample { bound, .. } => {
+            filter::gather_above(ranks, bound, max_candidates(k), rules, workers, candidates);
             let missing = k.saturating_sub(candidates.len());
-            filter::equal_to(ranks, 0..ranks.len(), bound, missing, rules.ties, |i| {
+            filter::for_each_equal(ranks, 0..ranks.len(), bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));
             });
         }

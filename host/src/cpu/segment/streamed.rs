@@ -4,81 +4,81 @@
 //! worst of these is the new bound. The keys are visited from the end that ties prefer, so that keys equal to
 //! the bound no longer pass then.
 
-use super::candidate::{Candidate, write_best};
-use super::sample;
-use crate::cpu::io::eligible::allowed::Allowed;
-use crate::cpu::io::output::RowSink;
-use crate::cpu::ranks::BLOCK;
-use crate::cpu::rules::{Rules, Ties};
-use crate::cpu::runtime::scratch::{Indexed, Pooled, Scratch};
-use crate::cpu::runtime::simd::{Predicate, Simd, Vectorized, dispatch};
-use crate::cpu::runtime::workers::{STRIPE, Workers};
-use crate::key::{Key, Ranked};
+use super::candidate::{SegmentCandidate, write_best};
+use super::key_sample;
+use crate::cpu::io::eligible::allowed::AllowedKeys;
+use crate::cpu::io::output::RowWriter;
+use crate::cpu::ranks::KEYS_PER_BLOCK;
+use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::runtime::scratch::{IndexedCandidate, RankWithScratch, SelectionScratch};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
+use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
+use crate::key::{Key, RankBits};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 /// The most keys of a sample.
-const MOST_SAMPLED: usize = 1 << 14;
+const MAX_SAMPLE_SIZE: usize = 1 << 14;
 /// A thread hands over its candidates once it has this many.
-const BATCH: usize = 2 * BLOCK;
+const CANDIDATES_PER_FLUSH: usize = 2 * KEYS_PER_BLOCK;
 
 /// The most candidates that are held for `k` items.
-const fn capacity(k: usize) -> usize {
-    k.saturating_mul(2).saturating_add(4 * BATCH)
+const fn candidate_capacity(k: usize) -> usize {
+    k.saturating_mul(2).saturating_add(4 * CANDIDATES_PER_FLUSH)
 }
 
 /// The bytes of the sample and of the candidates.
-pub(crate) fn scratch_bytes<R: Ranked>(len: usize, k: usize) -> u64 {
-    let candidates = capacity(k).min(len) as u64 * size_of::<R::Packed>() as u64;
-    (sample::size(len).min(MOST_SAMPLED) * size_of::<R>()) as u64 + candidates
+pub(crate) fn scratch_bytes<R: RankBits>(len: usize, k: usize) -> u64 {
+    let candidates = candidate_capacity(k).min(len) as u64 * size_of::<R::Packed>() as u64;
+    (key_sample::max_size(len).min(MAX_SAMPLE_SIZE) * size_of::<R>()) as u64 + candidates
 }
 
 /// Writes the `k` best keys that are allowed, or all if they are fewer, and returns their number. 1 ≤ `k`,
 /// and there is a key.
 ///
 /// They are sorted whatever the rules say: the order in which threads find them differs from call to call.
-pub(super) fn select<K: Key<Ordered: Pooled>>(
-    scratch: &mut Scratch<K::Ordered>,
-    allowed: Allowed<'_, K>,
+pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
+    scratch: &mut SelectionScratch<K::Ordered>,
+    allowed: AllowedKeys<'_, K>,
     k: usize,
-    rules: Rules,
-    workers: Workers,
-    sink: &mut RowSink<'_, '_, K>,
+    rules: SelectionRules,
+    workers: SegmentWorkers,
+    sink: &mut RowWriter<'_, '_, K>,
 ) -> usize {
-    let Scratch { sample, indexed: candidates, .. } = scratch;
+    let SelectionScratch { key_sample, indexed_candidates: candidates, .. } = scratch;
     candidates.clear();
-    candidates.reserve_exact(capacity(k).min(allowed.ranks.len()));
+    candidates.reserve_exact(candidate_capacity(k).min(allowed.ranks.len()));
     for slack in (0..).step_by(2) {
-        let least =
-            sample::bound_of_allowed(allowed, k, slack, MOST_SAMPLED, sample).unwrap_or(K::Ordered::ZERO);
+        let min_rank =
+            key_sample::estimate_allowed_bound(allowed, k, slack, MAX_SAMPLE_SIZE, key_sample).unwrap_or(K::Ordered::ZERO);
         candidates.clear();
-        let best = Mutex::new(Best { candidates, k, kth: None });
-        workers.for_each_part(&mut vec![(); allowed.blocks()], STRIPE / BLOCK, |first, steps| {
-            dispatch(Pass { allowed, steps: first..first + steps.len(), least, rules, best: &best });
+        let best = Mutex::new(SharedCandidates { candidates, k, kth: None });
+        workers.for_each_part(&mut vec![(); allowed.block_count()], KEYS_PER_STRIPE / KEYS_PER_BLOCK, |first, steps| {
+            dispatch(StreamedPassOp { allowed, block_steps: first..first + steps.len(), min_rank, rules, shared_candidates: &best });
         });
-        if candidates.len() >= k || least == K::Ordered::ZERO {
+        if candidates.len() >= k || min_rank == K::Ordered::ZERO {
             break;
         }
     }
     let count = k.min(candidates.len());
-    write_best(candidates, count, Rules { ordered: true, ..rules }, workers, sink);
+    write_best(candidates, count, SelectionRules { sorts_by_key: true, ..rules }, workers, sink);
     count
 }
 
 /// The candidates of all threads.
-struct Best<'c, R: Ranked> {
-    candidates: &'c mut Vec<Indexed<R>>,
+struct SharedCandidates<'c, R: RankBits> {
+    candidates: &'c mut Vec<IndexedCandidate<R>>,
     k: usize,
     /// The k-th best candidate when they last filled their memory.
-    kth: Option<Indexed<R>>,
+    kth: Option<IndexedCandidate<R>>,
 }
 
 /// Adds candidates, and returns the bound that further ones must be above.
 #[inline(never)]
-fn hand_over<R: Ranked>(best: &Mutex<Best<'_, R>>, found: &[Indexed<R>]) -> Option<Indexed<R>> {
-    let Best { candidates, k, kth } = &mut *best.lock().unwrap_or_else(PoisonError::into_inner);
-    if candidates.len() + found.len() > capacity(*k) {
+fn flush_candidates<R: RankBits>(best: &Mutex<SharedCandidates<'_, R>>, found: &[IndexedCandidate<R>]) -> Option<IndexedCandidate<R>> {
+    let SharedCandidates { candidates, k, kth } = &mut *best.lock().unwrap_or_else(PoisonError::into_inner);
+    if candidates.len() + found.len() > candidate_capacity(*k) {
         *kth = Some(*candidates.select_nth_unstable_by(*k - 1, |a, b| b.cmp(a)).1);
         candidates.truncate(*k);
     }
@@ -87,50 +87,50 @@ fn hand_over<R: Ranked>(best: &Mutex<Best<'_, R>>, found: &[Indexed<R>]) -> Opti
 }
 
 /// Finds the candidates of some blocks.
-struct Pass<'p, 'c, K: Key> {
-    allowed: Allowed<'p, K>,
+struct StreamedPassOp<'p, 'c, K: Key> {
+    allowed: AllowedKeys<'p, K>,
     /// The blocks, counted from the end that ties prefer.
-    steps: Range<usize>,
+    block_steps: Range<usize>,
     /// No candidate has a lower rank.
-    least: K::Ordered,
-    rules: Rules,
-    best: &'p Mutex<Best<'c, K::Ordered>>,
+    min_rank: K::Ordered,
+    rules: SelectionRules,
+    shared_candidates: &'p Mutex<SharedCandidates<'c, K::Ordered>>,
 }
 
-impl<K: Key<Ordered: Pooled>> Vectorized for Pass<'_, '_, K> {
+impl<K: Key<Ordered: RankWithScratch>> SimdOp for StreamedPassOp<'_, '_, K> {
     type Output = ();
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { allowed, mut steps, mut least, rules, best } = self;
-        let (mut found, mut count) = ([Indexed(Default::default()); BATCH + BLOCK], 0);
+        let Self { allowed, mut block_steps, mut min_rank, rules, shared_candidates } = self;
+        let (mut found, mut count) = ([IndexedCandidate(Default::default()); CANDIDATES_PER_FLUSH + KEYS_PER_BLOCK], 0);
         loop {
-            let kth = hand_over(best, &found[..count]);
-            if steps.is_empty() {
+            let kth = flush_candidates(shared_candidates, &found[..count]);
+            if block_steps.is_empty() {
                 return;
             }
             if let Some(kth) = kth {
                 // Another thread may be further on, and then a tie from here is preferred to its key.
-                let next = rules.ties.nth(steps.start, allowed.blocks()) * BLOCK;
-                let preferred = if rules.ties == Ties::First { next } else { next + BLOCK - 1 };
-                least = kth.rank();
-                if Indexed::new(rules, least, preferred) <= kth {
-                    if least == K::Ordered::ONES {
+                let next = rules.ties.position_at_step(block_steps.start, allowed.block_count()) * KEYS_PER_BLOCK;
+                let preferred = if rules.ties == PreferredTies::First { next } else { next + KEYS_PER_BLOCK - 1 };
+                min_rank = kth.rank();
+                if IndexedCandidate::new(rules, min_rank, preferred) <= kth {
+                    if min_rank == K::Ordered::ONES {
                         return;
                     }
-                    least = K::Ordered::from_u64(least.to_u64() + 1);
+                    min_rank = K::Ordered::from_u64(min_rank.to_u64() + 1);
                 }
             }
             count = 0;
-            for step in steps.by_ref() {
-                let block = rules.ties.nth(step, allowed.blocks());
-                let mut passed = allowed.passing(simd, block, Predicate::AtLeast(least));
+            for step in block_steps.by_ref() {
+                let block = rules.ties.position_at_step(step, allowed.block_count());
+                let mut passed = allowed.bitmask_where(simd, block, RankPredicate::AtLeast(min_rank));
                 while passed != 0 {
-                    let index = block * BLOCK + Ties::First.take_bit(&mut passed);
-                    found[count] = Indexed::new(rules, allowed.rank(index), index);
+                    let index = block * KEYS_PER_BLOCK + PreferredTies::First.pop_preferred_bit(&mut passed);
+                    found[count] = IndexedCandidate::new(rules, allowed.rank(index), index);
                     count += 1;
                 }
-                if count >= BATCH {
+                if count >= CANDIDATES_PER_FLUSH {
                     break;
                 }
             }

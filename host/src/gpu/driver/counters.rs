@@ -1,14 +1,14 @@
 //! The counters of divided launches, if the caller keeps them.
 
-use super::launchers::Launchers;
-use super::{failed, relaxed, set_words};
+use super::work_tracker::ResourceUsers;
+use super::{driver_error, with_relaxed_capture, memset_words};
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
 use cluster_topk_abi::params::ServingPlan;
 use cudarc::driver::{CudaContext, result};
 use std::sync::Arc;
 
-const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
+const COUNTER_BYTES: u64 = ServingPlan::counter_bytes(Counters::MAX_SPLIT_ROWS);
 
 /// Persistent counters that save a memset before each divided launch.
 ///
@@ -28,18 +28,18 @@ const BYTES: u64 = ServingPlan::counter_bytes(Counters::SLABS);
 /// A graph does not keep the counters alive. Keep the engine with which it was captured, which holds a clone,
 /// until the last launch of the graph has completed.
 #[derive(Clone, Debug)]
-pub struct Counters(Arc<Allocation>);
+pub struct Counters(Arc<CounterAllocation>);
 
 #[derive(Debug)]
-struct Allocation {
+struct CounterAllocation {
     address: u64,
     context: Arc<CudaContext>,
-    launchers: Launchers,
+    users: ResourceUsers,
 }
 
 impl Counters {
     /// The most rows that a launch splits.
-    pub(in crate::gpu) const SLABS: u64 = ServingPlan::MAX_DIVIDED_BLOCKS as u64 / 2;
+    pub(in crate::gpu) const MAX_SPLIT_ROWS: u64 = ServingPlan::MAX_DIVIDED_BLOCKS as u64 / 2;
 
     /// Allocates counters for engines in the same context as `gpu`. This does not wait for the engine's
     /// stream.
@@ -51,23 +51,23 @@ impl Counters {
         gpu.make_current()?;
         // In another mode the allocation and the wait would fail, and invalidate the captures that are under
         // way.
-        relaxed(|| Self::zeroed(gpu))?
+        with_relaxed_capture(|| Self::allocate_zeroed(gpu))?
     }
 
-    fn zeroed(gpu: &Gpu) -> Result<Self, Error> {
+    fn allocate_zeroed(gpu: &Gpu) -> Result<Self, Error> {
         // SAFETY: the memory is zeroed before anything reads it.
-        let address = unsafe { result::malloc_sync(BYTES as usize) }.map_err(failed("cuMemAlloc"))?;
+        let address = unsafe { result::malloc_sync(COUNTER_BYTES as usize) }.map_err(driver_error("cuMemAlloc"))?;
         let context = gpu.stream.context().clone();
-        let launchers = Launchers::new(&context);
-        let counters = Self(Arc::new(Allocation { address, context, launchers }));
+        let users = ResourceUsers::new(&context);
+        let counters = Self(Arc::new(CounterAllocation { address, context, users }));
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
-            .map_err(failed("cuStreamCreate"))?;
+            .map_err(driver_error("cuStreamCreate"))?;
         // SAFETY: the stream and the memory are this function's own, here and below.
         let zeroed = unsafe { counters.clear(stream) };
         // SAFETY: as above.
-        let waited = unsafe { result::stream::synchronize(stream) }.map_err(failed("cuStreamSynchronize"));
+        let waited = unsafe { result::stream::synchronize(stream) }.map_err(driver_error("cuStreamSynchronize"));
         // SAFETY: as above, and this is the stream's last use.
-        let destroyed = unsafe { result::stream::destroy(stream) }.map_err(failed("cuStreamDestroy"));
+        let destroyed = unsafe { result::stream::destroy(stream) }.map_err(driver_error("cuStreamDestroy"));
         zeroed.and(waited).and(destroyed).map(|()| counters)
     }
 
@@ -80,7 +80,7 @@ impl Counters {
     /// The stream is live, and ordered with every launch that uses the counters.
     pub(in crate::gpu) unsafe fn clear(&self, stream: cudarc::driver::sys::CUstream) -> Result<(), Error> {
         // SAFETY: the caller's promise; that is the whole allocation.
-        unsafe { set_words(stream, self.0.address, BYTES, 0) }
+        unsafe { memset_words(stream, self.0.address, COUNTER_BYTES, 0) }
     }
 }
 
@@ -99,18 +99,18 @@ impl Gpu {
         if counters.0.context.cu_ctx() != self.stream.context().cu_ctx() {
             return Err(Error::WrongDevice { buffer: BufferName::Workspace });
         }
-        counters.0.launchers.add(&self.launcher);
+        counters.0.users.add(&self.work_tracker);
         Ok(Self { counters: Some(counters.clone()), ..self })
     }
 }
 
-impl Drop for Allocation {
+impl Drop for CounterAllocation {
     fn drop(&mut self) {
         // Errors cannot be returned from here.
-        if self.context.bind_to_thread().is_ok() && self.launchers.wait() {
+        if self.context.bind_to_thread().is_ok() && self.users.wait_for_all() {
             // SAFETY: the memory is this object's own. Only engines that had it have launched with it, and
             // their streams have done that work. Of graphs the caller of `capture` promises the same.
-            let _ = relaxed(|| unsafe { result::free_sync(self.address) });
+            let _ = with_relaxed_capture(|| unsafe { result::free_sync(self.address) });
         }
     }
 }

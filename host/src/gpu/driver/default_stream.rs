@@ -7,39 +7,39 @@
 #![allow(unsafe_code, reason = "cudarc has no function for this")]
 
 use crate::error::Error;
-use crate::gpu::driver::{self, failed};
+use crate::gpu::driver::{self, driver_error};
 use cudarc::driver::{CudaContext, CudaStream, result};
 use std::sync::Arc;
 
 /// For the default stream of an object that has just been made. Waits for nothing.
-pub(in crate::gpu) fn guard_new(context: &Arc<CudaContext>) -> Result<(), Error> {
+pub(in crate::gpu) fn guard_new_context(context: &Arc<CudaContext>) -> Result<(), Error> {
     // With tracking, cudarc's first stream waits for the whole device.
     // SAFETY: nobody else has the object yet, so no buffer is made meanwhile.
     unsafe { context.disable_event_tracking() };
     let counted = context.new_stream();
     // SAFETY: as above.
     unsafe { context.enable_event_tracking() };
-    count_for_ever(counted.map_err(failed("cuStreamCreate"))?)
+    destroy_keeping_count(counted.map_err(driver_error("cuStreamCreate"))?)
 }
 
 /// For any stream, of an object that may be in use. Without event tracking cudarc never makes the context
 /// current, so nothing can be done.
-pub(in crate::gpu) fn guard(stream: &CudaStream) -> Result<(), Error> {
+pub(in crate::gpu) fn guard_stream(stream: &CudaStream) -> Result<(), Error> {
     let context = stream.context();
     if !stream.cu_stream().is_null() || context.is_in_multi_stream_mode() || !context.is_event_tracking() {
         return Ok(());
     }
-    let counted = stream.fork().map_err(failed("cuStreamCreate"))?;
+    let counted = stream.fork().map_err(driver_error("cuStreamCreate"))?;
     // cudarc records events from now on. Later streams could not wait for the work so far, which has none.
-    driver::wait_for(stream)?;
-    count_for_ever(counted)
+    driver::synchronize(stream)?;
+    destroy_keeping_count(counted)
 }
 
 /// Destroys a stream that has just been made, without cudarc's noticing.
-fn count_for_ever(stream: Arc<CudaStream>) -> Result<(), Error> {
+fn destroy_keeping_count(stream: Arc<CudaStream>) -> Result<(), Error> {
     let Some(stream) = Arc::into_inner(stream).map(core::mem::ManuallyDrop::new) else { return Ok(()) };
     // SAFETY: the stream is never dropped, so this is the only copy of its `Arc` that is.
     let _context = unsafe { core::ptr::read(stream.context()) };
     // SAFETY: the handle is the stream's own, and is not used again.
-    unsafe { result::stream::destroy(stream.cu_stream()) }.map_err(failed("cuStreamDestroy"))
+    unsafe { result::stream::destroy(stream.cu_stream()) }.map_err(driver_error("cuStreamDestroy"))
 }

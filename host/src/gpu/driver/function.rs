@@ -1,6 +1,6 @@
 //! A loaded kernel, and its launches.
 
-use super::{failed, locked, relaxed};
+use super::{driver_error, lock_ignoring_poison, with_relaxed_capture};
 use crate::error::Error;
 use arrayvec::ArrayVec;
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex};
 use sys::CUlaunchConfig; // Not found? Build with CUDARC_CUDA_VERSION=11080.
 
 /// Dynamic shared memory that every kernel may use without opting in, in bytes.
-const WITHOUT_OPT_IN: u32 = 48 << 10;
+const MAX_SMEM_WITHOUT_OPT_IN: u32 = 48 << 10;
 
 /// A loaded module; unloaded when dropped.
 #[derive(Debug)]
-pub(super) struct Module {
+pub(super) struct LoadedModule {
     raw: sys::CUmodule,
     context: Arc<CudaContext>,
     /// The driver loads the kernels of a cubin lazily, and does not promise that it has copied the image.
@@ -26,13 +26,13 @@ pub(super) struct Module {
 }
 
 // SAFETY: the handle of a module may be used from any thread; the driver locks.
-unsafe impl Send for Module {}
+unsafe impl Send for LoadedModule {}
 // SAFETY: as above.
-unsafe impl Sync for Module {}
+unsafe impl Sync for LoadedModule {}
 
-impl Module {
+impl LoadedModule {
     /// Has the driver compile `ptx`, in the context, which is current.
-    pub(super) fn of_ptx(context: &Arc<CudaContext>, ptx: &CStr) -> Result<Self, DriverError> {
+    pub(super) fn from_ptx(context: &Arc<CudaContext>, ptx: &CStr) -> Result<Self, DriverError> {
         // SAFETY: the image is a string that ends in a zero byte, as the driver wants PTX.
         let raw = unsafe { result::module::load_data(ptx.as_ptr().cast()) }?;
         Ok(Self { raw, context: context.clone(), _image: Vec::new() })
@@ -43,14 +43,14 @@ impl Module {
     /// # Safety
     ///
     /// It is a whole ELF file: the driver takes its length from its header.
-    pub(super) unsafe fn of_cubin(context: &Arc<CudaContext>, cubin: Vec<u8>) -> Result<Self, DriverError> {
+    pub(super) unsafe fn from_cubin(context: &Arc<CudaContext>, cubin: Vec<u8>) -> Result<Self, DriverError> {
         // SAFETY: the caller's promise.
         let raw = unsafe { result::module::load_data(cubin.as_ptr().cast()) }?;
         Ok(Self { raw, context: context.clone(), _image: cubin })
     }
 }
 
-impl Drop for Module {
+impl Drop for LoadedModule {
     fn drop(&mut self) {
         if self.context.bind_to_thread().is_ok() {
             // Unloading may wait for the device. During a capture, even on another thread, only the
@@ -59,57 +59,57 @@ impl Drop for Module {
             //
             // SAFETY: the handle is this object's own, and no function outlives it. `Modules` has waited for
             // its launches.
-            let _ = relaxed(|| unsafe { result::module::unload(self.raw) });
+            let _ = with_relaxed_capture(|| unsafe { result::module::unload(self.raw) });
         }
     }
 }
 
 /// A loaded kernel. It keeps its module loaded.
 #[derive(Debug)]
-pub(super) struct Kernel {
+pub(super) struct LoadedKernel {
     raw: sys::CUfunction,
-    module: Arc<Module>,
-    allowed: Mutex<Allowed>,
+    module: Arc<LoadedModule>,
+    attributes: Mutex<KernelAttributes>,
 }
 
 /// A loaded kernel, as an engine launches it.
 #[derive(Debug)]
 pub(in crate::gpu) struct Function {
-    pub(super) kernel: Arc<Kernel>,
+    pub(super) kernel: Arc<LoadedKernel>,
     /// Whether it may start before the kernel in front of it has ended.
-    pub(super) is_dependent: bool,
+    pub(super) uses_dependent_launch: bool,
 }
 
 /// The attributes set so far.
 #[derive(Debug)]
-struct Allowed {
+struct KernelAttributes {
     /// Dynamic shared memory, in bytes.
-    dynamic_shared: u32,
+    max_dynamic_smem_bytes: u32,
     /// Clusters wider than the portable width.
-    non_portable: bool,
+    allows_non_portable_clusters: bool,
 }
 
 // SAFETY: the handle of a function may be used from any thread; the driver locks.
-unsafe impl Send for Kernel {}
+unsafe impl Send for LoadedKernel {}
 // SAFETY: as above.
-unsafe impl Sync for Kernel {}
+unsafe impl Sync for LoadedKernel {}
 
-impl Kernel {
+impl LoadedKernel {
     /// The kernel `entry` of a module whose context is current.
-    pub(super) fn of(module: Arc<Module>, entry: &CStr) -> Result<Self, DriverError> {
+    pub(super) fn from_module(module: Arc<LoadedModule>, entry: &CStr) -> Result<Self, DriverError> {
         // SAFETY: the module is loaded, and stays so for as long as the kernel holds it.
         let raw = unsafe { result::module::get_function(module.raw, entry.to_owned()) }?;
-        let allowed = Mutex::new(Allowed { dynamic_shared: WITHOUT_OPT_IN, non_portable: false });
-        Ok(Self { raw, module, allowed })
+        let allowed = Mutex::new(KernelAttributes { max_dynamic_smem_bytes: MAX_SMEM_WITHOUT_OPT_IN, allows_non_portable_clusters: false });
+        Ok(Self { raw, module, attributes: allowed })
     }
 }
 
 impl Function {
     /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be
     /// launching.
-    pub(in crate::gpu) fn allow(&self, shape: LaunchShape) -> Result<(), Error> {
-        let mut allowed = locked(&self.kernel.allowed);
-        if shape.shared_bytes > allowed.dynamic_shared {
+    pub(in crate::gpu) fn set_attributes_for(&self, shape: LaunchShape) -> Result<(), Error> {
+        let mut allowed = lock_ignoring_poison(&self.kernel.attributes);
+        if shape.shared_bytes > allowed.max_dynamic_smem_bytes {
             let attribute = CUfunction_attribute::CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES;
             // SAFETY: the function's module is loaded.
             unsafe {
@@ -119,15 +119,15 @@ impl Function {
                     shape.shared_bytes as i32,
                 )
             }
-            .map_err(failed("cuFuncSetAttribute"))?;
-            allowed.dynamic_shared = shape.shared_bytes;
+            .map_err(driver_error("cuFuncSetAttribute"))?;
+            allowed.max_dynamic_smem_bytes = shape.shared_bytes;
         }
-        if shape.cluster_width > MAX_PORTABLE_CLUSTER_WIDTH && !allowed.non_portable {
+        if shape.cluster_width > MAX_PORTABLE_CLUSTER_WIDTH && !allowed.allows_non_portable_clusters {
             let attribute = CUfunction_attribute::CU_FUNC_ATTRIBUTE_NON_PORTABLE_CLUSTER_SIZE_ALLOWED;
             // SAFETY: as above.
             unsafe { result::function::set_function_attribute(self.kernel.raw, attribute, 1) }
-                .map_err(failed("cuFuncSetAttribute"))?;
-            allowed.non_portable = true;
+                .map_err(driver_error("cuFuncSetAttribute"))?;
+            allowed.allows_non_portable_clusters = true;
         }
         Ok(())
     }
@@ -136,8 +136,8 @@ impl Function {
     /// number of blocks does not matter.
     pub(in crate::gpu) fn max_active_clusters(&self, shape: LaunchShape) -> Result<u32, Error> {
         let shape = LaunchShape { blocks: shape.cluster_width, ..shape };
-        self.kernel.module.context.bind_to_thread().map_err(failed("cuCtxSetCurrent"))?;
-        self.allow(shape)?;
+        self.kernel.module.context.bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))?;
+        self.set_attributes_for(shape)?;
         let mut cluster = [cluster_attribute(shape)];
         let config = launch_config(shape, core::ptr::null_mut(), &mut cluster);
         let mut clusters = 0;
@@ -148,7 +148,7 @@ impl Function {
         Ok(match answer {
             CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => 0,
             answer => {
-                answer.result().map_err(failed("cuOccupancyMaxActiveClusters"))?;
+                answer.result().map_err(driver_error("cuOccupancyMaxActiveClusters"))?;
                 u32::try_from(clusters).unwrap_or(0)
             }
         })
@@ -171,11 +171,11 @@ impl Function {
         if shape.cluster_width > 1 {
             attributes.push(cluster_attribute(shape));
         }
-        if self.is_dependent {
+        if self.uses_dependent_launch {
             // From sm_90 on every kernel waits for the one before it, and only then touches memory.
-            attributes.push(dependent_attribute());
+            attributes.push(dependent_launch_attribute());
         }
-        self.allow(shape)?;
+        self.set_attributes_for(shape)?;
         let config = launch_config(shape, stream, &mut attributes);
         let mut arguments = [core::ptr::from_ref(params).cast_mut().cast::<c_void>()];
         // SAFETY: configuration and arguments outlive the call, which copies them; the rest is the caller's
@@ -189,7 +189,7 @@ impl Function {
             )
         }
         .result()
-        .map_err(failed("cuLaunchKernelEx"))
+        .map_err(driver_error("cuLaunchKernelEx"))
     }
 }
 
@@ -203,7 +203,7 @@ fn cluster_attribute(shape: LaunchShape) -> CUlaunchAttribute {
 }
 
 /// Programmatic dependent launch: the kernel may start while the one before it in the stream still runs.
-fn dependent_attribute() -> CUlaunchAttribute {
+fn dependent_launch_attribute() -> CUlaunchAttribute {
     CUlaunchAttribute {
         id: sys::CUlaunchAttributeID::CU_LAUNCH_ATTRIBUTE_PROGRAMMATIC_STREAM_SERIALIZATION,
         pad: [0; 4],

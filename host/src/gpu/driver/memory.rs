@@ -16,62 +16,62 @@ pub struct DeviceMemory;
 
 /// A read-only view of elements in device memory.
 pub struct DeviceView<'a, T> {
-    pub(in crate::gpu) source: Source<'a>,
+    pub(in crate::gpu) source: BufferSource<'a>,
     pub(in crate::gpu) len: usize,
-    pub(in crate::gpu) elements: PhantomData<&'a [T]>,
+    pub(in crate::gpu) marker: PhantomData<&'a [T]>,
 }
 
 /// A mutable view of elements in device memory.
 pub struct DeviceViewMut<'a, T> {
-    pub(in crate::gpu) source: SourceMut<'a>,
+    pub(in crate::gpu) source: BufferSourceMut<'a>,
     pub(in crate::gpu) len: usize,
-    pub(in crate::gpu) elements: PhantomData<&'a mut [T]>,
+    pub(in crate::gpu) marker: PhantomData<&'a mut [T]>,
 }
 
 #[derive(Clone, Copy)]
-pub(in crate::gpu) enum Source<'a> {
-    Managed(&'a dyn Readable),
+pub(in crate::gpu) enum BufferSource<'a> {
+    Managed(&'a dyn ReadableBuffer),
     Raw(u64),
 }
 
-pub(in crate::gpu) enum SourceMut<'a> {
-    Managed(&'a mut dyn Writable),
+pub(in crate::gpu) enum BufferSourceMut<'a> {
+    Managed(&'a mut dyn WritableBuffer),
     Raw(u64),
 }
 
 /// A buffer that a call may read.
-pub(in crate::gpu) trait Readable {
+pub(in crate::gpu) trait ReadableBuffer {
     /// The buffer's address. `streams` notes the stream that owns it; errors call it `name`.
-    fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+    fn acquire_for_read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
 }
 
 /// A buffer that a call may write.
-pub(in crate::gpu) trait Writable {
-    /// As [`Readable::read`].
-    fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+pub(in crate::gpu) trait WritableBuffer {
+    /// As [`ReadableBuffer::acquire_for_read`].
+    fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
 }
 
-impl Source<'_> {
-    pub(in crate::gpu) fn address<'s>(
+impl BufferSource<'_> {
+    pub(in crate::gpu) fn acquire<'s>(
         &'s self,
         streams: &mut StreamOrder<'s>,
         name: BufferName,
     ) -> Result<u64, Error> {
         match self {
-            Self::Managed(buffer) => buffer.read(streams, name),
+            Self::Managed(buffer) => buffer.acquire_for_read(streams, name),
             Self::Raw(address) => Ok(*address),
         }
     }
 }
 
-impl SourceMut<'_> {
-    pub(in crate::gpu) fn address<'s>(
+impl BufferSourceMut<'_> {
+    pub(in crate::gpu) fn acquire<'s>(
         &'s mut self,
         streams: &mut StreamOrder<'s>,
         name: BufferName,
     ) -> Result<u64, Error> {
         match self {
-            Self::Managed(buffer) => buffer.write(streams, name),
+            Self::Managed(buffer) => buffer.acquire_for_write(streams, name),
             Self::Raw(address) => Ok(*address),
         }
     }
@@ -87,7 +87,7 @@ impl<T> DeviceView<'_, T> {
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
-        Self { source: Source::Raw(address), len, elements: PhantomData }
+        Self { source: BufferSource::Raw(address), len, marker: PhantomData }
     }
 }
 
@@ -101,7 +101,7 @@ impl<T> DeviceViewMut<'_, T> {
     #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
-        Self { source: SourceMut::Raw(address), len, elements: PhantomData }
+        Self { source: BufferSourceMut::Raw(address), len, marker: PhantomData }
     }
 }
 
@@ -136,14 +136,14 @@ impl Memory for DeviceMemory {
         view.len
     }
     fn bytes<'a, T: bytemuck::Pod + 'a>(view: DeviceView<'a, T>) -> DeviceView<'a, u8> {
-        DeviceView { source: view.source, len: view.len * size_of::<T>(), elements: PhantomData }
+        DeviceView { source: view.source, len: view.len * size_of::<T>(), marker: PhantomData }
     }
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: DeviceViewMut<'a, T>) -> DeviceViewMut<'a, u8> {
-        DeviceViewMut { source: view.source, len: view.len * size_of::<T>(), elements: PhantomData }
+        DeviceViewMut { source: view.source, len: view.len * size_of::<T>(), marker: PhantomData }
     }
     fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U> {
         const { assert!(size_of::<T>() == size_of::<U>() && align_of::<T>() == align_of::<U>()) };
-        DeviceViewMut { source: view.source, len: view.len, elements: PhantomData }
+        DeviceViewMut { source: view.source, len: view.len, marker: PhantomData }
     }
 }
 
@@ -162,14 +162,14 @@ impl<'a, T: Copy + 'a> Output<'a> for DeviceViewMut<'a, T> {
     }
 }
 
-macro_rules! readable {
+macro_rules! impl_readable {
     ($($buffer:ty),*) => {$(
-        impl<T> Readable for $buffer {
+        impl<T> ReadableBuffer for $buffer {
             fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
                 let owner = DeviceSlice::stream(self).clone();
                 streams.add_owner(&owner, name)?;
                 let (address, access) = self.device_ptr(streams.engine());
-                streams.add_access(access, owner);
+                streams.add_access_event(access, owner);
                 Ok(address)
             }
         }
@@ -177,21 +177,21 @@ macro_rules! readable {
             type Elem = T;
             type Memory = DeviceMemory;
             fn into_view(self) -> DeviceView<'a, T> {
-                DeviceView { source: Source::Managed(self), len: self.len(), elements: PhantomData }
+                DeviceView { source: BufferSource::Managed(self), len: self.len(), elements: PhantomData }
             }
         }
     )*};
 }
-readable!(CudaSlice<T>, CudaView<'_, T>);
+impl_readable!(CudaSlice<T>, CudaView<'_, T>);
 
-macro_rules! writable {
+macro_rules! impl_writable {
     ($($buffer:ty),*) => {$(
-        impl<T> Writable for $buffer {
+        impl<T> WritableBuffer for $buffer {
             fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
                 let owner = DeviceSlice::stream(self).clone();
                 streams.add_owner(&owner, name)?;
                 let (address, access) = self.device_ptr_mut(streams.engine());
-                streams.add_access(access, owner);
+                streams.add_access_event(access, owner);
                 Ok(address)
             }
         }
@@ -200,9 +200,9 @@ macro_rules! writable {
             type Memory = DeviceMemory;
             fn into_view_mut(self) -> DeviceViewMut<'a, T> {
                 let len = self.len();
-                DeviceViewMut { source: SourceMut::Managed(self), len, elements: PhantomData }
+                DeviceViewMut { source: BufferSourceMut::Managed(self), len, elements: PhantomData }
             }
         }
     )*};
 }
-writable!(CudaSlice<T>, CudaViewMut<'_, T>);
+impl_writable!(CudaSlice<T>, CudaViewMut<'_, T>);

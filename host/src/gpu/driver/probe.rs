@@ -1,10 +1,10 @@
 //! What driver and device can do, asked when an engine is made.
 
-use super::embedded::EMPTY;
-use super::machine::Machine;
-use super::modules::Modules;
+use super::embedded::EMPTY_KERNEL;
+use super::platform::DevicePlatform;
+use super::modules::KernelCache;
 use crate::error::Error;
-use crate::gpu::driver::{self, Function, failed};
+use crate::gpu::driver::{self, Function, driver_error};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};
 use cluster_topk_abi::plan::{
     ActiveClusters, CLUSTER_WIDTHS, DeviceLimits, LaunchShape, SMEM_RESERVED_PER_BLOCK,
@@ -14,7 +14,7 @@ use cudarc::driver::sys::CUdevice_attribute;
 
 /// Refuses a driver that lacks a function, for which cudarc would panic, or that cannot read the PTX for a
 /// device of that capability.
-pub(in crate::gpu) fn check_driver(capability: Option<ComputeCapability>) -> Result<(), Error> {
+pub(in crate::gpu) fn check_driver_version(capability: Option<ComputeCapability>) -> Result<(), Error> {
     // `cuLaunchKernelEx` came with CUDA 11.8, and PTX 8.0 with CUDA 12.0.
     let required =
         if capability.is_some_and(|capability| capability.cluster_capable()) { 12_000 } else { 11_080 };
@@ -22,32 +22,32 @@ pub(in crate::gpu) fn check_driver(capability: Option<ComputeCapability>) -> Res
     (found >= required).ok_or(Error::DriverTooOld { found, required })
 }
 
-pub(in crate::gpu) fn machine(context: &CudaContext) -> Result<Machine, Error> {
-    let (major, minor) = context.compute_capability().map_err(failed("cuDeviceGetAttribute"))?;
+pub(in crate::gpu) fn query_platform(context: &CudaContext) -> Result<DevicePlatform, Error> {
+    let (major, minor) = context.compute_capability().map_err(driver_error("cuDeviceGetAttribute"))?;
     let capability = ComputeCapability::new(major as u8, minor as u8);
     if !capability.at_least(ComputeCapability::new(8, 0)) {
         let reason = "the kernels need sm_80 or newer".into();
         return Err(Error::UnsupportedArchitecture { capability: capability.to_string(), reason });
     }
-    check_driver(Some(capability))?;
-    Ok(Machine::of(capability, driver::version()?))
+    check_driver_version(Some(capability))?;
+    Ok(DevicePlatform::new(capability, driver::version()?))
 }
 
 /// What the device allows. Loads the empty kernel, which fails where the driver can load no kernel.
-pub(in crate::gpu) fn limits(
+pub(in crate::gpu) fn query_limits(
     context: &CudaContext,
     capability: ComputeCapability,
-    modules: &Modules,
+    modules: &KernelCache,
 ) -> Result<DeviceLimits, Error> {
     let attribute = |attribute| {
-        let value = context.attribute(attribute).map_err(failed("cuDeviceGetAttribute"))?;
+        let value = context.attribute(attribute).map_err(driver_error("cuDeviceGetAttribute"))?;
         Ok::<u32, Error>(value.unsigned_abs())
     };
     let sm_count = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
     let shared_bytes = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
-    let empty = modules.function(EMPTY, false)?;
+    let empty = modules.get_or_load(EMPTY_KERNEL, false)?;
 
-    let max_active_clusters = clusters_at_once(&empty, capability, shared_bytes)?;
+    let max_active_clusters = query_max_active_clusters(&empty, capability, shared_bytes)?;
     // Blocks that fill a multiprocessor are the worst case.
     let is_launched = |&width: &u32| max_active_clusters[width.ilog2() as usize].one_block_per_sm > 0;
     Ok(DeviceLimits {
@@ -61,7 +61,7 @@ pub(in crate::gpu) fn limits(
 
 /// The driver's answers for [`DeviceLimits::max_active_clusters`], if a block may have `shared_bytes`. GPUs of one
 /// architecture differ in the clusters that they run, and so do their MIG slices.
-fn clusters_at_once(
+fn query_max_active_clusters(
     empty: &Function,
     capability: ComputeCapability,
     shared_bytes: u32,

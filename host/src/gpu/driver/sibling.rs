@@ -1,6 +1,6 @@
 //! An engine for a further stream of a context, made of one that has probed the device already.
 
-use super::launchers::Launcher;
+use super::work_tracker::WorkTracker;
 use crate::gpu::Gpu;
 use core::ffi::c_void;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ impl Gpu {
     pub unsafe fn sibling_on_raw(&self, stream: *mut c_void) -> Self {
         // SAFETY: the caller's promise.
         let stream = unsafe { self.stream.context().wrap_borrowed_stream(stream.cast()) };
-        let launcher = Arc::new(Launcher::on(&stream));
-        self.modules.launchers.add(&launcher);
+        let work_tracker = Arc::new(WorkTracker::new(&stream));
+        self.kernel_cache.users.add(&work_tracker);
         // Launches on two streams may run at once, and so cannot share counters.
-        Self { stream, launcher, counters: None, ..self.clone() }
+        Self { stream, work_tracker, counters: None, ..self.clone() }
     }
 }

@@ -8,7 +8,7 @@
 //! stream. Then cudarc's event is recorded on the owner, where it covers all earlier calls.
 
 use crate::error::{BufferName, Error};
-use crate::gpu::driver::{self, failed};
+use crate::gpu::driver::{self, driver_error};
 use arrayvec::ArrayVec;
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
@@ -16,19 +16,19 @@ use std::sync::Arc;
 
 /// Buffers that a call can write: three outputs of items, their counts, three of k-th keys, and the
 /// workspace.
-pub(crate) const WRITTEN: usize = 8;
+pub(crate) const MAX_WRITTEN_BUFFERS: usize = 8;
 /// Buffers that a call can read: keys; `k`; a mask and its row map; values, or offsets of indices, a page
 /// table and its row map; and two that delimit the segments.
-pub(crate) const READ: usize = 9;
+pub(crate) const MAX_READ_BUFFERS: usize = 9;
 
 /// Buffers that a call can have: what [`lower`](crate::gpu::lower::lower) checks against each other.
-const BUFFERS: usize = READ + WRITTEN;
+const MAX_BUFFERS: usize = MAX_READ_BUFFERS + MAX_WRITTEN_BUFFERS;
 
 /// Who keeps the buffers alive until the call's work is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lifetimes {
+pub(crate) enum LaunchMode {
     /// The order of streams, which this file makes.
-    Ordered,
+    Eager,
     /// The caller, for as long as a graph holds the call. Nothing is waited for, which a capture would not
     /// allow.
     Captured,
@@ -37,29 +37,29 @@ pub(crate) enum Lifetimes {
 /// The streams that a call is ordered with. Dropped once the work is enqueued, which orders what follows on
 /// them after it.
 pub(in crate::gpu) struct StreamOrder<'s> {
-    engine: &'s Arc<CudaStream>,
-    lifetimes: Lifetimes,
+    engine_stream: &'s Arc<CudaStream>,
+    mode: LaunchMode,
     /// Streams other than the engine's that own buffers of the call.
-    owners: ArrayVec<Arc<CudaStream>, BUFFERS>,
+    owner_streams: ArrayVec<Arc<CudaStream>, MAX_BUFFERS>,
     /// cudarc's event of each buffer, to be recorded on the buffer's owner.
-    accesses: ArrayVec<(&'s CudaEvent, Arc<CudaStream>), BUFFERS>,
+    access_events: ArrayVec<(&'s CudaEvent, Arc<CudaStream>), MAX_BUFFERS>,
     /// To be recorded on the engine's stream: one of each scope that lends buffers to the call.
-    done: ArrayVec<&'s CudaEvent, BUFFERS>,
+    completion_events: ArrayVec<&'s CudaEvent, MAX_BUFFERS>,
 }
 
 impl<'s> StreamOrder<'s> {
-    pub(in crate::gpu) fn new(engine: &'s Arc<CudaStream>, lifetimes: Lifetimes) -> Self {
-        Self { engine, lifetimes, owners: ArrayVec::new(), accesses: ArrayVec::new(), done: ArrayVec::new() }
+    pub(in crate::gpu) fn new(engine_stream: &'s Arc<CudaStream>, mode: LaunchMode) -> Self {
+        Self { engine_stream, mode, owner_streams: ArrayVec::new(), access_events: ArrayVec::new(), completion_events: ArrayVec::new() }
     }
 
     /// The stream on which the address of a buffer is to be asked for.
-    pub(in crate::gpu) const fn engine(&self) -> &'s Arc<CudaStream> {
-        self.engine
+    pub(in crate::gpu) const fn engine_stream(&self) -> &'s Arc<CudaStream> {
+        self.engine_stream
     }
 
     #[cfg(feature = "cust")]
-    pub(in crate::gpu) const fn lifetimes(&self) -> Lifetimes {
-        self.lifetimes
+    pub(in crate::gpu) const fn mode(&self) -> LaunchMode {
+        self.mode
     }
 
     /// Notes the owner of a buffer, before its address is asked for.
@@ -69,27 +69,27 @@ impl<'s> StreamOrder<'s> {
         buffer: BufferName,
     ) -> Result<(), Error> {
         let context = owner.context();
-        if context != self.engine.context() {
+        if context != self.engine_stream.context() {
             return Err(Error::WrongDevice { buffer });
         }
         if driver::is_per_thread(owner) {
             return Err(Error::PerThreadStream { buffer: Some(buffer) });
         }
-        match self.lifetimes {
+        match self.mode {
             // cudarc would have the capture wait for events that are none of its own.
-            Lifetimes::Captured if context.is_managing_stream_synchronization() => {
+            LaunchMode::Captured if context.is_managing_stream_synchronization() => {
                 Err(Error::TrackedUnderCapture)
             }
-            Lifetimes::Captured => Ok(()),
-            Lifetimes::Ordered => {
-                super::default_stream::guard(owner)?;
+            LaunchMode::Captured => Ok(()),
+            LaunchMode::Eager => {
+                super::default_stream::guard_stream(owner)?;
                 // Without event tracking the order among streams is the user's, by cudarc's own rule.
-                if owner != self.engine && context.is_event_tracking() && !self.owners.contains(owner) {
+                if owner != self.engine_stream && context.is_event_tracking() && !self.owner_streams.contains(owner) {
                     // Who waits for a stream that is being captured becomes part of the capture.
                     if driver::is_capturing(owner)? {
                         return Err(Error::Capturing);
                     }
-                    self.owners.push(owner.clone());
+                    self.owner_streams.push(owner.clone());
                 }
                 Ok(())
             }
@@ -98,55 +98,55 @@ impl<'s> StreamOrder<'s> {
 
     /// Keeps the event that cudarc returns beside a buffer's address, and would record on the engine's stream
     /// otherwise.
-    pub(in crate::gpu) fn add_access(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
+    pub(in crate::gpu) fn add_access_event(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
         if let SyncOnDrop::Record(event) = &mut access
             && let Some((event, _)) = event.take()
-            && self.lifetimes == Lifetimes::Ordered
+            && self.mode == LaunchMode::Eager
             && owner.context().is_managing_stream_synchronization()
         {
-            self.accesses.push((event, owner));
+            self.access_events.push((event, owner));
         }
     }
 
     /// Has an event recorded after the call.
     #[cfg(feature = "cust")]
-    pub(in crate::gpu) fn signal(&mut self, done: &'s CudaEvent) {
-        if !self.done.iter().any(|known| core::ptr::eq(*known, done)) {
-            self.done.push(done);
+    pub(in crate::gpu) fn add_completion_event(&mut self, done: &'s CudaEvent) {
+        if !self.completion_events.iter().any(|known| core::ptr::eq(*known, done)) {
+            self.completion_events.push(done);
         }
     }
 
     /// Has the engine's stream wait for the owners. Called when every buffer is known, before the first
     /// launch.
-    pub(in crate::gpu) fn begin(&self) -> Result<(), Error> {
+    pub(in crate::gpu) fn wait_for_owners(&self) -> Result<(), Error> {
         // If cudarc fails to wait for the last writer of a buffer, it only records the error in the context.
-        self.engine.context().check_err().map_err(failed("cuStreamWaitEvent"))?;
-        for owner in &self.owners {
-            self.engine.join(owner).map_err(failed("cuStreamWaitEvent"))?;
+        self.engine_stream.context().check_err().map_err(driver_error("cuStreamWaitEvent"))?;
+        for owner in &self.owner_streams {
+            self.engine_stream.join(owner).map_err(driver_error("cuStreamWaitEvent"))?;
         }
         // cust may have copied to the lent buffers since their scope began, on the default stream. Blocking
         // streams, such as cust's own, wait for that in any case.
         #[cfg(feature = "cust")]
-        if !self.done.is_empty() && !driver::is_blocking(self.engine)? {
-            self.engine.join(&self.engine.context().default_stream()).map_err(failed("cuStreamWaitEvent"))?;
+        if !self.completion_events.is_empty() && !driver::is_blocking(self.engine_stream)? {
+            self.engine_stream.join(&self.engine_stream.context().default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
         }
         // The last writer may have been part of a capture, which the engine's stream is part of, too, since
         // it waited.
-        if !self.accesses.is_empty() && driver::is_capturing(self.engine)? {
+        if !self.access_events.is_empty() && driver::is_capturing(self.engine_stream)? {
             return Err(Error::Capturing);
         }
         Ok(())
     }
 
     /// Has the owners wait for the engine's stream, then records the events.
-    fn end(&self) -> Result<(), DriverError> {
-        if !self.owners.is_empty() {
-            let done = self.engine.record_event(None)?;
-            for owner in &self.owners {
+    fn record_completion(&self) -> Result<(), DriverError> {
+        if !self.owner_streams.is_empty() {
+            let done = self.engine_stream.record_event(None)?;
+            for owner in &self.owner_streams {
                 owner.wait(&done)?;
             }
         }
-        for (event, owner) in &self.accesses {
+        for (event, owner) in &self.access_events {
             // The last access may be one of a third stream, which the new record replaces. If it was part of
             // a capture that has ended, there is nothing to wait for.
             match owner.wait(event) {
@@ -154,16 +154,16 @@ impl<'s> StreamOrder<'s> {
                 Err(error) => return Err(error),
             }
         }
-        self.done.iter().try_for_each(|done| done.record(self.engine))
+        self.completion_events.iter().try_for_each(|done| done.record(self.engine_stream))
     }
 }
 
 impl Drop for StreamOrder<'_> {
     fn drop(&mut self) {
-        if self.lifetimes == Lifetimes::Ordered && self.end().is_err() {
+        if self.mode == LaunchMode::Eager && self.record_completion().is_err() {
             // Without events the host has to wait. If that fails, too, the context is lost and its work is
             // over.
-            let _ = driver::wait_for(self.engine);
+            let _ = driver::synchronize(self.engine_stream);
         }
     }
 }

@@ -47,10 +47,10 @@
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
 use crate::gpu::driver::memory::{
-    DeviceMemory, DeviceView, DeviceViewMut, Readable, Source, SourceMut, Writable,
+    DeviceMemory, DeviceView, DeviceViewMut, ReadableBuffer, BufferSource, BufferSourceMut, WritableBuffer,
 };
-use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
-use crate::gpu::driver::{self, failed};
+use crate::gpu::driver::stream_order::{LaunchMode, StreamOrder};
+use crate::gpu::driver::{self, driver_error};
 use crate::memory::{Input, Output};
 use ::cust::memory::{DeviceBuffer, DeviceCopy, DeviceSlice};
 use ::cust::stream::Stream;
@@ -84,20 +84,20 @@ impl Gpu {
     /// The stream and its context must outlive the engine, all clones of the engine, and everything that
     /// holds the engine's [stream](Gpu::stream), such as cudarc buffers and graphs.
     pub unsafe fn on_cust_unchecked(stream: &Stream) -> Result<Self, Error> {
-        if !driver::present() {
+        if !driver::is_installed() {
             return Err(Error::NoDriver);
         }
         let raw = stream.as_inner().cast();
-        let before = result::ctx::get_current().map_err(failed("cuCtxGetCurrent"))?;
+        let before = result::ctx::get_current().map_err(driver_error("cuCtxGetCurrent"))?;
         // SAFETY: a borrowed stream is live.
-        let gpu = unsafe { driver::context_of(raw) }.and_then(device_of).and_then(|ordinal| {
+        let gpu = unsafe { driver::stream_context(raw) }.and_then(device_ordinal).and_then(|ordinal| {
             // SAFETY: the stream lives for as long as the caller promises.
             unsafe { Self::on_raw(ordinal, raw.cast()) }
         });
         if gpu.is_err() {
             // SAFETY: this context, or none, was current when the function was called.
             let back = unsafe { result::ctx::set_current(before.unwrap_or(core::ptr::null_mut())) };
-            back.map_err(failed("cuCtxSetCurrent"))?;
+            back.map_err(driver_error("cuCtxSetCurrent"))?;
         }
         gpu
     }
@@ -117,27 +117,27 @@ impl Gpu {
     ) -> Result<R, Error> {
         let context = self.stream.context();
         // cust copies in the order of the legacy default stream, for which other streams may not wait.
-        self.stream.join(&context.default_stream()).map_err(failed("cuStreamWaitEvent"))?;
-        let done = context.new_event(None).map_err(failed("cuEventCreate"))?;
-        let scope = Scope { stream: self.stream.clone(), done, scope: PhantomData, env: PhantomData };
+        self.stream.join(&context.default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
+        let done = context.new_event(None).map_err(driver_error("cuEventCreate"))?;
+        let scope = Scope { stream: self.stream.clone(), completion_event: done, scope: PhantomData, env: PhantomData };
         // It also waits after a panic. An error is one of the stream's work, which is over then.
-        let waiting = DropGuard::new(&scope.done, |done| drop(driver::wait_for_event(done)));
+        let waiting = DropGuard::new(&scope.completion_event, |done| drop(driver::wait_for_event(done)));
         let answer = work(&scope);
         core::mem::forget(waiting);
-        let done = driver::wait_for_event(&scope.done);
+        let done = driver::wait_for_event(&scope.completion_event);
         let answer = answer?;
         done.map(|()| answer)
     }
 }
 
 /// The ordinal of a context's device. Makes the context current.
-fn device_of(context: sys::CUcontext) -> Result<usize, Error> {
+fn device_ordinal(context: sys::CUcontext) -> Result<usize, Error> {
     // SAFETY: the driver has just named the context as a live stream's.
-    unsafe { result::ctx::set_current(context) }.map_err(failed("cuCtxSetCurrent"))?;
+    unsafe { result::ctx::set_current(context) }.map_err(driver_error("cuCtxSetCurrent"))?;
     let mut device = 0;
     // SAFETY: a context is current, and the place is there to be written.
-    unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().map_err(failed("cuCtxGetDevice"))?;
-    let count = CudaContext::device_count().map_err(failed("cuDeviceGetCount"))?;
+    unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().map_err(driver_error("cuCtxGetDevice"))?;
+    let count = CudaContext::device_count().map_err(driver_error("cuDeviceGetCount"))?;
     let is_it = |ordinal: &i32| result::device::get(*ordinal).is_ok_and(|other| other == device);
     let found = (0..count).find(is_it).ok_or(Error::NotPrimaryContext)?;
     Ok(found.unsigned_abs() as usize)
@@ -176,7 +176,7 @@ fn device_of(context: sys::CUcontext) -> Result<usize, Error> {
 pub struct Scope<'scope, 'env: 'scope> {
     stream: Arc<CudaStream>,
     /// Recorded after each call. The stream itself cannot be waited for once a capture has begun on it.
-    done: CudaEvent,
+    completion_event: CudaEvent,
     /// Both lifetimes may not shrink, as with [`std::thread::Scope`].
     scope: PhantomData<&'scope mut &'scope ()>,
     env: PhantomData<&'env mut &'env ()>,
@@ -185,24 +185,24 @@ pub struct Scope<'scope, 'env: 'scope> {
 impl<'scope, 'env> Scope<'scope, 'env> {
     /// Borrows a buffer as an input.
     pub fn read<T: DeviceCopy>(&'scope self, buffer: &'env DeviceBuffer<T>) -> View<'scope, T> {
-        View { borrowed: self.borrow(buffer), elements: PhantomData }
+        View { borrowed: self.borrow(buffer), marker: PhantomData }
     }
 
     /// Borrows a buffer as an output. Later calls in the scope may also read it.
     pub fn write<T: DeviceCopy>(&'scope self, buffer: &'env mut DeviceBuffer<T>) -> ViewMut<'scope, T> {
-        ViewMut { borrowed: self.borrow(buffer), elements: PhantomData }
+        ViewMut { borrowed: self.borrow(buffer), marker: PhantomData }
     }
 
-    fn borrow<T: DeviceCopy>(&'scope self, buffer: &DeviceBuffer<T>) -> Borrowed<'scope> {
+    fn borrow<T: DeviceCopy>(&'scope self, buffer: &DeviceBuffer<T>) -> BorrowedBuffer<'scope> {
         let address = buffer.as_device_ptr().as_raw();
         let len = buffer.len();
-        let here = len == 0 || lies_in(address, self.stream.context());
-        Borrowed { stream: &self.stream, done: &self.done, address, len, here }
+        let here = len == 0 || is_in_context(address, self.stream.context());
+        BorrowedBuffer { stream: &self.stream, completion_event: &self.completion_event, address, len, is_in_context: here }
     }
 }
 
 /// Whether memory was allocated in `context`, or, where it belongs to none (from a pool), on its device.
-fn lies_in(address: u64, context: &CudaContext) -> bool {
+fn is_in_context(address: u64, context: &CudaContext) -> bool {
     use sys::CUpointer_attribute::{CU_POINTER_ATTRIBUTE_CONTEXT, CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL};
     let mut own: sys::CUcontext = core::ptr::null_mut();
     let place = (&raw mut own).cast();
@@ -220,32 +220,32 @@ fn lies_in(address: u64, context: &CudaContext) -> bool {
 
 /// What is known of a buffer that a scope borrowed.
 #[derive(Clone, Copy, Debug)]
-struct Borrowed<'scope> {
+struct BorrowedBuffer<'scope> {
     /// The engine's stream.
     stream: &'scope CudaStream,
     /// What the scope waits for.
-    done: &'scope CudaEvent,
+    completion_event: &'scope CudaEvent,
     address: u64,
     len: usize,
     /// Whether it lies in the stream's context.
-    here: bool,
+    is_in_context: bool,
 }
 
-impl Borrowed<'_> {
+impl BorrowedBuffer<'_> {
     /// The address, for calls on the engine's stream, on which work is in order.
-    fn address<'s>(&'s self, streams: &mut StreamOrder<'s>, buffer: BufferName) -> Result<u64, Error> {
-        if !self.here {
+    fn acquire<'s>(&'s self, streams: &mut StreamOrder<'s>, buffer: BufferName) -> Result<u64, Error> {
+        if !self.is_in_context {
             return Err(Error::WrongDevice { buffer });
         }
-        if **streams.engine() != *self.stream {
+        if **streams.engine_stream() != *self.stream {
             return Err(Error::WrongStream { buffer });
         }
-        if streams.lifetimes() == Lifetimes::Captured {
+        if streams.mode() == LaunchMode::Captured {
             let reason =
                 "a scope does not wait for the launches of a graph: capture calls on `DeviceView::from_cust`";
             return Err(Error::Unsupported { reason: reason.into() });
         }
-        streams.signal(self.done);
+        streams.add_completion_event(self.completion_event);
         Ok(self.address)
     }
 }
@@ -253,19 +253,19 @@ impl Borrowed<'_> {
 /// A cust buffer that a [`Scope`] has borrowed as an input.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'scope, T> {
-    borrowed: Borrowed<'scope>,
-    elements: PhantomData<&'scope [T]>,
+    borrowed: BorrowedBuffer<'scope>,
+    marker: PhantomData<&'scope [T]>,
 }
 
 /// A cust buffer that a [`Scope`] has borrowed as an output.
 #[derive(Debug)]
 pub struct ViewMut<'scope, T> {
-    borrowed: Borrowed<'scope>,
-    elements: PhantomData<&'scope mut [T]>,
+    borrowed: BorrowedBuffer<'scope>,
+    marker: PhantomData<&'scope mut [T]>,
 }
 
 /// Refuses to compile for types of different layout.
-const fn same_layout<T, U>() {
+const fn assert_same_layout<T, U>() {
     assert!(size_of::<T>() == size_of::<U>() && align_of::<T>() == align_of::<U>(), "the layouts differ");
 }
 
@@ -273,8 +273,8 @@ impl<'scope, T: Pod> View<'scope, T> {
     /// Reinterprets the elements as a type of the same size and alignment, such as `u16` as [`half::f16`].
     #[must_use]
     pub fn cast<U: Pod>(self) -> View<'scope, U> {
-        const { same_layout::<T, U>() }
-        View { borrowed: self.borrowed, elements: PhantomData }
+        const { assert_same_layout::<T, U>() }
+        View { borrowed: self.borrowed, marker: PhantomData }
     }
 }
 
@@ -282,14 +282,14 @@ impl<'scope, T: Pod> ViewMut<'scope, T> {
     /// Reinterprets the elements as a type of the same size and alignment. See [`View::cast`].
     #[must_use]
     pub fn cast<U: Pod>(self) -> ViewMut<'scope, U> {
-        const { same_layout::<T, U>() }
-        ViewMut { borrowed: self.borrowed, elements: PhantomData }
+        const { assert_same_layout::<T, U>() }
+        ViewMut { borrowed: self.borrowed, marker: PhantomData }
     }
 }
 
-macro_rules! readable {
+macro_rules! impl_readable {
     ($($view:ident),*) => {$(
-        impl<T> Readable for $view<'_, T> {
+        impl<T> ReadableBuffer for $view<'_, T> {
             fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
                 self.borrowed.address(streams, name)
             }
@@ -298,16 +298,16 @@ macro_rules! readable {
             type Elem = T;
             type Memory = DeviceMemory;
             fn into_view(self) -> DeviceView<'a, T> {
-                DeviceView { source: Source::Managed(self), len: self.borrowed.len, elements: PhantomData }
+                DeviceView { source: BufferSource::Managed(self), len: self.borrowed.len, elements: PhantomData }
             }
         }
     )*};
 }
-readable!(View, ViewMut);
+impl_readable!(View, ViewMut);
 
-impl<T> Writable for ViewMut<'_, T> {
-    fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
-        self.borrowed.address(streams, name)
+impl<T> WritableBuffer for ViewMut<'_, T> {
+    fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+        self.borrowed.acquire(streams, name)
     }
 }
 impl<'a, T: Copy + 'a> Output<'a> for &'a mut ViewMut<'_, T> {
@@ -315,7 +315,7 @@ impl<'a, T: Copy + 'a> Output<'a> for &'a mut ViewMut<'_, T> {
     type Memory = DeviceMemory;
     fn into_view_mut(self) -> DeviceViewMut<'a, T> {
         let len = self.borrowed.len;
-        DeviceViewMut { source: SourceMut::Managed(self), len, elements: PhantomData }
+        DeviceViewMut { source: BufferSourceMut::Managed(self), len, marker: PhantomData }
     }
 }
 

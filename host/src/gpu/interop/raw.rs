@@ -33,11 +33,11 @@ impl Gpu {
         // Also what the driver takes the default stream of.
         let context = Self::primary_context(ordinal)?;
         // SAFETY: null or a live stream, by the caller's promise.
-        if unsafe { driver::context_of(stream) }? != context.cu_ctx() {
+        if unsafe { driver::stream_context(stream) }? != context.cu_ctx() {
             return Err(Error::NotPrimaryContext);
         }
         if stream.is_null() {
-            crate::gpu::driver::default_stream::guard_new(&context)?;
+            crate::gpu::driver::default_stream::guard_new_context(&context)?;
         }
         // SAFETY: the stream lies in this context, and lives for as long as the caller promises. Work that is
         // given to it here and elsewhere is in the order of the calls: it is one stream.

@@ -2,9 +2,9 @@
 //! the k-th ones and write items.
 
 use super::map_indices;
-use super::params::Params;
-use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout, writes_twice};
-use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, Lowered, PayloadRegions};
+use super::params::AnyKernelParams;
+use crate::gpu::lower::compact::{KeyCopy, CompactionLayout, writes_keys_separately};
+use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, LoweredParams, PayloadRegions};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::Magnitude;
 use cluster_topk_abi::params::{
@@ -16,7 +16,7 @@ use cluster_topk_abi::policy::{CollectMemory, TransposeTile};
 
 /// What such a launch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Job {
+pub(super) enum CompactionKernel {
     /// Counts the eligible keys of each part of a long segment.
     CountEligible,
     Collect,
@@ -27,27 +27,27 @@ pub(super) enum Job {
     FindKth,
     /// Counts the keys that are better than the k-th, and its ties.
     CountKth,
-    Write,
+    WriteItems,
     /// Writes the keys, if they have a pitch of their own.
     WriteKeys,
 }
 
-impl Job {
-    pub(super) const BEFORE: [Self; 3] = [Self::CountEligible, Self::Collect, Self::Transpose];
-    pub(super) const AFTER: [Self; 5] =
-        [Self::FindWorst, Self::FindKth, Self::CountKth, Self::Write, Self::WriteKeys];
+impl CompactionKernel {
+    pub(super) const BEFORE_SELECTION: [Self; 3] = [Self::CountEligible, Self::Collect, Self::Transpose];
+    pub(super) const AFTER_SELECTION: [Self; 5] =
+        [Self::FindWorst, Self::FindKth, Self::CountKth, Self::WriteItems, Self::WriteKeys];
 
     /// Its kernel and shape, if the call needs it.
-    pub(super) fn launch(
+    pub(super) fn launch_if_needed(
         self,
-        layout: &WorkspaceLayout,
+        layout: &CompactionLayout,
         call: &DeviceCall,
         shape: &DeviceShape,
     ) -> Option<(KernelName, LaunchShape)> {
         if !self.is_needed(layout, call, shape) {
             return None;
         }
-        let threads = CollectMemory::block_threads(shape.max_size);
+        let threads = CollectMemory::block_threads(shape.max_segment_size);
         let for_each_segment = |blocks: u64, shared_bytes| {
             LaunchShape::new((blocks as u32).saturating_mul(shape.num_segments as u32), threads, shared_bytes)
         };
@@ -56,9 +56,9 @@ impl Job {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::new(threads).bytes)
             }
             Self::Transpose => {
-                let (tile, width) = (tile_of(layout, shape), call.key_type.width());
+                let (tile, width) = (transpose_tile(layout, shape), call.key_type.width());
                 let blocks = shape.num_segments.div_ceil(tile.width().into())
-                    * shape.max_size.div_ceil(tile.height.into());
+                    * shape.max_segment_size.div_ceil(tile.height.into());
                 // No device has the memory for more tiles than a grid has blocks.
                 LaunchShape::new(
                     blocks.try_into().unwrap_or(u32::MAX),
@@ -73,31 +73,31 @@ impl Job {
             Self::CountKth => {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
             }
-            Self::Write | Self::WriteKeys => {
-                let in_whole_groups = shape.num_segments.next_multiple_of(1 << side_by_side_log2(shape));
-                map_indices::of_items(in_whole_groups, items_at_once(shape)).shape
+            Self::WriteItems | Self::WriteKeys => {
+                let in_whole_groups = shape.num_segments.next_multiple_of(1 << interleaved_segments_log2(shape));
+                map_indices::per_item_launch(in_whole_groups, write_threads_per_segment(shape)).shape
             }
         };
-        Some((self.kernel(call.key_type.width(), threads), launch))
+        Some((self.kernel_name(call.key_type.width(), threads), launch))
     }
 
-    fn is_needed(self, layout: &WorkspaceLayout, call: &DeviceCall, shape: &DeviceShape) -> bool {
+    fn is_needed(self, layout: &CompactionLayout, call: &DeviceCall, shape: &DeviceShape) -> bool {
         match self {
             Self::CountEligible => layout.counts_offset.is_some(),
-            Self::Collect => layout.copy == KeyCopy::Collected,
-            Self::Transpose => layout.transposes() && shape.max_size > 0,
+            Self::Collect => layout.key_copy == KeyCopy::Collected,
+            Self::Transpose => layout.transposes() && shape.max_segment_size > 0,
             Self::FindWorst => layout.find_kth_blocks > 1,
             Self::FindKth => call.kth != KthRegions::NONE,
-            Self::CountKth => call.kth.counts(),
-            Self::Write => {
+            Self::CountKth => call.kth.has_counts(),
+            Self::WriteItems => {
                 let writes_items = call.keys_out.is_some() || call.payload != PayloadRegions::None;
                 writes_items || call.indexer.item_counts.is_some()
             }
-            Self::WriteKeys => writes_twice(call, shape),
+            Self::WriteKeys => writes_keys_separately(call, shape),
         }
     }
 
-    const fn kernel(self, width: cluster_topk_abi::key_order::KeyWidth, threads: u32) -> KernelName {
+    const fn kernel_name(self, width: cluster_topk_abi::key_order::KeyWidth, threads: u32) -> KernelName {
         match (self, threads) {
             (Self::CountEligible | Self::Collect, 32) => kernel_for!(width, "compact", "_collect_t32"),
             (Self::CountEligible | Self::Collect, _) => kernel_for!(width, "compact", "_collect"),
@@ -106,84 +106,84 @@ impl Job {
             (Self::FindWorst | Self::FindKth, _) => kernel_for!(width, "compact", "_find_kth"),
             (Self::CountKth, 32) => kernel_for!(width, "compact", "_count_kth_t32"),
             (Self::CountKth, _) => kernel_for!(width, "compact", "_count_kth"),
-            (Self::Write | Self::WriteKeys, _) => kernel_for!(width, "compact", "_write"),
+            (Self::WriteItems | Self::WriteKeys, _) => kernel_for!(width, "compact", "_write"),
         }
     }
 
     pub(super) fn params(
         self,
-        layout: &WorkspaceLayout,
+        layout: &CompactionLayout,
         numbers: &DeviceCall,
         shape: &DeviceShape,
-        lowered: &Lowered,
-    ) -> Params {
-        let compaction = Compaction { layout, numbers, shape, lowered };
+        lowered: &LoweredParams,
+    ) -> AnyKernelParams {
+        let compaction = CompactionParamsBuilder { layout, call: numbers, shape, lowered };
         match self {
             Self::CountEligible => {
-                Params::Collect(CollectParams { is_count_only: 1, ..compaction.collect() })
+                AnyKernelParams::Collect(CollectParams { is_count_only: 1, ..compaction.collect_params() })
             }
-            Self::Collect => Params::Collect(compaction.collect()),
-            Self::Transpose => Params::Transpose(compaction.transpose()),
-            Self::FindWorst => Params::Kth(compaction.find_worst()),
-            Self::FindKth => Params::Kth(compaction.find_kth()),
-            Self::CountKth => Params::Kth(compaction.among_all_items()),
-            Self::Write => Params::Write(compaction.write_items()),
-            Self::WriteKeys => Params::Write(compaction.write_keys()),
+            Self::Collect => AnyKernelParams::Collect(compaction.collect_params()),
+            Self::Transpose => AnyKernelParams::Transpose(compaction.transpose_params()),
+            Self::FindWorst => AnyKernelParams::Kth(compaction.find_worst_params()),
+            Self::FindKth => AnyKernelParams::Kth(compaction.find_kth_params()),
+            Self::CountKth => AnyKernelParams::Kth(compaction.base_kth_params()),
+            Self::WriteItems => AnyKernelParams::WriteItems(compaction.write_items_params()),
+            Self::WriteKeys => AnyKernelParams::WriteItems(compaction.write_keys_params()),
         }
     }
 }
 
 /// How the segments lie that are transposed.
-const fn axis_of_keys(layout: &WorkspaceLayout) -> AxisStrides {
-    if let KeyCopy::Transposed(axis) = layout.copy { axis } else { AxisStrides::NONE }
+const fn transposed_axis(layout: &CompactionLayout) -> AxisStrides {
+    if let KeyCopy::Transposed(axis) = layout.key_copy { axis } else { AxisStrides::NONE }
 }
 
-fn tile_of(layout: &WorkspaceLayout, shape: &DeviceShape) -> TransposeTile {
-    TransposeTile::new(shape.max_size as u32, axis_of_keys(layout).inner_size)
+fn transpose_tile(layout: &CompactionLayout, shape: &DeviceShape) -> TransposeTile {
+    TransposeTile::new(shape.max_segment_size as u32, transposed_axis(layout).inner_size)
 }
 
-/// See [`WriteItemsParams::side_by_side_log2`]. The items of a warp fill whole sectors even if they have one byte.
-fn side_by_side_log2(shape: &DeviceShape) -> u32 {
+/// See [`WriteItemsParams::interleaved_segments_log2`]. The items of a warp fill whole sectors even if they have one byte.
+fn interleaved_segments_log2(shape: &DeviceShape) -> u32 {
     shape.axis.inner_size.clamp(1, 32).next_power_of_two().ilog2()
 }
 
 /// The items of a segment that are written at a time, each by a thread. To start a thread takes longer than
 /// to write an item, so very many items get only as many threads as about fill a GPU.
-fn items_at_once(shape: &DeviceShape) -> u64 {
+fn write_threads_per_segment(shape: &DeviceShape) -> u64 {
     let share_of_gpu = (1 << 17) / shape.num_segments.max(1);
     shape.output_len.min(share_of_gpu.max(1 << 15))
 }
 
 /// What the parameters of all jobs are made of.
-struct Compaction<'a> {
-    layout: &'a WorkspaceLayout,
-    numbers: &'a DeviceCall,
+struct CompactionParamsBuilder<'a> {
+    layout: &'a CompactionLayout,
+    call: &'a DeviceCall,
     shape: &'a DeviceShape,
-    lowered: &'a Lowered,
+    lowered: &'a LoweredParams,
 }
 
-impl Compaction<'_> {
+impl CompactionParamsBuilder<'_> {
     /// The device address of a part of the workspace.
-    const fn address(&self, offset: u64) -> u64 {
-        self.lowered.workspace + offset
+    const fn workspace_address(&self, offset: u64) -> u64 {
+        self.lowered.workspace_address + offset
     }
 
     /// Where the eligible keys are collected, if they are.
-    const fn collected(&self) -> CollectedKeys {
+    const fn collected_keys(&self) -> CollectedKeys {
         let layout = self.layout;
         let all = CollectedKeys {
-            keys: self.address(layout.keys_offset),
+            keys: self.workspace_address(layout.keys_offset),
             pitch: layout.collected_pitch,
             ..CollectedKeys::NONE
         };
-        let keeps_indices = self.numbers.eligible.keeps_indices();
-        match layout.copy {
+        let keeps_indices = self.call.eligible.is_unfiltered();
+        match layout.key_copy {
             KeyCopy::None => CollectedKeys::NONE,
             KeyCopy::Transposed(_) => all,
             KeyCopy::Collected => CollectedKeys {
-                indices: if keeps_indices { 0 } else { self.address(layout.indices_offset) },
-                spans: self.address(0),
-                ks: self.address(layout.ks_offset),
+                indices: if keeps_indices { 0 } else { self.workspace_address(layout.indices_offset) },
+                spans: self.workspace_address(0),
+                ks: self.workspace_address(layout.ks_offset),
                 ..all
             },
         }
@@ -191,106 +191,106 @@ impl Compaction<'_> {
 
     /// What becomes of the keys that are copied.
     const fn magnitude(&self) -> Magnitude {
-        if self.numbers.eligible.by_magnitude {
-            Magnitude::of(self.numbers.key_type)
+        if self.call.eligible.by_magnitude {
+            Magnitude::of(self.call.key_type)
         } else {
             Magnitude::NONE
         }
     }
 
-    fn collect(&self) -> CollectParams {
+    fn collect_params(&self) -> CollectParams {
         CollectParams {
             call: self.lowered.params,
             axis: self.shape.axis,
-            destination: self.collected(),
+            destination: self.collected_keys(),
             magnitude: self.magnitude(),
-            counts: self.layout.counts_offset.map_or(0, |offset| self.address(offset)),
+            counts: self.layout.counts_offset.map_or(0, |offset| self.workspace_address(offset)),
             blocks_per_segment: self.layout.blocks_per_segment as u32,
             is_count_only: 0,
         }
     }
 
-    fn transpose(&self) -> TransposeParams {
+    fn transpose_params(&self) -> TransposeParams {
         let (Self { layout, shape, .. }, call) = (self, &self.lowered.params);
         TransposeParams {
             keys: call.keys_in,
             key_stride: call.key_element_stride,
-            axis: axis_of_keys(layout),
+            axis: transposed_axis(layout),
             magnitude: self.magnitude(),
-            rows_out: self.address(layout.keys_offset),
+            rows_out: self.workspace_address(layout.keys_offset),
             segments: call.num_segments,
-            length: shape.max_size as u32,
-            tile: tile_of(layout, shape),
+            length: shape.max_segment_size as u32,
+            tile: transpose_tile(layout, shape),
         }
     }
 
     /// Those with which one block looks at all selected items of a segment.
-    const fn among_all_items(&self) -> KthParams {
+    const fn base_kth_params(&self) -> KthParams {
         let layout = self.layout;
         KthParams {
             call: self.lowered.params,
             axis: self.shape.axis,
-            collected: self.collected(),
-            selected: self.address(layout.selected_offset),
+            collected: self.collected_keys(),
+            selected: self.workspace_address(layout.selected_offset),
             selected_pitch: layout.selected_pitch,
-            kth_ordered_keys: self.address(layout.kth_keys_offset),
+            kth_ordered_keys: self.workspace_address(layout.kth_keys_offset),
             block_worst_slots: 0,
             count_blocks_per_segment: layout.blocks_per_segment as u32,
             find_blocks_per_segment: 1,
         }
     }
 
-    const fn find_worst(&self) -> KthParams {
+    const fn find_worst_params(&self) -> KthParams {
         KthParams {
-            block_worst_slots: self.address(self.layout.worst_items_offset),
+            block_worst_slots: self.workspace_address(self.layout.worst_items_offset),
             find_blocks_per_segment: self.layout.find_kth_blocks as u32,
-            ..self.among_all_items()
+            ..self.base_kth_params()
         }
     }
 
     /// If several blocks have found their worst items, the k-th is the worst of these.
-    const fn find_kth(&self) -> KthParams {
+    const fn find_kth_params(&self) -> KthParams {
         if self.layout.find_kth_blocks <= 1 {
-            return self.among_all_items();
+            return self.base_kth_params();
         }
         KthParams {
-            selected: self.address(self.layout.worst_items_offset),
+            selected: self.workspace_address(self.layout.worst_items_offset),
             selected_pitch: self.layout.find_kth_blocks,
-            ..self.among_all_items()
+            ..self.base_kth_params()
         }
     }
 
-    fn write_items(&self) -> WriteItemsParams {
+    fn write_items_params(&self) -> WriteItemsParams {
         let mut call = self.lowered.params;
-        if writes_twice(self.numbers, self.shape) {
+        if writes_keys_separately(self.call, self.shape) {
             call.flags.remove(Flags::WRITE_KEYS);
         }
-        self.write(call)
+        self.write_params(call)
     }
 
-    fn write_keys(&self) -> WriteItemsParams {
+    fn write_keys_params(&self) -> WriteItemsParams {
         let mut call = self.lowered.params;
-        let fill_len = if self.numbers.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };
+        let fill_len = if self.call.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };
         call.output_pitch = self.shape.keys_pitch;
         call.value_kind = ValueKind::None;
         call.options = Options { eligibility: call.options.eligibility, fill_len, ..Options::NONE };
-        self.write(call)
+        self.write_params(call)
     }
 
     /// Those with which the outputs of `call` are written.
-    fn write(&self, call: KernelParams) -> WriteItemsParams {
-        let Self { layout, numbers, shape, .. } = self;
+    fn write_params(&self, call: KernelParams) -> WriteItemsParams {
+        let Self { layout, call: numbers, shape, .. } = self;
         let places =
             if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
-        let (call, axis) = if self.has_keys_in_rows() { self.of_rows(call) } else { (call, shape.axis) };
+        let (call, axis) = if self.can_read_transposed_keys() { self.with_transposed_keys(call) } else { (call, shape.axis) };
         WriteItemsParams {
             call,
             axis,
-            collected: self.collected(),
-            selected: self.address(places),
+            collected: self.collected_keys(),
+            selected: self.workspace_address(places),
             selected_pitch: layout.selected_pitch,
-            threads_log2: map_indices::of_items(shape.num_segments, items_at_once(shape)).threads_log2,
-            interleaved_segments_log2: side_by_side_log2(shape),
+            threads_log2: map_indices::per_item_launch(shape.num_segments, write_threads_per_segment(shape)).threads_log2,
+            interleaved_segments_log2: interleaved_segments_log2(shape),
             magnitude: Magnitude::NONE,
             sorts_in_block: 0,
             reserved: 0,
@@ -299,18 +299,18 @@ impl Compaction<'_> {
 
     /// Whether the transposed rows have all that the items need. Magnitudes have lost their signs, and the
     /// value of a pair lies where its key did.
-    const fn has_keys_in_rows(&self) -> bool {
-        let has_pairs = matches!(self.numbers.payload, PayloadRegions::Values { .. });
-        self.layout.transposes() && !self.numbers.eligible.by_magnitude && !has_pairs
+    const fn can_read_transposed_keys(&self) -> bool {
+        let has_pairs = matches!(self.call.payload, PayloadRegions::Values { .. });
+        self.layout.transposes() && !self.call.eligible.by_magnitude && !has_pairs
     }
 
     /// The same call and outputs, with the transposed rows as its keys. These are what was selected from, and
     /// may still be in the cache.
-    fn of_rows(&self, call: KernelParams) -> (KernelParams, AxisStrides) {
+    fn with_transposed_keys(&self, call: KernelParams) -> (KernelParams, AxisStrides) {
         let Self { layout, shape, .. } = self;
         let pitch = layout.collected_pitch;
         let call = KernelParams {
-            keys_in: self.address(layout.keys_offset),
+            keys_in: self.workspace_address(layout.keys_offset),
             keys_len: layout.max_collected_keys,
             segment_stride: pitch,
             key_element_stride: 1,
@@ -330,7 +330,7 @@ impl Compaction<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpu::driver::built::built;
+    use crate::gpu::driver::kernel_catalog::kernel_info;
     use cluster_topk_abi::key_order::KeyWidth;
 
     #[test]
@@ -339,10 +339,10 @@ mod tests {
             .into_iter()
             .flat_map(|width| [1024, 1025].map(|longest| (width, CollectMemory::block_threads(longest))))
         {
-            for job in Job::BEFORE.into_iter().chain(Job::AFTER) {
-                let kernel = built(job.kernel(width, threads));
+            for job in CompactionKernel::BEFORE_SELECTION.into_iter().chain(CompactionKernel::AFTER_SELECTION) {
+                let kernel = kernel_info(job.kernel_name(width, threads));
                 let expected =
-                    if matches!(job, Job::Transpose | Job::Write | Job::WriteKeys) { 256 } else { threads };
+                    if matches!(job, CompactionKernel::Transpose | CompactionKernel::WriteItems | CompactionKernel::WriteKeys) { 256 } else { threads };
                 assert_eq!((kernel.max_threads, kernel.needs_cluster), (expected, false), "{job:?}");
             }
         }

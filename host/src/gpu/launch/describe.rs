@@ -1,13 +1,13 @@
 //! The plan that a user sees.
 
-use super::planned::Planned;
-use super::short_columns::ShortColumns;
-use super::steps::{Job, Part, Steps};
-use crate::call::{Call, Spec};
+use super::planned::PlannedCall;
+use super::short_columns::ShortColumnsLaunch;
+use super::steps::{LaunchKind, SelectionRole, Steps};
+use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
-use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout};
-use crate::gpu::tuning::Advice;
+use crate::gpu::lower::compact::{KeyCopy, CompactionLayout};
+use crate::gpu::tuning::TableAdvice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
@@ -19,19 +19,19 @@ impl Gpu {
     pub(crate) fn plan<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
         reason: &str,
     ) -> Result<Plan, Error> {
         let planned = self.plan_call(call, spec)?;
         let max_length_assumed = matches!(
-            planned.numbers.segments,
+            planned.call.segments,
             SegmentsForm::Ragged { max_length: None, .. } | SegmentsForm::Windows { max_length: None, .. }
         );
         Ok(Plan { max_length_assumed, ..self.describe(&planned, spec, reason) })
     }
 
-    pub(crate) fn describe(&self, planned: &Planned, spec: &Spec, reason: &str) -> Plan {
-        let Planned { numbers, shape, chosen, .. } = planned;
+    pub(crate) fn describe(&self, planned: &PlannedCall, spec: &EnvSpec, reason: &str) -> Plan {
+        let PlannedCall { call: numbers, shape, decision, .. } = planned;
         let engine = match planned.short_columns {
             Some(columns) => self.describe_short_columns(columns),
             None => self.describe_selection(planned, spec),
@@ -41,31 +41,31 @@ impl Gpu {
             direction: numbers.direction,
             key_type: numbers.key_type,
             num_segments: shape.num_segments,
-            max_segment_size: shape.max_size,
+            max_segment_size: shape.max_segment_size,
             max_length_assumed: false,
             max_k: shape.max_k,
             output_pitch: shape.output_pitch,
             engine: EnginePlan::Gpu(engine),
-            reason: match chosen.entry {
+            reason: match decision.table_advice {
                 None => reason.into(),
-                Some(advice) => format!("{reason}; {}", advice.verdict()),
+                Some(advice) => format!("{reason}; {}", advice.describe()),
             },
         }
     }
 
-    fn describe_short_columns(&self, ShortColumns { kernel, shape, places }: ShortColumns) -> GpuPlan {
+    fn describe_short_columns(&self, ShortColumnsLaunch { kernel, shape, slots_per_segment }: ShortColumnsLaunch) -> GpuPlan {
         let words = ["a thread block or a part of one", "the rows are too few and short to pay for a copy"];
-        GpuPlan { path: KernelPath::Other, ..self.describe_alone(kernel, shape, words, places.into()) }
+        GpuPlan { path: KernelPath::Other, ..self.describe_single_launch(kernel, shape, words, slots_per_segment.into()) }
     }
 
-    fn describe_selection(&self, planned: &Planned, spec: &Spec) -> GpuPlan {
+    fn describe_selection(&self, planned: &PlannedCall, spec: &EnvSpec) -> GpuPlan {
         let steps = planned.steps();
-        let choice = &planned.items.choice;
+        let choice = &planned.selection.choice;
         // Warps take most rows, if there are any.
         let launch = choice.short_row_launch.unwrap_or(choice.launch);
         let FamilyDescription { backend, worker, .. } = launch.family.description();
         let for_copy = self.workspace_for_copy(planned, spec);
-        let next_best = self.planner.next_best(choice, &planned.items.demand, spec.backend);
+        let next_best = self.planner.next_best(choice, &planned.selection.problem, spec.backend);
         GpuPlan {
             compute_capability: self.planner.capability,
             backend,
@@ -84,27 +84,27 @@ impl Gpu {
             cluster: (backend == Backend::Cluster).then(|| self.describe_clusters(choice)),
             grid: (backend == Backend::Grid).then(|| self.describe_grid(choice)),
             order: choice.sort.map(describe_sort),
-            further_kernels: further_kernels(&steps, choice),
+            further_kernels: auxiliary_kernel_names(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
-            wanted_workspace: for_copy.or_else(|| wanted_workspace(planned, &steps)),
-            copies_keys: planned.compact.is_some_and(|layout| layout.copy != KeyCopy::None),
+            wanted_workspace: for_copy.or_else(|| preferred_workspace_bytes(planned, &steps)),
+            copies_keys: planned.compaction.is_some_and(|layout| layout.key_copy != KeyCopy::None),
             wants_copy: for_copy.is_some(),
-            estimates: Some(Estimates::of(choice, next_best)),
+            estimates: Some(Estimates::new(choice, next_best)),
             max_cooperative_blocks: self.planner.limits.max_grid_kernel_blocks,
             widest_cluster: steps.launches().map(|(.., shape)| shape.cluster_width).max().unwrap_or(1),
-            code: self.modules.code(launch.kernel.module),
-            path: self.path_of(planned, spec.backend),
+            code: self.kernel_cache.kernel_code(launch.kernel.module),
+            path: self.kernel_path(planned, spec.backend),
         }
     }
 
     /// Bytes of a workspace with which interleaved rows would be copied, if they are read in place for want
     /// of it.
-    fn workspace_for_copy(&self, planned: &Planned, spec: &Spec) -> Option<u64> {
-        let layout = WorkspaceLayout::of_interleaved_rows(&planned.numbers, &planned.shape)?;
-        if planned.compact == Some(layout) {
+    fn workspace_for_copy(&self, planned: &PlannedCall, spec: &EnvSpec) -> Option<u64> {
+        let layout = CompactionLayout::for_interleaved_rows(&planned.call, &planned.shape)?;
+        if planned.compaction == Some(layout) {
             return None;
         }
-        Some(self.plan_kernels(planned.numbers, spec, u64::MAX).ok()?.steps().workspace_bytes())
+        Some(self.plan_kernels(planned.call, spec, u64::MAX).ok()?.steps().workspace_bytes())
     }
 
     fn describe_grid(&self, choice: &Choice) -> GridPlan {
@@ -157,13 +157,13 @@ fn describe_sort(sort: SortLaunch) -> OrderPlan {
 }
 
 /// The kernels that the other fields of a plan do not name, in the order of their launches.
-fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
+fn auxiliary_kernel_names(steps: &Steps, items: &Choice) -> Vec<&'static str> {
     let mut kernels = Vec::new();
     for (job, kernel, _) in steps.launches() {
         let is_named = match job {
             // If there are warps, the plan describes these.
-            Job::Select(Part::Items) => items.short_row_launch.is_none(),
-            Job::SelectShort(Part::Items) | Job::Sort(Part::Items) => true,
+            LaunchKind::Select(SelectionRole::Main) => items.short_row_launch.is_none(),
+            LaunchKind::SelectShortRows(SelectionRole::Main) | LaunchKind::Sort(SelectionRole::Main) => true,
             _ => false,
         };
         if !is_named {
@@ -175,17 +175,17 @@ fn further_kernels(steps: &Steps, items: &Choice) -> Vec<&'static str> {
 }
 
 /// Bytes of a workspace with which the call would get faster launches.
-fn wanted_workspace(planned: &Planned, steps: &Steps) -> Option<u64> {
-    let Planned { chosen, items, compact, places, .. } = planned;
-    let by_items = items.choice.preferred_workspace_bytes;
-    let by_places = places.as_ref().and_then(|places| places.choice.preferred_workspace_bytes);
-    let is_entry_passed_over = matches!(chosen.entry, Some(Advice::PassedOver(_)));
-    let by_table = if is_entry_passed_over { chosen.choice.preferred_workspace_bytes } else { None };
+fn preferred_workspace_bytes(planned: &PlannedCall, steps: &Steps) -> Option<u64> {
+    let PlannedCall { decision, selection, compaction, index_sort, .. } = planned;
+    let by_items = selection.choice.preferred_workspace_bytes;
+    let by_places = index_sort.as_ref().and_then(|places| places.choice.preferred_workspace_bytes);
+    let is_entry_passed_over = matches!(decision.table_advice, Some(TableAdvice::Ignored(_)));
+    let by_table = if is_entry_passed_over { decision.choice.preferred_workspace_bytes } else { None };
     // `None` is less than any number.
     let by_selections = by_items.max(by_places);
-    let Some(layout) = compact else { return by_selections.max(by_table) };
+    let Some(layout) = compaction else { return by_selections.max(by_table) };
     // The selections' part lies behind that of the compaction.
-    let by_selections = by_selections.map(|bytes| bytes.saturating_add(layout.rest_offset));
+    let by_selections = by_selections.map(|bytes| bytes.saturating_add(layout.inner_workspace_offset));
     let wanted = by_selections.max(by_table)?;
     Some(wanted.max(steps.workspace_bytes()))
 }

@@ -11,31 +11,31 @@ pub(super) const KERNEL: KernelName = KernelName { module: "map_indices_32", ent
 const THREADS: u32 = 256;
 
 /// A launch with a thread for each item.
-pub(super) struct ForItems {
+pub(super) struct PerItemLaunch {
     pub(super) shape: LaunchShape,
     /// The binary logarithm of the threads that share a segment.
     pub(super) threads_log2: u32,
 }
 
 /// For up to `items` items of every segment.
-pub(super) fn of_items(num_segments: u64, items: u64) -> ForItems {
+pub(super) fn per_item_launch(num_segments: u64, items: u64) -> PerItemLaunch {
     // More than a million threads for a segment would find little to do.
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
     // There are at most two threads for each item of the output, so the number of blocks fits 32 bits.
     let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
-    ForItems { shape: LaunchShape::new(blocks as u32, THREADS, 0), threads_log2 }
+    PerItemLaunch { shape: LaunchShape::new(blocks as u32, THREADS, 0), threads_log2 }
 }
 
-fn of_call(shape: &DeviceShape) -> ForItems {
-    of_items(shape.num_segments, shape.max_k.min(shape.max_size))
+fn launch_for_call(shape: &DeviceShape) -> PerItemLaunch {
+    per_item_launch(shape.num_segments, shape.max_k.min(shape.max_segment_size))
 }
 
-pub(super) fn shape(shape: &DeviceShape) -> LaunchShape {
-    of_call(shape).shape
+pub(super) fn launch_shape(shape: &DeviceShape) -> LaunchShape {
+    launch_for_call(shape).shape
 }
 
 pub(super) fn params(shape: &DeviceShape, call: KernelParams) -> MapIndicesParams {
-    MapIndicesParams { call, threads_log2: of_call(shape).threads_log2, reserved: 0 }
+    MapIndicesParams { call, threads_log2: launch_for_call(shape).threads_log2, reserved: 0 }
 }
 
 #[cfg(test)]
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn every_item_has_a_thread() {
-        assert_eq!(crate::gpu::driver::built::built(KERNEL).max_threads, THREADS);
+        assert_eq!(crate::gpu::driver::kernel_catalog::kernel_info(KERNEL).max_threads, THREADS);
         for (num_segments, items, log2, blocks) in [
             (1, 0, 0, 1),
             (1, 1, 0, 1),
@@ -53,7 +53,7 @@ mod tests {
             (3, 2049, 12, 48),
             (1, 1 << 30, 20, 4096),
         ] {
-            let ForItems { shape, threads_log2 } = of_items(num_segments, items);
+            let PerItemLaunch { shape, threads_log2 } = per_item_launch(num_segments, items);
             assert_eq!((threads_log2, shape.blocks), (log2, blocks), "{num_segments} x {items}");
         }
     }

@@ -4,7 +4,7 @@
 //! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it.
 //! The other files have the launches that do not select.
 
-pub(super) mod beside;
+pub(super) mod kernel_launch;
 mod choices;
 mod compact;
 mod describe;
@@ -15,7 +15,7 @@ mod path;
 pub(super) mod planned;
 mod route;
 mod run;
-pub(super) mod search;
+pub(super) mod whole_rows;
 pub(super) mod shard_candidates;
 mod short_columns;
 mod sort;

@@ -3,12 +3,12 @@
 //! Public for the Python package only: it changes without notice.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::beside::Scratch;
+use super::kernel_launch::WorkspaceAllocator;
 use crate::error::{BufferName, Error};
-use crate::gpu::driver::{self, stream_order::Lifetimes};
+use crate::gpu::driver::{self, stream_order::LaunchMode};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::memory::{Input, Output};
-use crate::validate::{long_enough, segment_count};
+use crate::validate::{check_buffer_len, checked_segment_count};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
 use cluster_topk_abi::params::{AxisStrides, PackMaskParams};
 use cluster_topk_abi::plan::KernelName;
@@ -52,26 +52,26 @@ impl Gpu {
         let to_last =
             shape.iter().zip(strides).map(|(&length, stride)| (length as u128 - 1) * stride as u128);
         let reached = to_last.fold(1, u128::saturating_add);
-        long_enough(BufferName::Mask, reached, booleans.len)?;
-        long_enough(BufferName::Mask, count, words.len)?;
-        let inner = segment_count(inner as i128, 1)?;
+        check_buffer_len(BufferName::Mask, reached, booleans.len)?;
+        check_buffer_len(BufferName::Mask, count, words.len)?;
+        let inner = checked_segment_count(inner as i128, 1)?;
         // No device has the memory for more words than a grid has threads.
         let blocks = (count as u64).div_ceil(PackMaskParams::THREADS.into()).min(MAX_GRID_BLOCKS);
 
         let is_captured = driver::is_capturing(&self.stream)?;
         let mut launch =
-            self.beside(KERNEL, if is_captured { Lifetimes::Captured } else { Lifetimes::Ordered })?;
+            self.begin_launch(KERNEL, if is_captured { LaunchMode::Captured } else { LaunchMode::Eager })?;
         let [outer_stride, inner_stride, stride] = strides.map(|stride| stride as u64);
         let params = PackMaskParams {
-            booleans: launch.read(BufferName::Mask, &booleans, reached as usize)?,
+            booleans: launch.bind_input(BufferName::Mask, &booleans, reached as usize)?,
             readable_bytes: reached as u64,
             axis: AxisStrides { outer_stride, inner_stride, inner_size: inner as u32, reserved: 0 },
             stride,
             rows: outer as u64 * inner,
             length: length as u64,
-            mask_out: launch.write(BufferName::Mask, &mut words, count as usize)?.address,
+            mask_out: launch.bind_output(BufferName::Mask, &mut words, count as usize)?.address,
         };
-        launch.begin(&Scratch::NONE)?;
+        launch.finish_binding(&WorkspaceAllocator::NONE)?;
         // SAFETY: a thread for each word, and both buffers were found long enough. The caller has promised
         // what a graph needs.
         unsafe { launch.launch(blocks as u32, [PackMaskParams::THREADS, 0], &params) }

@@ -1,12 +1,12 @@
 //! A call and the kernels that select for it.
 
-use super::choices::{self, Chosen, Preference};
-use super::short_columns::ShortColumns;
-use crate::call::{Call, Spec};
+use super::choices::{self, LaunchDecision, VariantOverrides};
+use super::short_columns::ShortColumnsLaunch;
+use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
-use crate::gpu::lower::compact::{KeyCopy, WorkspaceLayout, writes_twice};
-use crate::gpu::lower::{DeviceCall, DeviceShape, Indexer, KthRegions, SegmentsForm};
+use crate::gpu::lower::compact::{KeyCopy, CompactionLayout, writes_keys_separately};
+use crate::gpu::lower::{DeviceCall, DeviceShape, IndexerOptions, KthRegions, SegmentsForm};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -19,53 +19,53 @@ use cluster_topk_abi::plan::{
 use cluster_topk_abi::selector::{BackendOverride, UnsupportedRequest};
 
 /// A call and its kernels.
-pub(crate) struct Planned {
-    pub(in crate::gpu) numbers: DeviceCall,
+pub(crate) struct PlannedCall {
+    pub(in crate::gpu) call: DeviceCall,
     pub(in crate::gpu) shape: DeviceShape,
     /// What the whole call asks for, and what serves it.
-    pub(in crate::gpu) demand: Problem,
-    pub(in crate::gpu) chosen: Chosen,
+    pub(in crate::gpu) problem: Problem,
+    pub(in crate::gpu) decision: LaunchDecision,
     /// The selection of the items.
-    pub(super) items: Selection,
+    pub(super) selection: PlannedSelection,
     /// The workspace, if the items go through it.
-    pub(super) compact: Option<WorkspaceLayout>,
+    pub(super) compaction: Option<CompactionLayout>,
     /// The selection that then sorts them by index.
-    pub(super) places: Option<Selection>,
+    pub(super) index_sort: Option<PlannedSelection>,
     /// The launch that replaces all others, if the call has a few short segments along an axis.
-    pub(super) short_columns: Option<ShortColumns>,
+    pub(super) short_columns: Option<ShortColumnsLaunch>,
     /// The address of the engine's counters, if it has any.
-    pub(super) counters: Option<u64>,
+    pub(super) counters_address: Option<u64>,
 }
 
-impl Planned {
+impl PlannedCall {
     /// Whether its segments lie side by side, and are copied to rows.
     pub(in crate::gpu) fn transposes(&self) -> bool {
-        self.compact.is_some_and(|layout| layout.transposes())
+        self.compaction.is_some_and(|layout| layout.transposes())
     }
 }
 
 /// An ordinary call: the whole one, or a part of one whose items go through the workspace.
-pub(super) struct Selection {
+pub(super) struct PlannedSelection {
     pub(super) shape: DeviceShape,
     /// What the planner was asked.
-    pub(super) demand: Problem,
+    pub(super) problem: Problem,
     pub(super) choice: Choice,
 }
 
-impl Selection {
+impl PlannedSelection {
     /// A selection within a compaction. No tuning table is asked, since its entries are for whole calls.
-    fn of(
+    fn new(
         planner: &Planner,
         call: &DeviceCall,
-        pinned: Option<Variant>,
+        pinned_variant: Option<Variant>,
         backend: BackendOverride,
         workspace: u64,
     ) -> Result<Self, Error> {
-        let shape = DeviceShape::of(call)?;
-        let demand = demand_of(call, &shape, None);
-        let preference = Preference { pinned, table: None };
-        let chosen = choices::choose(planner, preference, &demand, backend, workspace).map_err(refused)?;
-        Ok(Self { shape, demand, choice: chosen.choice })
+        let shape = DeviceShape::from_call(call)?;
+        let problem = problem_for_call(call, &shape, None);
+        let preference = VariantOverrides { pinned_variant, table: None };
+        let chosen = choices::choose_cached(planner, preference, &problem, backend, workspace).map_err(from_plan_error)?;
+        Ok(Self { shape, problem, choice: chosen.choice })
     }
 }
 
@@ -75,19 +75,19 @@ impl Gpu {
     pub(in crate::gpu) fn plan_kernels(
         &self,
         numbers: DeviceCall,
-        spec: &Spec,
+        spec: &EnvSpec,
         workspace: u64,
-    ) -> Result<Planned, Error> {
-        let shape = DeviceShape::of(&numbers)?;
-        if let Some(layout) = WorkspaceLayout::of_interleaved_rows(&numbers, &shape)
-            && layout.rest_offset <= workspace
+    ) -> Result<PlannedCall, Error> {
+        let shape = DeviceShape::from_call(&numbers)?;
+        if let Some(layout) = CompactionLayout::for_interleaved_rows(&numbers, &shape)
+            && layout.inner_workspace_offset <= workspace
         {
             let copying = self.plan_with_layout(numbers, shape, Some(layout), spec, workspace)?;
             if copying.steps().workspace_bytes() <= workspace {
                 return Ok(copying);
             }
         }
-        self.plan_with_layout(numbers, shape, WorkspaceLayout::of(&numbers, &shape), spec, workspace)
+        self.plan_with_layout(numbers, shape, CompactionLayout::for_call(&numbers, &shape), spec, workspace)
     }
 
     /// The same, with the `layout` that the call has if its selecting kernel does not serve its options.
@@ -95,40 +95,40 @@ impl Gpu {
         &self,
         numbers: DeviceCall,
         shape: DeviceShape,
-        layout: Option<WorkspaceLayout>,
-        spec: &Spec,
+        layout: Option<CompactionLayout>,
+        spec: &EnvSpec,
         workspace: u64,
-    ) -> Result<Planned, Error> {
-        let demand = demand_of(&numbers, &shape, layout.as_ref());
-        let preference = Preference { pinned: self.pinned, table: self.tuned.as_deref() };
+    ) -> Result<PlannedCall, Error> {
+        let problem = problem_for_call(&numbers, &shape, layout.as_ref());
+        let preference = VariantOverrides { pinned_variant: self.pinned_variant, table: self.tuning_table.as_deref() };
         // Whoever names a family, a backend or the shape of clusters gets it.
         let is_left_open =
             self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none();
         let short_columns = layout
             .filter(|_| is_left_open)
-            .and_then(|layout| ShortColumns::of(&numbers, &shape, &layout, self.multiprocessors()));
+            .and_then(|layout| ShortColumnsLaunch::for_call(&numbers, &shape, &layout, self.sm_count()));
         // That launch needs no workspace, so the planner need not search for another one that fits.
         let is_replaced =
-            short_columns.is_some() && preference.pinned.is_none() && preference.table.is_none();
+            short_columns.is_some() && preference.pinned_variant.is_none() && preference.table.is_none();
         let workspace = if is_replaced { u64::MAX } else { workspace };
-        let chosen =
-            choices::choose(&self.planner, preference, &demand, spec.backend, workspace).map_err(refused)?;
-        let mut planned = Planned {
-            numbers,
+        let decision =
+            choices::choose_cached(&self.planner, preference, &problem, spec.backend, workspace).map_err(from_plan_error)?;
+        let mut planned = PlannedCall {
+            call: numbers,
             shape,
-            demand,
-            chosen,
-            items: Selection { shape, demand, choice: chosen.choice },
-            compact: None,
-            places: None,
+            problem,
+            decision,
+            selection: PlannedSelection { shape, problem, choice: decision.choice },
+            compaction: None,
+            index_sort: None,
             short_columns: None,
-            counters: self.counters.as_ref().map(Counters::address),
+            counters_address: self.counters.as_ref().map(Counters::address),
         };
         // A kernel that serves the options itself needs no compaction.
         if let Some(layout) = layout
-            && chosen.choice.problem.auxiliary_launches == demand.auxiliary_launches
+            && decision.choice.problem.auxiliary_launches == problem.auxiliary_launches
         {
-            planned.short_columns = short_columns.filter(|_| !chosen.overrules);
+            planned.short_columns = short_columns.filter(|_| !decision.overrides_inner_selection);
             if planned.short_columns.is_none() {
                 self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
             }
@@ -139,26 +139,26 @@ impl Gpu {
     /// Has the items go through the workspace. The selections there are calls of their own.
     fn plan_compaction(
         &self,
-        planned: &mut Planned,
-        layout: WorkspaceLayout,
+        planned: &mut PlannedCall,
+        layout: CompactionLayout,
         backend: BackendOverride,
         workspace: u64,
     ) -> Result<(), Error> {
-        let Planned { numbers, shape, chosen, .. } = planned;
-        let workspace = workspace.saturating_sub(layout.rest_offset);
-        let pinned = if chosen.overrules {
-            Some(Variant { uses_auxiliary_launches: false, ..chosen.choice.variant })
+        let PlannedCall { call: numbers, shape, decision, .. } = planned;
+        let workspace = workspace.saturating_sub(layout.inner_workspace_offset);
+        let pinned = if decision.overrides_inner_selection {
+            Some(Variant { uses_auxiliary_launches: false, ..decision.choice.variant })
         } else {
             None
         };
         let planner = self.planner;
-        let selecting = layout.selection(numbers, shape, None);
-        planned.items = Selection::of(&planner, &selecting, pinned, backend, workspace)?;
-        if let Some(sorting) = layout.sorting(numbers, shape, None) {
-            planned.places =
-                Some(Selection::of(&planner, &sorting, None, BackendOverride::Automatic, workspace)?);
+        let selecting = layout.selection_call(numbers, shape, None);
+        planned.selection = PlannedSelection::new(&planner, &selecting, pinned, backend, workspace)?;
+        if let Some(sorting) = layout.index_sort_call(numbers, shape, None) {
+            planned.index_sort =
+                Some(PlannedSelection::new(&planner, &sorting, None, BackendOverride::Automatic, workspace)?);
         }
-        planned.compact = Some(layout);
+        planned.compaction = Some(layout);
         Ok(())
     }
 
@@ -166,9 +166,9 @@ impl Gpu {
     pub(in crate::gpu) fn plan_call<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
-    ) -> Result<Planned, Error> {
-        let numbers = DeviceCall::of(call, spec.contract);
+        spec: &EnvSpec,
+    ) -> Result<PlannedCall, Error> {
+        let numbers = DeviceCall::from_call(call, spec.contract);
         self.plan_kernels(numbers, spec, numbers.workspace.map_or(0, |workspace| workspace.len as u64))
     }
 
@@ -177,55 +177,55 @@ impl Gpu {
         &self,
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
-        spec: &Spec,
-    ) -> Result<Planned, Error> {
-        let segments = SegmentsForm::of(&shape.tighten(call.form));
-        self.plan_kernels(DeviceCall { segments, ..DeviceCall::of(call, spec.contract) }, spec, u64::MAX)
+        spec: &EnvSpec,
+    ) -> Result<PlannedCall, Error> {
+        let segments = SegmentsForm::from_form(&shape.tighten_bounds(call.layout));
+        self.plan_kernels(DeviceCall { segments, ..DeviceCall::from_call(call, spec.contract) }, spec, u64::MAX)
     }
 
     /// Bytes of device memory that the call needs beside its outputs.
     pub(crate) fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
     ) -> Result<u64, Error> {
-        self.workspace_bytes_within(call, spec, u64::MAX)
+        self.workspace_bytes_with_limit(call, spec, u64::MAX)
     }
 
     /// The same if there are only `room` bytes, which may mean slower kernels. More than that if none fit.
-    pub(crate) fn workspace_bytes_within<K: Key>(
+    pub(crate) fn workspace_bytes_with_limit<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
         room: u64,
     ) -> Result<u64, Error> {
-        let planned = self.plan_kernels(DeviceCall::of(call, spec.contract), spec, room)?;
+        let planned = self.plan_kernels(DeviceCall::from_call(call, spec.contract), spec, room)?;
         Ok(planned.steps().workspace_bytes())
     }
 
     /// A kernel, loaded on first use. A capture does not allow to load one.
-    pub(super) fn function(&self, kernel: KernelName) -> Result<Function, Error> {
-        match self.modules.ready(kernel, self.dependent_launches) {
+    pub(super) fn load_function(&self, kernel: KernelName) -> Result<Function, Error> {
+        match self.kernel_cache.get_loaded(kernel, self.uses_dependent_launch) {
             Some(function) => Ok(function),
             None if driver::is_capturing(&self.stream)? => Err(Error::NotPrepared),
-            None => self.modules.function(kernel, self.dependent_launches),
+            None => self.kernel_cache.get_or_load(kernel, self.uses_dependent_launch),
         }
     }
 }
 
-fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> Problem {
+fn problem_for_call(call: &DeviceCall, shape: &DeviceShape, layout: Option<&CompactionLayout>) -> Problem {
     let size = ProblemSize {
         num_segments: shape.num_segments,
-        max_segment_size: shape.max_size,
+        max_segment_size: shape.max_segment_size,
         max_k: shape.max_k,
     };
-    let mut demand = Problem::new(call.key_type.width(), size, flags_of(call, shape, layout));
+    let mut demand = Problem::new(call.key_type.width(), size, call_flags(call, shape, layout));
     demand.load_method = LoadMethod::for_stride(call.element_stride as u64);
     demand.mean_length = mean_length(call, shape);
     match (&mut demand.auxiliary_launches, layout) {
         (AuxiliaryLaunches::Compaction { workspace_bytes, collects_keys, .. }, Some(layout)) => {
-            debug_assert_eq!(*collects_keys, layout.copy == KeyCopy::Collected, "{call:?}");
-            *workspace_bytes = layout.rest_offset;
+            debug_assert_eq!(*collects_keys, layout.key_copy == KeyCopy::Collected, "{call:?}");
+            *workspace_bytes = layout.inner_workspace_offset;
         }
         (around, _) => {
             debug_assert!(
@@ -237,30 +237,30 @@ fn demand_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLa
     demand
 }
 
-fn flags_of(call: &DeviceCall, shape: &DeviceShape, layout: Option<&WorkspaceLayout>) -> CallFlags {
+fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&CompactionLayout>) -> CallFlags {
     let DeviceCall { contract, eligible, indexer, kth, .. } = call;
     let flag = |flag, is_set| if is_set { flag } else { CallFlags::empty() };
     let plain = flag(CallFlags::SORTED, contract.is_sorted())
-        | flag(CallFlags::SIZES_ON_DEVICE, !call.is_known())
-        | flag(CallFlags::LENGTHS_ON_DEVICE, call.lengths_vary())
+        | flag(CallFlags::SIZES_ON_DEVICE, !call.are_sizes_known())
+        | flag(CallFlags::LENGTHS_ON_DEVICE, call.has_device_lengths())
         | flag(CallFlags::FLOAT_KEYS, call.key_type.kind() == KeyKind::Float)
         | flag(CallFlags::SUPPORTS_FAST_PATH, call.obstacle_to_fast_path(shape).is_none())
         | flag(CallFlags::SUPPORTS_PREFILL, call.obstacle_to_prefill(shape).is_none())
         | flag(CallFlags::MAPS_INDICES, call.maps_indices())
-        | flag(CallFlags::INDEXER_ARGUMENTS, *indexer != Indexer::NONE);
+        | flag(CallFlags::INDEXER_ARGUMENTS, *indexer != IndexerOptions::NONE);
     // Without a layout the call has none of the other options, or no item.
     let Some(layout) = layout else { return plain };
     // Ties are counted among all keys, and a selecting kernel copies no keys and writes rows of one pitch.
-    let always_compacts = kth.ties.is_some() || shape.axis.inner_size > 1 || writes_twice(call, shape);
+    let always_compacts = kth.tie_counts.is_some() || shape.axis.inner_size > 1 || writes_keys_separately(call, shape);
     plain
         | flag(CallFlags::BY_INDEX, contract.is_by_index())
         | flag(CallFlags::MASK, eligible.mask.is_some())
-        | flag(CallFlags::SKIPS_NEG_INFINITY, eligible.skipped != 0)
-        | flag(CallFlags::FORCED_KEYS, eligible.first != 0 || eligible.last != 0)
+        | flag(CallFlags::SKIPS_NEG_INFINITY, eligible.skipped_key != 0)
+        | flag(CallFlags::FORCED_KEYS, eligible.always_first != 0 || eligible.always_last != 0)
         | flag(CallFlags::BY_MAGNITUDE, eligible.by_magnitude)
         | flag(CallFlags::KTH_OUTPUTS, *kth != KthRegions::NONE)
         | flag(CallFlags::DERIVES_LENGTHS, indexer.derives_lengths())
-        | flag(CallFlags::INDEXER_OUTPUTS, indexer.writes())
+        | flag(CallFlags::INDEXER_OUTPUTS, indexer.has_extra_outputs())
         | flag(CallFlags::ALWAYS_COMPACTS, always_compacts)
         | flag(CallFlags::TRANSPOSES, layout.transposes())
 }
@@ -273,7 +273,7 @@ fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
 }
 
 /// The planner's refusal as the library's error.
-fn refused(reason: PlanError) -> Error {
+fn from_plan_error(reason: PlanError) -> Error {
     match reason {
         PlanError::TooManySegments { given, limit, cluster_width } => {
             Error::TooManySegments { given: given.into(), limit, cluster_width }
@@ -296,11 +296,11 @@ mod tests {
     #[test]
     fn refusals_are_typed() {
         let many = PlanError::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
-        assert_eq!(refused(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
-        assert_matches!(refused(PlanError::NothingLaunchable), Error::Unsupported { .. });
+        assert_eq!(from_plan_error(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
+        assert_matches!(from_plan_error(PlanError::NothingLaunchable), Error::Unsupported { .. });
         let ampere = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
         let error = |size, backend| {
-            refused(
+            from_plan_error(
                 ampere.choose(&Problem::for_plain_rows(KeyWidth::W32, 1, size, 1), backend, 0).unwrap_err(),
             )
         };

@@ -1,13 +1,13 @@
 //! Preparing and enqueuing a call on device buffers.
 
-use super::params::{LoweredCall, Params};
-use super::planned::Planned;
-use super::steps::{Step, Steps, Work};
-use crate::call::{Call, Spec};
+use super::params::{LoweredCall, AnyKernelParams};
+use super::planned::PlannedCall;
+use super::steps::{Step, Steps, StepAction};
+use crate::call::{Call, EnvSpec};
 use crate::error::Error;
-use crate::gpu::driver::stream_order::{Lifetimes, StreamOrder};
-use crate::gpu::driver::{self, Function, failed};
-use crate::gpu::lower::acquire::acquire;
+use crate::gpu::driver::stream_order::{LaunchMode, StreamOrder};
+use crate::gpu::driver::{self, Function, driver_error};
+use crate::gpu::lower::acquire::acquire_buffers;
 use crate::gpu::lower::lower;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
@@ -19,37 +19,37 @@ impl Gpu {
     pub(crate) fn prepare<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
     ) -> Result<(), Error> {
-        self.load(&self.plan_call(call, spec)?)
+        self.load_kernels(&self.plan_call(call, spec)?)
     }
 
     /// The same, and those that it takes if its workspace is a little smaller.
-    pub(crate) fn prepare_with_substitute<K: Key>(
+    pub(crate) fn prepare_with_fallback<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
     ) -> Result<(), Error> {
         let planned = self.plan_call(call, spec)?;
         if let Some(less) = planned.steps().workspace_bytes().checked_sub(1) {
-            self.load(&self.plan_kernels(planned.numbers, spec, less)?)?;
+            self.load_kernels(&self.plan_kernels(planned.call, spec, less)?)?;
         }
-        self.load(&planned)
+        self.load_kernels(&planned)
     }
 
     /// Loads the kernels of a call and allows them their shared memory.
-    pub(crate) fn load(&self, planned: &Planned) -> Result<(), Error> {
+    pub(crate) fn load_kernels(&self, planned: &PlannedCall) -> Result<(), Error> {
         // If all kernels are loaded already, nothing else does this.
         self.make_current()?;
         for (_, kernel, shape) in planned.steps().launches() {
-            self.function(kernel)?.allow(shape)?;
+            self.load_function(kernel)?.set_attributes_for(shape)?;
         }
         Ok(())
     }
 
     /// Enqueues a call whose buffers live until its work is done.
-    pub(crate) fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &Spec) -> Result<(), Error> {
-        self.enqueue(call, spec, Lifetimes::Ordered)
+    pub(crate) fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
+        self.enqueue(call, spec, LaunchMode::Eager)
     }
 
     /// Adds a call to the graph that the stream is being captured into.
@@ -62,40 +62,40 @@ impl Gpu {
     pub(crate) unsafe fn capture<K: Key>(
         &self,
         call: Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
+        spec: &EnvSpec,
     ) -> Result<(), Error> {
-        self.enqueue(call, spec, Lifetimes::Captured)
+        self.enqueue(call, spec, LaunchMode::Captured)
     }
 
     /// Refuses a call to run while the stream is being captured, and one to capture while it is not.
-    pub(crate) fn check_capture(&self, lifetimes: Lifetimes) -> Result<(), Error> {
+    pub(crate) fn check_capture_state(&self, lifetimes: LaunchMode) -> Result<(), Error> {
         match (driver::is_capturing(&self.stream)?, lifetimes) {
-            (true, Lifetimes::Ordered) => Err(Error::Capturing),
-            (false, Lifetimes::Captured) => Err(Error::NotCapturing),
+            (true, LaunchMode::Eager) => Err(Error::Capturing),
+            (false, LaunchMode::Captured) => Err(Error::NotCapturing),
             _ => Ok(()),
         }
     }
 
     /// Makes the engine's context that of the calling thread.
     pub(crate) fn make_current(&self) -> Result<(), Error> {
-        self.stream.context().bind_to_thread().map_err(failed("cuCtxSetCurrent"))
+        self.stream.context().bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))
     }
 
     #[allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
     fn enqueue<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
-        spec: &Spec,
-        lifetimes: Lifetimes,
+        spec: &EnvSpec,
+        lifetimes: LaunchMode,
     ) -> Result<(), Error> {
-        self.check_capture(lifetimes)?;
+        self.check_capture_state(lifetimes)?;
         let mut planned = self.plan_call(&call, spec)?;
         if planned.shape.output_elements == 0 {
             return self.clear_item_counts(call, planned, lifetimes);
         }
         // Whatever can fail comes before the first step.
         let steps = planned.steps();
-        let functions = self.functions(&steps)?;
+        let functions = self.load_functions(&steps)?;
         self.make_current()?;
         let workspace_bytes = steps.workspace_bytes();
         if workspace_bytes == 0 {
@@ -103,14 +103,14 @@ impl Gpu {
             call.workspace = None;
         }
         let mut streams = StreamOrder::new(&self.stream, lifetimes);
-        acquire(&mut call, &mut planned.numbers, &mut streams)?;
-        let lowered = LoweredCall::of(&planned, workspace_bytes)?;
-        streams.begin()?;
+        acquire_buffers(&mut call, &mut planned.call, &mut streams)?;
+        let lowered = LoweredCall::new(&planned, workspace_bytes)?;
+        streams.wait_for_owners()?;
 
         // SAFETY:
-        // * Bounds: `DeviceShape::of` checked the buffers' lengths against the declared bounds, and the
+        // * Bounds: `DeviceShape::new` checked the buffers' lengths against the declared bounds, and the
         //   kernel cuts what it reads from device memory to these. Where the output is the workspace, `lower`
-        //   checked its length, and `WorkspaceLayout` and the steps keep to it.
+        //   checked its length, and `CompactionLayout` and the steps keep to it.
         // * Alignment and aliasing: `lower` checked both.
         // * Lifetime: `streams` found the buffers in this context. The kernel runs after the work that their
         //   owners had been given before the call; dropping `streams` puts everything after it that they are
@@ -121,8 +121,8 @@ impl Gpu {
     }
 
     /// The kernels of the launches, in their order.
-    pub(in crate::gpu) fn functions(&self, steps: &Steps) -> Result<ArrayVec<Function, 16>, Error> {
-        steps.launches().map(|(_, kernel, _)| self.function(kernel)).collect()
+    pub(in crate::gpu) fn load_functions(&self, steps: &Steps) -> Result<ArrayVec<Function, 16>, Error> {
+        steps.launches().map(|(_, kernel, _)| self.load_function(kernel)).collect()
     }
 
     /// All that a call does whose rows get no item.
@@ -130,8 +130,8 @@ impl Gpu {
     fn clear_item_counts<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
-        Planned { mut numbers, shape, .. }: Planned,
-        lifetimes: Lifetimes,
+        PlannedCall { call: mut numbers, shape, .. }: PlannedCall,
+        lifetimes: LaunchMode,
     ) -> Result<(), Error> {
         if numbers.indexer.item_counts.is_none() || shape.num_segments == 0 {
             return Ok(());
@@ -139,12 +139,12 @@ impl Gpu {
         self.make_current()?;
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, lifetimes);
-        acquire(&mut call, &mut numbers, &mut streams)?;
+        acquire_buffers(&mut call, &mut numbers, &mut streams)?;
         let counts = lower(&numbers, &shape, 0)?.params.options.item_counts;
-        streams.begin()?;
-        // SAFETY: as for a launch: `DeviceShape::of` checked the length, `lower` the alignment, and `streams`
+        streams.wait_for_owners()?;
+        // SAFETY: as for a launch: `DeviceShape::new` checked the length, `lower` the alignment, and `streams`
         // orders the fill.
-        unsafe { driver::set_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
+        unsafe { driver::memset_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
     }
 }
 
@@ -160,14 +160,14 @@ impl Steps {
         stream: CUstream,
     ) -> Result<(), Error> {
         let mut functions = functions.iter();
-        for Step { work, workspace } in &self.0 {
-            let address = lowered.workspace() + workspace.start;
-            match *work {
-                Work::Fill(word) => {
+        for Step { action, workspace_range } in &self.0 {
+            let address = lowered.workspace_address() + workspace_range.start;
+            match *action {
+                StepAction::Fill(word) => {
                     // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
-                    unsafe { driver::set_words(stream, address, workspace.end - workspace.start, word) }?;
+                    unsafe { driver::memset_words(stream, address, workspace_range.end - workspace_range.start, word) }?;
                 }
-                Work::Launch { job, shape, .. } => {
+                StepAction::Launch { job, shape, .. } => {
                     // The steps of a call have a function for each launch, and parameters for each job.
                     let Some(function) = functions.next() else { continue };
                     let Some(params) = lowered.params(job, address) else { continue };
@@ -180,7 +180,7 @@ impl Steps {
     }
 }
 
-impl Params {
+impl AnyKernelParams {
     /// # Safety
     ///
     /// That of [`Function::launch`], with the parameters that this holds.
@@ -202,7 +202,7 @@ impl Params {
             // SAFETY: as above.
             Self::Kth(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
-            Self::Write(params) => unsafe { function.launch(stream, shape, params) },
+            Self::WriteItems(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
             Self::MapIndices(params) => unsafe { function.launch(stream, shape, params) },
         }

@@ -1,8 +1,8 @@
 //! A call as a list of fills and launches.
 
-use super::planned::Planned;
+use super::planned::PlannedCall;
 use super::{compact, map_indices};
-use crate::gpu::lower::compact::WorkspaceLayout;
+use crate::gpu::lower::compact::CompactionLayout;
 use arrayvec::ArrayVec;
 use cluster_topk_abi::plan::{
     AuxiliaryLaunches, Choice, KernelName, LaunchShape, SelectionLaunch, SortLaunch, SortTailLaunch,
@@ -16,16 +16,16 @@ pub(in crate::gpu) struct Steps(pub(super) ArrayVec<Step, 16>);
 
 /// A fill or a launch.
 pub(super) struct Step {
-    pub(super) work: Work,
+    pub(super) action: StepAction,
     /// The bytes of the workspace that it is given.
-    pub(super) workspace: Range<u64>,
+    pub(super) workspace_range: Range<u64>,
 }
 
-pub(super) enum Work {
+pub(super) enum StepAction {
     /// Sets each word of these bytes.
     Fill(u32),
     Launch {
-        job: Job,
+        job: LaunchKind,
         kernel: KernelName,
         shape: LaunchShape,
     },
@@ -33,62 +33,62 @@ pub(super) enum Work {
 
 /// What a launch does, which decides its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Job {
-    Select(Part),
+pub(super) enum LaunchKind {
+    Select(SelectionRole),
     /// The [warps](Choice::warps) that take the short rows.
-    SelectShort(Part),
+    SelectShortRows(SelectionRole),
     /// Sorts what has been selected.
-    Sort(Part),
+    Sort(SelectionRole),
     /// Sorts the [rest](SortLaunch::tail_launch) of the segments.
-    SortRest(Part),
-    Compact(compact::Job),
+    SortTail(SelectionRole),
+    Compaction(compact::CompactionKernel),
     MapIndices,
     /// Selects from short segments along an axis, and writes their items.
     ShortColumns,
 }
 
-/// One of the selections of a [`Planned`].
+/// One of the selections of a [`PlannedCall`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
-    Items,
-    Places,
+pub(super) enum SelectionRole {
+    Main,
+    IndexSort,
 }
 
 impl Steps {
     /// Bytes of device memory that the call needs beside its outputs.
     pub(in crate::gpu) fn workspace_bytes(&self) -> u64 {
-        self.0.iter().map(|step| step.workspace.end).max().unwrap_or(0)
+        self.0.iter().map(|step| step.workspace_range.end).max().unwrap_or(0)
     }
 
     /// The launches.
-    pub(super) fn launches(&self) -> impl Iterator<Item = (Job, KernelName, LaunchShape)> {
-        self.0.iter().filter_map(|step| match step.work {
-            Work::Fill(_) => None,
-            Work::Launch { job, kernel, shape, .. } => Some((job, kernel, shape)),
+    pub(super) fn launches(&self) -> impl Iterator<Item = (LaunchKind, KernelName, LaunchShape)> {
+        self.0.iter().filter_map(|step| match step.action {
+            StepAction::Fill(_) => None,
+            StepAction::Launch { job, kernel, shape, .. } => Some((job, kernel, shape)),
         })
     }
 
-    fn fill(&mut self, workspace: Range<u64>, word: u32) {
-        if !workspace.is_empty() {
-            self.0.push(Step { work: Work::Fill(word), workspace });
+    fn push_fill(&mut self, workspace_range: Range<u64>, word: u32) {
+        if !workspace_range.is_empty() {
+            self.0.push(Step { action: StepAction::Fill(word), workspace_range });
         }
     }
 
-    fn launch(&mut self, job: Job, kernel: KernelName, shape: LaunchShape, workspace: Range<u64>) {
-        self.0.push(Step { work: Work::Launch { job, kernel, shape }, workspace });
+    fn push_launch(&mut self, job: LaunchKind, kernel: KernelName, shape: LaunchShape, workspace_range: Range<u64>) {
+        self.0.push(Step { action: StepAction::Launch { job, kernel, shape }, workspace_range });
     }
 }
 
 /// So many bytes from `start` on. Where a sum exceeds 64 bits, it exceeds every device.
-const fn span(start: u64, bytes: u64) -> Range<u64> {
+const fn byte_range(start: u64, bytes: u64) -> Range<u64> {
     start..start.saturating_add(bytes)
 }
 
-impl Planned {
+impl PlannedCall {
     pub(in crate::gpu) fn steps(&self) -> Steps {
         let mut steps = Steps::default();
-        match (&self.short_columns, &self.compact) {
-            (Some(columns), _) => steps.launch(Job::ShortColumns, columns.kernel, columns.shape, 0..0),
+        match (&self.short_columns, &self.compaction) {
+            (Some(columns), _) => steps.push_launch(LaunchKind::ShortColumns, columns.kernel, columns.shape, 0..0),
             (None, None) => self.add_direct_call(&mut steps),
             (None, Some(layout)) => self.add_compaction(&mut steps, layout),
         }
@@ -97,53 +97,53 @@ impl Planned {
 
     /// The steps of a call whose selecting kernel writes the items.
     fn add_direct_call(&self, steps: &mut Steps) {
-        self.add_selection(steps, Part::Items, &self.items.choice, 0);
-        if self.items.choice.problem.auxiliary_launches == AuxiliaryLaunches::MapIndices {
-            steps.launch(Job::MapIndices, map_indices::KERNEL, map_indices::shape(&self.shape), 0..0);
+        self.add_selection(steps, SelectionRole::Main, &self.selection.choice, 0);
+        if self.selection.choice.problem.auxiliary_launches == AuxiliaryLaunches::MapIndices {
+            steps.push_launch(LaunchKind::MapIndices, map_indices::KERNEL, map_indices::launch_shape(&self.shape), 0..0);
         }
     }
 
     /// The steps of a call whose items go through the workspace.
-    fn add_compaction(&self, steps: &mut Steps, layout: &WorkspaceLayout) {
-        self.add_compacting_jobs(steps, layout, &compact::Job::BEFORE);
-        if self.places.is_some() {
+    fn add_compaction(&self, steps: &mut Steps, layout: &CompactionLayout) {
+        self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::BEFORE_SELECTION);
+        if self.index_sort.is_some() {
             // What is behind the last item of a shorter row is sorted to its end.
-            steps.fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
+            steps.push_fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
         // The two selections use the same memory, one after the other.
-        self.add_selection(steps, Part::Items, &self.items.choice, layout.rest_offset);
-        if let Some(places) = &self.places {
-            self.add_selection(steps, Part::Places, &places.choice, layout.rest_offset);
+        self.add_selection(steps, SelectionRole::Main, &self.selection.choice, layout.inner_workspace_offset);
+        if let Some(places) = &self.index_sort {
+            self.add_selection(steps, SelectionRole::IndexSort, &places.choice, layout.inner_workspace_offset);
         }
-        self.add_compacting_jobs(steps, layout, &compact::Job::AFTER);
+        self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::AFTER_SELECTION);
     }
 
     /// Those of the `jobs` that the call needs.
-    fn add_compacting_jobs(&self, steps: &mut Steps, layout: &WorkspaceLayout, jobs: &[compact::Job]) {
+    fn add_compaction_kernels(&self, steps: &mut Steps, layout: &CompactionLayout, jobs: &[compact::CompactionKernel]) {
         for &job in jobs {
-            if let Some((kernel, shape)) = job.launch(layout, &self.numbers, &self.shape) {
-                steps.launch(Job::Compact(job), kernel, shape, 0..layout.rest_offset);
+            if let Some((kernel, shape)) = job.launch_if_needed(layout, &self.call, &self.shape) {
+                steps.push_launch(LaunchKind::Compaction(job), kernel, shape, 0..layout.inner_workspace_offset);
             }
         }
     }
 
     /// The steps of a selection whose workspace starts at `start`.
-    fn add_selection(&self, steps: &mut Steps, part: Part, choice: &Choice, start: u64) {
+    fn add_selection(&self, steps: &mut Steps, part: SelectionRole, choice: &Choice, start: u64) {
         let SelectionLaunch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
         let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
         let own_start =
             if has_workspace { start.saturating_add(choice.selection_workspace_offset()) } else { start };
-        let workspace = span(own_start, workspace_bytes);
+        let workspace = byte_range(own_start, workspace_bytes);
 
         // The engine's counters replace those in the workspace of a divided launch, and need no fill.
-        let uses_counters = family.is_serving() && self.counters.is_some();
+        let uses_counters = family.is_serving() && self.counters_address.is_some();
         if !uses_counters {
-            steps.fill(span(own_start, zeroed_bytes), 0);
+            steps.push_fill(byte_range(own_start, zeroed_bytes), 0);
         }
         if let Some(warps) = choice.short_row_launch {
-            steps.launch(Job::SelectShort(part), warps.kernel, warps.shape, 0..0);
+            steps.push_launch(LaunchKind::SelectShortRows(part), warps.kernel, warps.shape, 0..0);
         }
-        steps.launch(Job::Select(part), kernel, shape, workspace);
+        steps.push_launch(LaunchKind::Select(part), kernel, shape, workspace);
         if let Some(sort) = choice.sort {
             add_sort(steps, part, sort, start);
         }
@@ -151,11 +151,11 @@ impl Planned {
 }
 
 /// The steps of a sort whose workspace starts at `start`.
-fn add_sort(steps: &mut Steps, part: Part, sort: SortLaunch, start: u64) {
+fn add_sort(steps: &mut Steps, part: SelectionRole, sort: SortLaunch, start: u64) {
     let SortLaunch { kernel, shape, exchange_offset, workspace_bytes, .. } = sort;
-    steps.fill(span(start.saturating_add(exchange_offset), workspace_bytes - exchange_offset), 0);
-    steps.launch(Job::Sort(part), kernel, shape, span(start, workspace_bytes));
+    steps.push_fill(byte_range(start.saturating_add(exchange_offset), workspace_bytes - exchange_offset), 0);
+    steps.push_launch(LaunchKind::Sort(part), kernel, shape, byte_range(start, workspace_bytes));
     if let Some(SortTailLaunch { shape, .. }) = sort.tail_launch {
-        steps.launch(Job::SortRest(part), kernel, shape, span(start, workspace_bytes));
+        steps.push_launch(LaunchKind::SortTail(part), kernel, shape, byte_range(start, workspace_bytes));
     }
 }

@@ -9,25 +9,25 @@
 
 pub(super) mod acquire;
 pub(super) mod compact;
-mod fast_rows;
+mod fast_path_rules;
 mod params;
-mod prefill_rows;
+mod prefill_rules;
 mod shape;
 #[cfg(test)]
-mod shapes_agree;
+mod shape_consistency_tests;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use params::{Lowered, lower};
+pub(crate) use params::{LoweredParams, lower};
 pub(crate) use shape::DeviceShape;
 
 use crate::args::{self, IntView};
-use crate::call::{Call, Eligible, Form, Pages, PayloadOut, SizeRule};
+use crate::call::{Call, EligibilityOptions, SegmentLayout, PageMapping, PayloadOut, SizeRule};
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
-use crate::table::{Misfit, TableRows};
+use crate::table::{MaskLengthMismatch, TableLayout};
 use cluster_topk_abi::params::{ScalarType, ValueKind};
 
 /// A run of elements in device memory.
@@ -40,47 +40,47 @@ pub(crate) struct Region {
 }
 
 impl Region {
-    const fn of_len(len: usize) -> Self {
+    const fn from_len(len: usize) -> Self {
         Self { address: 0, len }
     }
 }
 
 /// Integers in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Integers {
+pub(crate) struct IntRegion {
     /// Where they are.
     pub region: Region,
     /// Their type.
-    pub scalar: ScalarType,
+    pub element_type: ScalarType,
 }
 
 /// Where a number is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NumberSource {
+pub(crate) enum DeviceScalarSource {
     /// The host knows it.
     Immediate(i128),
     /// One number in device memory.
-    Deferred(Integers),
+    Deferred(IntRegion),
     /// One number per segment in device memory.
-    Sequence(Integers),
+    Sequence(IntRegion),
 }
 
-impl NumberSource {
+impl DeviceScalarSource {
     /// The largest value that the number may have, where `bound` is the largest declared: its type may hold
     /// less.
-    fn at_most(&self, bound: u64) -> u64 {
+    fn max_value(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,
-            Self::Deferred(integers) | Self::Sequence(integers) => bound.min(integers.scalar.max()),
+            Self::Deferred(integers) | Self::Sequence(integers) => bound.min(integers.element_type.max()),
         }
     }
 }
 
 /// `k`, or the length of the segments, with its declared bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Number {
+pub(crate) struct DeviceScalar {
     /// Where it is.
-    pub source: NumberSource,
+    pub source: DeviceScalarSource,
     /// The smallest value declared.
     pub lo: i128,
     /// The largest value declared.
@@ -95,7 +95,7 @@ pub(crate) enum SegmentsForm {
         /// Number of rows.
         count: i128,
         /// Keys of a row.
-        size: Number,
+        size: DeviceScalar,
         /// Elements between the first keys of neighbouring rows.
         pitch: Option<usize>,
     },
@@ -111,37 +111,37 @@ pub(crate) enum SegmentsForm {
     /// Segment `i` holds the keys from offset `i` up to offset `i + 1`.
     Ragged {
         /// One offset more than there are segments, or none.
-        offsets: Integers,
+        offsets: IntRegion,
         /// The longest segment, as far as declared.
         max_length: Option<i128>,
     },
     /// Segment `i` holds the keys from begin `i` up to end `i`.
     Windows {
         /// One number per segment.
-        begins: Integers,
+        begins: IntRegion,
         /// At least as many.
-        ends: Integers,
+        ends: IntRegion,
         /// The longest segment, as far as declared.
         max_length: Option<i128>,
     },
 }
 
 impl SegmentsForm {
-    pub(in crate::gpu) fn of<M: Memory>(form: &Form<'_, M>) -> Self {
+    pub(in crate::gpu) fn from_form<M: Memory>(form: &SegmentLayout<'_, M>) -> Self {
         match form {
-            Form::Rows { count, size, pitch, .. } => {
-                Self::Rows { count: *count, size: number(size), pitch: *pitch }
+            SegmentLayout::Rows { count, size, pitch, .. } => {
+                Self::Rows { count: *count, size: to_device_scalar(size), pitch: *pitch }
             }
-            Form::Axis { outer, length, inner, element_stride, max_length } => Self::Axis {
+            SegmentLayout::Axis { outer, length, inner, element_stride, max_length } => Self::Axis {
                 shape: [*outer, *length, *inner],
                 element_stride: *element_stride,
                 max_length: *max_length,
             },
-            Form::Ragged { offsets, max_length } => {
-                Self::Ragged { offsets: integers(offsets), max_length: *max_length }
+            SegmentLayout::Ragged { offsets, max_length } => {
+                Self::Ragged { offsets: to_int_region(offsets), max_length: *max_length }
             }
-            Form::Windows { begins, ends, max_length } => {
-                Self::Windows { begins: integers(begins), ends: integers(ends), max_length: *max_length }
+            SegmentLayout::Windows { begins, ends, max_length } => {
+                Self::Windows { begins: to_int_region(begins), ends: to_int_region(ends), max_length: *max_length }
             }
         }
     }
@@ -176,18 +176,18 @@ pub(crate) struct KthRegions {
     /// The key.
     pub keys: Option<Region>,
     /// How many keys are better.
-    pub better: Option<Region>,
+    pub better_counts: Option<Region>,
     /// How many tie with it.
-    pub ties: Option<Region>,
+    pub tie_counts: Option<Region>,
 }
 
 impl KthRegions {
     /// Nothing.
-    pub(crate) const NONE: Self = Self { keys: None, better: None, ties: None };
+    pub(crate) const NONE: Self = Self { keys: None, better_counts: None, tie_counts: None };
 
     /// Whether keys are counted.
-    pub(in crate::gpu) const fn counts(&self) -> bool {
-        self.better.is_some() || self.ties.is_some()
+    pub(in crate::gpu) const fn has_counts(&self) -> bool {
+        self.better_counts.is_some() || self.tie_counts.is_some()
     }
 }
 
@@ -195,17 +195,17 @@ impl KthRegions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EligibleKeys {
     /// The words of the mask, and whether all segments share them.
-    pub(crate) mask: Option<(Integers, TableRows)>,
+    pub(crate) mask: Option<(IntRegion, TableLayout)>,
     /// Whether it was made for the caller's lengths. A call that is derived from this one keeps the verdict.
-    pub(crate) mask_fit: Result<(), Misfit>,
+    pub(crate) mask_check: Result<(), MaskLengthMismatch>,
     /// Keys at the front of each segment that are always selected.
-    pub first: u32,
+    pub always_first: u32,
     /// Keys at its end.
-    pub last: u32,
+    pub always_last: u32,
     /// Where NaNs stand, if there are any in the key type.
-    pub nans: NanOrder,
+    pub nan_order: NanOrder,
     /// The bits of the key that is absent; 0 if none is.
-    pub skipped: u64,
+    pub skipped_key: u64,
     /// Whether keys have signs that do not count.
     pub by_magnitude: bool,
 }
@@ -214,53 +214,53 @@ impl EligibleKeys {
     /// All keys, in their usual order.
     pub(crate) const ALL: Self = Self {
         mask: None,
-        mask_fit: Ok(()),
-        first: 0,
-        last: 0,
-        nans: NanOrder::Largest,
-        skipped: 0,
+        mask_check: Ok(()),
+        always_first: 0,
+        always_last: 0,
+        nan_order: NanOrder::Largest,
+        skipped_key: 0,
         by_magnitude: false,
     };
 
-    fn of<K: Key, M: Memory>(eligible: &Eligible<'_, M>, form: &Form<'_, M>) -> Self {
-        let (first, last) = eligible.ends();
-        let mask = eligible.mask.as_ref().map(|mask| (integers(&mask.words), mask.rows));
-        let skipped = eligible.skipped_bits(K::TYPE).unwrap_or(0);
-        let by_magnitude = eligible.magnitude(K::TYPE).is_some();
-        let mask_fit = eligible.mask.as_ref().map_or(Ok(()), |mask| mask.fits(form.stated_lengths()));
-        Self { mask, mask_fit, first, last, nans: eligible.nans, skipped, by_magnitude }
+    fn new<K: Key, M: Memory>(eligible: &EligibilityOptions<'_, M>, form: &SegmentLayout<'_, M>) -> Self {
+        let (always_first, always_last) = eligible.always_selected_counts();
+        let mask = eligible.mask.as_ref().map(|mask| (to_int_region(&mask.words), mask.rows));
+        let skipped_key = eligible.skipped_key_bits(K::TYPE).unwrap_or(0);
+        let by_magnitude = eligible.magnitude_transform(K::TYPE).is_some();
+        let mask_check = eligible.mask.as_ref().map_or(Ok(()), |mask| mask.check_declared_lengths(form.declared_lengths()));
+        Self { mask, mask_check, always_first, always_last, nan_order: eligible.nan_order, skipped_key, by_magnitude }
     }
 
     /// Whether every key may be selected, so that the eligible ones have the same indices.
-    pub(in crate::gpu) const fn keeps_indices(&self) -> bool {
-        self.mask.is_none() && self.first == 0 && self.last == 0 && self.skipped == 0
+    pub(in crate::gpu) const fn is_unfiltered(&self) -> bool {
+        self.mask.is_none() && self.always_first == 0 && self.always_last == 0 && self.skipped_key == 0
     }
 }
 
 /// A page table: for each segment a row of entries, all rows of one length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PageTable {
+pub(crate) struct PageTableRegion {
     /// The entries.
-    pub entries: Integers,
-    pub(crate) rows: TableRows,
+    pub entries: IntRegion,
+    pub(crate) rows: TableLayout,
     /// Keys of a page.
     pub page_size: usize,
 }
 
 /// What the unused places of an output row are filled with. The key is in the low bits.
-pub(crate) type Fill = crate::call::Fill<u64>;
+pub(crate) type DeviceFill = crate::call::Fill<u64>;
 
 /// What an indexer of sparse attention adds to a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Indexer {
+pub(crate) struct IndexerOptions {
     /// The first key of each row.
-    pub starts: Option<Integers>,
+    pub starts: Option<IntRegion>,
     /// How their lengths follow from the sizes.
-    pub(crate) sizes: SizeRule,
+    pub(crate) size_rule: SizeRule,
     /// The row of the mask that each segment has.
-    pub mask_rows: Option<Integers>,
+    pub mask_row_map: Option<IntRegion>,
     /// Likewise of the page table.
-    pub page_rows: Option<Integers>,
+    pub page_row_map: Option<IntRegion>,
     /// The output of indices before offset and page table.
     pub raw_indices: Option<Region>,
     /// The output of the number of items of each segment.
@@ -269,51 +269,51 @@ pub(crate) struct Indexer {
     pub fills_to_pitch: bool,
 }
 
-impl Indexer {
+impl IndexerOptions {
     /// Nothing.
     pub(crate) const NONE: Self = Self {
         starts: None,
-        sizes: SizeRule::PLAIN,
-        mask_rows: None,
-        page_rows: None,
+        size_rule: SizeRule::PLAIN,
+        mask_row_map: None,
+        page_row_map: None,
         raw_indices: None,
         item_counts: None,
         fills_to_pitch: false,
     };
 
-    fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>) -> Self {
-        let (starts, sizes) = match &call.form {
-            Form::Rows { starts, rule, .. } => (starts.as_ref().map(integers), *rule),
+    fn from_call<K: Key, M: Memory>(call: &Call<'_, '_, K, M>) -> Self {
+        let (starts, size_rule) = match &call.layout {
+            SegmentLayout::Rows { starts, size_rule, .. } => (starts.as_ref().map(to_int_region), *size_rule),
             _ => (None, SizeRule::PLAIN),
         };
         Self {
             starts,
-            sizes,
-            mask_rows: call.eligible.mask.as_ref().and_then(|mask| mask.row_map.as_ref()).map(integers),
-            page_rows: call
+            size_rule,
+            mask_row_map: call.eligibility.mask.as_ref().and_then(|mask| mask.row_map.as_ref()).map(to_int_region),
+            page_row_map: call
                 .index_map
                 .pages
                 .as_ref()
                 .and_then(|pages| pages.table.row_map.as_ref())
-                .map(integers),
-            raw_indices: call.raw_indices.as_ref().map(|out| Region::of_len(out.len())),
-            item_counts: call.item_counts.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
+                .map(to_int_region),
+            raw_indices: call.raw_indices.as_ref().map(|out| Region::from_len(out.len())),
+            item_counts: call.item_counts.as_ref().map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
             fills_to_pitch: call.fills_to_pitch,
         }
     }
 
     /// Whether a row's start is subtracted from its size.
-    pub(in crate::gpu) const fn has_ends(&self) -> bool {
-        self.sizes.are_ends && self.starts.is_some()
+    pub(in crate::gpu) const fn sizes_are_ends(&self) -> bool {
+        self.size_rule.are_ends && self.starts.is_some()
     }
 
     /// Whether lengths follow from the sizes in a way that no plain kernel knows.
     pub(in crate::gpu) const fn derives_lengths(&self) -> bool {
-        self.has_ends() || self.sizes.next_n > 1
+        self.sizes_are_ends() || self.size_rule.next_n > 1
     }
 
     /// Whether it writes more than a plain kernel does.
-    pub(in crate::gpu) const fn writes(&self) -> bool {
+    pub(in crate::gpu) const fn has_extra_outputs(&self) -> bool {
         self.raw_indices.is_some() || self.item_counts.is_some() || self.fills_to_pitch
     }
 }
@@ -334,7 +334,7 @@ pub(crate) struct DeviceCall {
     /// The segments.
     pub segments: SegmentsForm,
     /// How many items of each segment.
-    pub k: Number,
+    pub k: DeviceScalar,
     /// The key output.
     pub keys_out: Option<Region>,
     /// The other output.
@@ -345,19 +345,19 @@ pub(crate) struct DeviceCall {
     pub eligible: EligibleKeys,
     /// What is added to the indices of each segment; its bounds do not matter. A request has this, or a page
     /// table, only if it writes indices.
-    pub index_offset: Option<Number>,
+    pub index_offset: Option<DeviceScalar>,
     /// Whether the sum must not be negative, although it is written as an `i64`.
     pub has_unsigned_indices: bool,
     /// The page table that translates the indices, after the offset was added.
-    pub page_table: Option<PageTable>,
+    pub page_table: Option<PageTableRegion>,
     /// Elements between neighbouring output rows; the upper bound of `k` where none is given.
     pub output_pitch: Option<usize>,
     /// The same for the key output, if it is not that of the other output.
     pub keys_pitch: Option<usize>,
     /// What unused places are filled with, if they are.
-    pub fill: Option<Fill>,
+    pub fill: Option<DeviceFill>,
     /// Row maps, starts and further outputs.
-    pub indexer: Indexer,
+    pub indexer: IndexerOptions,
     /// Device memory beside the outputs, in bytes.
     pub workspace: Option<Region>,
 }
@@ -369,23 +369,23 @@ impl DeviceCall {
     }
 
     /// Whether only the device knows the lengths.
-    pub(in crate::gpu) const fn lengths_vary(&self) -> bool {
+    pub(in crate::gpu) const fn has_device_lengths(&self) -> bool {
         match &self.segments {
-            SegmentsForm::Rows { size, .. } => !matches!(size.source, NumberSource::Immediate(_)),
+            SegmentsForm::Rows { size, .. } => !matches!(size.source, DeviceScalarSource::Immediate(_)),
             SegmentsForm::Axis { .. } => false,
             SegmentsForm::Ragged { .. } | SegmentsForm::Windows { .. } => true,
         }
     }
 
     /// Whether the host knows the place, the length and `k` of every segment.
-    pub(in crate::gpu) const fn is_known(&self) -> bool {
-        !self.lengths_vary()
+    pub(in crate::gpu) const fn are_sizes_known(&self) -> bool {
+        !self.has_device_lengths()
             && self.indexer.starts.is_none()
-            && matches!(self.k.source, NumberSource::Immediate(_))
+            && matches!(self.k.source, DeviceScalarSource::Immediate(_))
     }
 
     /// The numbers of a typed call; its addresses are not known yet.
-    pub(in crate::gpu) fn of<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, contract: Contract) -> Self {
+    pub(in crate::gpu) fn from_call<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, contract: Contract) -> Self {
         let payload = match &call.payload {
             PayloadOut::None => PayloadRegions::None,
             PayloadOut::Index(output) => PayloadRegions::Index {
@@ -394,15 +394,15 @@ impl DeviceCall {
                     IndexOut::I32(_) => ValueKind::IndexI32,
                     IndexOut::I64(_) => ValueKind::IndexI64,
                 },
-                output: Region::of_len(output.len()),
+                output: Region::from_len(output.len()),
             },
             PayloadOut::Values { width, input, output } => PayloadRegions::Values {
                 width: *width,
-                input: Region::of_len(M::view_len::<u8>(input)),
-                output: Region::of_len(M::view_mut_len::<u8>(output)),
+                input: Region::from_len(M::view_len::<u8>(input)),
+                output: Region::from_len(M::view_mut_len::<u8>(output)),
             },
         };
-        let fill = call.fill().map(|fill| {
+        let fill = call.effective_fill().map(|fill| {
             let mut key = [0; 8];
             key[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&fill.key));
             fill.with_key(u64::from_le_bytes(key))
@@ -410,47 +410,47 @@ impl DeviceCall {
         Self {
             key_type: K::TYPE,
             direction: call.direction,
-            contract: call.needed(contract),
-            keys: Region::of_len(M::view_len::<K>(&call.keys)),
+            contract: call.effective_contract(contract),
+            keys: Region::from_len(M::view_len::<K>(&call.keys)),
             element_stride: call.element_stride,
-            segments: SegmentsForm::of(&call.form),
-            k: number(&call.k),
-            keys_out: call.keys_out.as_ref().map(|out| Region::of_len(M::view_mut_len::<K>(out))),
+            segments: SegmentsForm::from_form(&call.layout),
+            k: to_device_scalar(&call.k),
+            keys_out: call.keys_out.as_ref().map(|out| Region::from_len(M::view_mut_len::<K>(out))),
             payload,
             kth: KthRegions {
-                keys: call.kth.keys.as_ref().map(|out| Region::of_len(M::view_mut_len::<K>(out))),
-                better: call.kth.better.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
-                ties: call.kth.ties.as_ref().map(|out| Region::of_len(M::view_mut_len::<u32>(out))),
+                keys: call.kth_out.keys.as_ref().map(|out| Region::from_len(M::view_mut_len::<K>(out))),
+                better_counts: call.kth_out.better_counts.as_ref().map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
+                tie_counts: call.kth_out.tie_counts.as_ref().map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
             },
-            eligible: EligibleKeys::of::<K, M>(&call.eligible, &call.form),
+            eligible: EligibleKeys::new::<K, M>(&call.eligibility, &call.layout),
             has_unsigned_indices: call.index_map.is_unsigned,
-            index_offset: call.index_map.offset.as_ref().map(number),
-            page_table: call.index_map.pages.as_ref().map(|Pages { table, page_size }| PageTable {
-                entries: integers(&table.entries),
+            index_offset: call.index_map.offset.as_ref().map(to_device_scalar),
+            page_table: call.index_map.pages.as_ref().map(|PageMapping { table, page_size }| PageTableRegion {
+                entries: to_int_region(&table.entries),
                 rows: table.rows,
                 page_size: *page_size,
             }),
-            output_pitch: call.pitch,
+            output_pitch: call.output_pitch,
             keys_pitch: call.keys_pitch,
             fill,
-            indexer: Indexer::of(call),
-            workspace: call.workspace.as_ref().map(|bytes| Region::of_len(M::view_mut_len::<u8>(bytes))),
+            indexer: IndexerOptions::from_call(call),
+            workspace: call.workspace.as_ref().map(|bytes| Region::from_len(M::view_mut_len::<u8>(bytes))),
         }
-        .cut_to_pages()
+        .clamp_to_page_table()
     }
 }
 
-fn number<M: Memory>(number: &args::Lowered<'_, M>) -> Number {
+fn to_device_scalar<M: Memory>(number: &args::LoweredArg<'_, M>) -> DeviceScalar {
     let source = match &number.source {
-        args::Source::Immediate(value) => NumberSource::Immediate(*value),
-        args::Source::Deferred(view) => NumberSource::Deferred(integers(view)),
-        args::Source::Sequence(view) => NumberSource::Sequence(integers(view)),
+        args::ArgSource::Immediate(value) => DeviceScalarSource::Immediate(*value),
+        args::ArgSource::Deferred(view) => DeviceScalarSource::Deferred(to_int_region(view)),
+        args::ArgSource::Sequence(view) => DeviceScalarSource::Sequence(to_int_region(view)),
     };
-    Number { source, lo: number.lo, hi: number.hi }
+    DeviceScalar { source, lo: number.lo, hi: number.hi }
 }
 
-fn integers<M: Memory>(view: &IntView<'_, M>) -> Integers {
-    let scalar = match view {
+fn to_int_region<M: Memory>(view: &IntView<'_, M>) -> IntRegion {
+    let element_type = match view {
         IntView::I8(_) => ScalarType::I8,
         IntView::I16(_) => ScalarType::I16,
         IntView::I32(_) => ScalarType::I32,
@@ -460,5 +460,5 @@ fn integers<M: Memory>(view: &IntView<'_, M>) -> Integers {
         IntView::U32(_) => ScalarType::U32,
         IntView::U64(_) | IntView::Usize(_) => ScalarType::U64,
     };
-    Integers { region: Region::of_len(view.len()), scalar }
+    IntRegion { region: Region::from_len(view.len()), element_type }
 }

@@ -16,14 +16,14 @@ const fn region(nth: u64, len: usize) -> Region {
     Region { address: nth << 20, len }
 }
 
-const fn known(value: i128) -> Number {
-    Number { source: NumberSource::Immediate(value), lo: 0, hi: i32::MAX as i128 }
+const fn immediate(value: i128) -> DeviceScalar {
+    DeviceScalar { source: DeviceScalarSource::Immediate(value), lo: 0, hi: i32::MAX as i128 }
 }
 
 /// A number per segment in device memory, of up to `hi`.
-const fn each(nth: u64, len: usize, hi: i128) -> Number {
-    let integers = Integers { region: region(nth, len), scalar: ScalarType::U16 };
-    Number { source: NumberSource::Sequence(integers), lo: 0, hi }
+const fn per_segment(nth: u64, len: usize, hi: i128) -> DeviceScalar {
+    let integers = IntRegion { region: region(nth, len), element_type: ScalarType::U16 };
+    DeviceScalar { source: DeviceScalarSource::Sequence(integers), lo: 0, hi }
 }
 
 /// Three rows of five `f32` keys, the two largest of each with their indices.
@@ -33,8 +33,8 @@ const CALL: DeviceCall = DeviceCall {
     contract: Contract::WEAKEST,
     keys: region(1, 15),
     element_stride: 1,
-    segments: SegmentsForm::Rows { count: 3, size: known(5), pitch: None },
-    k: known(2),
+    segments: SegmentsForm::Rows { count: 3, size: immediate(5), pitch: None },
+    k: immediate(2),
     keys_out: Some(region(2, 6)),
     payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 6) },
     kth: KthRegions::NONE,
@@ -45,17 +45,17 @@ const CALL: DeviceCall = DeviceCall {
     output_pitch: None,
     keys_pitch: None,
     fill: None,
-    indexer: super::Indexer::NONE,
+    indexer: super::IndexerOptions::NONE,
     workspace: None,
 };
 
-fn lowered(call: &DeviceCall) -> Result<KernelParams, Error> {
-    lower(call, &DeviceShape::of(call)?, 0).map(|lowered| lowered.params)
+fn lower_to_params(call: &DeviceCall) -> Result<KernelParams, Error> {
+    lower(call, &DeviceShape::from_call(call)?, 0).map(|lowered| lowered.params)
 }
 
 #[track_caller]
-fn too_short(call: &DeviceCall, buffer: BufferName, required: u128) {
-    match lowered(call) {
+fn assert_too_short(call: &DeviceCall, buffer: BufferName, required: u128) {
+    match lower_to_params(call) {
         Err(Error::BufferTooShort { buffer: found, required: needed, .. }) => {
             assert_eq!((found, needed), (buffer, required));
         }
@@ -65,7 +65,7 @@ fn too_short(call: &DeviceCall, buffer: BufferName, required: u128) {
 
 #[test]
 fn addresses_and_strides_reach_the_kernel() {
-    let params = lowered(&CALL).unwrap();
+    let params = lower_to_params(&CALL).unwrap();
     assert_eq!((params.keys_in, params.keys_out, params.values_out), (1 << 20, 2 << 20, 3 << 20));
     assert_eq!((params.keys_len, params.segment_stride, params.output_pitch), (15, 5, 2));
     assert_eq!((params.num_segments, params.key_element_stride), (3, 1));
@@ -80,15 +80,15 @@ fn the_last_row_ends_where_its_last_key_does() {
     for (stride, pitch, needed) in
         [(1, None, 15), (2, None, 2 * 5 + 4 * 2 + 1), (3, Some(40), 2 * 40 + 4 * 3 + 1)]
     {
-        let segments = SegmentsForm::Rows { count: 3, size: known(5), pitch };
+        let segments = SegmentsForm::Rows { count: 3, size: immediate(5), pitch };
         let of_len = |len| DeviceCall { keys: region(1, len), element_stride: stride, segments, ..CALL };
-        lowered(&of_len(needed)).unwrap();
-        too_short(&of_len(needed - 1), BufferName::Keys, needed as u128);
+        lower_to_params(&of_len(needed)).unwrap();
+        assert_too_short(&of_len(needed - 1), BufferName::Keys, needed as u128);
     }
     // Where nothing is read nothing must be there.
     for (count, size) in [(0, 5), (3, 0)] {
-        let segments = SegmentsForm::Rows { count, size: known(size), pitch: None };
-        DeviceShape::of(&DeviceCall { keys: region(1, 0), segments, ..CALL }).unwrap();
+        let segments = SegmentsForm::Rows { count, size: immediate(size), pitch: None };
+        DeviceShape::from_call(&DeviceCall { keys: region(1, 0), segments, ..CALL }).unwrap();
     }
 }
 
@@ -98,56 +98,56 @@ fn values_reach_as_far_as_the_segments() {
         let payload = PayloadRegions::Values { width: 3, input: region(4, input), output: region(3, output) };
         DeviceCall { payload, ..CALL }
     };
-    let params = lowered(&call(45, 18)).unwrap();
+    let params = lower_to_params(&call(45, 18)).unwrap();
     assert_eq!((params.values_in, params.values_out, params.payload_bytes), (4 << 20, 3 << 20, 3));
-    too_short(&call(44, 18), BufferName::Values, 15);
-    too_short(&call(45, 17), BufferName::ValuesOut, 6);
+    assert_too_short(&call(44, 18), BufferName::Values, 15);
+    assert_too_short(&call(45, 17), BufferName::ValuesOut, 6);
     // Fewer than there are keys are enough, and a kernel reads no key beyond them, wherever the sizes lie.
     let longer = DeviceCall { keys: region(1, 20), ..call(45, 18) };
-    assert_eq!(lowered(&longer).unwrap().keys_len, 15);
-    let segments = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
-    assert_eq!(lowered(&DeviceCall { segments, ..call(30, 18) }).unwrap().keys_len, 10);
+    assert_eq!(lower_to_params(&longer).unwrap().keys_len, 15);
+    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
+    assert_eq!(lower_to_params(&DeviceCall { segments, ..call(30, 18) }).unwrap().keys_len, 10);
 }
 
 #[test]
 fn outputs_hold_every_row() {
-    too_short(&DeviceCall { keys_out: Some(region(2, 5)), ..CALL }, BufferName::KeysOut, 6);
+    assert_too_short(&DeviceCall { keys_out: Some(region(2, 5)), ..CALL }, BufferName::KeysOut, 6);
     let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: region(3, 5) };
-    too_short(&DeviceCall { payload, ..CALL }, BufferName::IndicesOut, 6);
+    assert_too_short(&DeviceCall { payload, ..CALL }, BufferName::IndicesOut, 6);
     // The last row needs no more than its items, a row at a pitch of 4 that much.
     let wide = DeviceCall { output_pitch: Some(4), keys_out: Some(region(2, 10)), ..CALL };
     let payload = PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 10) };
-    assert_eq!(lowered(&DeviceCall { payload, ..wide }).unwrap().output_pitch, 4);
+    assert_eq!(lower_to_params(&DeviceCall { payload, ..wide }).unwrap().output_pitch, 4);
     let narrow = DeviceCall { output_pitch: Some(1), ..CALL };
     assert_eq!(
-        lowered(&narrow),
+        lower_to_params(&narrow),
         Err(Error::PitchTooSmall { argument: ArgumentName::OutputPitch, required: 2, given: 1 })
     );
 }
 
 #[test]
 fn numbers_in_device_memory_are_described() {
-    let segments = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
-    let call = DeviceCall { segments, k: each(6, 3, 2), ..CALL };
-    let params = lowered(&call).unwrap();
+    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
+    let call = DeviceCall { segments, k: per_segment(6, 3, 2), ..CALL };
+    let params = lower_to_params(&call).unwrap();
     for (found, address, hi) in [(params.size, 5 << 20, 5), (params.k, 6 << 20, 2)] {
         assert_eq!((found.form, found.element_type), (ScalarForm::DeferredSequence, ScalarType::U16));
         assert_eq!((found.address, found.len, found.max), (address, 3, hi));
     }
     // The kernel has to cut them to the buffers.
     assert!(!params.flags.contains(Flags::HOST_CHECKED));
-    too_short(&DeviceCall { k: each(6, 2, 2), ..call }, BufferName::Ks, 3);
-    let segments = SegmentsForm::Rows { count: 3, size: each(5, 2, 5), pitch: None };
-    too_short(&DeviceCall { segments, ..call }, BufferName::Sizes, 3);
+    assert_too_short(&DeviceCall { k: per_segment(6, 2, 2), ..call }, BufferName::Ks, 3);
+    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 2, 5), pitch: None };
+    assert_too_short(&DeviceCall { segments, ..call }, BufferName::Sizes, 3);
     let bad = Error::BadBounds { argument: ArgumentName::K, lo: 0, hi: 1 << 31 };
-    assert_eq!(lowered(&DeviceCall { k: each(6, 3, 1 << 31), ..call }), Err(bad));
+    assert_eq!(lower_to_params(&DeviceCall { k: per_segment(6, 3, 1 << 31), ..call }), Err(bad));
 }
 
 #[test]
 fn offsets_are_one_more_than_segments() {
-    let offsets = Integers { region: region(5, 4), scalar: ScalarType::I64 };
+    let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::I64 };
     let call = |max_length| DeviceCall { segments: SegmentsForm::Ragged { offsets, max_length }, ..CALL };
-    let params = lowered(&call(None)).unwrap();
+    let params = lower_to_params(&call(None)).unwrap();
     assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Offsets));
     assert_eq!(
         (params.offsets.address, params.offsets.len, params.offsets.element_type),
@@ -155,17 +155,17 @@ fn offsets_are_one_more_than_segments() {
     );
     // Nobody has said how long a segment is, but the buffer.
     assert_eq!(params.size.max, 15);
-    assert_eq!(lowered(&call(Some(7))).unwrap().size.max, 7);
+    assert_eq!(lower_to_params(&call(Some(7))).unwrap().size.max, 7);
 }
 
 #[test]
 fn begins_and_ends_are_one_per_segment() {
-    let begins = Integers { region: region(5, 3), scalar: ScalarType::I64 };
+    let begins = IntRegion { region: region(5, 3), element_type: ScalarType::I64 };
     let call = |ends, max_length| {
-        let ends = Integers { region: region(6, ends), scalar: ScalarType::U16 };
+        let ends = IntRegion { region: region(6, ends), element_type: ScalarType::U16 };
         DeviceCall { segments: SegmentsForm::Windows { begins, ends, max_length }, ..CALL }
     };
-    let params = lowered(&call(3, None)).unwrap();
+    let params = lower_to_params(&call(3, None)).unwrap();
     assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Windows));
     for (found, address, scalar) in
         [(params.offsets, 5 << 20, ScalarType::I64), (params.size, 6 << 20, ScalarType::U16)]
@@ -176,34 +176,34 @@ fn begins_and_ends_are_one_per_segment() {
     assert!(!params.flags.contains(Flags::HOST_CHECKED));
     // The bound of the ends is that of the lengths.
     assert_eq!(params.size.max, 15);
-    assert_eq!(lowered(&call(4, Some(7))).unwrap().size.max, 7);
-    too_short(&call(2, None), BufferName::Ends, 3);
+    assert_eq!(lower_to_params(&call(4, Some(7))).unwrap().size.max, 7);
+    assert_too_short(&call(2, None), BufferName::Ends, 3);
     // The most buffers that a call reads: keys, values, `k`, begins and ends.
     let payload = PayloadRegions::Values { width: 3, input: region(4, 45), output: region(3, 18) };
-    lowered(&DeviceCall { payload, k: each(7, 3, 2), ..call(3, None) }).unwrap();
+    lower_to_params(&DeviceCall { payload, k: per_segment(7, 3, 2), ..call(3, None) }).unwrap();
 }
 
 #[test]
 fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     let mapped = |call: &DeviceCall| {
-        lower(call, &DeviceShape::of(call)?, 0).map(|Lowered { params, .. }| {
+        lower(call, &DeviceShape::from_call(call)?, 0).map(|LoweredParams { params, .. }| {
             // They are no numbers of which segments or rows are made.
             assert!(params.flags.contains(Flags::HOST_CHECKED) && params.value_kind == ValueKind::IndexU32);
             Some(params.options.index_map).filter(|map| *map != IndexMap::NONE)
         })
     };
     assert_eq!(mapped(&CALL), Ok(None));
-    let offset = |source| Some(Number { source, lo: 0, hi: 0 });
-    let immediate = DeviceCall { index_offset: offset(NumberSource::Immediate(7)), ..CALL };
+    let offset = |source| Some(DeviceScalar { source, lo: 0, hi: 0 });
+    let immediate = DeviceCall { index_offset: offset(DeviceScalarSource::Immediate(7)), ..CALL };
     let pages = abi::PageTable::NONE;
     assert_eq!(mapped(&immediate), Ok(Some(IndexMap { offset: ScalarSource::immediate(7), pages })));
-    let each = |len| Integers { region: region(6, len), scalar: ScalarType::U64 };
-    let of_each = |len| DeviceCall { index_offset: offset(NumberSource::Sequence(each(len))), ..CALL };
+    let each = |len| IntRegion { region: region(6, len), element_type: ScalarType::U64 };
+    let of_each = |len| DeviceCall { index_offset: offset(DeviceScalarSource::Sequence(each(len))), ..CALL };
     let found = mapped(&of_each(3)).unwrap().unwrap().offset;
     assert_eq!((found.address, found.len, found.element_type), (6 << 20, 3, ScalarType::I64));
-    too_short(&of_each(2), BufferName::IndexOffsets, 3);
+    assert_too_short(&of_each(2), BufferName::IndexOffsets, 3);
 
-    let table = |len, page_size| Some(PageTable { entries: each(len), rows: three_rows(len), page_size });
+    let table = |len, page_size| Some(PageTableRegion { entries: each(len), rows: three_table_rows(len), page_size });
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
     let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
     let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, entry_type: ScalarType::I64, ..pages };
@@ -213,8 +213,8 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     assert!(mapped(&DeviceCall { index_offset: of_each(3).index_offset, ..paged(6, 2) }).is_ok());
 }
 
-const fn three_rows(elements: usize) -> TableRows {
-    TableRows::Pitched(crate::table::Spacing::dense(elements / 3))
+const fn three_table_rows(elements: usize) -> TableLayout {
+    TableLayout::Pitched(crate::table::Spacing::dense(elements / 3))
 }
 
 #[test]
@@ -222,18 +222,18 @@ fn buffers_are_aligned_to_their_elements() {
     let off = |nth: u64, by: u64| Region { address: (nth << 20) + by, ..region(nth, 15) };
     let unaligned = |buffer, address, required| Err(Error::Unaligned { buffer, address, required });
     let call = DeviceCall { keys: off(1, 2), ..CALL };
-    assert_eq!(lowered(&call), unaligned(BufferName::Keys, (1 << 20) + 2, 4));
+    assert_eq!(lower_to_params(&call), unaligned(BufferName::Keys, (1 << 20) + 2, 4));
     let call = DeviceCall { keys_out: Some(off(2, 1)), ..CALL };
-    assert_eq!(lowered(&call), unaligned(BufferName::KeysOut, (2 << 20) + 1, 4));
+    assert_eq!(lower_to_params(&call), unaligned(BufferName::KeysOut, (2 << 20) + 1, 4));
     let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: off(3, 4) };
-    assert_eq!(lowered(&DeviceCall { payload, ..CALL }), unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8));
+    assert_eq!(lower_to_params(&DeviceCall { payload, ..CALL }), unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8));
     // Values may lie anywhere.
     let payload = PayloadRegions::Values {
         width: 4,
         input: Region { len: 60, ..off(4, 1) },
         output: Region { len: 24, ..off(3, 3) },
     };
-    lowered(&DeviceCall { payload, ..CALL }).unwrap();
+    lower_to_params(&DeviceCall { payload, ..CALL }).unwrap();
 }
 
 /// Every pair with an output in it, by one byte and not at all.
@@ -244,17 +244,17 @@ fn outputs_share_no_byte() {
     let indices =
         |output| DeviceCall { payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output }, ..CALL };
     let shared = |first, second| Err(Error::Overlap { first, second });
-    assert_eq!(lowered(&indices(last_of(1, 60))), shared(BufferName::IndicesOut, BufferName::Keys));
-    assert_eq!(lowered(&indices(last_of(2, 24))), shared(BufferName::KeysOut, BufferName::IndicesOut));
-    lowered(&indices(behind(1, 60))).unwrap();
-    lowered(&indices(behind(2, 24))).unwrap();
+    assert_eq!(lower_to_params(&indices(last_of(1, 60))), shared(BufferName::IndicesOut, BufferName::Keys));
+    assert_eq!(lower_to_params(&indices(last_of(2, 24))), shared(BufferName::KeysOut, BufferName::IndicesOut));
+    lower_to_params(&indices(behind(1, 60))).unwrap();
+    lower_to_params(&indices(behind(2, 24))).unwrap();
 }
 
 #[test]
 fn the_workspace_is_as_long_as_needed() {
-    let shape = DeviceShape::of(&CALL).unwrap();
+    let shape = DeviceShape::from_call(&CALL).unwrap();
     let of =
-        |workspace| lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace);
+        |workspace| lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace_address);
     assert_eq!(of(Some(region(7, 100))), Ok(7 << 20));
     assert_eq!(of(None), Err(Error::WorkspaceMissing { required: 100 }));
     let buffer = BufferName::Workspace;
@@ -264,14 +264,14 @@ fn the_workspace_is_as_long_as_needed() {
     assert_eq!(of(Some(region(2, 100))), Err(Error::Overlap { first: BufferName::KeysOut, second: buffer }));
     // One that is not needed is ignored, wherever it is.
     let call = DeviceCall { workspace: Some(region(2, 1)), ..CALL };
-    assert_eq!(lower(&call, &shape, 0).map(|lowered| lowered.workspace), Ok(0));
+    assert_eq!(lower(&call, &shape, 0).map(|lowered| lowered.workspace_address), Ok(0));
 }
 
 #[test]
 fn what_fills_unused_places_is_passed_on() {
     let value = core::array::from_fn(|i| i as u8 + 1);
-    let fill = Some(Fill { value, index: -3, ..Fill::of(0xABCD) });
-    let params = lowered(&DeviceCall { fill, ..CALL }).unwrap();
+    let fill = Some(DeviceFill { value, index: -3, ..DeviceFill::from_key(0xABCD) });
+    let params = lower_to_params(&DeviceCall { fill, ..CALL }).unwrap();
     assert!(params.flags.contains(Flags::FILL));
     assert_eq!((params.fill_key, params.fill_index), (0xABCD, -3));
     assert_eq!(params.fill_value_lo.to_le_bytes(), value[..8]);
@@ -281,13 +281,13 @@ fn what_fills_unused_places_is_passed_on() {
 /// Kernels sanitize what the host has not seen.
 #[test]
 fn a_call_is_checked_only_if_all_is_known() {
-    let sizes = SegmentsForm::Rows { count: 3, size: each(5, 3, 5), pitch: None };
+    let sizes = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     for (call, checked) in [
         (CALL, true),
-        (DeviceCall { k: each(6, 3, 2), ..CALL }, false),
+        (DeviceCall { k: per_segment(6, 3, 2), ..CALL }, false),
         (DeviceCall { segments: sizes, ..CALL }, false),
     ] {
-        assert_eq!(lowered(&call).unwrap().flags.contains(Flags::HOST_CHECKED), checked);
+        assert_eq!(lower_to_params(&call).unwrap().flags.contains(Flags::HOST_CHECKED), checked);
     }
 }
 
@@ -295,41 +295,41 @@ fn a_call_is_checked_only_if_all_is_known() {
 #[test]
 fn a_deferred_number_is_there_for_the_first_segment() {
     let deferred = |len| {
-        let integers = Integers { region: region(6, len), scalar: ScalarType::U32 };
-        Number { source: NumberSource::Deferred(integers), lo: 0, hi: 2 }
+        let integers = IntRegion { region: region(6, len), element_type: ScalarType::U32 };
+        DeviceScalar { source: DeviceScalarSource::Deferred(integers), lo: 0, hi: 2 }
     };
     let of = |count, len| {
-        let segments = SegmentsForm::Rows { count, size: known(5), pitch: None };
+        let segments = SegmentsForm::Rows { count, size: immediate(5), pitch: None };
         DeviceCall { segments, k: deferred(len), ..CALL }
     };
-    lowered(&of(3, 1)).unwrap();
-    lowered(&of(0, 0)).unwrap();
-    too_short(&of(1, 0), BufferName::Ks, 1);
+    lower_to_params(&of(3, 1)).unwrap();
+    lower_to_params(&of(0, 0)).unwrap();
+    assert_too_short(&of(1, 0), BufferName::Ks, 1);
 }
 
 #[test]
 fn what_needs_further_kernels() {
     let some = Some(region(4, 3));
-    assert!(!KthRegions { keys: some, ..KthRegions::NONE }.counts());
-    assert!(KthRegions { better: some, ..KthRegions::NONE }.counts());
-    assert!(KthRegions { ties: some, ..KthRegions::NONE }.counts());
-    let kth = KthRegions { keys: some, better: None, ties: Some(region(5, 3)) };
+    assert!(!KthRegions { keys: some, ..KthRegions::NONE }.has_counts());
+    assert!(KthRegions { better_counts: some, ..KthRegions::NONE }.has_counts());
+    assert!(KthRegions { tie_counts: some, ..KthRegions::NONE }.has_counts());
+    let kth = KthRegions { keys: some, better_counts: None, tie_counts: Some(region(5, 3)) };
     let call = DeviceCall { kth, ..CALL };
-    let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
+    let lowered = lower(&call, &DeviceShape::from_call(&call).unwrap(), 0).unwrap();
     let options = lowered.params.options;
     assert_eq!([options.kth_keys, options.better_counts, options.tie_counts], [4 << 20, 0, 5 << 20]);
 
-    let mask = Some((Integers { region: region(4, 3), scalar: ScalarType::U32 }, TableRows::Shared));
-    assert!(EligibleKeys { nans: NanOrder::Last, ..EligibleKeys::ALL }.keeps_indices());
-    assert!(!EligibleKeys { mask, ..EligibleKeys::ALL }.keeps_indices());
-    assert!(!EligibleKeys { first: 1, ..EligibleKeys::ALL }.keeps_indices());
-    assert!(!EligibleKeys { last: 1, ..EligibleKeys::ALL }.keeps_indices());
+    let mask = Some((IntRegion { region: region(4, 3), element_type: ScalarType::U32 }, TableLayout::Shared));
+    assert!(EligibleKeys { nan_order: NanOrder::Last, ..EligibleKeys::ALL }.is_unfiltered());
+    assert!(!EligibleKeys { mask, ..EligibleKeys::ALL }.is_unfiltered());
+    assert!(!EligibleKeys { always_first: 1, ..EligibleKeys::ALL }.is_unfiltered());
+    assert!(!EligibleKeys { always_last: 1, ..EligibleKeys::ALL }.is_unfiltered());
 }
 
 #[test]
 fn what_may_be_selected_reaches_the_kernel() {
-    let words = |len| Integers { region: region(4, len), scalar: ScalarType::U32 };
-    let size = known(70);
+    let words = |len| IntRegion { region: region(4, len), element_type: ScalarType::U32 };
+    let size = immediate(70);
     let call = DeviceCall {
         keys: region(1, 210),
         segments: SegmentsForm::Rows { count: 3, size, pitch: None },
@@ -337,12 +337,12 @@ fn what_may_be_selected_reaches_the_kernel() {
     };
     for (mask, address, words_per_row, pitch) in [
         (None, 0, 0, 0),
-        (Some((words(3), TableRows::Shared)), 4 << 20, 3, 0),
-        (Some((words(9), three_rows(9))), 4 << 20, 3, 3),
+        (Some((words(3), TableLayout::Shared)), 4 << 20, 3, 0),
+        (Some((words(9), three_table_rows(9))), 4 << 20, 3, 3),
     ] {
-        let eligible = EligibleKeys { mask, first: 1, last: 2, ..EligibleKeys::ALL };
+        let eligible = EligibleKeys { mask, always_first: 1, always_last: 2, ..EligibleKeys::ALL };
         let call = DeviceCall { eligible, ..call };
-        let lowered = lower(&call, &DeviceShape::of(&call).unwrap(), 0).unwrap();
+        let lowered = lower(&call, &DeviceShape::from_call(&call).unwrap(), 0).unwrap();
         let rows = abi::TableRows { pitch, count: pitch.max(1), ..abi::TableRows::SHARED };
         let expected = abi::Eligibility {
             mask: address,
@@ -360,12 +360,12 @@ fn what_may_be_selected_reaches_the_kernel() {
 /// could be.
 #[test]
 fn masks_are_checked_where_the_lengths_are_known() {
-    let mask = Some((Integers { region: region(4, 1), scalar: ScalarType::U32 }, TableRows::Shared));
+    let mask = Some((IntRegion { region: region(4, 1), element_type: ScalarType::U32 }, TableLayout::Shared));
     let eligible = EligibleKeys { mask, ..EligibleKeys::ALL };
-    let offsets = Integers { region: region(5, 4), scalar: ScalarType::U32 };
+    let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::U32 };
     let ragged = SegmentsForm::Ragged { offsets, max_length: None };
-    let rows = SegmentsForm::Rows { count: 3, size: known(70), pitch: None };
-    let shape = |segments| DeviceShape::of(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
+    let rows = SegmentsForm::Rows { count: 3, size: immediate(70), pitch: None };
+    let shape = |segments| DeviceShape::from_call(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
     assert_eq!(shape(ragged).unwrap().mask_words, 1);
     assert!(shape(rows).is_err());
 }
@@ -377,14 +377,14 @@ fn filled_items_count_as_written() {
         let contract = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
         let keys_out = Some(region(2, 3000));
         let payload = PayloadRegions::None;
-        let call = DeviceCall { k: known(1000), contract, keys_out, payload, fill, ..CALL };
-        DeviceShape::of(&call).unwrap().output_len
+        let call = DeviceCall { k: immediate(1000), contract, keys_out, payload, fill, ..CALL };
+        DeviceShape::from_call(&call).unwrap().output_len
     };
-    assert_eq!([None, Some(Fill { index: -1, ..Fill::of(0) })].map(written), [5, 1000]);
+    assert_eq!([None, Some(DeviceFill { index: -1, ..DeviceFill::from_key(0) })].map(written), [5, 1000]);
 }
 
 /// The changes that rule out both kernels of the fast path, each with the argument that a plan names.
-const RULE_OUT_BOTH: &[(&str, &str)] = &[
+const COMMON_OBSTACLES: &[(&str, &str)] = &[
     ("integer keys", "the type of the keys"),
     ("k-th keys", "the k-th keys or their counts"),
     ("better counts", "the k-th keys or their counts"),
@@ -400,7 +400,7 @@ const RULE_OUT_BOTH: &[(&str, &str)] = &[
     ("keys with a pitch of their own", "the pitch of the keys' output"),
 ];
 /// Those that rule out only the fast path.
-const RULE_OUT_FAST: &[(&str, &str)] = &[
+const FAST_PATH_OBSTACLES: &[(&str, &str)] = &[
     ("lengths beyond the buffer", "the buffer of the keys"),
     ("narrow offsets", "`index_offsets`"),
     ("narrow row map", "the row map of the page table"),
@@ -411,7 +411,7 @@ const RULE_OUT_FAST: &[(&str, &str)] = &[
     ("offset and pages", "`index_offsets`"),
 ];
 /// Those that rule out only the prefill kernel.
-const RULE_OUT_PREFILL: &[(&str, &str)] = &[
+const PREFILL_OBSTACLES: &[(&str, &str)] = &[
     ("sorted", "the order"),
     ("skipped keys", "`skip_negative_infinity`"),
     ("skipped keys of the smallest", "`skip_negative_infinity`"),
@@ -420,13 +420,13 @@ const RULE_OUT_PREFILL: &[(&str, &str)] = &[
 #[test]
 fn each_change_meets_its_obstacle_or_none() {
     for (name, call) in changed_calls() {
-        let shape = DeviceShape::of(&call).unwrap();
+        let shape = DeviceShape::from_call(&call).unwrap();
         let expected = |own: &[(&str, &'static str)]| {
-            RULE_OUT_BOTH.iter().chain(own).find(|(change, _)| *change == name).map(|&(_, argument)| argument)
+            COMMON_OBSTACLES.iter().chain(own).find(|(change, _)| *change == name).map(|&(_, argument)| argument)
         };
         let found = [call.obstacle_to_fast_path(&shape), call.obstacle_to_prefill(&shape)];
         let found = found.map(|obstacle| obstacle.map(|obstacle| obstacle.argument));
-        assert_eq!(found, [expected(RULE_OUT_FAST), expected(RULE_OUT_PREFILL)], "{name}");
+        assert_eq!(found, [expected(FAST_PATH_OBSTACLES), expected(PREFILL_OBSTACLES)], "{name}");
     }
 }
 
@@ -434,7 +434,7 @@ fn each_change_meets_its_obstacle_or_none() {
 #[test]
 fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
-        let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::of(&call).unwrap()).is_none();
+        let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::from_call(&call).unwrap()).is_none();
         let flags = if has_fast_rows { CallFlags::SUPPORTS_FAST_PATH } else { CallFlags::empty() };
         let demand = Problem::new(
             KeyWidth::W32,
@@ -446,38 +446,38 @@ fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
             .unwrap()
             .serving_plan
             .unwrap();
-        assert_eq!(abi::FastPathParams::new(&lowered(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
+        assert_eq!(abi::FastPathParams::new(&lower_to_params(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
     }
 }
 
 /// Three rows of 64 floats, after each change.
 fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
-    changes_of_fast_rows().into_iter().map(|(name, change)| {
-        let segments = SegmentsForm::Rows { count: 3, size: known(64), pitch: None };
+    call_changes().into_iter().map(|(name, change)| {
+        let segments = SegmentsForm::Rows { count: 3, size: immediate(64), pitch: None };
         let mut call = DeviceCall { keys: region(1, 3 * 64), segments, ..CALL };
         change(&mut call);
         (name, call)
     })
 }
 
-type Change = (&'static str, fn(&mut DeviceCall));
+type CallChange = (&'static str, fn(&mut DeviceCall));
 
 /// Changes to three rows of 64 floats, on either side of each condition for fast rows.
-fn changes_of_fast_rows() -> Vec<Change> {
-    const fn integers(nth: u64, len: usize, scalar: ScalarType) -> Integers {
-        Integers { region: region(nth, len), scalar }
+fn call_changes() -> Vec<CallChange> {
+    const fn integers(nth: u64, len: usize, element_type: ScalarType) -> IntRegion {
+        IntRegion { region: region(nth, len), element_type }
     }
-    const fn rows(count: i128, size: Number, pitch: usize) -> SegmentsForm {
+    const fn rows(count: i128, size: DeviceScalar, pitch: usize) -> SegmentsForm {
         SegmentsForm::Rows { count, size, pitch: Some(pitch) }
     }
-    const fn lengths(scalar: ScalarType) -> Number {
-        Number { source: NumberSource::Sequence(integers(4, 3, scalar)), lo: 0, hi: 64 }
+    const fn lengths(scalar: ScalarType) -> DeviceScalar {
+        DeviceScalar { source: DeviceScalarSource::Sequence(integers(4, 3, scalar)), lo: 0, hi: 64 }
     }
     const fn indices(kind: ValueKind) -> PayloadRegions {
         PayloadRegions::Index { kind, output: region(3, 6) }
     }
-    const fn pages(entries: usize, page_size: usize, scalar: ScalarType) -> PageTable {
-        PageTable { entries: integers(5, entries, scalar), rows: three_rows(entries), page_size }
+    const fn pages(entries: usize, page_size: usize, scalar: ScalarType) -> PageTableRegion {
+        PageTableRegion { entries: integers(5, entries, scalar), rows: three_table_rows(entries), page_size }
     }
     vec![
         ("nothing", |_| {}),
@@ -492,24 +492,24 @@ fn changes_of_fast_rows() -> Vec<Change> {
         ("i32 indices", |call| call.payload = indices(ValueKind::IndexI32)),
         ("i64 indices", |call| call.payload = indices(ValueKind::IndexI64)),
         ("k-th keys", |call| call.kth.keys = Some(region(6, 3))),
-        ("better counts", |call| call.kth.better = Some(region(7, 3))),
+        ("better counts", |call| call.kth.better_counts = Some(region(7, 3))),
         ("item counts", |call| call.indexer.item_counts = Some(region(8, 3))),
-        ("mask", |call| call.eligible.mask = Some((integers(9, 2, ScalarType::U32), TableRows::Shared))),
-        ("first keys", |call| call.eligible.first = 1),
-        ("skipped keys", |call| call.eligible.skipped = f32::NEG_INFINITY.to_bits().into()),
+        ("mask", |call| call.eligible.mask = Some((integers(9, 2, ScalarType::U32), TableLayout::Shared))),
+        ("first keys", |call| call.eligible.always_first = 1),
+        ("skipped keys", |call| call.eligible.skipped_key = f32::NEG_INFINITY.to_bits().into()),
         ("magnitudes", |call| call.eligible.by_magnitude = true),
-        ("a k for each row", |call| call.k = each(10, 3, 2)),
+        ("a k for each row", |call| call.k = per_segment(10, 3, 2)),
         ("starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::U32))),
-        ("short rows", |call| call.segments = rows(3, known(61), 64)),
-        ("pitch of 60", |call| call.segments = rows(3, known(60), 60)),
-        ("odd pitch", |call| call.segments = rows(3, known(61), 61)),
-        ("one odd row", |call| call.segments = rows(1, known(61), 61)),
+        ("short rows", |call| call.segments = rows(3, immediate(61), 64)),
+        ("pitch of 60", |call| call.segments = rows(3, immediate(60), 60)),
+        ("odd pitch", |call| call.segments = rows(3, immediate(61), 61)),
+        ("one odd row", |call| call.segments = rows(1, immediate(61), 61)),
         ("last vector cut", |call| {
-            call.segments = rows(3, known(61), 64);
+            call.segments = rows(3, immediate(61), 64);
             call.keys.len = 2 * 64 + 61;
         }),
         ("stride", |call| {
-            call.segments = rows(3, known(32), 64);
+            call.segments = rows(3, immediate(32), 64);
             call.element_stride = 2;
         }),
         ("lengths", |call| call.segments = rows(3, lengths(ScalarType::I32), 64)),
@@ -520,7 +520,7 @@ fn changes_of_fast_rows() -> Vec<Change> {
             let offsets = integers(4, 4, ScalarType::U32);
             call.segments = SegmentsForm::Ragged { offsets, max_length: None };
         }),
-        ("offset", |call| call.index_offset = Some(known(16))),
+        ("offset", |call| call.index_offset = Some(immediate(16))),
         ("narrow offsets", |call| call.index_offset = Some(lengths(ScalarType::U16))),
         ("wide offsets", |call| call.index_offset = Some(lengths(ScalarType::I64))),
         ("wide starts", |call| call.indexer.starts = Some(integers(11, 3, ScalarType::I64))),
@@ -530,13 +530,13 @@ fn changes_of_fast_rows() -> Vec<Change> {
             call.indexer.starts = Some(integers(11, 3, ScalarType::I32));
         }),
         ("narrow row map", |call| {
-            call.page_table = Some(PageTable {
-                rows: TableRows::Mapped(crate::table::Spacing::dense(5)),
+            call.page_table = Some(PageTableRegion {
+                rows: TableLayout::Mapped(crate::table::Spacing::dense(5)),
                 ..pages(15, 16, ScalarType::I32)
             });
-            call.indexer.page_rows = Some(integers(12, 3, ScalarType::I16));
+            call.indexer.page_row_map = Some(integers(12, 3, ScalarType::I16));
         }),
-        ("offset of 0", |call| call.index_offset = Some(known(0))),
+        ("offset of 0", |call| call.index_offset = Some(immediate(0))),
         ("pages", |call| call.page_table = Some(pages(15, 16, ScalarType::I32))),
         ("wide entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I64))),
         ("narrow entries", |call| call.page_table = Some(pages(15, 16, ScalarType::I16))),
@@ -546,11 +546,11 @@ fn changes_of_fast_rows() -> Vec<Change> {
             call.page_table = Some(pages(9, 16, ScalarType::I32));
         }),
         ("row map of pages", |call| {
-            call.page_table = Some(PageTable {
-                rows: TableRows::Mapped(crate::table::Spacing::dense(5)),
+            call.page_table = Some(PageTableRegion {
+                rows: TableLayout::Mapped(crate::table::Spacing::dense(5)),
                 ..pages(15, 16, ScalarType::I32)
             });
-            call.indexer.page_rows = Some(integers(12, 3, ScalarType::U32));
+            call.indexer.page_row_map = Some(integers(12, 3, ScalarType::U32));
         }),
         ("axis", |call| {
             call.segments = SegmentsForm::Axis { shape: [1, 64, 3], element_stride: 1, max_length: 64 };
@@ -560,11 +560,11 @@ fn changes_of_fast_rows() -> Vec<Change> {
             (call.keys_out, call.keys_pitch) = (Some(region(2, 9)), Some(3))
         }),
         ("skipped keys of the smallest", |call| {
-            call.eligible.skipped = f32::NEG_INFINITY.to_bits().into();
+            call.eligible.skipped_key = f32::NEG_INFINITY.to_bits().into();
             call.direction = Direction::Smallest;
         }),
         ("offset and pages", |call| {
-            call.index_offset = Some(known(16));
+            call.index_offset = Some(immediate(16));
             call.page_table = Some(pages(15, 16, ScalarType::I32));
         }),
         ("starts and lengths beyond the buffer", |call| {

@@ -1,7 +1,7 @@
 //! A table in a file that several processes share.
 
 use super::Table;
-use super::json::{self, Fault};
+use super::json::{self, ParseError};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -51,8 +51,8 @@ impl Table {
             Err(source) => return Err(TableError::Io { path, source }),
         };
         json::parse(&bytes).map_err(|fault| match fault {
-            Fault::Damaged(reason) => TableError::Damaged { path, reason },
-            Fault::NewerVersion(found) => TableError::NewerVersion { path, found, supported: json::VERSION },
+            ParseError::Damaged(reason) => TableError::Damaged { path, reason },
+            ParseError::NewerVersion(found) => TableError::NewerVersion { path, found, supported: json::VERSION },
         })
     }
 
@@ -72,21 +72,21 @@ impl Table {
         // A link is followed, and not replaced.
         let path = &fs::canonicalize(&path).unwrap_or_else(|_| path.as_ref().to_owned());
         // Without the lock, which a reader may have no right to make.
-        if Self::load_if_present(path)?.is_some_and(|saved| saved.has_all_of(self)) {
+        if Self::load_if_present(path)?.is_some_and(|saved| saved.contains_all(self)) {
             return Ok(());
         }
         let lock_path = path.with_added_extension("lock");
-        let _lock = lock(&lock_path, path).map_err(|source| blocked(path, &lock_path, &source))?;
+        let _lock = acquire_lock(&lock_path, path).map_err(|source| auxiliary_file_error(path, &lock_path, &source))?;
 
         // Another writer may have come first.
         let mut all = Self::load_if_present(path)?.unwrap_or_default();
         for entry in &self.entries {
-            all.put(entry.clone());
+            all.insert_entry(entry.clone());
         }
         let next = path.with_added_extension("next");
         let before = fs::metadata(path).ok();
         let written =
-            write_new(&next, &json::text(&all), before).map_err(|source| blocked(path, &next, &source));
+            write_replacement(&next, &json::serialize(&all), before).map_err(|source| auxiliary_file_error(path, &next, &source));
         let renamed =
             || fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source });
         written.and_then(|()| renamed()).inspect_err(|_| {
@@ -102,17 +102,17 @@ impl Table {
         }
     }
 
-    fn has_all_of(&self, other: &Self) -> bool {
+    fn contains_all(&self, other: &Self) -> bool {
         other.entries.iter().all(|entry| self.entries.contains(entry))
     }
 }
 
 /// Waits for the lock, which is held until the file is dropped.
-fn lock(path: &Path, table: &Path) -> io::Result<File> {
+fn acquire_lock(path: &Path, table: &Path) -> io::Result<File> {
     let file = match File::create_new(path) {
         Ok(new) => {
             // The file stays, so whoever may use the table must be able to open it. It locks in any case.
-            let _ = fs::metadata(table).and_then(|table| share_as(&new, &table));
+            let _ = fs::metadata(table).and_then(|table| copy_permissions(&new, &table));
             new
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => open_lock(path)?,
@@ -131,7 +131,7 @@ fn open_lock(path: &Path) -> io::Result<File> {
 }
 
 /// Makes a file with the permissions of the one that it is to replace.
-fn write_new(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<()> {
+fn write_replacement(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<()> {
     // A writer that was killed may have left one, which only its user could write.
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -139,30 +139,30 @@ fn write_new(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<
     }
     let mut file = File::create_new(path)?;
     if let Some(replaced) = replaced {
-        share_as(&file, &replaced)?;
+        copy_permissions(&file, &replaced)?;
     }
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
 
 /// Gives a file the permissions of a table.
-fn share_as(file: &File, table: &Metadata) -> io::Result<()> {
+fn copy_permissions(file: &File, table: &Metadata) -> io::Result<()> {
     #[cfg(unix)]
-    keep_owners(file, table);
+    copy_ownership(file, table);
     file.set_permissions(table.permissions())
 }
 
 /// Permissions mean the same only for the same owners. The system lets members keep the group, and only root
 /// the user, so a refusal is no error.
 #[cfg(unix)]
-fn keep_owners(file: &File, replaced: &Metadata) {
+fn copy_ownership(file: &File, replaced: &Metadata) {
     use std::os::unix::fs::{MetadataExt, fchown};
     let _ = fchown(file, None, Some(replaced.gid()));
     let _ = fchown(file, Some(replaced.uid()), None);
 }
 
 /// The error for a file beside the table.
-fn blocked(table: &Path, beside: &Path, source: &io::Error) -> TableError {
+fn auxiliary_file_error(table: &Path, beside: &Path, source: &io::Error) -> TableError {
     let source = io::Error::new(source.kind(), format!("{}: {source}", beside.display()));
     TableError::Io { path: table.to_owned(), source }
 }
@@ -172,10 +172,10 @@ mod tests {
     use super::*;
     use std::assert_matches;
 
-    const FIRST: &str = include_str!("../../../tests/fixtures/tuning-1.json");
-    const SECOND: &str = include_str!("../../../tests/fixtures/tuning-2.json");
+    const VERSION_1_FILE: &str = include_str!("../../../tests/fixtures/tuning-1.json");
+    const VERSION_2_FILE: &str = include_str!("../../../tests/fixtures/tuning-2.json");
 
-    fn table(text: &str) -> Table {
+    fn parse_table(text: &str) -> Table {
         json::parse(text.as_bytes()).unwrap()
     }
 
@@ -185,12 +185,12 @@ mod tests {
         let file = folder.path().join("table.json");
         assert_matches!(Table::load(&file), Err(TableError::Io { .. }));
         for (damaged, why) in [
-            (FIRST[..100].into(), "is damaged: it is not JSON"),
+            (VERSION_1_FILE[..100].into(), "is damaged: it is not JSON"),
             ("[]".into(), "is damaged: `version`"),
-            (FIRST.replace("[513,1024]", "[1024,513]"), "is damaged: in entry 2, `rows`"),
-            (FIRST.replace(":132", ":-1"), "is damaged: in entry 1, `multiprocessors`"),
-            (SECOND.replace("null", "0"), "is damaged: in entry 2, `variant`"),
-            (FIRST.replace("\"version\": 1", "\"version\": 3"), "has version 3"),
+            (VERSION_1_FILE.replace("[513,1024]", "[1024,513]"), "is damaged: in entry 2, `rows`"),
+            (VERSION_1_FILE.replace(":132", ":-1"), "is damaged: in entry 1, `multiprocessors`"),
+            (VERSION_2_FILE.replace("null", "0"), "is damaged: in entry 2, `variant`"),
+            (VERSION_1_FILE.replace("\"version\": 1", "\"version\": 3"), "has version 3"),
         ] {
             fs::write(&file, &damaged).unwrap();
             for error in [Table::load(&file).unwrap_err(), Table::new().save(&file).unwrap_err()] {
@@ -205,7 +205,7 @@ mod tests {
     fn a_save_whose_rename_fails_leaves_only_the_lock() {
         let folder = tempfile::tempdir().unwrap();
         // No file can get a name that ends in a slash, not even by root.
-        let error = table(SECOND).save(folder.path().join("table.json/")).unwrap_err();
+        let error = parse_table(VERSION_2_FILE).save(folder.path().join("table.json/")).unwrap_err();
         assert_matches!(&error, TableError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory);
         let left = Vec::from_iter(fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()));
         assert_eq!(left, ["table.json.lock"]);
@@ -220,7 +220,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let file = folder.path().join("table.json");
             File::create(&file).unwrap().set_permissions(fs::Permissions::from_mode(mode)).unwrap();
-            table(SECOND).save(&file).unwrap();
+            parse_table(VERSION_2_FILE).save(&file).unwrap();
             let lock = fs::metadata(folder.path().join("table.json.lock")).unwrap();
             assert_eq!(lock.permissions().mode() & 0o777, mode);
         }
@@ -233,8 +233,8 @@ mod tests {
         for empty in ["", "\n"] {
             fs::write(&file, empty).unwrap();
             assert_eq!(Table::load(&file).unwrap(), Table::new());
-            table(SECOND).save(&file).unwrap();
-            assert_eq!(fs::read_to_string(&file).unwrap(), SECOND);
+            parse_table(VERSION_2_FILE).save(&file).unwrap();
+            assert_eq!(fs::read_to_string(&file).unwrap(), VERSION_2_FILE);
         }
     }
 
@@ -242,15 +242,15 @@ mod tests {
     fn a_file_of_version_1_is_rewritten_only_for_a_new_entry_and_loses_none() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("table.json");
-        fs::write(&file, FIRST).unwrap();
-        table(FIRST).save(&file).unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), FIRST);
+        fs::write(&file, VERSION_1_FILE).unwrap();
+        parse_table(VERSION_1_FILE).save(&file).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), VERSION_1_FILE);
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "there is no lock file");
 
-        table(SECOND).save(&file).unwrap();
+        parse_table(VERSION_2_FILE).save(&file).unwrap();
         assert_eq!(
             Table::load(&file).unwrap().entries,
-            [table(FIRST).entries, table(SECOND).entries].concat()
+            [parse_table(VERSION_1_FILE).entries, parse_table(VERSION_2_FILE).entries].concat()
         );
     }
 }

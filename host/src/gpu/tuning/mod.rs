@@ -47,7 +47,7 @@
 //! planner chooses the launch, and [`Plan::reason`](crate::Plan::reason) says why.
 
 // `request.rs` has the entry points. They have `measure` check and time the variants, which gives a `report`.
-// A `table` keeps the winner of each `class`, `file` and `json` store it, and `tuned` answers an engine's
+// A `table` keeps the winner of each `class`, `file` and `json` store it, and `resolved` answers an engine's
 // calls from it.
 mod class;
 mod file;
@@ -55,14 +55,14 @@ mod json;
 mod measure;
 mod report;
 mod table;
-mod tuned;
+mod resolved;
 
-use class::{Class, Size};
+use class::{CallClass, CallSize};
 pub use file::TableError;
-use report::loses;
+use report::is_measurably_slower;
 pub use report::{Outcome, Report, Trial};
-use table::Scope;
+use table::EntryScope;
 pub use table::Table;
 #[doc(hidden)]
-pub use tuned::Status;
-pub(super) use tuned::{Advice, Tuned};
+pub use resolved::TuningStatus;
+pub(super) use resolved::{TableAdvice, ResolvedTable};

@@ -1,22 +1,22 @@
 //! What the tuner has found.
 
-use super::Scope;
+use super::EntryScope;
 use core::fmt;
 
 /// The share of the planner's time that a winner may take at most.
-const MARGIN: f64 = 0.97;
+const MAX_WINNING_TIME_RATIO: f64 = 0.97;
 /// Up to this multiple of the planner's time a launch counts as no slower.
-const NOISE: f64 = 1.01;
+const NOISE_TOLERANCE: f64 = 1.01;
 
 /// The result of tuning a request, with one trial for each candidate launch. It prints as a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// None if the winner is not one for the whole class.
-    pub(super) scope: Option<Scope>,
+    pub(super) scope: Option<EntryScope>,
     pub(super) trials: Vec<Trial>,
     /// The names of the variants that the time limit has kept out, and that have lost on no input.
     pub(super) untried: Vec<String>,
-    pub(super) has_untimed_end: bool,
+    pub(super) has_untimed_corner: bool,
 }
 
 /// The result for one candidate launch in a [`Report`].
@@ -54,17 +54,17 @@ impl Trial {
     /// Returns the mean time of the two rounds, or `None` if the launch was not timed.
     #[must_use]
     pub fn microseconds(&self) -> Option<f64> {
-        self.rounds().map(|[first, second]| first.midpoint(second))
+        self.round_times().map(|[first, second]| first.midpoint(second))
     }
 
-    const fn rounds(&self) -> Option<[f64; 2]> {
+    const fn round_times(&self) -> Option<[f64; 2]> {
         if let Outcome::Timed(rounds) = self.outcome { Some(rounds) } else { None }
     }
 
     /// Whether it was faster by the margin in both rounds.
     fn beats(&self, planned: [f64; 2]) -> bool {
-        self.rounds()
-            .is_some_and(|[first, second]| first < MARGIN * planned[0] && second < MARGIN * planned[1])
+        self.round_times()
+            .is_some_and(|[first, second]| first < MAX_WINNING_TIME_RATIO * planned[0] && second < MAX_WINNING_TIME_RATIO * planned[1])
     }
 }
 
@@ -91,8 +91,8 @@ impl Report {
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
-        let Some(to_beat) = planned.rounds() else { return fastest(self.contenders()) };
-        fastest(self.contenders().filter(|trial| trial.beats(to_beat))).or(Some(planned))
+        let Some(to_beat) = planned.round_times() else { return fastest_trial(self.contenders()) };
+        fastest_trial(self.contenders().filter(|trial| trial.beats(to_beat))).or(Some(planned))
     }
 
     /// The launches that have a time, and have been slower than the planner's choice nowhere. On further
@@ -105,17 +105,17 @@ impl Report {
     /// Whether a launch cannot win because it could not be timed at an end of the class.
     #[doc(hidden)]
     #[must_use]
-    pub const fn has_untimed_end(&self) -> bool {
-        self.has_untimed_end
+    pub const fn has_untimed_corner(&self) -> bool {
+        self.has_untimed_corner
     }
 
     pub(super) fn is_contender(&self, trial: &Trial) -> bool {
-        trial.rounds().is_some() && self.objection_to(trial).is_none()
+        trial.round_times().is_some() && self.objection_to(trial).is_none()
     }
 
     fn is_slower_than_planned(&self, trial: &Trial) -> bool {
         match (trial.microseconds(), self.planned().and_then(Trial::microseconds)) {
-            (Some(time), Some(planned)) => loses(time, planned),
+            (Some(time), Some(planned)) => is_measurably_slower(time, planned),
             _ => false,
         }
     }
@@ -132,26 +132,26 @@ impl Report {
         if self.scope != other.scope || self.planned()?.name != other.planned()?.name {
             return None;
         }
-        let only_there = other.trials.iter().filter(|trial| self.named(&trial.name).is_none());
+        let only_there = other.trials.iter().filter(|trial| self.find_trial(&trial.name).is_none());
         let mut trials = Vec::new();
         for trial in self.trials.iter().chain(only_there) {
-            let [here, there] = [self, other].map(|report| report.named(&trial.name));
+            let [here, there] = [self, other].map(|report| report.find_trial(&trial.name));
             let [of_here, of_there] =
                 [here, there].map(|one| one.map_or(&Outcome::NotReached, |one| &one.outcome));
             let objection =
                 here.and_then(|here| self.objection_to(here)).or_else(|| other.objection_to(there?));
-            trials.push(Trial { outcome: of_here.and(of_there), objection, ..trial.clone() });
+            trials.push(Trial { outcome: of_here.combine(of_there), objection, ..trial.clone() });
         }
         let is_untried = |trial: &&Trial| {
             let ran_out_of_time = self.untried.contains(&trial.name) || other.untried.contains(&trial.name);
             ran_out_of_time && trial.outcome == Outcome::NotReached && trial.objection.is_none()
         };
         let untried = trials.iter().filter(is_untried).map(|trial| trial.name.clone()).collect();
-        let has_untimed_end = self.has_untimed_end || other.has_untimed_end;
-        Some(Self { scope: self.scope.clone(), trials, untried, has_untimed_end })
+        let has_untimed_corner = self.has_untimed_corner || other.has_untimed_corner;
+        Some(Self { scope: self.scope.clone(), trials, untried, has_untimed_corner })
     }
 
-    fn named(&self, name: &str) -> Option<&Trial> {
+    fn find_trial(&self, name: &str) -> Option<&Trial> {
         self.trials.iter().find(|trial| trial.name == name)
     }
 
@@ -166,7 +166,7 @@ impl Report {
 
 impl Outcome {
     /// That of two inputs together.
-    fn and(&self, other: &Self) -> Self {
+    fn combine(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Timed(these), Self::Timed(those)) => {
                 Self::Timed([0, 1].map(|round| (these[round] * those[round]).sqrt()))
@@ -178,11 +178,11 @@ impl Outcome {
 }
 
 /// Whether a time exceeds that of the planner's choice by more than the noise.
-pub(super) fn loses(time: f64, planned: f64) -> bool {
-    time > planned * NOISE
+pub(super) fn is_measurably_slower(time: f64, planned: f64) -> bool {
+    time > planned * NOISE_TOLERANCE
 }
 
-fn fastest<'t>(trials: impl Iterator<Item = &'t Trial>) -> Option<&'t Trial> {
+fn fastest_trial<'t>(trials: impl Iterator<Item = &'t Trial>) -> Option<&'t Trial> {
     let timed = trials.filter_map(|trial| Some((trial, trial.microseconds()?)));
     timed.min_by(|(_, one), (_, other)| one.total_cmp(other)).map(|(trial, _)| trial)
 }
@@ -192,7 +192,7 @@ impl fmt::Display for Report {
         if self.trials.is_empty() {
             return f.write_str("the request has no items, so nothing was timed");
         }
-        if let Some(Scope { gpu, class, .. }) = &self.scope {
+        if let Some(EntryScope { device_name: gpu, class, .. }) = &self.scope {
             writeln!(f, "{gpu}: {class}")?;
         }
         write!(f, "{:<42} {:>11} {:>11}", "launch", "estimate/µs", "time/µs")?;
@@ -235,7 +235,7 @@ mod tests {
             scope: None,
             trials: times.iter().map(trial).collect(),
             untried: Vec::new(),
-            has_untimed_end: false,
+            has_untimed_corner: false,
         }
     }
 

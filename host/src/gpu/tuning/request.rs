@@ -3,7 +3,7 @@
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
-use crate::gpu::tuning::{Report, Status};
+use crate::gpu::tuning::{Report, TuningStatus};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::request::Request;
@@ -109,7 +109,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
 
     /// Where this request stands with the engine's table.
     #[doc(hidden)]
-    pub fn tuning_status<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Status, Error>
+    pub fn tuning_status<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<TuningStatus, Error>
     where
         R: Requirements,
         A: TargetArchitectures,
@@ -128,18 +128,18 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().variants(&self.call, &Self::spec(env))
+        env.engine().tunable_variants(&self.call, &Self::spec(env))
     }
 
     /// The same with those that the tuner skips, for the planner's fit.
     #[doc(hidden)]
-    pub fn every_variant<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
+    pub fn all_variants<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
     where
         R: Requirements,
         A: TargetArchitectures,
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().every_variant(&self.call, &Self::spec(env))
+        env.engine().all_variants(&self.call, &Self::spec(env))
     }
 }

@@ -1,30 +1,30 @@
 //! What the tuner has decided, for each class of calls.
 
-use super::{Class, Report};
+use super::{CallClass, Report};
 
 /// A tuning table, which stores the fastest launch for each class of calls.
 ///
 /// One table can hold entries for several GPU models. See the [module documentation](super) for an example.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<TableEntry>,
 }
 
 /// What a measurement counts for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Scope {
-    pub(super) gpu: String,
+pub(super) struct EntryScope {
+    pub(super) device_name: String,
     /// Those that the engine plans with, which may be fewer than the GPU has.
-    pub(super) multiprocessors: u64,
+    pub(super) sm_count: u64,
     /// The hash of the device code.
-    pub(super) modules: String,
-    pub(super) class: Class,
+    pub(super) modules_hash: String,
+    pub(super) class: CallClass,
 }
 
 /// It has the names of variants, since another version of the library may have other variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) scope: Scope,
+pub(super) struct TableEntry {
+    pub(super) scope: EntryScope,
     /// None if no variant has beaten the planner. That then decides for each call, and is not bound to its
     /// choice for the one that was tuned.
     pub(super) variant: Option<String>,
@@ -49,14 +49,14 @@ impl Table {
     pub fn insert(&mut self, report: &Report) {
         let (Some(scope), Some(winner)) = (&report.scope, report.winner()) else { return };
         let beats_planner = Some(winner) != report.planned();
-        self.put(Entry {
+        self.insert_entry(TableEntry {
             scope: scope.clone(),
             variant: beats_planner.then(|| winner.name.clone()),
             untried: report.untried.clone(),
         });
     }
 
-    pub(super) fn put(&mut self, mut new: Entry) {
+    pub(super) fn insert_entry(&mut self, mut new: TableEntry) {
         let Some(earlier) = self.entries.iter_mut().find(|entry| entry.scope == new.scope) else {
             return self.entries.push(new);
         };
@@ -89,13 +89,13 @@ mod tests {
 
     /// The planner's choice takes 10 µs, and its one rival has this outcome.
     fn report(of_rival: Outcome) -> Report {
-        let class = Class::of(&Problem::for_plain_rows(KeyWidth::W32, 8, 4096, 64));
-        let scope = Scope { gpu: "H200".into(), multiprocessors: 132, modules: "0".into(), class };
+        let class = CallClass::from_problem(&Problem::for_plain_rows(KeyWidth::W32, 8, 4096, 64));
+        let scope = EntryScope { device_name: "H200".into(), sm_count: 132, modules_hash: "0".into(), class };
         let untried = if of_rival == Outcome::NotReached { vec!["rival".into()] } else { Vec::new() };
         let trial =
             |name: &str, outcome| Trial { name: name.into(), estimate: 0.0, outcome, objection: None };
         let trials = vec![trial("planned", Outcome::Timed([10.0; 2])), trial("rival", of_rival)];
-        Report { scope: Some(scope), trials, untried, has_untimed_end: false }
+        Report { scope: Some(scope), trials, untried, has_untimed_corner: false }
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
         let mut table = Table::new();
         table.insert(&report(Outcome::Timed([5.0; 2])));
         table.insert(&all);
-        let Entry { variant, untried, .. } = table.entries.remove(0);
+        let TableEntry { variant, untried, .. } = table.entries.remove(0);
         (variant, untried)
     }
 

@@ -1,39 +1,39 @@
 //! Filtering logits in host memory.
 
-use super::{Filtering, Rows, Shape};
-use crate::cpu::{Search, Sorted, Vocabulary, collected, keep_survivors, read_strided, replace_masked};
+use super::{Filtering, InputRows, FilteringShape};
+use crate::cpu::{HostCutoffSearch, SortedCandidates, HostLogitRow, try_collect_vec, keep_survivors, read_strided, replace_masked};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
-use crate::job::job;
+use crate::job::impl_job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
-use crate::sampling::Candidates;
-use crate::sampling::best::Best;
-use crate::sampling::rule::RowRule;
+use crate::sampling::MaskedLogits;
+use crate::sampling::top_tokens::TopTokens;
+use crate::sampling::filter_settings::RowFilterSettings;
 use crate::segments::Segments;
 use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 use std::sync::OnceLock;
 
 /// The rule of a row, and the place of its last survivor.
-type End = (FilterRule, u64);
+type RuleAndCutoff = (FilterRule, u64);
 
-job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Filtering<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+impl_job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Filtering<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
 
 /// Evaluates `$body` with the `$candidates` of a filtering. Those in place borrow it for a shorter time, and
 /// so have another type.
-macro_rules! with_candidates {
+macro_rules! with_masked_logits {
     ($filtering:expr, $shape:expr, $candidates:ident => $body:expr) => {
         match $filtering.logits {
-            Rows::Apart(logits) => {
-                let $candidates = Candidates { logits, mask: $filtering.mask };
+            InputRows::OutOfPlace(logits) => {
+                let $candidates = MaskedLogits { logits, mask: $filtering.mask };
                 $body
             }
-            Rows::InPlace([rows, length]) => {
+            InputRows::InPlace([rows, length]) => {
                 let logits = Segments::rows(&*$filtering.out, rows, length).pitch($shape.pitch).unbounded();
-                let $candidates = Candidates { logits, mask: $filtering.mask.map(|mask| mask.shortened()) };
+                let $candidates = MaskedLogits { logits, mask: $filtering.mask.map(|mask| mask.shortened()) };
                 $body
             }
         }
@@ -49,11 +49,11 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     ///
     /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.checked()?;
+        let shape = self.validate()?;
         let best = in_default_float_mode(|| {
-            Best::new(&self.rule.of_rows(shape.rows, shape.max_k)?, shape.length, false)
+            TopTokens::new(&self.filters.per_row_settings(shape.rows, shape.max_k)?, shape.length, false)
         })?;
-        with_candidates!(self, shape, all => best.plan(&env.engine, all))
+        with_masked_logits!(self, shape, all => best.plan(&env.engine, all))
     }
 
     /// Selects the candidates on the engine of `env`, and filters the logits on the CPU.
@@ -67,21 +67,21 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     }
 
     fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
-        let shape @ Shape { rows, length, pitch, written, .. } = self.checked()?;
+        let shape @ FilteringShape { rows, length, pitch, output_len: written, .. } = self.validate()?;
         if written == 0 {
-            return self.rule.check_buffers(rows);
+            return self.filters.check_buffer_values(rows);
         }
-        let (best, ends) = with_candidates!(self, shape, all => self.last_places(engine, all, shape))?;
-        let (cpu, logits) = (engine.cpu(), self.logits);
+        let (best, ends) = with_masked_logits!(self, shape, all => self.find_cutoffs(engine, all, shape))?;
+        let (cpu, logits) = (engine.cpu_engine(), self.logits);
         let mask = self.mask;
-        let mut outs = collected(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]))?;
-        cpu.share(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
+        let mut outs = try_collect_vec(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]))?;
+        cpu.for_each_part(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
             for (row, out) in (first..).zip(outs) {
                 let (rule, last) = ends[row];
-                if let Some(Sorted { logits, tokens }) =
-                    best.sorted(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
+                if let Some(SortedCandidates { logits, tokens }) =
+                    best.sorted_candidates(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
                 {
-                    out.fill(K::IMPOSSIBLE);
+                    out.fill(K::NEG_INFINITY_LOGIT);
                     for (&logit, &token) in logits.iter().zip(tokens) {
                         if rule.keeps(logit.into(), token as u32, last) {
                             out[token as usize] = logit;
@@ -89,16 +89,16 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
                     }
                     continue;
                 }
-                if let Rows::Apart(logits) = logits {
-                    match (Candidates { logits, mask: None }).row(row, length) {
-                        Vocabulary { elements, stride: 1, .. } => out.copy_from_slice(&elements[..length]),
-                        Vocabulary { elements, stride, .. } => {
+                if let InputRows::OutOfPlace(logits) = logits {
+                    match (MaskedLogits { logits, mask: None }).row(row, length) {
+                        HostLogitRow { elements, stride: 1, .. } => out.copy_from_slice(&elements[..length]),
+                        HostLogitRow { elements, stride, .. } => {
                             read_strided(elements, stride, out, |logit| logit)
                         }
                     }
                 }
-                if let Some(words) = mask.and_then(|mask| mask.row(row)) {
-                    replace_masked(out, words, K::IMPOSSIBLE);
+                if let Some(words) = mask.and_then(|mask| mask.words_for_segment(row)) {
+                    replace_masked(out, words, K::NEG_INFINITY_LOGIT);
                 }
                 keep_survivors(out, rule, last);
             }
@@ -107,30 +107,30 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
     }
 
     /// The best tokens of each row, and where its survivors end.
-    fn last_places(
+    fn find_cutoffs(
         &self,
         engine: &impl Engine<HostMemory>,
-        all: Candidates<'_, K, HostMemory>,
-        Shape { rows, length, max_k, .. }: Shape,
-    ) -> Result<(Best<K>, Vec<End>), Error> {
-        let rules = self.rule.of_rows(rows, max_k)?;
-        let best = Best::new(&rules, length, false)?.selected(engine, all, length)?;
-        let needs_vocabulary = self.rule.needs_vocabulary();
-        let begun = |(row, &RowRule { draw, k }): (usize, &RowRule)| {
-            let draw = SamplingRule { best_logit: best.logit(row), ..draw };
+        all: MaskedLogits<'_, K, HostMemory>,
+        FilteringShape { rows, length, max_k, .. }: FilteringShape,
+    ) -> Result<(TopTokens<K>, Vec<RuleAndCutoff>), Error> {
+        let rules = self.filters.per_row_settings(rows, max_k)?;
+        let best = TopTokens::new(&rules, length, false)?.run_selection(engine, all, length)?;
+        let needs_vocabulary = self.filters.needs_vocabulary_weight();
+        let begun = |(row, &RowFilterSettings { sampling_rule: draw, k }): (usize, &RowFilterSettings)| {
+            let draw = SamplingRule { best_logit: best.best_logit(row), ..draw };
             (FilterRule::new(draw, k.into(), max_k as u32, self.keeps_ties), FilterRule::REJECT_ALL_CUTOFF)
         };
         let (mut ends, cpu, refused) =
-            (collected(rules.iter().enumerate().map(begun))?, engine.cpu(), OnceLock::new());
-        cpu.share(&mut ends, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, ends| {
+            (try_collect_vec(rules.iter().enumerate().map(begun))?, engine.cpu_engine(), OnceLock::new());
+        cpu.for_each_part(&mut ends, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, ends| {
             let mut kept = None;
             let mut search = |row: usize, rule: FilterRule| {
                 let whole = all.row(row, length);
                 let vocabulary =
-                    (needs_vocabulary && rule.sampling.top_p < 1.0).then(|| whole.units(rule.sampling));
-                match best.sorted(row, rule.k) {
-                    Some(candidates) => Ok(among_sorted((rule, vocabulary), candidates, whole)),
-                    None => Search::kept_in(&mut kept, length)?.last_place(whole, rule, vocabulary),
+                    (needs_vocabulary && rule.sampling.top_p < 1.0).then(|| whole.total_fixed_weight(rule.sampling));
+                match best.sorted_candidates(row, rule.k) {
+                    Some(candidates) => Ok(cutoff_from_sorted((rule, vocabulary), candidates, whole)),
+                    None => HostCutoffSearch::get_or_create(&mut kept, length)?.find_filter_cutoff(whole, rule, vocabulary),
                 }
             };
             for (row, (rule, last)) in (first..).zip(ends) {
@@ -146,10 +146,10 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
 
 /// The last place of a row whose `k` best logits and tokens are known. The best is possible. Top-p is a
 /// share of the units of the `vocabulary`, if they are given.
-fn among_sorted<K: Logit>(
+fn cutoff_from_sorted<K: Logit>(
     (rule, vocabulary): (FilterRule, Option<WideSum>),
-    Sorted { logits, tokens }: Sorted<'_, K>,
-    row: Vocabulary<'_, K>,
+    SortedCandidates { logits, tokens }: SortedCandidates<'_, K>,
+    row: HostLogitRow<'_, K>,
 ) -> u64 {
     let possible = logits.partition_point(|&logit| is_above_neg_infinity(logit.into()));
     let candidates = logits[..possible].iter().zip(tokens);

@@ -4,15 +4,15 @@
 mod device;
 mod host;
 
-use super::{Among, IntoParameter, Rule};
+use super::{Among, IntoParameter, FilterSettings};
 use crate::args::KArg;
 use crate::error::{BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
-use crate::rows::{Rows, mask_covers};
+use crate::rows::{InputRows, check_mask_size};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, Stated};
-use crate::validate::{long_enough, pitched_rows};
+use crate::table::{Mask, DeclaredLengths};
+use crate::validate::{check_buffer_len, required_output_len};
 
 /// Applies top-k, min-p and top-p to each row of `logits`, and sets the logits of removed tokens to −∞.
 ///
@@ -41,8 +41,8 @@ pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     k: impl KArg<'i, G::Memory>,
     filtered_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Filtering<'i, 'o, G::Key, G::Memory> {
-    let (logits, out) = (Rows::Apart(logits.into_segments().unbounded()), filtered_out.into_view_mut());
-    Filtering { logits, mask: None, rule: Rule::of(k.lower()), keeps_ties: false, out, pitch: None }
+    let (logits, out) = (InputRows::OutOfPlace(logits.into_segments().erase_static_bound()), filtered_out.into_view_mut());
+    Filtering { logits, mask: None, filters: FilterSettings::from_top_k(k.lower()), keeps_ties: false, out, pitch: None }
 }
 
 /// Filters logits like [`filter_logits`], but overwrites the input. `shape` is `[rows, length]`.
@@ -63,9 +63,9 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
 ) -> Filtering<'i, 'o, K, M> {
     let out = logits.into_view_mut();
     Filtering {
-        logits: Rows::InPlace(shape),
+        logits: InputRows::InPlace(shape),
         mask: None,
-        rule: Rule::of(k.lower()),
+        filters: FilterSettings::from_top_k(k.lower()),
         keeps_ties: false,
         out,
         pitch: None,
@@ -77,9 +77,9 @@ pub fn filter_logits_in_place<'i, 'o, K: Logit, M: Memory>(
 /// It treats the environment and invalid parameters in the same way as [`Sampling`](super::Sampling).
 #[must_use = "nothing is filtered before `run`"]
 pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
-    logits: Rows<'i, K, M>,
+    logits: InputRows<'i, K, M>,
     mask: Option<Mask<'i, M>>,
-    rule: Rule<'i, M>,
+    filters: FilterSettings<'i, M>,
     keeps_ties: bool,
     out: M::ViewMut<'o, K>,
     pitch: Option<usize>,
@@ -87,13 +87,13 @@ pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
 
 /// The numbers of a valid call.
 #[derive(Clone, Copy)]
-struct Shape {
+struct FilteringShape {
     rows: usize,
     length: usize,
     max_k: usize,
     pitch: usize,
     /// The elements from the first that is written to the last.
-    written: usize,
+    output_len: usize,
 }
 
 impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
@@ -116,23 +116,23 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
     ///
     /// A temperature of 0 keeps exactly one token, even if other tokens tie with it.
     pub fn temperature(self, temperature: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { temperature: temperature.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { temperature: temperature.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Sets the min-p threshold. See [`Sampling::min_p`](super::Sampling::min_p).
     pub fn min_p(self, min_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { min_p: min_p.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { min_p: min_p.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Sets the top-p threshold. See [`Sampling::top_p`](super::Sampling::top_p).
     pub fn top_p(self, top_p: impl IntoParameter<'i, f32, M>) -> Self {
-        Self { rule: Rule { top_p: top_p.into_parameter(), ..self.rule }, ..self }
+        Self { filters: FilterSettings { top_p: top_p.into_parameter(), ..self.filters }, ..self }
     }
 
     /// Chooses the distribution to which top-p applies. See
     /// [`Sampling::top_p_among`](super::Sampling::top_p_among).
     pub fn top_p_among(self, among: Among) -> Self {
-        Self { rule: Rule { top_p_among: among, ..self.rule }, ..self }
+        Self { filters: FilterSettings { top_p_among: among, ..self.filters }, ..self }
     }
 
     /// Makes top-k keep every token whose logit equals the k-th largest logit.
@@ -156,19 +156,19 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
     }
 
     /// Checks what the host knows in any memory.
-    fn checked(&self) -> Result<Shape, Error> {
+    fn validate(&self) -> Result<FilteringShape, Error> {
         let [rows, length] = self.logits.dimensions()?;
-        let max_k = self.rule.checked([rows, length])?;
-        mask_covers(self.mask, rows, Stated::Each(length))?;
+        let max_k = self.filters.checked_max_k([rows, length])?;
+        check_mask_size(self.mask, rows, DeclaredLengths::Exactly(length))?;
         let pitch = self.pitch.unwrap_or(length);
-        let written = pitched_rows(rows, length, pitch)?;
-        long_enough(BufferName::Filtered, written, M::view_mut_len::<K>(&self.out))?;
-        Ok(Shape {
+        let written = required_output_len(rows, length, pitch)?;
+        check_buffer_len(BufferName::Filtered, written, M::view_mut_len::<K>(&self.out))?;
+        Ok(FilteringShape {
             rows,
             length,
             max_k,
             pitch: if rows > 1 { pitch } else { length },
-            written: written as usize,
+            output_len: written as usize,
         })
     }
 }
@@ -177,10 +177,10 @@ impl<K: Logit, M: Memory> core::fmt::Debug for Filtering<'_, '_, K, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut out = f.debug_struct("Filtering");
         match &self.logits {
-            Rows::Apart(logits) => out.field("logits", logits),
-            Rows::InPlace(shape) => out.field("shape", shape),
+            InputRows::OutOfPlace(logits) => out.field("logits", logits),
+            InputRows::InPlace(shape) => out.field("shape", shape),
         };
-        self.rule.describe(&mut out);
+        self.filters.add_debug_fields(&mut out);
         out.field("keeps_ties", &self.keeps_ties).finish_non_exhaustive()
     }
 }

@@ -2,78 +2,78 @@
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
 use super::LogSoftmaxTopK;
-use crate::composite::{Outline, composite};
+use crate::composite::{JobPlan, impl_composite_job};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{DeviceMemory, Gpu, Lifetimes, Scratch, Search, SearchKernels};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WorkspaceAllocator, WholeRowLaunch, WholeRowKernels};
 use crate::key::KeyType;
 use crate::logit::Logit;
 use crate::payload::Index;
 use crate::requirement::Contract;
-use crate::sampling::SPEC;
-use crate::sampling::device::{masked, vocabulary};
+use crate::sampling::SELECTION_SPEC;
+use crate::sampling::device::{with_mask, lower_logit_rows};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{LogSoftmaxParams, PassedLogit};
 
 /// The launch that adds up `[rows, length]` logits and writes log-probabilities.
-pub(in crate::sampling) fn summation<K: Logit>(gpu: &Gpu, dimensions: [usize; 2]) -> Search {
+pub(in crate::sampling) fn log_softmax_launch<K: Logit>(gpu: &Gpu, dimensions: [usize; 2]) -> WholeRowLaunch {
     let width = K::TYPE.width();
-    let kernels = SearchKernels {
-        for_teams: kernel_for!(width, "draw", "_short_log_softmax"),
-        for_blocks: kernel_for!(width, "draw", "_log_softmax"),
-        for_clusters: kernel_for!(width, "draw_cluster", "_log_softmax"),
+    let kernels = WholeRowKernels {
+        team_kernel: kernel_for!(width, "draw", "_short_log_softmax"),
+        block_kernel: kernel_for!(width, "draw", "_log_softmax"),
+        cluster_kernel: kernel_for!(width, "draw_cluster", "_log_softmax"),
     };
-    gpu.summation(kernels, dimensions)
+    gpu.plan_row_sums(kernels, dimensions)
 }
 
-composite!(
+impl_composite_job!(
     [K: Logit, I: Index] LogSoftmaxTopK<'_, '_, K, I, DeviceMemory>;
     ['o, K: Logit, I: Index] LogSoftmaxTopK<'_, 'o, K, I, DeviceMemory>: 'o
 );
 
 impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
-    fn outline(&self, gpu: &Gpu, _: Contract) -> Result<Outline<'i, K>, Error> {
-        let dimensions @ [rows, _] = self.checked()?;
+    fn job_plan(&self, gpu: &Gpu, _: Contract) -> Result<JobPlan<'i, K>, Error> {
+        let dimensions @ [rows, _] = self.validate()?;
         // It stands in for the caller's buffer, so it counts towards no workspace.
-        let indices = { Scratch::NONE }.take::<I>(rows * self.k);
-        let mut scratch = Scratch::NONE;
-        let first = scratch.serve(gpu, self.candidates.tokens(self.k, indices.view_mut()), &SPEC)?;
-        let log_softmax = Some(summation::<K>(gpu, dimensions));
-        Ok(Outline {
-            spec: SPEC,
-            first,
-            later: Vec::new(),
-            kernels: [None; 3],
+        let indices = { WorkspaceAllocator::NONE }.allocate::<I>(rows * self.k);
+        let mut scratch = WorkspaceAllocator::NONE;
+        let first_selection = scratch.attach_workspace(gpu, self.input.index_selection_call(self.k, indices.view_mut()), &SELECTION_SPEC)?;
+        let log_softmax = Some(log_softmax_launch::<K>(gpu, dimensions));
+        Ok(JobPlan {
+            spec: SELECTION_SPEC,
+            first_selection,
+            later_selections: Vec::new(),
+            auxiliary_kernels: [None; 3],
             log_softmax,
-            workspace_bytes: scratch.used,
+            workspace_bytes: scratch.used_bytes,
         })
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: Lifetimes) -> Result<(), Error> {
-        let dimensions @ [rows, _] = self.checked()?;
+    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
+        let dimensions @ [rows, _] = self.validate()?;
         if rows == 0 {
-            return gpu.check_capture(lifetimes);
+            return gpu.check_capture_state(lifetimes);
         }
-        let (whole_rows, sum) = (self.candidates.logits.lower(), summation::<K>(gpu, dimensions));
-        let mut launch = gpu.beside(sum.kernel, lifetimes)?;
-        let mut scratch = launch.scratch(&mut self.workspace)?;
-        let indices = launch.write(BufferName::Tokens, &mut self.indices, rows * self.k)?;
-        let selection = scratch.serve(gpu, self.candidates.tokens(self.k, indices.view_mut()), &SPEC)?;
-        let unmasked = vocabulary(&whole_rows, dimensions, &mut launch)?;
+        let (whole_rows, sum) = (self.input.logits.lower(), log_softmax_launch::<K>(gpu, dimensions));
+        let mut launch = gpu.begin_launch(sum.kernel, lifetimes)?;
+        let mut scratch = launch.bind_workspace(&mut self.workspace)?;
+        let indices = launch.bind_output(BufferName::Tokens, &mut self.indices, rows * self.k)?;
+        let selection = scratch.attach_workspace(gpu, self.input.index_selection_call(self.k, indices.view_mut()), &SELECTION_SPEC)?;
+        let unmasked = lower_logit_rows(&whole_rows, dimensions, &mut launch)?;
         let params = LogSoftmaxParams {
-            logit_rows: masked(unmasked, launch.mask(&self.candidates.mask, dimensions)?),
+            logit_rows: with_mask(unmasked, launch.bind_mask(&self.input.mask, dimensions)?),
             ids: 0,
             id_pitch: 0,
             temperature: self.temperature.lower_float(&mut launch, BufferName::Temperatures, rows)?,
             tokens: indices.address,
             log_probabilities: launch
-                .write(BufferName::LogProbabilities, &mut self.log_probabilities, rows * self.k)?
+                .bind_output(BufferName::LogProbabilities, &mut self.log_probabilities, rows * self.k)?
                 .address,
             log_sum_exps: match &mut self.log_sum_exps {
-                Some(out) => launch.write(BufferName::LogSumExps, out, rows)?.address,
+                Some(out) => launch.bind_output(BufferName::LogSumExps, out, rows)?.address,
                 None => 0,
             },
             k: self.k as u32,
@@ -83,10 +83,10 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
             is_bf16: (K::TYPE == KeyType::BF16).into(),
             reserved: 0,
         };
-        launch.begin(&scratch)?;
+        launch.finish_binding(&scratch)?;
         // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
-        unsafe { gpu.select(selection, &SPEC, lifetimes) }?;
-        // SAFETY: behind the selection. `checked` has found all buffers and the mask long enough.
+        unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, lifetimes) }?;
+        // SAFETY: behind the selection. `validate` has found all buffers and the mask long enough.
         unsafe { sum.launch(&launch, params) }
     }
 }

@@ -1,20 +1,20 @@
 //! The best log-probabilities of logits in host memory.
 
 use super::LogSoftmaxTopK;
-use crate::cpu::{collected, filled};
+use crate::cpu::{try_collect_vec, try_filled_vec};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
-use crate::job::job;
+use crate::job::impl_job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::payload::Index;
 use crate::plan::Plan;
-use crate::sampling::SPEC;
-use crate::validate::filters::TEMPERATURES;
+use crate::sampling::SELECTION_SPEC;
+use crate::validate::filters::TEMPERATURE_RANGE;
 use cluster_topk_abi::logits::is_above_neg_infinity;
 
-job!(
+impl_job!(
     ['o, K: Logit, I: Index, E: Engine<HostMemory>, R, A, D, B]
     LogSoftmaxTopK<'_, 'o, K, I, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>
 );
@@ -26,9 +26,9 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     ///
     /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let [rows, _] = in_default_float_mode(|| self.checked_on_host())?;
-        let mut tokens = filled(I::zeroed(), rows * self.k)?;
-        env.engine.plan(&self.candidates.shortened().tokens(self.k, &mut tokens[..]), &SPEC)
+        let [rows, _] = in_default_float_mode(|| self.validate_on_host())?;
+        let mut tokens = try_filled_vec(I::zeroed(), rows * self.k)?;
+        env.engine.plan(&self.input.shorten_lifetime().index_selection_call(self.k, &mut tokens[..]), &SELECTION_SPEC)
     }
 
     /// Selects the top `k` tokens on the engine of `env`, and computes their log-probabilities on the CPU.
@@ -42,43 +42,43 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     }
 
     /// The number and the length of the rows.
-    fn checked_on_host(&self) -> Result<[usize; 2], Error> {
-        let [rows, length] = self.checked()?;
-        self.temperature.check_each(TEMPERATURES, rows)?;
+    fn validate_on_host(&self) -> Result<[usize; 2], Error> {
+        let [rows, length] = self.validate()?;
+        self.temperature.check_buffer_values(TEMPERATURE_RANGE, rows)?;
         // The log-sum-exp reads the rows even then.
         if self.k == 0 {
-            self.candidates.check_every_row(rows)?;
+            self.input.check_every_row(rows)?;
         }
         Ok([rows, length])
     }
 
     fn run_on(self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
-        let [rows, length] = self.checked_on_host()?;
-        let Self { candidates, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
+        let [rows, length] = self.validate_on_host()?;
+        let Self { input, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
         // Allocated first, since nothing may fail once the selection has written its indices.
-        let mut outputs = collected((0..rows).map(|_| RowOutputs::<I>::default()))?;
-        engine.run(candidates.shortened().tokens(k, &mut *indices), &SPEC)?;
+        let mut outputs = try_collect_vec((0..rows).map(|_| LogSoftmaxRowOutputs::<I>::default()))?;
+        engine.run(input.shorten_lifetime().index_selection_call(k, &mut *indices), &SELECTION_SPEC)?;
 
         let items = log_probabilities.chunks_mut(k.max(1)).zip(indices.chunks_mut(k.max(1)));
         for (out, (log_probabilities, tokens)) in outputs.iter_mut().zip(items) {
             (out.log_probabilities, out.tokens) = (&mut log_probabilities[..k], &mut tokens[..k]);
         }
-        let cpu = engine.cpu();
-        cpu.share(
+        let cpu = engine.cpu_engine();
+        cpu.for_each_part(
             &mut outputs,
             (rows * length) as u64,
             rows.div_ceil(4 * cpu.threads()),
             |first, outputs| {
                 for (number, out) in (first..).zip(outputs) {
-                    let row = candidates.row(number, length);
+                    let row = input.row(number, length);
                     for (logit, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
-                        *logit = row.possible_logit(token.widen() as usize);
+                        *logit = row.logit_or_neg_infinity(token.widen() as usize);
                         if !is_above_neg_infinity(*logit) {
                             bytemuck::bytes_of_mut(token).fill(u8::MAX);
                         }
                     }
                     let best = out.log_probabilities.first().copied();
-                    out.log_sum_exp = row.log_softmax(best, temperature.of(number), out.log_probabilities);
+                    out.log_sum_exp = row.log_softmax(best, temperature.value_for_row(number), out.log_probabilities);
                 }
             },
         );
@@ -89,13 +89,13 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     }
 }
 
-struct RowOutputs<'o, I> {
+struct LogSoftmaxRowOutputs<'o, I> {
     log_probabilities: &'o mut [f32],
     tokens: &'o mut [I],
     log_sum_exp: f32,
 }
 
-impl<I> Default for RowOutputs<'_, I> {
+impl<I> Default for LogSoftmaxRowOutputs<'_, I> {
     fn default() -> Self {
         Self { log_probabilities: &mut [], tokens: &mut [], log_sum_exp: 0.0 }
     }

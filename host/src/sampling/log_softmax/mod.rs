@@ -5,9 +5,9 @@ mod device;
 mod host;
 
 #[cfg(feature = "gpu")]
-pub(super) use device::summation;
+pub(super) use device::log_softmax_launch;
 
-use super::{Candidates, IntoParameter, Parameter};
+use super::{MaskedLogits, IntoParameter, Parameter};
 use crate::args::LIMIT;
 use crate::call::Call;
 use crate::entry::max_indices;
@@ -16,11 +16,11 @@ use crate::key::NanOrder;
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
 use crate::payload::Index;
-use crate::rows::{Rows, mask_covers};
+use crate::rows::{InputRows, check_mask_size};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, Stated};
-use crate::validate::filters::TEMPERATURES;
-use crate::validate::{known_k, long_enough};
+use crate::table::{Mask, DeclaredLengths};
+use crate::validate::filters::TEMPERATURE_RANGE;
+use crate::validate::{checked_k, check_buffer_len};
 
 /// Computes the `k` largest log-probabilities of each row of `logits`, and their indices.
 ///
@@ -67,7 +67,7 @@ pub fn log_softmax_topk<'i, 'o, G: IntoSegments<'i, Key: Logit>, I: Index>(
     indices_out: impl Output<'o, Elem = I, Memory = G::Memory>,
 ) -> LogSoftmaxTopK<'i, 'o, G::Key, I, G::Memory> {
     LogSoftmaxTopK {
-        candidates: Candidates { logits: logits.into_segments().unbounded(), mask: None },
+        input: MaskedLogits { logits: logits.into_segments().erase_static_bound(), mask: None },
         k,
         temperature: 1.0.into_parameter(),
         log_probabilities: log_probabilities_out.into_view_mut(),
@@ -83,7 +83,7 @@ pub fn log_softmax_topk<'i, 'o, G: IntoSegments<'i, Key: Logit>, I: Index>(
 /// plan describes the selection of the top `k` tokens.
 #[must_use = "nothing is computed before `run`"]
 pub struct LogSoftmaxTopK<'i, 'o, K: Logit, I: Index, M: Memory> {
-    candidates: Candidates<'i, K, M>,
+    input: MaskedLogits<'i, K, M>,
     k: usize,
     temperature: Parameter<'i, f32, M>,
     log_probabilities: M::ViewMut<'o, f32>,
@@ -95,7 +95,7 @@ pub struct LogSoftmaxTopK<'i, 'o, K: Logit, I: Index, M: Memory> {
 impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
     /// Allows only the tokens whose bit is set in `mask`. All other tokens get probability 0.
     pub fn mask(mut self, mask: Mask<'i, M>) -> Self {
-        self.candidates.mask = Some(mask);
+        self.input.mask = Some(mask);
         self
     }
 
@@ -122,35 +122,35 @@ impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
     }
 
     /// Checks what the host knows in any memory, and returns the number of rows and their length.
-    fn checked(&self) -> Result<[usize; 2], Error> {
-        let [rows, length] = Rows::Apart(self.candidates.logits).dimensions()?;
-        let items = rows as u128 * known_k(None, self.k as i128, 0, LIMIT.into())? as u128;
-        mask_covers(self.candidates.mask, rows, Stated::Each(length))?;
-        self.temperature.check(BufferName::Temperatures, TEMPERATURES, rows)?;
-        long_enough(BufferName::LogProbabilities, items, M::view_mut_len::<f32>(&self.log_probabilities))?;
-        long_enough(BufferName::Tokens, items, M::view_mut_len::<I>(&self.indices))?;
+    fn validate(&self) -> Result<[usize; 2], Error> {
+        let [rows, length] = InputRows::OutOfPlace(self.input.logits).dimensions()?;
+        let items = rows as u128 * checked_k(None, self.k as i128, 0, LIMIT.into())? as u128;
+        check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
+        self.temperature.validate(BufferName::Temperatures, TEMPERATURE_RANGE, rows)?;
+        check_buffer_len(BufferName::LogProbabilities, items, M::view_mut_len::<f32>(&self.log_probabilities))?;
+        check_buffer_len(BufferName::Tokens, items, M::view_mut_len::<I>(&self.indices))?;
         if let Some(out) = &self.log_sum_exps {
-            long_enough(BufferName::LogSumExps, rows as u128, M::view_mut_len::<f32>(out))?;
+            check_buffer_len(BufferName::LogSumExps, rows as u128, M::view_mut_len::<f32>(out))?;
         }
         Ok([rows, length])
     }
 }
 
-impl<'i, K: Logit, M: Memory> Candidates<'i, K, M> {
+impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
     /// The selection of the `k` best tokens of each row, without their logits.
-    fn tokens<'o, I: Index>(
+    fn index_selection_call<'o, I: Index>(
         self,
         k: usize,
         out: impl Output<'o, Elem = I, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
-        self.restricted(max_indices(self.logits, k, out).nan_order(NanOrder::Last))
+        self.masked_call(max_indices(self.logits, k, out).nan_order(NanOrder::Last))
     }
 }
 
 impl<K: Logit, I: Index, M: Memory> core::fmt::Debug for LogSoftmaxTopK<'_, '_, K, I, M> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("LogSoftmaxTopK")
-            .field("logits", &self.candidates.logits)
+            .field("logits", &self.input.logits)
             .field("k", &self.k)
             .field("temperature", &self.temperature)
             .finish_non_exhaustive()

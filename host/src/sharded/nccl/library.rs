@@ -10,53 +10,53 @@ use libloading::Library;
 use std::sync::OnceLock;
 
 /// `ncclUint32` of `ncclDataType_t`.
-pub(super) const UINT32: c_int = 3;
+pub(super) const NCCL_UINT32: c_int = 3;
 /// `ncclSum` of `ncclRedOp_t`.
-pub(super) const SUM: c_int = 0;
+pub(super) const NCCL_SUM: c_int = 0;
 /// `ncclInProgress` of `ncclResult_t`: a communicator that does not block has accepted the call, and is still
 /// working on it.
-pub(super) const IN_PROGRESS: c_int = 7;
+pub(super) const NCCL_IN_PROGRESS: c_int = 7;
 
 /// `ncclConfig_t` as NCCL 2.14 has it. Later versions take their defaults for the fields that it lacks.
 #[repr(C)]
-pub(super) struct Config {
+pub(super) struct NcclConfig {
     size: usize,
     magic: c_uint,
     version: c_uint,
     blocking: c_int,
 }
 
-impl Config {
-    pub(super) const NOT_BLOCKING: Self =
+impl NcclConfig {
+    pub(super) const NON_BLOCKING: Self =
         Self { size: size_of::<Self>(), magic: 0xcafe_beef, version: 21_400, blocking: 0 };
 }
 
-type Handle = *mut c_void;
+type NcclCommHandle = *mut c_void;
 
 /// NCCL's functions, with the types of `nccl.h`; enumerations are integers there.
 #[derive(Debug)]
-pub(super) struct Functions {
+pub(super) struct NcclFunctions {
     pub(super) get_unique_id: unsafe extern "C" fn(*mut NcclId) -> c_int,
-    pub(super) comm_init_rank: unsafe extern "C" fn(*mut Handle, c_int, NcclId, c_int) -> c_int,
+    pub(super) comm_init_rank: unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int) -> c_int,
     /// None before NCCL 2.14.
     pub(super) comm_init_rank_config:
-        Option<unsafe extern "C" fn(*mut Handle, c_int, NcclId, c_int, *mut Config) -> c_int>,
-    pub(super) comm_get_async_error: unsafe extern "C" fn(Handle, *mut c_int) -> c_int,
-    pub(super) comm_abort: unsafe extern "C" fn(Handle) -> c_int,
-    pub(super) comm_destroy: unsafe extern "C" fn(Handle) -> c_int,
+        Option<unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int, *mut NcclConfig) -> c_int>,
+    pub(super) comm_get_async_error: unsafe extern "C" fn(NcclCommHandle, *mut c_int) -> c_int,
+    pub(super) comm_abort: unsafe extern "C" fn(NcclCommHandle) -> c_int,
+    pub(super) comm_destroy: unsafe extern "C" fn(NcclCommHandle) -> c_int,
     pub(super) all_reduce:
-        unsafe extern "C" fn(*const c_void, *mut c_void, usize, c_int, c_int, Handle, *mut c_void) -> c_int,
+        unsafe extern "C" fn(*const c_void, *mut c_void, usize, c_int, c_int, NcclCommHandle, *mut c_void) -> c_int,
     get_error_string: unsafe extern "C" fn(c_int) -> *const c_char,
     /// Never unloaded: NCCL has threads of its own.
     _library: Library,
 }
 
-impl Functions {
+impl NcclFunctions {
     fn load() -> Result<Self, ShardError> {
         let mut names = ["libnccl.so.2", "libnccl.so"].into_iter();
         // SAFETY: opens NCCL, which runs no more than its initialisers.
         let library = names.find_map(|name| unsafe { Library::new(name) }.ok()).ok_or(ShardError::NoNccl)?;
-        macro_rules! function {
+        macro_rules! load_symbol {
             ($name:literal) => {
                 // SAFETY: the field has the function's type.
                 unsafe { library.get($name) }
@@ -65,26 +65,26 @@ impl Functions {
             };
         }
         Ok(Self {
-            get_unique_id: function!("ncclGetUniqueId")?,
-            comm_init_rank: function!("ncclCommInitRank")?,
-            comm_init_rank_config: function!("ncclCommInitRankConfig").ok(),
-            comm_get_async_error: function!("ncclCommGetAsyncError")?,
-            comm_abort: function!("ncclCommAbort")?,
-            comm_destroy: function!("ncclCommDestroy")?,
-            all_reduce: function!("ncclAllReduce")?,
-            get_error_string: function!("ncclGetErrorString")?,
+            get_unique_id: load_symbol!("ncclGetUniqueId")?,
+            comm_init_rank: load_symbol!("ncclCommInitRank")?,
+            comm_init_rank_config: load_symbol!("ncclCommInitRankConfig").ok(),
+            comm_get_async_error: load_symbol!("ncclCommGetAsyncError")?,
+            comm_abort: load_symbol!("ncclCommAbort")?,
+            comm_destroy: load_symbol!("ncclCommDestroy")?,
+            all_reduce: load_symbol!("ncclAllReduce")?,
+            get_error_string: load_symbol!("ncclGetErrorString")?,
             _library: library,
         })
     }
 
     pub(super) fn get() -> Result<&'static Self, Error> {
-        static FUNCTIONS: OnceLock<Result<Functions, ShardError>> = OnceLock::new();
+        static FUNCTIONS: OnceLock<Result<NcclFunctions, ShardError>> = OnceLock::new();
         FUNCTIONS.get_or_init(Self::load).as_ref().map_err(|error| error.clone().into())
     }
 
-    /// Turns NCCL's answer into the library's. [`IN_PROGRESS`] is no failure.
-    pub(super) fn check(&self, call: &'static str, code: c_int) -> Result<(), Error> {
-        if code == 0 || code == IN_PROGRESS {
+    /// Turns NCCL's answer into the library's. [`NCCL_IN_PROGRESS`] is no failure.
+    pub(super) fn check_result(&self, call: &'static str, code: c_int) -> Result<(), Error> {
+        if code == 0 || code == NCCL_IN_PROGRESS {
             return Ok(());
         }
         // SAFETY: the function takes any number.

@@ -5,13 +5,13 @@ mod detached;
 mod library;
 
 use super::device::DeviceCommunicator;
-use super::memory::Specs;
-use super::steps::enqueue;
+use super::memory::ShardSpecs;
+use super::device_steps::enqueue;
 use super::{Communicator, Place, Sharded};
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
 use crate::error::{Error, ShardError};
-use crate::gpu::{DeviceMemory, Gpu, Lifetimes};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode};
 use crate::key::Key;
 use crate::request::Request;
 use crate::requirement::Requirements;
@@ -20,13 +20,13 @@ use core::ffi::{c_int, c_void};
 use core::marker::PhantomData;
 use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use cudarc::driver::DevicePtr;
-use library::{Config, Functions, IN_PROGRESS, SUM, UINT32};
+use library::{NcclConfig, NcclFunctions, NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long a communicator without a time limit waits for its stream when it is dropped. Generous, since an
 /// abort spoils the calls under way.
-const PATIENCE: Duration = Duration::from_secs(600);
+const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An NCCL unique id, which identifies a group of ranks.
 ///
@@ -42,11 +42,11 @@ impl NcclId {
     ///
     /// Returns [`ShardError::NoNccl`], [`ShardError::NcclTooOld`] or [`ShardError::Nccl`].
     pub fn new() -> Result<Self, Error> {
-        let nccl = Functions::get()?;
+        let nccl = NcclFunctions::get()?;
         let mut id = Self([0; 128]);
         // SAFETY: `ncclUniqueId` is a structure of 128 bytes.
         let code = unsafe { (nccl.get_unique_id)(&raw mut id) };
-        nccl.check("ncclGetUniqueId", code)?;
+        nccl.check_result("ncclGetUniqueId", code)?;
         Ok(id)
     }
 }
@@ -93,7 +93,7 @@ pub struct Nccl {
     /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of
     /// its own.
     communicator: Box<AtomicPtr<c_void>>,
-    nccl: &'static Functions,
+    nccl: &'static NcclFunctions,
     place: Place,
     gpu: Gpu,
     time_limit: Option<Duration>,
@@ -140,9 +140,9 @@ impl Nccl {
         let (Ok(count), true) = (c_int::try_from(ranks), rank < ranks) else {
             return Err(ShardError::NoSuchRank { rank, ranks }.into());
         };
-        let nccl = Functions::get()?;
+        let nccl = NcclFunctions::get()?;
         gpu.make_current()?;
-        let (mut communicator, mut config) = (core::ptr::null_mut(), Config::NOT_BLOCKING);
+        let (mut communicator, mut config) = (core::ptr::null_mut(), NcclConfig::NON_BLOCKING);
         let code = if time_limit.is_some() {
             let init = nccl
                 .comm_init_rank_config
@@ -153,12 +153,12 @@ impl Nccl {
             // SAFETY: the place is there to be written.
             unsafe { (nccl.comm_init_rank)(&raw mut communicator, count, id, rank as c_int) }
         };
-        nccl.check("ncclCommInitRank", code)?;
+        nccl.check_result("ncclCommInitRank", code)?;
         let (has_left, is_captured) = Default::default();
         let (communicator, gpu) = (Box::new(AtomicPtr::new(communicator)), gpu.clone());
         let new =
             Self { communicator, nccl, place, gpu, time_limit, has_left, is_captured, not_sync: PhantomData };
-        new.poll("ncclCommInitRank", time_limit, || Ok(true))?;
+        new.poll_until_done("ncclCommInitRank", time_limit, || Ok(true))?;
         Ok(new)
     }
 
@@ -172,12 +172,12 @@ impl Nccl {
     /// * [`Error::Driver`] if the driver reports a failure.
     /// * [`Error::Capturing`] if the stream is being captured. This error does not abort the communicator.
     pub fn wait(&self) -> Result<(), Error> {
-        self.wait_at_most(self.time_limit)
+        self.wait_with_limit(self.time_limit)
     }
 
-    fn wait_at_most(&self, limit: Option<Duration>) -> Result<(), Error> {
-        self.gpu.check_capture(Lifetimes::Ordered)?;
-        self.poll("ncclAllReduce", limit, || self.gpu.is_idle())
+    fn wait_with_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
+        self.gpu.check_capture_state(LaunchMode::Eager)?;
+        self.poll_until_done("ncclAllReduce", limit, || self.gpu.is_idle())
     }
 
     /// Aborts all collectives that are in progress, which unblocks the stream.
@@ -195,7 +195,7 @@ impl Nccl {
     }
 
     /// Waits until NCCL is done with `call` and `is_done` holds. Aborts the communicator if that fails.
-    fn poll(
+    fn poll_until_done(
         &self,
         call: &'static str,
         limit: Option<Duration>,
@@ -206,12 +206,12 @@ impl Nccl {
             // First, so that a failure which ends the work is seen.
             let (is_done, mut state) = (is_done()?, 0);
             // SAFETY: the communicator is alive, and the place is there to be written.
-            self.nccl.check("ncclCommGetAsyncError", unsafe {
+            self.nccl.check_result("ncclCommGetAsyncError", unsafe {
                 (self.nccl.comm_get_async_error)(handle, &raw mut state)
             })?;
-            self.nccl.check(call, state)?;
+            self.nccl.check_result(call, state)?;
             match limit {
-                _ if is_done && state != IN_PROGRESS => Ok(true),
+                _ if is_done && state != NCCL_IN_PROGRESS => Ok(true),
                 Some(limit) if started.elapsed() >= limit => Err(Error::from(ShardError::TimedOut { limit })),
                 _ => Ok(false),
             }
@@ -234,7 +234,7 @@ impl Nccl {
         self.communicator.store(core::ptr::null_mut(), Relaxed);
         let gpu = self.gpu.clone();
         let limit = if self.is_captured.load(Relaxed) { Some(Duration::ZERO) } else { self.time_limit };
-        detached::run(limit.unwrap_or(PATIENCE), move || {
+        detached::spawn_and_wait(limit.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT), move || {
             // NCCL ends by restoring the thread's device. Without one it would make a context on device 0.
             let _ = gpu.make_current();
             // SAFETY: nobody else has the communicator any more. Errors have nowhere to go.
@@ -261,7 +261,7 @@ impl Communicator for Nccl {
         unsafe { self.all_reduce_sum_on_device(&self.gpu, address, words.len()) }?;
         self.wait()?;
         // SAFETY: as above.
-        unsafe { self.gpu.read(address, words) }
+        unsafe { self.gpu.read_words(address, words) }
     }
 
     /// Returns 8 MiB. This assumes that exchanging samples, which takes two kernels and an all-reduce, costs
@@ -283,10 +283,10 @@ impl DeviceCommunicator for Nccl {
         let at = core::ptr::without_provenance_mut::<c_void>(address as usize);
         let (handle, stream) = (self.handle()?, gpu.stream().cu_stream().cast());
         // SAFETY: the communicator is alive, and by the caller's promise the words are. In place is allowed.
-        let code = unsafe { (self.nccl.all_reduce)(at, at, words, UINT32, SUM, handle, stream) };
-        self.nccl.check("ncclAllReduce", code).inspect_err(|_| self.abort())?;
+        let code = unsafe { (self.nccl.all_reduce)(at, at, words, NCCL_UINT32, NCCL_SUM, handle, stream) };
+        self.nccl.check_result("ncclAllReduce", code).inspect_err(|_| self.abort())?;
         // Until NCCL is done with the call, the sum is not on the stream.
-        self.poll("ncclAllReduce", self.time_limit, || Ok(true))
+        self.poll_until_done("ncclAllReduce", self.time_limit, || Ok(true))
     }
 
     fn check_engine(&self, gpu: &Gpu) -> Result<(), Error> {
@@ -299,7 +299,7 @@ impl DeviceCommunicator for Nccl {
 
 impl Drop for Nccl {
     fn drop(&mut self) {
-        match self.wait_at_most(Some(self.time_limit.unwrap_or(PATIENCE))) {
+        match self.wait_with_limit(Some(self.time_limit.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT))) {
             Ok(()) => self.release(self.nccl.comm_destroy),
             Err(_) => self.abort(),
         }
@@ -314,7 +314,7 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
     ///
     /// # Errors
     ///
-    /// Returns the errors of [`run`](Self::run) and of [`Request::capture`].
+    /// Returns the errors of [`spawn_and_wait`](Self::spawn_and_wait) and of [`Request::capture`].
     ///
     /// # Safety
     ///
@@ -336,13 +336,13 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
     {
         let spec = Request::<K, DeviceMemory, S, O>::spec(env);
         let call = request.call;
-        self.check(&call, &spec)?;
-        let (gpu, specs) = (env.engine(), Specs::of(&spec, &self.candidates));
-        let Self { communicator, candidates, prepared, .. } = self;
+        self.check_call(&call, &spec)?;
+        let (gpu, specs) = (env.engine(), ShardSpecs::new(&spec, &self.layout));
+        let Self { communicator, layout, prepared, .. } = self;
         communicator.borrow().is_captured.store(true, Relaxed);
         // SAFETY: the caller's promise.
-        prepared.in_step(communicator, || unsafe {
-            enqueue(communicator, gpu, call, candidates, prepared, &specs, Lifetimes::Captured)
+        prepared.run_if_in_step(communicator, || unsafe {
+            enqueue(communicator, gpu, call, layout, prepared, &specs, LaunchMode::Captured)
         })
     }
 }

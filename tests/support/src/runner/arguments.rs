@@ -2,7 +2,7 @@
 
 use super::numbers::{Stored, lower, lower_offset, with_int};
 use crate::request::{Form, Int, Number, Request, StartsForm};
-use cluster_topk::args::{Argument, Lowered};
+use cluster_topk::args::{Argument, LoweredArg};
 use cluster_topk::memory::{Input, Memory};
 use cluster_topk::request::WithIndices;
 use cluster_topk::segments::WholeBuffer;
@@ -26,7 +26,7 @@ pub(super) struct Buffers<B> {
 
 /// Segments of any form. Rows have a type of their own.
 pub(super) enum AnySegments<'a, K: Key, M: Memory> {
-    Rows(Segments<'a, K, M, Lowered<'a, M>>),
+    Rows(Segments<'a, K, M, LoweredArg<'a, M>>),
     Others(Segments<'a, K, M, WholeBuffer>),
 }
 
@@ -34,9 +34,9 @@ pub(super) enum AnySegments<'a, K: Key, M: Memory> {
 /// compiled once for all of these.
 #[derive(Clone, Copy)]
 pub(super) struct Arguments<'a, M: Memory> {
-    pub(super) k: Lowered<'a, M>,
+    pub(super) k: LoweredArg<'a, M>,
     pub(super) mask: Option<Mask<'a, M>>,
-    index_offsets: Option<Lowered<'a, M>>,
+    index_offsets: Option<LoweredArg<'a, M>>,
     /// With the size of a page.
     pages: Option<(PageTable<'a, M>, usize)>,
 }

@@ -2,7 +2,7 @@
 
 use crate::request::{Bound, Int, Number, StaticBound};
 use cluster_topk::args::{
-    Argument, Deferred, DeferredSequence, Immediate, Integer, Lowered, OffsetArg, constant,
+    Argument, Deferred, DeferredSequence, Immediate, Integer, LoweredArg, OffsetArg, constant,
 };
 use cluster_topk::memory::{HostMemory, Input, Memory};
 
@@ -109,7 +109,7 @@ macro_rules! stored {
 
 /// The number in the form that is asked for, and then without the form's type: what a call makes of it does
 /// not depend on its keys. `ints` holds the numbers that lie in memory.
-pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> Lowered<'a, S::Memory> {
+pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> LoweredArg<'a, S::Memory> {
     match number {
         Number::Constant(1) => constant::<1>().lower(),
         Number::Constant(5) => constant::<5>().lower(),
@@ -130,7 +130,7 @@ pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> Lowered<'a, 
 }
 
 /// What is added to indices; `ints` holds the numbers that lie in memory.
-pub(super) fn lower_offset<'a, S: Stored>(number: &Number, ints: &'a S) -> Lowered<'a, S::Memory> {
+pub(super) fn lower_offset<'a, S: Stored>(number: &Number, ints: &'a S) -> LoweredArg<'a, S::Memory> {
     match number {
         Number::Constant(value) => value.lower_offset(),
         &Number::Immediate(value, int, _) => with_int!(int, T => T::of(value).lower_offset()),

@@ -110,7 +110,7 @@ fn stored_results(gpu: &Gpu) {
     let (engines, rules) = ([gpu.clone(), crowded(gpu)], Vec::from_iter(0..RULES.len()));
     for length in TEAM_LENGTHS {
         for (engine, kind) in engines.iter().cycle().zip(Kind::ALL) {
-            let is_block_faster = length > 384 && rules.len() <= engine.multiprocessors() as usize;
+            let is_block_faster = length > 384 && rules.len() <= engine.sm_count() as usize;
             assert_eq!(launch_of(engine, rules.len(), length).0 == "draw_32_short", !is_block_faster);
             check_stored(engine, Batch { kind, length, rules: &rules }, &CALLS);
         }

@@ -9,31 +9,31 @@ use fearless_simd::{Select, SimdBase, u32x8};
 
 /// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with
 /// AVX2, which has too few registers for them.
-pub(super) const WIDTH: usize = 8;
+pub(super) const VECTOR_LANES: usize = 8;
 /// The most items of a segment.
 pub(super) const MAX_K: usize = 16;
 
 /// The packed keys of a batch by output offset, best first. One more follows the last item.
-pub(super) type Best = [PerSegment<u32>; MAX_K + 1];
+pub(super) type BestPackedKeys = [PerSegment<u32>; MAX_K + 1];
 
 /// The `N` largest numbers of each lane, in descending order, and the next one. `N` is 4, 8 or 16. Zero
 /// stands for a missing number.
 #[derive(Clone, Copy)]
-pub(super) struct Largest<S: Simd, const N: usize> {
+pub(super) struct LaneTopN<S: Simd, const N: usize> {
     pub(super) sorted: [u32x8<S>; N],
-    pub(super) next: u32x8<S>,
+    pub(super) next_largest: u32x8<S>,
 }
 
-impl<S: Simd, const N: usize> Largest<S, N> {
+impl<S: Simd, const N: usize> LaneTopN<S, N> {
     #[inline(always)]
     pub(super) fn empty(simd: S) -> Self {
         let zero = u32x8::splat(simd, 0);
-        Self { sorted: [zero; N], next: zero }
+        Self { sorted: [zero; N], next_largest: zero }
     }
 
     /// Sorts the `N` numbers of each lane by an odd-even merge sort.
     #[inline(always)]
-    pub(super) fn of(simd: S, numbers: [u32x8<S>; N]) -> Self {
+    pub(super) fn from_unsorted(simd: S, numbers: [u32x8<S>; N]) -> Self {
         let mut all = Self { sorted: numbers, ..Self::empty(simd) };
         // The vectors stay in registers only if their places are constants, so the pairs are written out.
         macro_rules! compare {
@@ -57,10 +57,10 @@ impl<S: Simd, const N: usize> Largest<S, N> {
     /// Adds the numbers of `other`, lane by lane. This is the upper half of a bitonic merge.
     #[inline(always)]
     pub(super) fn merge(&mut self, other: &Self) {
-        self.next = self.next.max(other.next);
+        self.next_largest = self.next_largest.max(other.next_largest);
         for i in 0..N {
             let (a, b) = (self.sorted[i], other.sorted[N - 1 - i]);
-            (self.sorted[i], self.next) = (a.max(b), self.next.max(a.min(b)));
+            (self.sorted[i], self.next_largest) = (a.max(b), self.next_largest.max(a.min(b)));
         }
         self.compare_at_distance::<8>();
         self.compare_at_distance::<4>();
@@ -74,21 +74,21 @@ impl<S: Simd, const N: usize> Largest<S, N> {
     fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
         let mut partners = *self;
         for i in 0..N {
-            (self.sorted[i], partners.sorted[i]) = pair::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
+            (self.sorted[i], partners.sorted[i]) = pair_lanes::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
         }
-        (self.next, partners.next) = pair::<S, DISTANCE>(simd, self.next, other.next);
+        (self.next_largest, partners.next_largest) = pair_lanes::<S, DISTANCE>(simd, self.next_largest, other.next_largest);
         self.merge(&partners);
     }
 
     /// Stores the numbers in the lanes of `best` from `first` on. If the next number is not stored, the
     /// compiler drops its computation.
     #[inline(always)]
-    pub(super) fn store(&self, best: &mut Best, first: usize, with_next: bool) {
+    pub(super) fn store(&self, best: &mut BestPackedKeys, first: usize, with_next: bool) {
         for (numbers, to) in self.sorted.iter().zip(&mut *best) {
-            numbers.store_slice(&mut to[first..][..WIDTH]);
+            numbers.store_slice(&mut to[first..][..VECTOR_LANES]);
         }
         if with_next {
-            self.next.store_slice(&mut best[N][first..][..WIDTH]);
+            self.next_largest.store_slice(&mut best[N][first..][..VECTOR_LANES]);
         }
     }
 
@@ -96,33 +96,33 @@ impl<S: Simd, const N: usize> Largest<S, N> {
     fn compare_at_distance<const DISTANCE: usize>(&mut self) {
         for i in 0..N {
             if DISTANCE < N && i & DISTANCE == 0 {
-                self.compare(i, i + DISTANCE);
+                self.compare_exchange(i, i + DISTANCE);
             }
         }
     }
 
     /// Moves the larger number to place `a`, and the smaller one to `b`.
     #[inline(always)]
-    fn compare(&mut self, a: usize, b: usize) {
+    fn compare_exchange(&mut self, a: usize, b: usize) {
         let sorted = &mut self.sorted;
         (sorted[a], sorted[b]) = (sorted[a].max(sorted[b]), sorted[a].min(sorted[b]));
     }
 }
 
-/// Merges the lanes of each of [`WIDTH`] parts, which arrive one at a time. It works like a binary counter:
+/// Merges the lanes of each of [`VECTOR_LANES`] parts, which arrive one at a time. It works like a binary counter:
 /// its entries hold 1, 2 and 4 merged parts.
-pub(super) struct AcrossLanes<S: Simd, const N: usize>([Largest<S, N>; 3]);
+pub(super) struct CrossLaneMerger<S: Simd, const N: usize>([LaneTopN<S, N>; 3]);
 
-impl<S: Simd, const N: usize> AcrossLanes<S, N> {
+impl<S: Simd, const N: usize> CrossLaneMerger<S, N> {
     #[inline(always)]
     pub(super) fn new(simd: S) -> Self {
-        Self([Largest::empty(simd); _])
+        Self([LaneTopN::empty(simd); _])
     }
 
     /// Adds part `number`. After the last part it returns the result, whose lane `i` has the largest numbers
     /// of part `i`.
     #[inline(always)]
-    pub(super) fn add(&mut self, simd: S, number: usize, mut part: Largest<S, N>) -> Option<Largest<S, N>> {
+    pub(super) fn add(&mut self, simd: S, number: usize, mut part: LaneTopN<S, N>) -> Option<LaneTopN<S, N>> {
         macro_rules! carry {
             ($($level:literal)*) => {$(
                 if number >> $level & 1 == 0 {
@@ -142,7 +142,7 @@ impl<S: Simd, const N: usize> AcrossLanes<S, N> {
 /// Takes the lanes of `b` whose number has the bit `DISTANCE`, and the others of `a`. The second vector has
 /// their partners, `DISTANCE` lanes away.
 #[inline(always)]
-fn pair<S: Simd, const DISTANCE: usize>(simd: S, a: u32x8<S>, b: u32x8<S>) -> (u32x8<S>, u32x8<S>) {
+fn pair_lanes<S: Simd, const DISTANCE: usize>(simd: S, a: u32x8<S>, b: u32x8<S>) -> (u32x8<S>, u32x8<S>) {
     let is_of_a = (u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) & DISTANCE as u32).simd_eq(0);
     let partners = match DISTANCE {
         1 => is_of_a.select(a.slide_within_blocks::<1>(a), b.slide_within_blocks::<3>(b)),

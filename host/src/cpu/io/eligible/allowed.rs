@@ -1,31 +1,31 @@
 //! The keys of one segment where they lie, and a bit for each that may be selected.
 
-use super::WORD;
-use crate::cpu::ranks::{BLOCK, Ranks};
-use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
+use super::KEYS_PER_WORD;
+use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
+use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 use fearless_simd::{SimdBase, SimdInt};
 
 /// The keys that may be selected from a contiguous segment.
 #[derive(Clone, Copy)]
-pub(crate) struct Allowed<'a, K: Key> {
+pub(crate) struct AllowedKeys<'a, K: Key> {
     /// From the first key of the segment to the last that may be selected.
-    pub(crate) ranks: Ranks<'a, K>,
+    pub(crate) ranks: SegmentRanks<'a, K>,
     /// The keys before this one are left out.
-    pub(crate) first: usize,
+    pub(crate) first_index: usize,
     /// The words of the segment's mask, if it has one. They cover `ranks`.
     pub(crate) mask: Option<&'a [u32]>,
     /// The rank of the keys that are skipped, if any are.
-    pub(crate) skipped: Option<K::Ordered>,
+    pub(crate) skipped_rank: Option<K::Ordered>,
     /// What becomes of the other keys before they are ranked, if anything does.
     pub(crate) magnitude: Option<Magnitude>,
 }
 
-impl<'a, K: Key> Allowed<'a, K> {
+impl<'a, K: Key> AllowedKeys<'a, K> {
     /// Every key.
-    pub(crate) const fn all(ranks: Ranks<'a, K>) -> Self {
-        Self { ranks, first: 0, mask: None, skipped: None, magnitude: None }
+    pub(crate) const fn all(ranks: SegmentRanks<'a, K>) -> Self {
+        Self { ranks, first_index: 0, mask: None, skipped_rank: None, magnitude: None }
     }
 
     /// The rank of key `i`.
@@ -40,65 +40,65 @@ impl<'a, K: Key> Allowed<'a, K> {
     /// The rank of key `i`, or zero if it may not be selected.
     #[inline(always)]
     pub(crate) fn rank_or_zero(self, i: usize) -> K::Ordered {
-        let is_set = self.mask.is_none_or(|words| words[i / WORD] >> (i % WORD) & 1 == 1);
-        let is_allowed = is_set & (i >= self.first) & (self.skipped != Some(self.ranks.rank(i)));
+        let is_set = self.mask.is_none_or(|words| words[i / KEYS_PER_WORD] >> (i % KEYS_PER_WORD) & 1 == 1);
+        let is_allowed = is_set & (i >= self.first_index) & (self.skipped_rank != Some(self.ranks.rank(i)));
         core::hint::select_unpredictable(is_allowed, self.rank(i), K::Ordered::ZERO)
     }
 
-    /// The number of blocks of [`BLOCK`] keys.
-    pub(crate) const fn blocks(self) -> usize {
-        self.ranks.len().div_ceil(BLOCK)
+    /// The number of blocks of [`KEYS_PER_BLOCK`] keys.
+    pub(crate) const fn block_count(self) -> usize {
+        self.ranks.len().div_ceil(KEYS_PER_BLOCK)
     }
 }
 
-impl<K: Key<Ordered: Lane>> Allowed<'_, K> {
+impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
     /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read
     /// if the mask excludes them all.
     #[inline(always)]
-    pub(crate) fn passing(self, simd: impl Simd, block: usize, predicate: Predicate<K::Ordered>) -> u64 {
-        let start = block * BLOCK;
-        let mut bits = match self.mask.map(|words| &words[start / WORD..]) {
-            Some(&[low, high, ..]) => u64::from(high) << WORD | u64::from(low),
+    pub(crate) fn bitmask_where(self, simd: impl Simd, block: usize, predicate: RankPredicate<K::Ordered>) -> u64 {
+        let start = block * KEYS_PER_BLOCK;
+        let mut bits = match self.mask.map(|words| &words[start / KEYS_PER_WORD..]) {
+            Some(&[low, high, ..]) => u64::from(high) << KEYS_PER_WORD | u64::from(low),
             Some(&[low]) => low.into(),
             _ => u64::MAX,
         };
         if bits == 0 {
             return 0;
         }
-        self.ranks.prefetch_ahead(start, BLOCK);
+        self.ranks.prefetch_ahead(start, KEYS_PER_BLOCK);
         bits &= match self.magnitude {
             None => self.ranks.bitmask(simd, start, predicate),
             Some(magnitude) => {
-                let keys = magnitudes::<_, _, BLOCK>(
+                let keys = block_magnitudes::<_, _, KEYS_PER_BLOCK>(
                     simd,
                     magnitude,
                     bytemuck::cast_slice::<K, K::Ordered>(&self.ranks.keys[start..]),
                 );
-                let passed = Ranks::<K>::new(bytemuck::cast_slice(&keys), self.ranks.order)
+                let passed = SegmentRanks::<K>::new(bytemuck::cast_slice(&keys), self.ranks.order)
                     .bitmask(simd, 0, predicate);
-                passed & u64::MAX >> (start + BLOCK).saturating_sub(self.ranks.len())
+                passed & u64::MAX >> (start + KEYS_PER_BLOCK).saturating_sub(self.ranks.len())
             }
         };
         if bits == 0 {
             return 0;
         }
         if let Some(skipped) =
-            self.skipped.filter(|&skipped| self.magnitude.is_some() || predicate.holds(skipped))
+            self.skipped_rank.filter(|&skipped| self.magnitude.is_some() || predicate.matches(skipped))
         {
-            bits &= !self.ranks.bitmask(simd, start, Predicate::Equal(skipped));
+            bits &= !self.ranks.bitmask(simd, start, RankPredicate::Equal(skipped));
         }
-        bits & u64::MAX.unbounded_shl(self.first.saturating_sub(start) as u32)
+        bits & u64::MAX.unbounded_shl(self.first_index.saturating_sub(start) as u32)
     }
 
     /// The number of keys that may be selected and have this rank.
     pub(crate) fn count_equal(self, rank: K::Ordered) -> u32 {
-        dispatch(CountEqual { allowed: self, rank })
+        dispatch(CountEqualOp { allowed: self, rank })
     }
 }
 
 /// [`Magnitude::apply`] for the bits of a vector of keys.
 #[inline(always)]
-pub(crate) fn magnitudes_of<S: Simd, R: Lane, V: SimdInt<S, Element = R, Unsigned = V>>(
+pub(crate) fn vector_magnitudes<S: Simd, R: SimdRank, V: SimdInt<S, Element = R, Unsigned = V>>(
     magnitude: Magnitude,
     keys: V,
 ) -> V {
@@ -112,38 +112,38 @@ pub(crate) fn magnitudes_of<S: Simd, R: Lane, V: SimdInt<S, Element = R, Unsigne
 
 /// The magnitudes of the first `N` keys, followed by zeros if they are fewer. `N` is a multiple of 16.
 #[inline(always)]
-fn magnitudes<S: Simd, R: Lane, const N: usize>(simd: S, magnitude: Magnitude, keys: &[R]) -> [R; N] {
+fn block_magnitudes<S: Simd, R: SimdRank, const N: usize>(simd: S, magnitude: Magnitude, keys: &[R]) -> [R; N] {
     let (from, mut block): (&[R; N], _) =
-        (if let Some(all) = keys.first_chunk() { all } else { &padded(keys) }, [R::ZERO; N]);
+        (if let Some(all) = keys.first_chunk() { all } else { &zero_padded(keys) }, [R::ZERO; N]);
     for (to, from) in block.chunks_exact_mut(R::Vector::<S>::LEN).zip(from.chunks_exact(R::Vector::<S>::LEN))
     {
-        magnitudes_of(magnitude, R::Vector::<S>::from_slice(simd, from)).store_slice(to);
+        vector_magnitudes(magnitude, R::Vector::<S>::from_slice(simd, from)).store_slice(to);
     }
     block
 }
 
 /// The last keys of the buffer, followed by zeros.
 #[cold]
-pub(crate) fn padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
+pub(crate) fn zero_padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
     let mut block = [R::ZERO; N];
     block[..keys.len()].copy_from_slice(keys);
     block
 }
 
-/// The work of [`Allowed::count_equal`].
-struct CountEqual<'a, K: Key> {
-    allowed: Allowed<'a, K>,
+/// The work of [`AllowedKeys::count_equal`].
+struct CountEqualOp<'a, K: Key> {
+    allowed: AllowedKeys<'a, K>,
     rank: K::Ordered,
 }
 
-impl<K: Key<Ordered: Lane>> Vectorized for CountEqual<'_, K> {
+impl<K: Key<Ordered: SimdRank>> SimdOp for CountEqualOp<'_, K> {
     type Output = u32;
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> u32 {
         let mut count = 0;
-        for block in 0..self.allowed.blocks() {
-            count += self.allowed.passing(simd, block, Predicate::Equal(self.rank)).count_ones();
+        for block in 0..self.allowed.block_count() {
+            count += self.allowed.bitmask_where(simd, block, RankPredicate::Equal(self.rank)).count_ones();
         }
         count
     }

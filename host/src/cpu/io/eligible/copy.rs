@@ -4,15 +4,15 @@
 //! [skipped](skip), get rank zero. Words without a set bit are left out, so the copy is short if the mask is
 //! sparse.
 
-use super::allowed::{Allowed, magnitudes_of, padded};
-use super::searched::{Searched, Word};
+use super::allowed::{AllowedKeys, vector_magnitudes, zero_padded};
+use super::searched::{SearchedKeys, IndexedMaskWord};
 use super::skip::{self, RawKeys};
-use super::{Division, Eligibility, WORD};
-use crate::cpu::ranks::{Order, Ranks};
-use crate::cpu::runtime::prefetch::LINE;
-use crate::cpu::runtime::scratch::{Pooled, aligned};
-use crate::cpu::runtime::simd::{Simd, Vectorized, dispatch};
-use crate::cpu::runtime::workers::{STRIPE, Workers};
+use super::{SegmentRegions, HostEligibility, KEYS_PER_WORD};
+use crate::cpu::ranks::{RankOrder, SegmentRanks};
+use crate::cpu::runtime::prefetch::CACHE_LINE_BYTES;
+use crate::cpu::runtime::scratch::{RankWithScratch, cache_aligned_slice};
+use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
+use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
 use crate::key::Key;
 use cluster_topk_abi::params as abi;
 use core::iter;
@@ -21,87 +21,87 @@ use fearless_simd::{Select, SimdBase, SimdMask};
 
 /// An upper bound of the bytes that the copy of a segment of `len` keys takes.
 pub(crate) const fn scratch_bytes<K>(len: usize) -> u64 {
-    (len.div_ceil(WORD) * (WORD * size_of::<K>() + size_of::<Word>()) + LINE) as u64
+    (len.div_ceil(KEYS_PER_WORD) * (KEYS_PER_WORD * size_of::<K>() + size_of::<IndexedMaskWord>()) + CACHE_LINE_BYTES) as u64
 }
 
 /// The memory for a copy. The vectors only grow, so that they are not filled twice.
 pub(crate) struct RankCopy<R> {
     ranks: Vec<R>,
-    /// One for every [`WORD`] ranks.
-    words: Vec<Word>,
+    /// One for every [`KEYS_PER_WORD`] ranks.
+    words: Vec<IndexedMaskWord>,
 }
 
-impl<R: Pooled> RankCopy<R> {
+impl<R: RankWithScratch> RankCopy<R> {
     pub(crate) const fn new() -> Self {
         Self { ranks: Vec::new(), words: Vec::new() }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
-        self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<Word>()
+        self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<IndexedMaskWord>()
     }
 
     /// Copies the keys between the ends of segment `number`, which are every `stride`-th of `keys`, and says
-    /// how many of them are selected. The `division` leaves a `k` for them.
+    /// how many of them are selected. The `division` leaves a `interior_k` for them.
     pub(crate) fn fill<K: Key<Ordered = R>>(
         &mut self,
-        (keys, stride): (Ranks<'_, K>, usize),
-        (number, division): (usize, &Division),
-        eligibility: &Eligibility<'_>,
-        workers: Workers,
-    ) -> (Searched<'_, R>, usize) {
-        let (between, most) = (division.between.clone(), division.between.end.div_ceil(WORD));
+        (keys, stride): (SegmentRanks<'_, K>, usize),
+        (number, division): (usize, &SegmentRegions),
+        eligibility: &HostEligibility<'_>,
+        workers: SegmentWorkers,
+    ) -> (SearchedKeys<'_, R>, usize) {
+        let (between, most) = (division.interior.clone(), division.interior.end.div_ceil(KEYS_PER_WORD));
         if self.words.len() < most {
-            self.words.resize(most, Word { first_index: 0, bits: 0 });
+            self.words.resize(most, IndexedMaskWord { first_index: 0, bits: 0 });
         }
-        let mut listed = match eligibility.words(number) {
+        let mut listed = match eligibility.mask_words(number) {
             Some(mask) => {
-                nonzero_words(mask[between.start / WORD..].iter().copied(), between, &mut self.words)
+                collect_nonzero_words(mask[between.start / KEYS_PER_WORD..].iter().copied(), between, &mut self.words)
             }
-            None => nonzero_words(iter::repeat(u32::MAX), between, &mut self.words),
+            None => collect_nonzero_words(iter::repeat(u32::MAX), between, &mut self.words),
         };
-        if let Some(skipped) = eligibility.skipped {
-            let keys = RawKeys { bytes: bytemuck::cast_slice(keys.keys), width: size_of::<K>(), stride };
-            listed = skip::clear(keys, skipped, &mut self.words[..listed], workers);
+        if let Some(skipped) = eligibility.skipped_key_bits {
+            let keys = RawKeys { bytes: bytemuck::cast_slice(keys.keys), key_bytes: size_of::<K>(), stride };
+            listed = skip::clear_skipped_bits(keys, skipped, &mut self.words[..listed], workers);
         }
-        let (words, ranks) = (&self.words[..listed], aligned(&mut self.ranks, listed * WORD));
-        let keys = Allowed { magnitude: eligibility.magnitude, ..Allowed::all(keys) };
-        workers.for_each_part(ranks.as_chunks_mut().0, STRIPE / WORD, |first, out| {
-            dispatch(Copying { keys, stride, words: &words[first..], out });
+        let (words, ranks) = (&self.words[..listed], cache_aligned_slice(&mut self.ranks, listed * KEYS_PER_WORD));
+        let keys = AllowedKeys { magnitude: eligibility.magnitude, ..AllowedKeys::all(keys) };
+        workers.for_each_part(ranks.as_chunks_mut().0, KEYS_PER_STRIPE / KEYS_PER_WORD, |first, out| {
+            dispatch(CopyRanksOp { keys, stride, words: &words[first..], out });
         });
         // The copy ends with the last key that is allowed.
-        let len = words.last().map_or(0, |last| listed * WORD - last.bits.leading_zeros() as usize);
-        // Each word allows a key, so `k` words are enough to know that there are `k` keys.
-        let allowed: usize = words.iter().take(division.k).map(|word| word.bits.count_ones() as usize).sum();
-        (Searched { ranks: Ranks::new(&ranks[..len], Order::PLAIN), words }, division.k.min(allowed))
+        let len = words.last().map_or(0, |last| listed * KEYS_PER_WORD - last.bits.leading_zeros() as usize);
+        // Each word allows a key, so `interior_k` words are enough to know that there are `interior_k` keys.
+        let allowed: usize = words.iter().take(division.interior_k).map(|word| word.bits.count_ones() as usize).sum();
+        (SearchedKeys { ranks: SegmentRanks::new(&ranks[..len], RankOrder::IDENTITY), words }, division.interior_k.min(allowed))
     }
 }
 
 /// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with
 /// the word of the first of these keys.
 #[inline(always)]
-fn nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &mut [Word]) -> usize {
-    let (first_word, end, mut count) = (between.start / WORD, between.end.div_ceil(WORD), 0);
+fn collect_nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &mut [IndexedMaskWord]) -> usize {
+    let (first_word, end, mut count) = (between.start / KEYS_PER_WORD, between.end.div_ceil(KEYS_PER_WORD), 0);
     for (word, mut bits) in (first_word..end).zip(mask) {
         if word == first_word || word + 1 == end {
             bits =
                 abi::Eligibility::clip_mask_word(bits, word as u32, between.start as u32, between.end as u32);
         }
         // A branch on the bits would often be mispredicted.
-        out[count] = Word { first_index: (word * WORD) as u32, bits };
+        out[count] = IndexedMaskWord { first_index: (word * KEYS_PER_WORD) as u32, bits };
         count += usize::from(bits != 0);
     }
     count
 }
 
 /// Fills `out` with the keys of the first `words`.
-struct Copying<'c, K: Key> {
-    keys: Allowed<'c, K>,
+struct CopyRanksOp<'c, K: Key> {
+    keys: AllowedKeys<'c, K>,
     stride: usize,
-    words: &'c [Word],
-    out: &'c mut [[K::Ordered; WORD]],
+    words: &'c [IndexedMaskWord],
+    out: &'c mut [[K::Ordered; KEYS_PER_WORD]],
 }
 
-impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
+impl<K: Key<Ordered: RankWithScratch>> SimdOp for CopyRanksOp<'_, K> {
     type Output = ();
 
     #[inline(always)]
@@ -121,21 +121,21 @@ impl<K: Key<Ordered: Pooled>> Vectorized for Copying<'_, K> {
 /// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within
 /// the buffer.
 #[inline(always)]
-fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
+fn copy_word<S: Simd, R: RankWithScratch, K: Key<Ordered = R>>(
     simd: S,
-    Allowed { ranks: keys, magnitude, .. }: Allowed<'_, K>,
+    AllowedKeys { ranks: keys, magnitude, .. }: AllowedKeys<'_, K>,
     start: usize,
     bits: u32,
-    out: &mut [R; WORD],
+    out: &mut [R; KEYS_PER_WORD],
 ) {
-    keys.prefetch_ahead(start, WORD);
+    keys.prefetch_ahead(start, KEYS_PER_WORD);
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
-    let word: &[R; WORD] = if let Some(word) = rest.first_chunk() { word } else { &padded(rest) };
+    let word: &[R; KEYS_PER_WORD] = if let Some(word) = rest.first_chunk() { word } else { &zero_padded(rest) };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
-    for first in (0..WORD / lanes).map(|vector| vector * lanes) {
+    for first in (0..KEYS_PER_WORD / lanes).map(|vector| vector * lanes) {
         let own = R::Vector::<S>::from_slice(simd, &word[first..][..lanes]);
         let ranks =
-            keys.order.ranks::<K, S, _>(magnitude.map_or(own, |magnitude| magnitudes_of(magnitude, own)));
+            keys.order.rank_vector::<K, S, _>(magnitude.map_or(own, |magnitude| vector_magnitudes(magnitude, own)));
         let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
         allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }
@@ -143,14 +143,14 @@ fn copy_word<S: Simd, R: Pooled, K: Key<Ordered = R>>(
 
 /// Like [`copy_word`], for strided keys. It reads only those whose bit is set.
 #[inline(always)]
-fn copy_strided_word<R: Pooled, K: Key<Ordered = R>>(
-    keys: Allowed<'_, K>,
+fn copy_strided_word<R: RankWithScratch, K: Key<Ordered = R>>(
+    keys: AllowedKeys<'_, K>,
     start: usize,
     stride: usize,
     mut bits: u32,
-    out: &mut [R; WORD],
+    out: &mut [R; KEYS_PER_WORD],
 ) {
-    *out = [R::ZERO; WORD];
+    *out = [R::ZERO; KEYS_PER_WORD];
     while bits != 0 {
         let bit = bits.trailing_zeros() as usize;
         out[bit] = keys.rank(start + bit * stride);

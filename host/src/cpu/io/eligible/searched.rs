@@ -1,17 +1,17 @@
 //! The keys that a selection ran on, and the way back from their positions to indices.
 
-use super::allowed::Allowed;
-use super::{Division, WORD};
-use crate::cpu::ranks::Ranks;
-use crate::cpu::rules::Ties;
-use crate::cpu::runtime::scratch::Pooled;
+use super::allowed::AllowedKeys;
+use super::{SegmentRegions, KEYS_PER_WORD};
+use crate::cpu::ranks::SegmentRanks;
+use crate::cpu::rules::PreferredTies;
+use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::hint::select_unpredictable;
 
 /// A word of the mask that has a set bit.
 #[derive(Clone, Copy)]
-pub(crate) struct Word {
+pub(crate) struct IndexedMaskWord {
     /// The index of the key of bit 0.
     pub(super) first_index: u32,
     /// The bits of keys that are always selected are cleared.
@@ -19,40 +19,40 @@ pub(crate) struct Word {
 }
 
 /// The keys that a selection ran on, for one segment. A *position* is an index into them.
-pub(crate) struct Searched<'s, K: Key> {
-    pub(crate) ranks: Ranks<'s, K>,
-    /// If keys may be absent, a word for every [`WORD`] positions. Otherwise none.
-    pub(crate) words: &'s [Word],
+pub(crate) struct SearchedKeys<'s, K: Key> {
+    pub(crate) ranks: SegmentRanks<'s, K>,
+    /// If keys may be absent, a word for every [`KEYS_PER_WORD`] positions. Otherwise none.
+    pub(crate) words: &'s [IndexedMaskWord],
 }
 
 /// The k-th key of a segment, and how it stands among the others.
-pub(crate) struct Kth {
+pub(crate) struct KthPosition {
     /// The least position of the selected keys that tie with it.
     pub(crate) position: u32,
     /// The number of better keys.
-    pub(crate) better: u32,
+    pub(crate) better_count: u32,
 }
 
-impl Kth {
+impl KthPosition {
     /// The worst of the selected `positions`, if there are any.
-    pub(crate) fn of<K: Key>(keys: Allowed<'_, K>, positions: &[u32]) -> Option<Self> {
+    pub(crate) fn from_selected<K: Key>(keys: AllowedKeys<'_, K>, positions: &[u32]) -> Option<Self> {
         let ranks = positions.iter().map(|&position| keys.rank(position as usize));
         let worst = ranks.clone().reduce(|one, other| select_unpredictable(other < one, other, one))?;
         let ties = ranks.zip(positions).filter(|&(rank, _)| rank == worst);
         let (position, ties) =
             ties.fold((u32::MAX, 0), |(least, count), (_, &own)| (least.min(own), count + 1));
-        Some(Self { position, better: positions.len() as u32 - ties })
+        Some(Self { position, better_count: positions.len() as u32 - ties })
     }
 }
 
-impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
+impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
     /// Replaces positions by their indices in the segment.
     #[inline(always)]
-    pub(crate) fn to_indices(&self, division: &Division, positions: &mut [u32]) {
+    pub(crate) fn positions_to_indices(&self, division: &SegmentRegions, positions: &mut [u32]) {
         if self.words.is_empty() {
-            positions.iter_mut().for_each(|position| *position += division.between.start as u32);
+            positions.iter_mut().for_each(|position| *position += division.interior.start as u32);
         } else {
-            let index = |position: usize| self.words[position / WORD].first_index + (position % WORD) as u32;
+            let index = |position: usize| self.words[position / KEYS_PER_WORD].first_index + (position % KEYS_PER_WORD) as u32;
             positions.iter_mut().for_each(|position| *position = index(*position as usize));
         }
     }
@@ -60,7 +60,7 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
     /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst
     /// keys that it allows.
     #[inline(always)]
-    pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: Ties) {
+    pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: PreferredTies) {
         let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
         if self.words.is_empty() || !positions.iter().any(is_zero) {
             return;
@@ -73,12 +73,12 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
         }
         let mut missing = nonzero..positions.len();
         for step in 0..self.words.len() {
-            let word = ties.nth(step, self.words.len());
+            let word = ties.position_at_step(step, self.words.len());
             let mut bits = u64::from(self.words[word].bits);
             while bits != 0 {
-                let position = (word * WORD + ties.take_bit(&mut bits)) as u32;
+                let position = (word * KEYS_PER_WORD + ties.pop_preferred_bit(&mut bits)) as u32;
                 if is_zero(&position) {
-                    let offset = if ties == Ties::First { missing.next() } else { missing.next_back() };
+                    let offset = if ties == PreferredTies::First { missing.next() } else { missing.next_back() };
                     let Some(offset) = offset else { return };
                     positions[offset] = position;
                 }
@@ -87,12 +87,12 @@ impl<K: Key<Ordered: Pooled>> Searched<'_, K> {
     }
 
     /// The number of eligible keys that tie with the k-th, itself among them.
-    pub(crate) fn count_ties(&self, kth: &Kth) -> u32 {
+    pub(crate) fn count_ties(&self, kth: &KthPosition) -> u32 {
         let rank = self.ranks.rank(kth.position as usize);
         // Keys that the mask excludes have rank zero, too.
         if rank == K::Ordered::ZERO && !self.words.is_empty() {
-            return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better;
+            return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better_count;
         }
-        Allowed::all(self.ranks).count_equal(rank)
+        AllowedKeys::all(self.ranks).count_equal(rank)
     }
 }

@@ -1,9 +1,9 @@
 //! Clears the bits of skipped keys in the words of a mask. From there on they are masked keys.
 
-use super::WORD;
-use super::searched::Word;
-use crate::cpu::runtime::simd::{Lane, Predicate, Simd, Vectorized, dispatch};
-use crate::cpu::runtime::workers::{STRIPE, Workers};
+use super::KEYS_PER_WORD;
+use super::searched::IndexedMaskWord;
+use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch};
+use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
 
 /// The keys of a segment, as bytes: this code is then compiled once, and not with the engine for each key
 /// type.
@@ -12,18 +12,18 @@ pub(super) struct RawKeys<'k> {
     /// From the segment's first key to the end of the buffer.
     pub(super) bytes: &'k [u8],
     /// The bytes of a key, which is a float.
-    pub(super) width: usize,
+    pub(super) key_bytes: usize,
     pub(super) stride: usize,
 }
 
 /// Clears the bits of the keys that equal `skipped`, and moves the words that still have a set bit to the
 /// front. Returns their number.
-pub(super) fn clear(keys: RawKeys<'_>, skipped: u64, words: &mut [Word], workers: Workers) -> usize {
-    let RawKeys { bytes, width, stride } = keys;
-    workers.for_each_part(words, STRIPE / WORD, |_, words| match width {
-        2 => dispatch(Clearing { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u16, words }),
-        4 => dispatch(Clearing { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u32, words }),
-        _ => dispatch(Clearing { keys: bytemuck::cast_slice(bytes), stride, skipped, words }),
+pub(super) fn clear_skipped_bits(keys: RawKeys<'_>, skipped: u64, words: &mut [IndexedMaskWord], workers: SegmentWorkers) -> usize {
+    let RawKeys { bytes, key_bytes, stride } = keys;
+    workers.for_each_part(words, KEYS_PER_STRIPE / KEYS_PER_WORD, |_, words| match key_bytes {
+        2 => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u16, words }),
+        4 => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u32, words }),
+        _ => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped, words }),
     });
     let mut count = 0;
     for from in 0..words.len() {
@@ -33,24 +33,24 @@ pub(super) fn clear(keys: RawKeys<'_>, skipped: u64, words: &mut [Word], workers
     count
 }
 
-/// The work of [`clear`] for some of the words.
-struct Clearing<'c, R> {
+/// The work of [`clear_skipped_bits`] for some of the words.
+struct ClearSkippedBitsOp<'c, R> {
     keys: &'c [R],
     stride: usize,
     skipped: R,
-    words: &'c mut [Word],
+    words: &'c mut [IndexedMaskWord],
 }
 
-impl<R: Lane> Vectorized for Clearing<'_, R> {
+impl<R: SimdRank> SimdOp for ClearSkippedBitsOp<'_, R> {
     type Output = ();
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { keys, stride, skipped, words } = self;
-        for Word { first_index, bits } in words {
+        for IndexedMaskWord { first_index, bits } in words {
             let keys = &keys[*first_index as usize * stride..];
-            if let (1, Some(keys)) = (stride, keys.first_chunk::<WORD>()) {
-                *bits &= !(Predicate::Equal(skipped).bitmask(simd, keys) as u32);
+            if let (1, Some(keys)) = (stride, keys.first_chunk::<KEYS_PER_WORD>()) {
+                *bits &= !(RankPredicate::Equal(skipped).bitmask(simd, keys) as u32);
             } else {
                 let mut left = *bits;
                 while left != 0 {

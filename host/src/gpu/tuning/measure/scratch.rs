@@ -1,19 +1,19 @@
 //! Device memory of the tuner, which is used on one stream and freed in its order.
 #![allow(unsafe_code, reason = "copies take addresses")]
 
-use super::judge::Readable;
+use super::verify::MemoryReader;
 use crate::error::Error;
-use crate::gpu::driver::{self, failed};
+use crate::gpu::driver::{self, driver_error};
 use cudarc::driver::{CudaSlice, CudaStream, DevicePtr, result};
 use std::sync::Arc;
 
 /// Buffers that live as long as this does. Its methods return their addresses, which are multiples of 256.
-pub(super) struct Scratch {
+pub(super) struct TunerMemory {
     stream: Arc<CudaStream>,
     buffers: Vec<CudaSlice<u8>>,
 }
 
-impl Scratch {
+impl TunerMemory {
     pub(super) fn new(stream: &Arc<CudaStream>) -> Self {
         Self { stream: stream.clone(), buffers: Vec::new() }
     }
@@ -23,18 +23,18 @@ impl Scratch {
     }
 
     /// A buffer of at least so many bytes, in whole words.
-    pub(super) fn zeros(&mut self, bytes: usize) -> Result<u64, Error> {
-        self.repeated(&[], bytes)
+    pub(super) fn alloc_zeros(&mut self, bytes: usize) -> Result<u64, Error> {
+        self.alloc_repeating(&[], bytes)
     }
 
     /// The same, filled with repetitions of a pattern. An empty one stands for zeros.
-    pub(super) fn repeated(&mut self, pattern: &[u8], bytes: usize) -> Result<u64, Error> {
+    pub(super) fn alloc_repeating(&mut self, pattern: &[u8], bytes: usize) -> Result<u64, Error> {
         let whole_words = bytes.clamp(1, isize::MAX as usize).next_multiple_of(4);
-        let mut buffer = self.stream.alloc_zeros::<u8>(whole_words).map_err(failed("cuMemAllocAsync"))?;
+        let mut buffer = self.stream.alloc_zeros::<u8>(whole_words).map_err(driver_error("cuMemAllocAsync"))?;
         let mut filled = pattern.len().min(bytes);
         if filled > 0 {
             let copied = self.stream.memcpy_htod(&pattern[..filled], &mut buffer.slice_mut(..filled));
-            copied.map_err(failed("cuMemcpyHtoDAsync"))?;
+            copied.map_err(driver_error("cuMemcpyHtoDAsync"))?;
         }
         let address = buffer.device_ptr(&self.stream).0;
         self.buffers.push(buffer);
@@ -51,8 +51,8 @@ impl Scratch {
     /// # Safety
     ///
     /// The bytes at `from` are live device memory that is ordered with the stream.
-    pub(super) unsafe fn copy_of(&mut self, from: u64, bytes: usize) -> Result<u64, Error> {
-        let to = self.zeros(bytes)?;
+    pub(super) unsafe fn alloc_copy(&mut self, from: u64, bytes: usize) -> Result<u64, Error> {
+        let to = self.alloc_zeros(bytes)?;
         // SAFETY: the caller's promise, and the new buffer is that long.
         unsafe { self.copy(from, to, bytes) }?;
         Ok(to)
@@ -64,14 +64,14 @@ impl Scratch {
     unsafe fn copy(&self, from: u64, to: u64, bytes: usize) -> Result<(), Error> {
         // SAFETY: the caller's promise.
         unsafe { result::memcpy_dtod_async(to, from, bytes, self.stream.cu_stream()) }
-            .map_err(failed("cuMemcpyDtoDAsync"))
+            .map_err(driver_error("cuMemcpyDtoDAsync"))
     }
 }
 
 /// Device memory, as it is once a stream has done its work.
-pub(super) struct OnDevice<'s>(&'s CudaStream);
+pub(super) struct DeviceReader<'s>(&'s CudaStream);
 
-impl<'s> OnDevice<'s> {
+impl<'s> DeviceReader<'s> {
     /// # Safety
     ///
     /// It is asked only for live device memory that is ordered with the stream.
@@ -80,11 +80,11 @@ impl<'s> OnDevice<'s> {
     }
 }
 
-impl Readable for OnDevice<'_> {
-    fn read(&self, address: u64, bytes: &mut [u8]) -> Result<(), Error> {
+impl MemoryReader for DeviceReader<'_> {
+    fn acquire_for_read(&self, address: u64, bytes: &mut [u8]) -> Result<(), Error> {
         // SAFETY: the promise of `new`. The copy is waited for before `bytes` is given back.
         let copied = unsafe { result::memcpy_dtoh_async(bytes, address, self.0.cu_stream()) };
-        driver::wait_for(self.0)?;
-        copied.map_err(failed("cuMemcpyDtoHAsync"))
+        driver::synchronize(self.0)?;
+        copied.map_err(driver_error("cuMemcpyDtoHAsync"))
     }
 }

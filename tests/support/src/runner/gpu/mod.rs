@@ -10,7 +10,7 @@ use crate::layout::Layout;
 use crate::request::{Options, Request};
 use cluster_topk::cudarc::driver::CudaSlice;
 use cluster_topk::env::{BackendOverride, Env};
-use cluster_topk::gpu::{ClusterCaps, Forced};
+use cluster_topk::gpu::{ClusterCaps, PlannerOverride};
 use cluster_topk::plan::{EnginePlan, GpuPlan, Plan};
 use cluster_topk::requirement::{NotGuaranteed, Unsorted, Unspecified};
 use cluster_topk::{Error, Gpu};
@@ -137,7 +137,7 @@ impl GpuRunner {
 
     /// The same runner, on which that variant serves every call that it can.
     #[must_use]
-    pub fn with_variant(&self, name: impl Into<Forced>) -> Self {
+    pub fn with_variant(&self, name: impl Into<PlannerOverride>) -> Self {
         Self { caps: self.caps, ..self.forcing(self.gpu.clone().with_variant(name), self.backend) }
     }
 
@@ -150,7 +150,7 @@ impl GpuRunner {
     /// A runner on this one's stream that treats the device as one of compute capability 8.0.
     #[must_use]
     pub fn as_of_sm_80(&self) -> Self {
-        self.with(self.gpu.clone().treated_as(8, 0))
+        self.with(self.gpu.clone().with_max_compute_capability(8, 0))
     }
 
     /// A runner on this one's stream whose kernels may start before the ones in front of them end.

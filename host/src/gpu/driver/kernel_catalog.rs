@@ -1,0 +1,41 @@
+//! The kernels that the embedded modules hold, for tests that compare launches with them.
+
+use super::embedded::{MODULES, module_ptx};
+use super::kernel_text::ENTRY_DIRECTIVE;
+use cluster_topk_abi::plan::KernelName;
+use std::sync::LazyLock;
+
+/// What the PTX says about a kernel.
+#[derive(Debug)]
+pub(in crate::gpu) struct KernelInfo {
+    pub(in crate::gpu) entry: String,
+    pub(in crate::gpu) module: &'static str,
+    pub(in crate::gpu) max_threads: u32,
+    pub(in crate::gpu) needs_cluster: bool,
+}
+
+pub(in crate::gpu) static KERNELS: LazyLock<Vec<KernelInfo>> = LazyLock::new(|| {
+    assert!(!MODULES.is_empty(), "this build has no device code: run `cargo xtask device build`");
+    let mut kernels = Vec::new();
+    for module in MODULES {
+        let text = module_ptx(module.name).unwrap();
+        kernels.extend(text.split(ENTRY_DIRECTIVE).skip(1).map(|kernel| {
+            let head = kernel.split_once('{').unwrap().0;
+            let directive = |name| head.split_once(name)?.1.split([',', '\n']).next()?.trim().parse().ok();
+            KernelInfo {
+                entry: head.split_once('(').unwrap().0.into(),
+                module: module.name,
+                max_threads: directive(".maxntid").unwrap(),
+                needs_cluster: text.contains(".target sm_90"),
+            }
+        }));
+    }
+    kernels
+});
+
+/// The kernel of that name, which is built for its module.
+#[track_caller]
+pub(in crate::gpu) fn kernel_info(name: KernelName) -> &'static KernelInfo {
+    let kernel = KERNELS.iter().find(|kernel| kernel.entry == name.entry && kernel.module == name.module);
+    kernel.unwrap_or_else(|| panic!("{name:?} is not built"))
+}

@@ -1,0 +1,174 @@
+//! The inputs of a call, as the host reads them. Numbers that are out of range count as they do in a kernel.
+
+use super::MemoryReader;
+use super::mirror::{HostMirror, ScalarMirror};
+use crate::error::Error;
+use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region, SegmentsForm, lower};
+use cluster_topk_abi::key_order::{Direction, Magnitude};
+use cluster_topk_abi::params::{
+    AxisStrides, Flags, KernelParams, PageTable, ScalarForm, SegmentForm, TableRows,
+};
+use cluster_topk_abi::sanitize::{self, SegmentRange};
+
+const NO_BUFFER: Region = Region { address: 0, len: 0 };
+
+pub(super) struct InputReader<'m> {
+    pub(super) params: KernelParams,
+    axis: Option<AxisStrides>,
+    magnitude: Magnitude,
+    keys: HostMirror<'m>,
+    values: HostMirror<'m>,
+    sizes: ScalarMirror<'m>,
+    offsets: ScalarMirror<'m>,
+    ks: ScalarMirror<'m>,
+    mask: HostMirror<'m>,
+    mask_row_map: ScalarMirror<'m>,
+    index_offsets: ScalarMirror<'m>,
+    page_table: HostMirror<'m>,
+    page_row_map: ScalarMirror<'m>,
+}
+
+pub(super) struct InputSegment {
+    pub(super) range: SegmentRange,
+    /// Its `k`.
+    pub(super) k: u32,
+    /// The first word of its mask, if it has one.
+    mask_offset: Option<u64>,
+    index_offset: i64,
+    /// The first entry of its row of the page table.
+    page_row_offset: u64,
+}
+
+impl<'m> InputReader<'m> {
+    pub(super) fn new(
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        memory: &'m dyn MemoryReader,
+    ) -> Result<Self, Error> {
+        let params = lower(call, shape, 0)?.params;
+        let options = &params.options;
+        let values = match call.payload {
+            PayloadRegions::Values { width, input, .. } => {
+                HostMirror::new(memory, Region { len: input.len / width, ..input }, width)
+            }
+            _ => HostMirror::new(memory, NO_BUFFER, 1),
+        };
+        let mask = call.eligible.mask.map_or(NO_BUFFER, |(words, _)| words.region);
+        let pages = call.page_table.map_or(NO_BUFFER, |table| table.entries.region);
+        Ok(Self {
+            params,
+            axis: matches!(call.segments, SegmentsForm::Axis { .. }).then_some(shape.axis),
+            magnitude: if call.eligible.by_magnitude {
+                Magnitude::of(call.key_type)
+            } else {
+                Magnitude::NONE
+            },
+            keys: HostMirror::new(memory, call.keys, call.key_type.width().bytes() as usize),
+            values,
+            sizes: ScalarMirror::new(memory, params.size),
+            offsets: ScalarMirror::new(memory, params.offsets),
+            ks: ScalarMirror::new(memory, params.k),
+            mask: HostMirror::new(memory, mask, 4),
+            mask_row_map: ScalarMirror::new(memory, options.eligibility.rows.row_map),
+            index_offsets: ScalarMirror::new(memory, options.index_map.offset),
+            page_table: HostMirror::new(memory, pages, options.index_map.pages.entry_type.bytes() as usize),
+            page_row_map: ScalarMirror::new(memory, options.index_map.pages.rows.row_map),
+        })
+    }
+
+    pub(super) fn segment(&mut self, number: u64) -> Result<InputSegment, Error> {
+        let options = self.params.options;
+        let mask = table_row_offset(&options.eligibility.rows, &mut self.mask_row_map, number)?;
+        let pages = table_row_offset(&options.index_map.pages.rows, &mut self.page_row_map, number)?;
+        Ok(InputSegment {
+            range: self.segment_range(number)?,
+            k: sanitize::output_row_len(&self.params, self.ks.get(number)?),
+            mask_offset: mask.filter(|_| options.eligibility.mask != 0),
+            index_offset: self.index_offsets.get(number)?,
+            page_row_offset: pages.unwrap_or(0),
+        })
+    }
+
+    fn segment_range(&mut self, number: u64) -> Result<SegmentRange, Error> {
+        let params = &self.params;
+        if let Some(axis) = self.axis {
+            let stride = u64::from(axis.inner_size) * axis.inner_stride;
+            return Ok(SegmentRange {
+                first: axis.first_key_offset(number),
+                stride,
+                len: params.size.immediate as u32,
+            });
+        }
+        let begin = self.offsets.get(number)?;
+        Ok(match params.segment_form {
+            SegmentForm::Offsets => sanitize::offset_segment(params, begin, self.offsets.get(number + 1)?),
+            SegmentForm::Windows => sanitize::offset_segment(params, begin, self.sizes.get(number)?),
+            SegmentForm::Strided => {
+                let next_n = u64::from(params.next_n.max(1));
+                let later_rows = (next_n - 1 - number % next_n) as i64;
+                let size = (self.sizes.get(number / next_n)?.max(0) - later_rows).max(0);
+                let length =
+                    if params.flags.contains(Flags::LENGTHS_ARE_ENDS) { size - begin.max(0) } else { size };
+                sanitize::strided_segment(params, number, length, begin)
+            }
+        })
+    }
+
+    /// The bits of a key.
+    #[inline]
+    pub(super) fn key(&mut self, segment: &InputSegment, index: u32) -> Result<u64, Error> {
+        Ok(self.keys.get(segment.range.element(index))? as u64)
+    }
+
+    pub(super) fn value(&mut self, segment: &InputSegment, index: u32) -> Result<u128, Error> {
+        self.values.get(segment.range.element(index))
+    }
+
+    /// Whether a key is neither skipped nor masked.
+    #[inline]
+    pub(super) fn is_eligible(&mut self, segment: &InputSegment, index: u32, key: u64) -> Result<bool, Error> {
+        let skipped = self.params.options.rewrite.skipped_key;
+        if skipped != 0 && key == skipped {
+            return Ok(false);
+        }
+        let Some(first_word) = segment.mask_offset else { return Ok(true) };
+        if index / 32 >= self.params.options.eligibility.words_per_row {
+            return Ok(false);
+        }
+        Ok(self.mask.get(first_word + u64::from(index / 32))? >> (index % 32) & 1 == 1)
+    }
+
+    /// The better of two keys has the lesser rank, and keys that tie have the same.
+    #[inline]
+    pub(super) fn ordered_key(&self, key: u64) -> u64 {
+        let width = self.params.key_type.width();
+        let is_negative = |bits: u64| bits & width.sign_bit() != 0;
+        let Magnitude { flipped, carry } = self.magnitude;
+        let bits = if is_negative(key) { (key ^ flipped).wrapping_add(carry) & width.mask() } else { key };
+
+        let masks = self.params.key_masks;
+        let bits = if bits == masks.negative_zero { 0 } else { bits };
+        let ascending = bits ^ (if is_negative(bits) { masks.m1 | masks.m2 } else { masks.m2 });
+        let directed =
+            if self.params.flags.direction() == Direction::Largest { !ascending } else { ascending };
+        directed.wrapping_add(self.params.key_shift) & width.mask()
+    }
+
+    /// An index after the offset and the page table.
+    pub(super) fn mapped_index(&mut self, segment: &InputSegment, index: u32) -> Result<i64, Error> {
+        let table = self.params.options.index_map.pages;
+        let sum = segment.index_offset.wrapping_add(index.into());
+        if table.page_size == 0 {
+            return Ok(sum);
+        }
+        let (page, within) = PageTable::page_and_offset(table.rows.pitch, table.page_size, sum);
+        let entry = table.entry_type.value_from_bits(self.page_table.get(segment.page_row_offset + page)? as u64);
+        Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(within.into()))
+    }
+}
+
+/// The first element of a segment's row in a table. None if the row map names a negative row.
+fn table_row_offset(rows: &TableRows, map: &mut ScalarMirror<'_>, segment: u64) -> Result<Option<u64>, Error> {
+    let row = if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { map.get(segment)? };
+    Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
+}

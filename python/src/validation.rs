@@ -1,0 +1,166 @@
+//! Hands the numbers of a call's lists to the library's check, before they are copied to a GPU.
+//! `_functions/numbers.py` describes the call. What has a wrong type or shape counts as unknown here, and is
+//! refused when it is imported.
+
+use crate::argument::Object;
+use crate::dtype::{self, INDEX_DTYPES};
+use crate::error::{to_py_err, to_py_err_with_rows, catch_panic};
+use crate::inputs::element_count;
+use crate::jobs::min_allowed_k;
+use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
+use crate::messages::RowLabels;
+use cluster_topk::args::{DeferredSequence, LIMIT};
+use cluster_topk::partial_checks::{LayoutToCheck, MaybeKnownIntegers, SelectionToCheck, RowsToCheck, TableToCheck, check_filters};
+use cluster_topk::sampling::{Draw, filter_logits_in_place, sample};
+use cluster_topk::{Env, KeyType, try_filled_vec, in_default_float_mode};
+use pyo3::prelude::*;
+use std::collections::HashMap;
+
+/// By its name, the shape of each argument, and its numbers if the host has them.
+type ArgumentDescriptions<T> = HashMap<String, (Vec<usize>, Option<T>)>;
+
+/// Calls `function` without flushing subnormal numbers. `_arguments/float_mode.py` says what it may run.
+#[pyfunction]
+pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResult<Object<'py>> {
+    in_default_float_mode(|| function.call0())
+}
+
+/// Raises what the CPU engine would for keys of this `shape`. Only a selection has a `k` among its arguments.
+#[pyfunction]
+pub(crate) fn check_numbers(
+    shape: Vec<usize>,
+    index_dtype: &str,
+    arguments: ArgumentDescriptions<Object<'_>>,
+) -> PyResult<()> {
+    catch_panic(|| {
+        if !arguments.contains_key("k") {
+            let Some((&length, rows)) = shape.split_last() else { return Ok(()) };
+            check_sampling_filters(rows, &arguments)?;
+            check_ids(&arguments)?;
+            return check_ks(rows, length, &arguments);
+        }
+        let given = arguments.into_iter().map(|(name, (shape, numbers))| {
+            (name, (shape, numbers.and_then(|numbers| numbers.extract().ok())))
+        });
+        let given = IntegerArguments(given.collect());
+        let indices = INDEX_DTYPES.iter().copied().find(|&each| dtype::name(each) == index_dtype);
+        let Some((numbers, rows)) = given.describe_selection(shape, indices.unwrap_or(KeyType::I64)) else {
+            return Ok(());
+        };
+        let are_lengths_given = matches!(numbers.rows.layout, LayoutToCheck::Padded { sizes_are_ends: false, next_n: 1, .. });
+        numbers.check().map_err(|error| to_py_err_with_rows(&error, RowLabels { shape: &rows, are_lengths_given }))
+    })
+}
+
+fn check_sampling_filters(rows: &[usize], arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
+    let floats = ["temperature", "min_p", "top_p"].map(|name| {
+        let given = arguments.get(name).filter(|(shape, _)| shape == rows);
+        let doubles: Vec<f64> =
+            given.and_then(|(_, numbers)| numbers.as_ref()?.extract().ok()).unwrap_or_default();
+        in_default_float_mode(|| doubles.iter().map(|&double| double as f32).collect())
+    });
+    check_filters(floats.each_ref().map(Vec::as_slice))
+        .map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(rows)))
+}
+
+fn check_ks(rows: &[usize], length: usize, arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
+    let integers = |name, of_shape: &[usize]| {
+        let (_, numbers) = arguments.get(name).filter(|(shape, _)| shape == of_shape)?;
+        numbers.as_ref()?.extract::<Vec<i64>>().ok()
+    };
+    let (Some(ks), Some(&[max_k])) = (integers("ks", rows), integers("max_k", &[]).as_deref()) else {
+        return Ok(());
+    };
+    let bounds = min_allowed_k(max_k as usize, length)..=max_k as usize;
+    // The CPU engine checks them also for rows without logits.
+    let filtering =
+        filter_logits_in_place(&mut [0f32; 0], [ks.len(), 0], DeferredSequence::new(&ks).bounds(bounds));
+    filtering.run(&Env::cpu()).map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(rows)))
+}
+
+fn check_ids(arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
+    let integers = |name| arguments.get(name)?.1.as_ref()?.extract::<Vec<i64>>().ok();
+    let (Some(ids), Some(&[offset @ (0..)])) = (integers("ids"), integers("id_offset").as_deref()) else {
+        return Ok(());
+    };
+    // They are checked for the plan, which reads no logit.
+    let (logits, mut token) = (try_filled_vec(0f32, ids.len()).map_err(to_py_err)?, [0]);
+    let sampling = sample(&logits, 1, Draw { seed: 0, position: 0 }, &mut token);
+    sampling.ids(&ids).id_offset(offset as usize).plan(&Env::cpu()).map(drop).map_err(to_py_err)
+}
+
+struct IntegerArguments(ArgumentDescriptions<Vec<i64>>);
+
+impl IntegerArguments {
+    fn scalar(&self, name: &str) -> Option<i64> {
+        let (shape, numbers) = self.0.get(name)?;
+        numbers.as_ref().filter(|_| shape.is_empty())?.first().copied()
+    }
+
+    fn scalar_usize(&self, name: &str) -> Option<usize> {
+        self.scalar(name)?.try_into().ok()
+    }
+
+    /// Those of an argument that is given, and should have so many.
+    fn integers(&self, name: &str, count: usize) -> Option<MaybeKnownIntegers<'_>> {
+        let numbers = self.0.get(name)?.1.as_deref().filter(|numbers| numbers.len() == count);
+        Some(numbers.map_or(MaybeKnownIntegers::UNKNOWN, MaybeKnownIntegers::known))
+    }
+
+    fn table(&self, name: &str, row_map: &str, rows: usize) -> Option<TableToCheck<'_>> {
+        let (&width, of_rows) = self.0.get(name)?.0.split_last()?;
+        Some(TableToCheck { row_count: element_count(of_rows), width, row_map: self.integers(row_map, rows) })
+    }
+
+    /// Where the rows lie, and their shape.
+    fn rows_and_shape(&self, mut shape: Vec<usize>, dim: usize) -> Option<(RowsToCheck<'_>, Vec<usize>)> {
+        let length = if shape.is_empty() { 1 } else { shape.remove(dim) };
+        let elements = |name| self.0.get(name).map(|(shape, _)| element_count(shape));
+        let layout = if let Some(count) = elements("offsets") {
+            shape.is_empty().then(|| shape.push(count.saturating_sub(1)))?;
+            LayoutToCheck::Ragged { offsets: self.integers("offsets", count)? }
+        } else if let Some(count) = elements("begins") {
+            shape.is_empty().then(|| shape.push(count))?;
+            LayoutToCheck::Windows { begins: self.integers("begins", count)?, ends: self.integers("ends", count)? }
+        } else {
+            let (count, sizes_are_ends) = (element_count(&shape), !self.0.contains_key("lengths"));
+            let next_n = self.scalar_usize("next_n").unwrap_or(1);
+            let sizes = self.integers(if sizes_are_ends { "ends" } else { "lengths" }, count.checked_div(next_n)?);
+            let starts = self.integers("starts", count);
+            count.is_multiple_of(next_n).then_some(())?;
+            sizes.map_or(LayoutToCheck::FullRows, |sizes| LayoutToCheck::Padded { sizes, starts, sizes_are_ends, next_n })
+        };
+        Some((
+            RowsToCheck { count: element_count(&shape), length, max_length: self.scalar_usize("max_length"), layout },
+            shape,
+        ))
+    }
+
+    /// The call, and the shape of its rows.
+    fn describe_selection(&self, shape: Vec<usize>, index_type: KeyType) -> Option<(SelectionToCheck<'_>, Vec<usize>)> {
+        let [dim, k] = [self.scalar("dim")?, self.scalar("k")?].map(i128::from);
+        let (dim, k) = checked_dim_and_k(&shape, dim, k, LargeKPolicy::Pad).ok()?;
+        let (rows, shape) = self.rows_and_shape(shape, dim)?;
+        // Only the words of rows that begin elsewhere may be too few. Others are refused for their shape.
+        let has_begins = !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
+        let is_bound = has_begins && self.scalar("mask has words") == Some(1);
+        let mask = self.table("mask", "mask_rows", rows.count);
+        let pages = self.table("page_table", "page_rows", rows.count).zip(self.scalar_usize("page_size"));
+        let pages = pages.filter(|(table, _)| table.row_map.is_some() || table.row_count == rows.count);
+        let offsets = if self.scalar("index_offsets").is_some() { 1 } else { rows.count };
+        let numbers = SelectionToCheck {
+            rows,
+            max_k: k,
+            ks: self.integers("ks", rows.count),
+            mask: mask.map(|mask| if is_bound { mask } else { TableToCheck { width: LIMIT as usize, ..mask } }),
+            skips_negative_infinity: self.scalar("skip_negative_infinity") == Some(1),
+            index_offsets: self.integers("index_offsets", offsets),
+            page_table: pages.and_then(|(table, page_size)| {
+                Some((table, self.integers("page_table", table.row_count.checked_mul(table.width)?)?, page_size))
+            }),
+            index_type,
+            packed_capacity: self.scalar_usize("size"),
+        };
+        Some((numbers, shape))
+    }
+}
