@@ -34,7 +34,7 @@ fi
 generated=$(cargo check --quiet --locked --package cluster-topk --features nccl,ndarray,serde --target "$target" --message-format json-render-diagnostics |
     sed -n '/"build-script-executed".*host#cluster-topk@/ s/.*"out_dir":"\([^"]*\)".*/\1/p')
 modules=(host/prebuilt/modules/*)
-embedded=$(grep --count 'Embedded {' "$generated/modules.rs" || true)
+embedded=$(grep --count 'EmbeddedModule {' "$generated/modules.rs" || true)
 [[ $embedded == "${#modules[@]}" ]] || fail "$embedded of ${#modules[@]} device modules are embedded"
 cubins=(cubins/*/modules/*)
 [[ $(grep --count 'Cubin {' "$generated/modules.rs") == "${#cubins[@]}" ]] || fail "not all of the ${#cubins[@]} cubins are embedded"

@@ -32,12 +32,13 @@ fn main() -> std::io::Result<()> {
             Vec::new()
         }
     };
-    let mut text =
-        String::from("/// The device modules of this build.\npub(super) static MODULES: &[Embedded] = &[\n");
+    let mut text = String::from(
+        "/// The device modules of this build.\npub(super) static MODULES: &[EmbeddedModule] = &[\n",
+    );
     for path in &modules {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let name = file.trim_end_matches(".zst");
-        writeln!(text, "    Embedded {{ name: {name:?}, compressed: include_bytes!({path:?}) }},")
+        writeln!(text, "    EmbeddedModule {{ name: {name:?}, compressed: include_bytes!({path:?}) }},")
             .expect("a string takes it");
     }
     let hash = source_hash::hash_paths(&prebuilt, &["modules"]).unwrap_or_default();
@@ -74,7 +75,9 @@ fn cubin_table_lines(root: &Path, arch: &str, folder: &Path) -> String {
         cubin_index::read_entries(folder).into_iter().partition(|entry| entry.is_up_to_date(root, folder));
     if !stale.is_empty() {
         let count = stale.len();
-        println!("cargo::warning=built without {count} cubins for {arch}, which are of other PTX; {REBUILD_HINT}");
+        println!(
+            "cargo::warning=built without {count} cubins for {arch}, which are of other PTX; {REBUILD_HINT}"
+        );
     }
     let line = |cubin_index::CubinEntry { module, .. }| {
         let path = cubin_index::cubin_path(folder, &module);

@@ -56,7 +56,7 @@ macro_rules! impl_composite_job {
         impl<$($generics)*> $job {
             /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
             pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<$crate::plan::Plan, Error> {
-                self.outline(&env.engine, env.contract)?.plan(&env.engine)
+                self.job_plan(&env.engine, env.contract)?.into_plan(&env.engine)
             }
 
             /// Returns the size of the workspace in bytes. See
@@ -64,12 +64,12 @@ macro_rules! impl_composite_job {
             ///
             /// The workspace holds the job's intermediate results and the scratch memory of its selections.
             pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-                Ok(self.outline(&env.engine, env.contract)?.workspace_bytes)
+                Ok(self.job_plan(&env.engine, env.contract)?.workspace_bytes)
             }
 
             /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
             pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                self.outline(&env.engine, env.contract)?.prepare(&env.engine)
+                self.job_plan(&env.engine, env.contract)?.prepare(&env.engine)
             }
 
             /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
@@ -78,7 +78,7 @@ macro_rules! impl_composite_job {
             /// written in that case.
             pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
                 // SAFETY: nothing is captured.
-                unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Ordered) }
+                unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Eager) }
             }
 
             /// Records the call into the CUDA graph that is being captured. See
@@ -93,7 +93,7 @@ macro_rules! impl_composite_job {
             }
         }
 
-        $crate::job::job!(
+        $crate::job::impl_job!(
             [$($with_workspace)*, R, A, D, B] $named: $w, DeviceMemory, Env<Gpu, R, A, D, B>,
             workspace_bytes, prepare, capture
         );

@@ -105,7 +105,7 @@ macro_rules! impl_job {
                 self.run(env)
             }
 
-            $($crate::job::job!($method $env);)*
+            $($crate::job::impl_job!($method $env);)*
             $($($own)*)?
         }
     };

@@ -42,7 +42,8 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
         let shift = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
-        let place = |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
+        let place =
+            |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
         place(self).cmp(&place(other))
     }
 }
@@ -54,7 +55,7 @@ macro_rules! impl_key {
             const TYPE: KeyType = KeyType::$type;
             type Ordered = $bits;
             #[inline(always)]
-            fn ordered(self) -> $bits {
+            fn to_ordered_bits(self) -> $bits {
                 const MASKS: KeyMasks<$bits> = KeyMasks::<$bits>::narrowed(KeyType::$type.masks());
                 let $key = self;
                 MASKS.ordered($to_bits)
@@ -102,15 +103,15 @@ macro_rules! impl_rank_bits {
         impl RankBits for $bits {
             type Packed = $packed;
             #[inline(always)]
-            fn pack(self, index: u32) -> $packed {
+            fn pack_with_index(self, index: u32) -> $packed {
                 <$packed>::from(self) << 32 | <$packed>::from(index)
             }
             #[inline(always)]
-            fn rank(packed: $packed) -> Self {
+            fn unpack_rank(packed: $packed) -> Self {
                 (packed >> 32) as Self
             }
             #[inline(always)]
-            fn index(packed: $packed) -> u32 {
+            fn unpack_index(packed: $packed) -> u32 {
                 packed as u32
             }
             #[inline(always)]
@@ -118,7 +119,7 @@ macro_rules! impl_rank_bits {
                 packed ^ <$packed>::from(u32::MAX)
             }
             #[inline(always)]
-            fn larger(self, other: Self) -> Self {
+            fn vectorizable_max(self, other: Self) -> Self {
                 if self > other { self } else { other }
             }
             #[inline(always)]

@@ -96,7 +96,7 @@ macro_rules! impl_index {
         impl sealed::Sealed for $t {}
         impl Index for $t {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
-            fn output<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M> {
+            fn to_index_out<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M> {
                 IndexOut::$variant(M::cast_mut::<Self, _>(view))
             }
             fn widen(self) -> i64 {

@@ -98,7 +98,9 @@ impl<'py> ImportedArray<'py> {
             array.shape.push(length as usize);
             array.strides.push(stride);
         }
-        if let Some((buffer, is_contiguous)) = buffer_and_contiguity(address, dtype, &array.shape, &array.strides) {
+        if let Some((buffer, is_contiguous)) =
+            buffer_and_contiguity(address, dtype, &array.shape, &array.strides)
+        {
             (array.buffer, array.contiguous_buffer) = (Some(buffer), is_contiguous.then_some(buffer));
         }
         Ok(array)
@@ -120,7 +122,8 @@ impl<'py> ImportedArray<'py> {
         if self.contiguous_buffer.is_some() {
             return Some(self.shape[last]);
         }
-        self.merged_stride(0..last).filter(|&pitch| pitch >= self.shape[last] && self.merged_stride(last..=last) == Some(1))
+        self.merged_stride(0..last)
+            .filter(|&pitch| pitch >= self.shape[last] && self.merged_stride(last..=last) == Some(1))
     }
 
     /// See [`StridedView::step`].
@@ -165,7 +168,11 @@ impl<'a> StridedView<'a> {
     }
 }
 
-fn merged_stride(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
+fn merged_stride(
+    shape: &[usize],
+    strides: &[i64],
+    dims: impl DoubleEndedIterator<Item = usize>,
+) -> Option<usize> {
     if shape.contains(&0) {
         return Some(1);
     }
@@ -184,7 +191,12 @@ fn merged_stride(shape: &[usize], strides: &[i64], dims: impl DoubleEndedIterato
 
 /// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
 /// contiguous.
-fn buffer_and_contiguity(address: usize, dtype: KeyType, shape: &[usize], strides: &[i64]) -> Option<(Buffer, bool)> {
+fn buffer_and_contiguity(
+    address: usize,
+    dtype: KeyType,
+    shape: &[usize],
+    strides: &[i64],
+) -> Option<(Buffer, bool)> {
     if shape.contains(&0) {
         return Some((Buffer { address: 0, len: 0, dtype }, true));
     }

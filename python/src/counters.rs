@@ -51,7 +51,8 @@ pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> 
             let Ok(counters) = Counters::new(gpu) else { break };
             spare.push(counters);
         }
-        let ends = move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, place));
+        let ends =
+            move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, place));
         // SAFETY: this thread is within a call of that capture.
         if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(ends) }.is_ok()) {
             in_use.extend(spare.pop().map(|counters| (place, counters)));

@@ -82,7 +82,8 @@ pub(crate) const fn size(dtype: KeyType) -> usize {
 
 /// The one of `allowed` that DLPack describes.
 pub(crate) fn from_dlpack(allowed: &[KeyType], given: DLDataType) -> Option<KeyType> {
-    let is_given =
-        |&dtype: &KeyType| (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (given.code, given.bits.into());
+    let is_given = |&dtype: &KeyType| {
+        (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (given.code, given.bits.into())
+    };
     allowed.iter().copied().find(is_given).filter(|_| given.lanes == 1)
 }

@@ -3,7 +3,7 @@
 use crate::argument::{Argument, Object};
 use crate::array::Device;
 use crate::dtype::{self, with_type};
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use crate::framework::Framework;
 use crate::limits::LaunchLimits;
 use crate::tuning;
@@ -36,7 +36,8 @@ impl CachedGpu {
     /// A call that has begun keeps its own, and so the workspace that it has asked for.
     fn with_limits(&mut self, limits: LaunchLimits) -> Arc<Gpu> {
         self.limited.take_if(|(latest, _)| *latest != limits);
-        let (_, gpu) = self.limited.get_or_insert_with(|| (limits, limits.apply(self.unlimited.clone()).into()));
+        let (_, gpu) =
+            self.limited.get_or_insert_with(|| (limits, limits.apply(self.unlimited.clone()).into()));
         gpu.clone()
     }
 }
@@ -103,10 +104,14 @@ impl Engine {
 /// # Safety
 ///
 /// `stream` is 0, or a framework's current stream on that device.
-pub(crate) unsafe fn get_or_create_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Result<Arc<Gpu>, Error> {
+pub(crate) unsafe fn get_or_create_gpu(
+    ordinal: usize,
+    stream: usize,
+    limits: LaunchLimits,
+) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the caller's promise.
-    let gpu =
-        cached_gpu(ordinal, stream, limits).map_or_else(|| unsafe { create_gpu(ordinal, stream, limits) }, Ok)?;
+    let gpu = cached_gpu(ordinal, stream, limits)
+        .map_or_else(|| unsafe { create_gpu(ordinal, stream, limits) }, Ok)?;
     if is_stream_in_other_context(&gpu) { Err(Error::NotPrimaryContext) } else { Ok(gpu) }
 }
 
@@ -122,7 +127,8 @@ fn cached_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Option<Arc
 unsafe fn create_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Result<Arc<Gpu>, Error> {
     // SAFETY: the framework's current stream is alive. The engine may outlive it, but is never dropped, and
     // is used only while a framework names this handle as a live stream of this device.
-    let gpu = with_context_restored(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
+    let gpu =
+        with_context_restored(|| unsafe { Gpu::on_raw(ordinal, ptr::with_exposed_provenance_mut(stream)) })?;
     mem::forget(gpu.clone());
     let is_dependent = USES_DEPENDENT_LAUNCH.load(Ordering::Relaxed);
     let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };

@@ -2,7 +2,7 @@
 //! that are called here.
 
 use crate::argument::{Argument, Object};
-use crate::array::{Array, ImportedArray, Device};
+use crate::array::{Array, Device, ImportedArray};
 use crate::buffer::Buffer;
 use crate::dtype;
 use crate::exchange::ExchangeApi;
@@ -52,8 +52,11 @@ impl<'py> ArrayImporter<'py> {
     fn from_adapter(adapter: &Bound<'py, PyAny>) -> PyResult<Self> {
         let array_class = adapter.getattr(intern!(adapter.py(), "array"))?;
         let export = adapter.getattr(intern!(adapter.py(), "export"))?;
-        let export_method =
-            if export.is_none() { ExportMethod::ExchangeApi(ExchangeApi::for_class(&array_class)?) } else { ExportMethod::Capsule(export) };
+        let export_method = if export.is_none() {
+            ExportMethod::ExchangeApi(ExchangeApi::for_class(&array_class)?)
+        } else {
+            ExportMethod::Capsule(export)
+        };
         let storages = adapter.getattr(intern!(adapter.py(), "storages"))?.extract()?;
         Ok(Self { adapter: adapter.clone(), array_class, export_method, storages })
     }
@@ -141,10 +144,14 @@ impl<'py> Framework<'py> {
             (Device::Cpu, _) => 0,
             (Device::Gpu(ordinal), ExportMethod::ExchangeApi(exchange)) => {
                 // The ordinal came from DLPack, so it fits.
-                exchange
-                    .current_stream(py, DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 })?
+                exchange.current_stream(
+                    py,
+                    DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 },
+                )?
             }
-            (_, ExportMethod::Capsule(_)) => adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?,
+            (_, ExportMethod::Capsule(_)) => {
+                adapter.call_method1(intern!(py, "stream"), (first,))?.extract()?
+            }
         };
         Ok((Self { importer, first_array: first.clone(), device: array.device, stream }, array))
     }
@@ -153,7 +160,11 @@ impl<'py> Framework<'py> {
         self.first_array.py()
     }
 
-    fn call_adapter(&self, method: &Bound<'py, PyString>, arguments: impl PyCallArgs<'py>) -> PyResult<Object<'py>> {
+    fn call_adapter(
+        &self,
+        method: &Bound<'py, PyString>,
+        arguments: impl PyCallArgs<'py>,
+    ) -> PyResult<Object<'py>> {
         self.importer.adapter.call_method1(method, arguments)
     }
 
@@ -204,7 +215,11 @@ impl<'py> Framework<'py> {
 
     /// Ids of uint32 as int64, with −1 for their empty places.
     pub(crate) fn to_signed_ids(&self, ids: &Array<'py>) -> PyResult<Array<'py>> {
-        self.import(ids.name, self.call_adapter(intern!(self.py(), "signed_ids"), (&ids.object,))?, &[KeyType::I64])
+        self.import(
+            ids.name,
+            self.call_adapter(intern!(self.py(), "signed_ids"), (&ids.object,))?,
+            &[KeyType::I64],
+        )
     }
 
     /// What `clamp_to_page_table` of `_arguments/rows.py` returns.
@@ -214,25 +229,35 @@ impl<'py> Framework<'py> {
         rows: &[usize],
         slots: usize,
     ) -> PyResult<(Option<Object<'py>>, Object<'py>)> {
-        self.call_adapter(intern!(self.py(), "rows_in_pages"), (&self.first_array, options, rows, slots))?.extract()
+        self.call_adapter(intern!(self.py(), "rows_in_pages"), (&self.first_array, options, rows, slots))?
+            .extract()
     }
 
     /// What `row_starts` of `_arguments/rows.py` returns.
     pub(crate) fn row_starts(&self, dimensions: &[(usize, usize)], dtype: KeyType) -> PyResult<Array<'py>> {
-        let starts =
-            self.call_adapter(intern!(self.py(), "row_starts"), (&self.first_array, dimensions, dtype::name(dtype)))?;
+        let starts = self.call_adapter(
+            intern!(self.py(), "row_starts"),
+            (&self.first_array, dimensions, dtype::name(dtype)),
+        )?;
         self.import(NEW_ARRAY_NAME, starts, &[dtype])
     }
 
     /// An array of the numbers in a list.
     pub(crate) fn array_from_list(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
-        self.call_adapter(intern!(self.py(), "listed"), (&self.first_array, list.name, &list.value, dtype::name(dtype)))
+        self.call_adapter(
+            intern!(self.py(), "listed"),
+            (&self.first_array, list.name, &list.value, dtype::name(dtype)),
+        )
     }
 
     /// The contract that was `asked` for, or a stronger one if the framework needs a second call to give the
     /// same items in the same order. The CPU engine gives that under any contract. `for_unsorted` takes the
     /// place of an order that is left open.
-    pub(crate) fn reproducible_contract(&self, asked: Contract, for_unsorted: OutputOrdering) -> PyResult<Contract> {
+    pub(crate) fn reproducible_contract(
+        &self,
+        asked: Contract,
+        for_unsorted: OutputOrdering,
+    ) -> PyResult<Contract> {
         let mut repeating = asked;
         if asked.determinism == Determinism::NotGuaranteed && asked.tie_break == TieBreak::Unspecified {
             repeating.determinism = Determinism::RunToRun;
@@ -245,7 +270,8 @@ impl<'py> Framework<'py> {
         if repeating == asked || self.device == Device::Cpu {
             return Ok(asked);
         }
-        let must_repeat = self.call_adapter(intern!(self.py(), "must_repeat"), (&self.first_array,))?.is_truthy()?;
+        let must_repeat =
+            self.call_adapter(intern!(self.py(), "must_repeat"), (&self.first_array,))?.is_truthy()?;
         Ok(if must_repeat { repeating } else { asked })
     }
 
@@ -257,16 +283,24 @@ impl<'py> Framework<'py> {
         MaskedKeys { shape, dim, options }: MaskedKeys<'_, 'py>,
         has_row_map: bool,
     ) -> PyResult<Object<'py>> {
-        self.call_adapter(intern!(self.py(), "mask_words"), (&self.first_array, mask, shape, dim, has_row_map, options))
+        self.call_adapter(
+            intern!(self.py(), "mask_words"),
+            (&self.first_array, mask, shape, dim, has_row_map, options),
+        )
     }
 
     /// The array that is `given` for a result of booleans, or a new one.
-    pub(crate) fn boolean_output(&self, given: Option<Argument<'py>>, shape: &[usize]) -> PyResult<Argument<'py>> {
+    pub(crate) fn boolean_output(
+        &self,
+        given: Option<Argument<'py>>,
+        shape: &[usize],
+    ) -> PyResult<Argument<'py>> {
         match given {
             Some(out) if out.value.is_instance(&self.importer.array_class)? => Ok(out),
             Some(out) => Err(out.wrong_type_error(&format!("of {}", self.importer.array_class))),
             None => {
-                let arguments = (&self.first_array, PyTuple::new(self.py(), shape)?, "bool", self.py().None());
+                let arguments =
+                    (&self.first_array, PyTuple::new(self.py(), shape)?, "bool", self.py().None());
                 Ok(Argument::new("out", self.call_adapter(intern!(self.py(), "allocate"), arguments)?))
             }
         }
@@ -293,9 +327,15 @@ impl<'py> Framework<'py> {
                 };
                 let strides = PyTuple::new(py, (0..shape.len()).map(stride))?;
                 let gpu = if let Device::Gpu(ordinal) = device { Some(ordinal) } else { None };
-                self.call_adapter(intern!(py, "empty"), (&self.first_array, gpu, lengths, strides, dtype::name(dtype)))
+                self.call_adapter(
+                    intern!(py, "empty"),
+                    (&self.first_array, gpu, lengths, strides, dtype::name(dtype)),
+                )
             }
-            _ => self.call_adapter(intern!(py, "allocate"), (&self.first_array, lengths, dtype::name(dtype), value)),
+            _ => self.call_adapter(
+                intern!(py, "allocate"),
+                (&self.first_array, lengths, dtype::name(dtype), value),
+            ),
         };
         self.import_new_array(new?, shape, dtype)
     }
@@ -308,7 +348,8 @@ impl<'py> Framework<'py> {
 
     /// A contiguous copy.
     pub(crate) fn contiguous_copy(&self, array: &Array<'py>) -> PyResult<ContiguousArray<'py>> {
-        let copy = self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
+        let copy =
+            self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
         self.import_new_array(copy, &array.shape, array.dtype)
     }
 
@@ -358,7 +399,12 @@ impl<'py> Framework<'py> {
 
     /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
     /// does.
-    fn import_new_array(&self, object: Bound<'py, PyAny>, shape: &[usize], dtype: KeyType) -> PyResult<ContiguousArray<'py>> {
+    fn import_new_array(
+        &self,
+        object: Bound<'py, PyAny>,
+        shape: &[usize],
+        dtype: KeyType,
+    ) -> PyResult<ContiguousArray<'py>> {
         let array = self.import_output(NEW_ARRAY_NAME, object, shape, &[dtype])?;
         let buffer =
             array.contiguous_buffer.ok_or_else(|| PyBufferError::new_err("a new array is not contiguous"))?;

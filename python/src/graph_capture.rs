@@ -79,7 +79,8 @@ impl GraphCapture {
         let moves = sys::CUuserObjectRetain_flags::CU_GRAPH_USER_OBJECT_MOVE as u32;
         let (release, mut object) = (Box::into_raw(Box::new(release)).cast(), ptr::null_mut());
         // SAFETY: the place is there to be written, and `run_callback` takes that pointer.
-        unsafe { sys::cuUserObjectCreate(&raw mut object, release, Some(run_callback::<F>), 1, no_wait) }.result()?;
+        unsafe { sys::cuUserObjectCreate(&raw mut object, release, Some(run_callback::<F>), 1, no_wait) }
+            .result()?;
         // SAFETY: the caller's promise. The graph gets the only reference.
         unsafe { sys::cuGraphRetainUserObject(self.graph, object, 1, moves) }.result()
     }
@@ -91,14 +92,16 @@ pub(crate) fn keep_with_graph(py: Python<'_>, stream: usize, owner: Py<PyAny>) -
     drop_released_owners(py);
     let keep = || {
         // SAFETY: `with_context_restored` has found the driver, and the framework has just named the stream.
-        let Some(capture) = unsafe { GraphCapture::for_stream(ptr::with_exposed_provenance_mut(stream)) }? else {
+        let Some(capture) = unsafe { GraphCapture::for_stream(ptr::with_exposed_provenance_mut(stream)) }?
+        else {
             return Ok(());
         };
         // SAFETY: this thread is within a call of that capture.
         unsafe { capture.on_graph_destroyed(move || defer_drop(owner)) }
     };
     catch_panic(|| {
-        let kept: Result<(), DriverError> = with_context_restored(|| Ok(keep())).map_err(crate::error::to_py_err)?;
+        let kept: Result<(), DriverError> =
+            with_context_restored(|| Ok(keep())).map_err(crate::error::to_py_err)?;
         kept.map_err(|error| PyRuntimeError::new_err(format!("the graph cannot own its memory: {error}")))
     })
 }

@@ -5,7 +5,7 @@ use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, Dims};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
-use crate::framework::{Framework, ContiguousArray};
+use crate::framework::{ContiguousArray, Framework};
 use cluster_topk::args::{Argument as _, DeferredSequence, LIMIT, LoweredArg};
 use cluster_topk::{KeyType, Mask, PageTable, try_filled_vec};
 use pyo3::exceptions::PyValueError;
@@ -24,10 +24,14 @@ pub(crate) struct DtypeRule {
 }
 
 impl DtypeRule {
-    pub(crate) const INTEGERS: Self =
-        Self { accepted: dtype::INTEGER_DTYPES, engine_readable: dtype::INTEGER_DTYPES, convert_to: KeyType::I64 };
+    pub(crate) const INTEGERS: Self = Self {
+        accepted: dtype::INTEGER_DTYPES,
+        engine_readable: dtype::INTEGER_DTYPES,
+        convert_to: KeyType::I64,
+    };
     /// 64 bits, whatever their sign.
-    pub(crate) const RAW_64_BITS: Self = Self { engine_readable: &[KeyType::I64, KeyType::U64], ..Self::INTEGERS };
+    pub(crate) const RAW_64_BITS: Self =
+        Self { engine_readable: &[KeyType::I64, KeyType::U64], ..Self::INTEGERS };
     /// Not from uint64, which would wrap around.
     pub(crate) const INT64: Self = Self {
         accepted: &[
@@ -47,7 +51,8 @@ impl DtypeRule {
     pub(crate) const OFFSETS: Self =
         Self { engine_readable: &[KeyType::I64, KeyType::I32, KeyType::U64], ..Self::INTEGERS };
     pub(crate) const INDICES: Self = Self { accepted: dtype::INDEX_DTYPES, ..Self::INTEGERS };
-    pub(crate) const FLOAT32: Self = Self { accepted: &KeyType::ALL, engine_readable: &[KeyType::F32], convert_to: KeyType::F32 };
+    pub(crate) const FLOAT32: Self =
+        Self { accepted: &KeyType::ALL, engine_readable: &[KeyType::F32], convert_to: KeyType::F32 };
 }
 
 /// The types of a mask's words.
@@ -152,7 +157,10 @@ impl RowTable {
 /// # Safety
 ///
 /// The buffer is as [`BorrowableMemory::read`] requires.
-pub(crate) unsafe fn lower_with_max<'a, M: BorrowableMemory>(each: Option<Buffer>, most: usize) -> LoweredArg<'a, M> {
+pub(crate) unsafe fn lower_with_max<'a, M: BorrowableMemory>(
+    each: Option<Buffer>,
+    most: usize,
+) -> LoweredArg<'a, M> {
     // SAFETY: the caller's promise.
     unsafe { lower_with_bounds(each, 0, most) }
 }
@@ -238,7 +246,11 @@ impl<'f, 'py> CallInputs<'f, 'py> {
     }
 
     /// An array, or that of a list. A broadcast is not copied yet, so that its shape can be refused first.
-    pub(crate) fn import_array_or_list(&self, argument: &Argument<'py>, elements: DtypeRule) -> PyResult<Array<'py>> {
+    pub(crate) fn import_array_or_list(
+        &self,
+        argument: &Argument<'py>,
+        elements: DtypeRule,
+    ) -> PyResult<Array<'py>> {
         let given = if is_list_or_tuple(&argument.value) {
             self.framework.array_from_list(argument, elements.convert_to)?
         } else {
@@ -250,7 +262,11 @@ impl<'f, 'py> CallInputs<'f, 'py> {
     /// Its elements as the engine reads them.
     pub(crate) fn convert_for_engine(&mut self, array: Array<'py>, elements: DtypeRule) -> PyResult<Buffer> {
         let is_read = elements.engine_readable.contains(&array.dtype);
-        self.keep_contiguous(if is_read { array } else { self.framework.convert_dtype(&array, elements.convert_to)? })
+        self.keep_contiguous(if is_read {
+            array
+        } else {
+            self.framework.convert_dtype(&array, elements.convert_to)?
+        })
     }
 
     pub(crate) fn import_with_shape(
@@ -316,12 +332,23 @@ impl<'f, 'py> CallInputs<'f, 'py> {
             self.keep_alive(words);
             return Ok(RowTable { elements, width, pitch: Some(pitch), row_map });
         }
-        Ok(RowTable { elements: self.keep_contiguous(words)?, width, pitch: (!is_shared).then_some(width), row_map })
+        Ok(RowTable {
+            elements: self.keep_contiguous(words)?,
+            width,
+            pitch: (!is_shared).then_some(width),
+            row_map,
+        })
     }
 
     /// A mask that needs no step in Python: words of a width that its rows take.
-    fn try_import_packed_mask(&self, mask: &Argument<'py>, keys: MaskedKeys<'_, 'py>) -> PyResult<Option<Array<'py>>> {
-        let Ok(words) = self.framework.import(mask.name, mask.value.clone(), MASK_WORD_DTYPES) else { return Ok(None) };
+    fn try_import_packed_mask(
+        &self,
+        mask: &Argument<'py>,
+        keys: MaskedKeys<'_, 'py>,
+    ) -> PyResult<Option<Array<'py>>> {
+        let Ok(words) = self.framework.import(mask.name, mask.value.clone(), MASK_WORD_DTYPES) else {
+            return Ok(None);
+        };
         let Some(&width) = words.shape.last() else { return Ok(None) };
         let needed = keys.shape.get(keys.dim).map_or(1, |length| length.div_ceil(32));
         Ok((width == needed || keys.has_row_starts()?).then_some(words))
@@ -333,7 +360,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         (words, first_words, width): (Object<'py>, Object<'py>, usize),
         rows: &[usize],
     ) -> PyResult<RowTable> {
-        let row_map = self.import_with_shape(Argument::new("mask", first_words), rows, DtypeRule::INTEGERS)?;
+        let row_map =
+            self.import_with_shape(Argument::new("mask", first_words), rows, DtypeRule::INTEGERS)?;
         let elements = self.keep_contiguous(self.framework.import("mask", words, MASK_WORD_DTYPES)?)?;
         Ok(RowTable { elements, width, pitch: Some(1), row_map: Some(row_map) })
     }

@@ -42,13 +42,13 @@ mod inputs;
 mod jobs;
 mod limits;
 mod masks;
-mod validation;
+mod messages;
 mod output;
 mod storage;
 mod topk;
 mod trial;
 mod tuning;
-mod messages;
+mod validation;
 mod xla;
 
 // Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held
@@ -65,8 +65,8 @@ mod _native {
     use crate::graph_capture::keep_with_graph;
     #[pymodule_export]
     use crate::jobs::{
-        filter::filter_logits, merge::accumulate, merge::merge, stack::stack_alike, route::route,
-        sample::sample,
+        filter::filter_logits, merge::accumulate, merge::merge, route::route, sample::sample,
+        stack::stack_alike,
     };
     #[pymodule_export]
     use crate::jobs::{log_softmax::log_softmax_topk, pack::topk_packed, sparsify::sparsify};
@@ -74,8 +74,6 @@ mod _native {
     use crate::limits::{set_cooperative_share, set_max_cluster_width};
     #[pymodule_export]
     use crate::masks::{bytes_of_words, pack_mask, pack_mask_on_gpu, token_mask};
-    #[pymodule_export]
-    use crate::validation::{call_in_default_float_mode, check_numbers};
     #[pymodule_export]
     use crate::storage::Storages;
     #[pymodule_export]
@@ -92,6 +90,8 @@ mod _native {
     use crate::tuning::{
         Report, Status, follow_table, load_table_or_go_without, set_tuner, table_edition, table_path,
     };
+    #[pymodule_export]
+    use crate::validation::{call_in_default_float_mode, check_numbers};
     #[pymodule_export]
     use crate::xla::{xla_handlers, xla_layout, xla_workspace_bytes};
 

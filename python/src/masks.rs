@@ -6,9 +6,9 @@ use crate::array::{Array, Device};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
 use crate::engine::{Engine, with_context_restored};
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use crate::framework::Framework;
-use crate::inputs::{element_count, append_dim};
+use crate::inputs::{append_dim, element_count};
 use cluster_topk::gpu::{BooleanRows, DeviceMemory};
 use cluster_topk::memory::{HostMemory, Input, Output};
 use cluster_topk::{Error, KeyType};
@@ -197,7 +197,11 @@ fn build_mask_on_cpu<'py>(
             framework.allocate(&append_dim(rows, keys.unwrap_or(length).div_ceil(32)), KeyType::I32, None)?;
         if words.buffer.len > 0 {
             // SAFETY: a new array on the CPU; words with a sign have the same bits.
-            write(given.buffer, length, unsafe { HostMemory::borrow_output::<u32>(words.buffer) }.into_view_mut());
+            write(
+                given.buffer,
+                length,
+                unsafe { HostMemory::borrow_output::<u32>(words.buffer) }.into_view_mut(),
+            );
         }
         Ok(words.array.object)
     })

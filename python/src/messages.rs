@@ -82,7 +82,10 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
                 ArgumentName::PagedIndex => ", which page_table covers",
                 _ => "",
             };
-            format!("{} is {value}: it must be from {lo} to {hi}{why}", rows.argument_label(argument, segment))
+            format!(
+                "{} is {value}: it must be from {lo} to {hi}{why}",
+                rows.argument_label(argument, segment)
+            )
         }
         Error::BadBounds { argument: ArgumentName::SegmentSize, hi, .. } => {
             format!("max_length, or the length of a row, is {hi}: it must be at most {}", i32::MAX)
@@ -97,7 +100,9 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
         Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => {
             format!("size is {given}: it must be at least {required}, the number of items")
         }
-        Error::BufferTooShort { buffer: BufferName::Mask, required, given } => short_mask_message(required, given),
+        Error::BufferTooShort { buffer: BufferName::Mask, required, given } => {
+            short_mask_message(required, given)
+        }
         Error::PitchTooSmall { argument: ArgumentName::MaskPitch, required, given } => {
             short_mask_message(required.into(), given.into())
         }

@@ -3,7 +3,7 @@
 use crate::argument::Object;
 use crate::array::Array;
 use crate::buffer::Buffer;
-use crate::framework::{Framework, ContiguousArray};
+use crate::framework::{ContiguousArray, Framework};
 use crate::inputs::CallInputs;
 use cluster_topk::KeyType;
 use pyo3::exceptions::PyValueError;
@@ -36,7 +36,8 @@ pub(crate) fn common_pitch<'py>(
     for (place, target) in targets.iter().enumerate().filter(|(_, target)| target.is_some()) {
         let array = provided_array(target).filter(|array| array.contiguous_buffer.is_none())?;
         let (own, buffer) = (array.row_pitch()?, array.buffer?);
-        let mut rest = targets[..place].iter().chain(others).filter_map(|other| provided_array(other)?.buffer);
+        let mut rest =
+            targets[..place].iter().chain(others).filter_map(|other| provided_array(other)?.buffer);
         let is_free =
             !rest.any(|other| other.overlaps(buffer)) && !keys.overlaps(buffer) && !inputs.overlaps(buffer);
         if !is_free || *pitch.get_or_insert(own) != own {
@@ -110,7 +111,8 @@ impl<'py> PreparedOutput<'py> {
     /// Refuses results that share memory. Views with gaps may interleave without sharing an element.
     pub(crate) fn check_disjoint(&self, other: &Self) -> PyResult<()> {
         let (one, other) = (&self.array, &other.array);
-        if one.contiguous_buffer.zip(other.contiguous_buffer).is_some_and(|(one, other)| one.overlaps(other)) {
+        if one.contiguous_buffer.zip(other.contiguous_buffer).is_some_and(|(one, other)| one.overlaps(other))
+        {
             return Err(PyValueError::new_err(format!("{} and {} share memory", one.name, other.name)));
         }
         Ok(())

@@ -45,7 +45,8 @@ impl Storages {
             return Ok(());
         }
         let storage = self.storage_of(object)?;
-        if element_span(shape, strides).is_some_and(|(span, _)| storage.contains_span(*address, span, *dtype)) {
+        if element_span(shape, strides).is_some_and(|(span, _)| storage.contains_span(*address, span, *dtype))
+        {
             return Ok(());
         }
         let text = format!("{name} has elements, but no memory: its storage has been freed, or is too small");
@@ -53,7 +54,9 @@ impl Storages {
     }
 
     fn storage_of(&self, tensor: &Object<'_>) -> PyResult<StorageExtent> {
-        if let Some(storage) = self.torch.and_then(|torch| Tensor::from_pyobject(torch, tensor)?.storage().ok()) {
+        if let Some(storage) =
+            self.torch.and_then(|torch| Tensor::from_pyobject(torch, tensor)?.storage().ok())
+        {
             return Ok(storage);
         }
         let py = tensor.py();

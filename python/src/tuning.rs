@@ -49,7 +49,8 @@ pub(crate) fn get_or_load_table(py: Python<'_>) -> PyResult<Arc<Table>> {
     }
     let first = match env::var_os("CLUSTER_TOPK_TUNING").filter(|path| !path.is_empty()) {
         Some(path) => {
-            let table = Table::load(&path).map_err(|error| table_error_to_py_err("CLUSTER_TOPK_TUNING: ", &error))?;
+            let table =
+                Table::load(&path).map_err(|error| table_error_to_py_err("CLUSTER_TOPK_TUNING: ", &error))?;
             ActiveTable { table: table.into(), path: Some(path.into()), edition: 1 }
         }
         None => ActiveTable::default(),
@@ -165,7 +166,8 @@ pub(crate) struct Status {
 
 impl From<tuning::TuningStatus> for Status {
     fn from(status: tuning::TuningStatus) -> Self {
-        let tuning::TuningStatus { class, options, path, verdict, is_followed, is_finished, left_to_try } = status;
+        let tuning::TuningStatus { class, options, path, verdict, is_followed, is_finished, left_to_try } =
+            status;
         Self { class_name: class, options, path, verdict, is_followed, is_finished, left_to_try }
     }
 }

@@ -4,15 +4,17 @@
 
 use crate::argument::Object;
 use crate::dtype::{self, INDEX_DTYPES};
-use crate::error::{to_py_err, to_py_err_with_rows, catch_panic};
+use crate::error::{catch_panic, to_py_err, to_py_err_with_rows};
 use crate::inputs::element_count;
 use crate::jobs::min_allowed_k;
-use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use crate::messages::RowLabels;
+use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use cluster_topk::args::{DeferredSequence, LIMIT};
-use cluster_topk::partial_checks::{LayoutToCheck, MaybeKnownIntegers, SelectionToCheck, RowsToCheck, TableToCheck, check_filters};
+use cluster_topk::partial_checks::{
+    LayoutToCheck, MaybeKnownIntegers, RowsToCheck, SelectionToCheck, TableToCheck, check_filters,
+};
 use cluster_topk::sampling::{Draw, filter_logits_in_place, sample};
-use cluster_topk::{Env, KeyType, try_filled_vec, in_default_float_mode};
+use cluster_topk::{Env, KeyType, in_default_float_mode, try_filled_vec};
 use pyo3::prelude::*;
 use std::collections::HashMap;
 
@@ -47,8 +49,11 @@ pub(crate) fn check_numbers(
         let Some((numbers, rows)) = given.describe_selection(shape, indices.unwrap_or(KeyType::I64)) else {
             return Ok(());
         };
-        let are_lengths_given = matches!(numbers.rows.layout, LayoutToCheck::Padded { sizes_are_ends: false, next_n: 1, .. });
-        numbers.check().map_err(|error| to_py_err_with_rows(&error, RowLabels { shape: &rows, are_lengths_given }))
+        let are_lengths_given =
+            matches!(numbers.rows.layout, LayoutToCheck::Padded { sizes_are_ends: false, next_n: 1, .. });
+        numbers
+            .check()
+            .map_err(|error| to_py_err_with_rows(&error, RowLabels { shape: &rows, are_lengths_given }))
     })
 }
 
@@ -121,28 +126,47 @@ impl IntegerArguments {
             LayoutToCheck::Ragged { offsets: self.integers("offsets", count)? }
         } else if let Some(count) = elements("begins") {
             shape.is_empty().then(|| shape.push(count))?;
-            LayoutToCheck::Windows { begins: self.integers("begins", count)?, ends: self.integers("ends", count)? }
+            LayoutToCheck::Windows {
+                begins: self.integers("begins", count)?,
+                ends: self.integers("ends", count)?,
+            }
         } else {
             let (count, sizes_are_ends) = (element_count(&shape), !self.0.contains_key("lengths"));
             let next_n = self.scalar_usize("next_n").unwrap_or(1);
-            let sizes = self.integers(if sizes_are_ends { "ends" } else { "lengths" }, count.checked_div(next_n)?);
+            let sizes =
+                self.integers(if sizes_are_ends { "ends" } else { "lengths" }, count.checked_div(next_n)?);
             let starts = self.integers("starts", count);
             count.is_multiple_of(next_n).then_some(())?;
-            sizes.map_or(LayoutToCheck::FullRows, |sizes| LayoutToCheck::Padded { sizes, starts, sizes_are_ends, next_n })
+            sizes.map_or(LayoutToCheck::FullRows, |sizes| LayoutToCheck::Padded {
+                sizes,
+                starts,
+                sizes_are_ends,
+                next_n,
+            })
         };
         Some((
-            RowsToCheck { count: element_count(&shape), length, max_length: self.scalar_usize("max_length"), layout },
+            RowsToCheck {
+                count: element_count(&shape),
+                length,
+                max_length: self.scalar_usize("max_length"),
+                layout,
+            },
             shape,
         ))
     }
 
     /// The call, and the shape of its rows.
-    fn describe_selection(&self, shape: Vec<usize>, index_type: KeyType) -> Option<(SelectionToCheck<'_>, Vec<usize>)> {
+    fn describe_selection(
+        &self,
+        shape: Vec<usize>,
+        index_type: KeyType,
+    ) -> Option<(SelectionToCheck<'_>, Vec<usize>)> {
         let [dim, k] = [self.scalar("dim")?, self.scalar("k")?].map(i128::from);
         let (dim, k) = checked_dim_and_k(&shape, dim, k, LargeKPolicy::Pad).ok()?;
         let (rows, shape) = self.rows_and_shape(shape, dim)?;
         // Only the words of rows that begin elsewhere may be too few. Others are refused for their shape.
-        let has_begins = !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
+        let has_begins =
+            !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
         let is_bound = has_begins && self.scalar("mask has words") == Some(1);
         let mask = self.table("mask", "mask_rows", rows.count);
         let pages = self.table("page_table", "page_rows", rows.count).zip(self.scalar_usize("page_size"));
@@ -152,11 +176,16 @@ impl IntegerArguments {
             rows,
             max_k: k,
             ks: self.integers("ks", rows.count),
-            mask: mask.map(|mask| if is_bound { mask } else { TableToCheck { width: LIMIT as usize, ..mask } }),
+            mask: mask
+                .map(|mask| if is_bound { mask } else { TableToCheck { width: LIMIT as usize, ..mask } }),
             skips_negative_infinity: self.scalar("skip_negative_infinity") == Some(1),
             index_offsets: self.integers("index_offsets", offsets),
             page_table: pages.and_then(|(table, page_size)| {
-                Some((table, self.integers("page_table", table.row_count.checked_mul(table.width)?)?, page_size))
+                Some((
+                    table,
+                    self.integers("page_table", table.row_count.checked_mul(table.width)?)?,
+                    page_size,
+                ))
             }),
             index_type,
             packed_capacity: self.scalar_usize("size"),

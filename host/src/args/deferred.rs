@@ -2,7 +2,7 @@
 
 use super::bounds::{self, Bounds, RuntimeBounds, StaticBounds, Unbounded};
 use super::{
-    Argument, Integer, KArg, LIMIT, LoweredArg, NarrowInteger, Number, OffsetArg, SizeArg, ArgSource, sealed,
+    ArgSource, Argument, Integer, KArg, LIMIT, LoweredArg, NarrowInteger, Number, OffsetArg, SizeArg, sealed,
 };
 use crate::memory::{Input, Memory};
 use core::ops::RangeInclusive;
@@ -54,7 +54,7 @@ macro_rules! deferred {
         impl<'a, T: Integer, M: Memory> OffsetArg<'a, M> for $name<'a, T, M> {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
             fn lower_offset(self) -> LoweredArg<'a, M> {
-                LoweredArg::any(ArgSource::$source(T::int_view::<M>(self.view)))
+                LoweredArg::unbounded(ArgSource::$source(T::int_view::<M>(self.view)))
             }
         }
 
@@ -64,7 +64,7 @@ macro_rules! deferred {
     };
     (@impl $name:ident, $source:ident, $bounds:ty, $integer:ident, $($generics:tt)*) => {
         impl<'a, T: $integer, M: Memory, $($generics)*> Argument<'a, M> for $name<'a, T, M, $bounds> {
-            const STATIC_MAX: i64 = bounds::static_max(T::MAX, <$bounds as Bounds>::STATIC);
+            const STATIC_MAX: i64 = bounds::static_max(T::MAX, <$bounds as Bounds>::STATIC_RANGE);
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
             fn lower(self) -> LoweredArg<'a, M> {
                 let (lo, hi) = self.bounds.range().unwrap_or((0, T::MAX.min(LIMIT.into())));

@@ -1,6 +1,6 @@
 //! The integer types that an argument may be made of.
 
-use super::{Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, ArgSource, sealed};
+use super::{ArgSource, Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, sealed};
 use crate::args::lowered::IntView;
 use crate::memory::Memory;
 
@@ -67,7 +67,7 @@ macro_rules! impl_integer {
         impl<'a, M: Memory> OffsetArg<'a, M> for $t {
             #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
             fn lower_offset(self) -> LoweredArg<'a, M> {
-                LoweredArg::any(ArgSource::Immediate(Integer::widen(self)))
+                LoweredArg::unbounded(ArgSource::Immediate(Integer::widen(self)))
             }
         }
         impl SegmentCount for $t {

@@ -76,8 +76,8 @@ impl<'a> LoweredArg<'a, HostMemory> {
     {
         let source = match self.source {
             ArgSource::Immediate(value) => ArgSource::Immediate(value),
-            ArgSource::Deferred(view) => ArgSource::Deferred(view.shortened()),
-            ArgSource::Sequence(view) => ArgSource::Sequence(view.shortened()),
+            ArgSource::Deferred(view) => ArgSource::Deferred(view.shorten_lifetime()),
+            ArgSource::Sequence(view) => ArgSource::Sequence(view.shorten_lifetime()),
         };
         LoweredArg { source, lo: self.lo, hi: self.hi }
     }
@@ -134,7 +134,7 @@ macro_rules! define_int_view {
             }
         }
         impl<'a> IntView<'a, HostMemory> {
-            pub(crate) const fn shortened<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
+            pub(crate) const fn shorten_lifetime<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
                 match self {
                     $(Self::$variant(view) => IntView::$variant(view),)*
                 }

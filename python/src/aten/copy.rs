@@ -13,7 +13,11 @@ use std::ptr;
 ///
 /// Both tensors are on the CPU, and have one shape and that dtype. Their storages hold their elements, and
 /// nothing else reads or writes that of `to`.
-pub(super) unsafe fn copy_on_this_thread(to: &Tensor, from: &Tensor, dtype: KeyType) -> Result<(), TorchError> {
+pub(super) unsafe fn copy_on_this_thread(
+    to: &Tensor,
+    from: &Tensor,
+    dtype: KeyType,
+) -> Result<(), TorchError> {
     let copy = match dtype::size(dtype) {
         1 => copy_elements::<1>,
         2 => copy_elements::<2>,

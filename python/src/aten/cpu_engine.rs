@@ -1,7 +1,7 @@
 //! The engine of a call on the CPU, which works on torch's own threads. So it follows their number and their
 //! binding to cores, and starts none.
 
-use super::stable_abi::{TorchError, TorchApi};
+use super::stable_abi::{TorchApi, TorchError};
 use cluster_topk::env::Cpu;
 use std::any::Any;
 use std::ffi::c_void;
@@ -21,7 +21,11 @@ pub(super) const fn is_parallel_in_torch(rows: usize, length: usize) -> bool {
 }
 
 /// The engine for so many `rows` of a `length`.
-pub(super) fn engine_on_torch_threads(torch: &TorchApi, rows: usize, length: usize) -> Result<Cpu, TorchError> {
+pub(super) fn engine_on_torch_threads(
+    torch: &TorchApi,
+    rows: usize,
+    length: usize,
+) -> Result<Cpu, TorchError> {
     let mut threads = 1;
     if is_parallel_in_torch(rows, length) {
         // SAFETY: the place is there to be written.

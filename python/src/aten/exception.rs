@@ -7,8 +7,8 @@
 //! which cannot read the state of the one that C++ throws with. A frame without such work is only stepped
 //! over. So the keys are released first, and the call gets a stand-in for them, which takes almost no memory.
 
-use super::stable_abi::{TorchError, TensorHandle, TorchApi, NativeTopkFn, SOURCE_LOCATION, TensorPair};
 use super::selection::AtenTopkArgs;
+use super::stable_abi::{NativeTopkFn, SOURCE_LOCATION, TensorHandle, TensorPair, TorchApi, TorchError};
 use super::tensor::Tensor;
 use crate::array::Dims;
 use std::cell::Cell;
@@ -35,7 +35,8 @@ impl FailedCall {
         let torch = x.torch;
         let again = || {
             let (shape, place) = (x.shape()?, x.device()?);
-            let kernel = torch.native_topk_kernels[usize::from(place.device_type != torch.cpu_device_type)].ok_or(TorchError)?;
+            let kernel = torch.native_topk_kernels[usize::from(place.device_type != torch.cpu_device_type)]
+                .ok_or(TorchError)?;
             let strides = Dims::<i64>::from_elem(0, shape.len());
             let stand_in = Tensor::empty(torch, (shape, &strides), x.dtype()?, place)?;
             let handle = stand_in.handle();
@@ -76,7 +77,15 @@ impl FailedCall {
         let unknown =
             c"topk has failed: its k or dim is out of range, or torch has logged the cause".as_ptr();
         // SAFETY: the texts end with a zero. torch keeps only the static ones.
-        unsafe { (torch.functions.check)(false, SOURCE_LOCATION, SOURCE_LOCATION, 0, if is_known { cause } else { unknown }) }
+        unsafe {
+            (torch.functions.check)(
+                false,
+                SOURCE_LOCATION,
+                SOURCE_LOCATION,
+                0,
+                if is_known { cause } else { unknown },
+            )
+        }
     }
 }
 

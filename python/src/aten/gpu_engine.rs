@@ -1,7 +1,7 @@
 //! The engine of a call on a GPU, on torch's current stream, and the calls for which torch is faster.
 
-use super::stable_abi::{TorchError, TorchApi};
 use super::selection::FallbackReason;
+use super::stable_abi::{TorchApi, TorchError};
 use crate::engine::get_or_create_gpu;
 use crate::limits::LaunchLimits;
 use cluster_topk::{Error, Gpu};
@@ -37,7 +37,11 @@ pub(super) fn disable_gpu_if_unusable(index: i32, error: &Error) -> bool {
 }
 
 /// The engine on the current stream of GPU `index`.
-pub(super) fn current_stream_engine(torch: &TorchApi, index: i32, work: AtenWorkload) -> Result<Gpu, FallbackReason> {
+pub(super) fn current_stream_engine(
+    torch: &TorchApi,
+    index: i32,
+    work: AtenWorkload,
+) -> Result<Gpu, FallbackReason> {
     let (word, bit) = disabled_word_and_bit(index);
     if word.load(Ordering::Relaxed) & bit != 0 {
         return Err(FallbackReason::GpuDisabled);
@@ -77,8 +81,6 @@ impl AtenWorkload {
     /// none: it places its items by prefix sums. The bounds are estimates.
     const fn needs_costly_extra_sort(self) -> bool {
         const MAX_KEYS_PER_ITEM: usize = 4;
-        !self.is_sorted
-            && self.k > MAX_FAST_PATH_K
-            && self.length / MAX_KEYS_PER_ITEM <= self.k
+        !self.is_sorted && self.k > MAX_FAST_PATH_K && self.length / MAX_KEYS_PER_ITEM <= self.k
     }
 }

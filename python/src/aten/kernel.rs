@@ -1,9 +1,9 @@
 //! The function that torch calls, and what becomes of a call that the library does not serve.
 
-use super::gpu_engine;
 use super::exception::FailedCall;
-use super::stable_abi::{TorchError, TorchApi, SOURCE_LOCATION, STABLE_ABI_VERSION};
+use super::gpu_engine;
 use super::selection::{AtenTopkArgs, FallbackReason, select};
+use super::stable_abi::{SOURCE_LOCATION, STABLE_ABI_VERSION, TorchApi, TorchError};
 use super::tensor::Tensor;
 use crate::error::panic_message;
 use crate::messages::{RowLabels, error_message};
@@ -54,9 +54,17 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
             FALLBACK_CALLS.fetch_add(1, Ordering::Relaxed);
             let stays_torchs = match not_served {
                 // Older versions would also log the exception, with its frames.
-                Ok(Err(FallbackReason::InvalidArguments)) => return Some(FailedCall::with_placeholder_keys(&x, arguments)),
-                Ok(Err(FallbackReason::StorageTooSmall)) => return Some(FailedCall::for_missing_storage(torch, arguments)),
-                Ok(Err(FallbackReason::UnsupportedDtype | FallbackReason::GpuDisabled | FallbackReason::TorchIsFaster)) => true,
+                Ok(Err(FallbackReason::InvalidArguments)) => {
+                    return Some(FailedCall::with_placeholder_keys(&x, arguments));
+                }
+                Ok(Err(FallbackReason::StorageTooSmall)) => {
+                    return Some(FailedCall::for_missing_storage(torch, arguments));
+                }
+                Ok(Err(
+                    FallbackReason::UnsupportedDtype
+                    | FallbackReason::GpuDisabled
+                    | FallbackReason::TorchIsFaster,
+                )) => true,
                 Ok(Err(FallbackReason::LibraryFailed(error))) => handle_library_error(&x, &error),
                 Ok(_) => false,
                 Err(panic) => {
@@ -76,7 +84,10 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
 }
 
 /// The results of torch's kernel of `topk.values`, which sizes the tensors that it is given.
-fn fall_back_to_torch(x: &Tensor, AtenTopkArgs { k, dim, largest, sorted }: AtenTopkArgs) -> Result<[Tensor; 2], TorchError> {
+fn fall_back_to_torch(
+    x: &Tensor,
+    AtenTopkArgs { k, dim, largest, sorted }: AtenTopkArgs,
+) -> Result<[Tensor; 2], TorchError> {
     let (torch, place) = (x.torch, x.device()?);
     let empty = |dtype| Tensor::empty(torch, (&[0], &[1]), dtype, place);
     // The stack must not have the only references: some versions clear it before they read the results.
@@ -92,8 +103,14 @@ fn fall_back_to_torch(x: &Tensor, AtenTopkArgs { k, dim, largest, sorted }: Aten
     // SAFETY: it writes that flag.
     unsafe { (functions.set_grad_enabled)(false) };
     // SAFETY: the stack has the arguments of that overload. torch takes the references, even if it fails.
-    let status =
-        unsafe { (functions.call_dispatcher)(c"aten::topk".as_ptr(), c"values".as_ptr(), stack.as_mut_ptr(), STABLE_ABI_VERSION) };
+    let status = unsafe {
+        (functions.call_dispatcher)(
+            c"aten::topk".as_ptr(),
+            c"values".as_ptr(),
+            stack.as_mut_ptr(),
+            STABLE_ABI_VERSION,
+        )
+    };
     // SAFETY: as above.
     unsafe { (functions.set_grad_enabled)(was_enabled) };
     status.into_result()?;

@@ -17,18 +17,18 @@
 //! The last two also serve the module `storage`.
 
 mod copy;
-mod gpu_engine;
-mod exception;
-pub(crate) mod stable_abi;
-mod kernel;
-mod unsorted_order;
-mod selection;
-pub(crate) mod tensor;
 mod cpu_engine;
+mod exception;
+mod gpu_engine;
+mod kernel;
+mod selection;
+pub(crate) mod stable_abi;
+pub(crate) mod tensor;
+mod unsorted_order;
 
-use stable_abi::{TorchApi, KernelRegistration};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
+use stable_abi::{KernelRegistration, TorchApi};
 use std::ffi::CString;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

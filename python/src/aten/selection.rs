@@ -1,11 +1,11 @@
 //! A call that the library serves, with the shapes and the strides of torch's results.
 
 use super::copy::copy_on_this_thread;
+use super::cpu_engine;
 use super::gpu_engine::{self, AtenWorkload};
 use super::stable_abi::TorchError;
-use super::unsorted_order::{is_sorted_by_torch, move_kth_to_end};
 use super::tensor::{Tensor, dense_strides};
-use super::cpu_engine;
+use super::unsorted_order::{is_sorted_by_torch, move_kth_to_end};
 use crate::array::Dims;
 use crate::buffer::Buffer;
 use crate::topk::plain::PlainTopk;
@@ -96,13 +96,18 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
     if place.device_type == torch.cpu_device_type && work.is_trivial_copy() {
         return Err(FallbackReason::TorchIsFaster);
     }
-    let gpu = (place.device_type != torch.cpu_device_type).then(|| gpu_engine::current_stream_engine(torch, place.index, work)).transpose()?;
+    let gpu = (place.device_type != torch.cpu_device_type)
+        .then(|| gpu_engine::current_stream_engine(torch, place.index, work))
+        .transpose()?;
 
     let demand = UnevenCall { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
     let found = rows_without_copy(x, key_type, demand)?;
     // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in
     // place.
-    if found.is_none() && gpu.is_none() && count.saturating_mul(length) > ALWAYS_COPYABLE_KEYS.max(2 * x.element_span()?) {
+    if found.is_none()
+        && gpu.is_none()
+        && count.saturating_mul(length) > ALWAYS_COPYABLE_KEYS.max(2 * x.element_span()?)
+    {
         return Err(FallbackReason::TorchIsFaster);
     }
     // Before any scratch memory, which must not take their room.
@@ -125,7 +130,8 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
             let strides = dense_strides(shape, (inner > 1).then_some(dim));
             copy = scratch(shape, &strides, key_type)?;
             copy_keys_or_items(&copy, x, key_type)?;
-            rows_without_copy(&copy, key_type, demand)?.expect("a new tensor is aligned, and has rows without gaps")
+            rows_without_copy(&copy, key_type, demand)?
+                .expect("a new tensor is aligned, and has rows without gaps")
         }
     };
 

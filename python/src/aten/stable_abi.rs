@@ -59,7 +59,7 @@ macro_rules! declare_torch_functions {
         impl Functions {
             fn of(library: &Library) -> Result<Self, String> {
                 // SAFETY: the types are those of torch's headers.
-                Ok(Self { $($name: unsafe { required(library, $symbol) }?,)* })
+                Ok(Self { $($name: unsafe { load_symbol(library, $symbol) }?,)* })
             }
         }
     };
@@ -118,7 +118,8 @@ pub(crate) struct TorchApi {
     /// Only a build for CUDA has it.
     pub(super) current_stream: Option<unsafe extern "C" fn(i32, *mut *mut c_void) -> TorchStatus>,
     /// A new reference to the tensor of a Python object. Versions before 2.14 lack it.
-    pub(super) tensor_from_pyobject: Option<unsafe extern "C" fn(*mut c_void, *mut TensorHandle) -> TorchStatus>,
+    pub(super) tensor_from_pyobject:
+        Option<unsafe extern "C" fn(*mut c_void, *mut TensorHandle) -> TorchStatus>,
     /// The message of the thread's last exception. Older versions log it instead.
     pub(super) last_error: Option<unsafe extern "C" fn() -> *const c_char>,
     /// `at::cpu_device_type::topk` and `at::cuda::topk`. They are no part of the stable interface, so nothing depends on
@@ -178,7 +179,8 @@ impl TorchApi {
 
     /// torch's number for one of [`SUPPORTED_DTYPES`].
     pub(super) fn dtype_code(&self, key_type: KeyType) -> i32 {
-        self.dtype_codes[SUPPORTED_DTYPES.iter().position(|&each| each == key_type).expect("it is one of the list")]
+        self.dtype_codes
+            [SUPPORTED_DTYPES.iter().position(|&each| each == key_type).expect("it is one of the list")]
     }
 
     pub(super) fn register_topk_kernel(

@@ -1,6 +1,6 @@
 //! A reference to one of torch's tensors.
 
-use super::stable_abi::{TorchError, TensorGetterFn, TensorHandle, TorchApi};
+use super::stable_abi::{TensorGetterFn, TensorHandle, TorchApi, TorchError};
 use crate::argument::Object;
 use crate::array::{self, Dims, StridedView};
 use crate::buffer::Buffer;
@@ -125,7 +125,10 @@ impl Tensor {
 
     pub(super) fn device(&self) -> Result<TorchDevice, TorchError> {
         let functions = &self.torch.functions;
-        Ok(TorchDevice { device_type: self.get_property(functions.device_type)?, index: self.get_property(functions.device_index)? })
+        Ok(TorchDevice {
+            device_type: self.get_property(functions.device_type)?,
+            index: self.get_property(functions.device_index)?,
+        })
     }
 
     pub(super) fn strides(&self) -> Result<&[i64], TorchError> {
@@ -162,7 +165,11 @@ impl Tensor {
 
     /// The memory of a new tensor of `len` elements without gaps, for writing.
     pub(super) fn output_buffer(&self, len: usize, dtype: KeyType) -> Result<Buffer, TorchError> {
-        Ok(Buffer { address: self.get_property(self.torch.functions.mutable_data)?.expose_provenance(), len, dtype })
+        Ok(Buffer {
+            address: self.get_property(self.torch.functions.mutable_data)?.expose_provenance(),
+            len,
+            dtype,
+        })
     }
 
     /// Takes the elements of a tensor of the same shape and device, by torch's kernel, which may start threads.

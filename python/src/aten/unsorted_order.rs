@@ -3,8 +3,8 @@
 //! torch promises none. But its kernel always leaves the k-th key last, which programs use as a threshold,
 //! and it sorts all items if a row has at least 64 keys for each. Ours does the same.
 
-use super::stable_abi::TorchApi;
 use super::cpu_engine::{MAX_SINGLE_THREAD_KEYS, parallel_for};
+use super::stable_abi::TorchApi;
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use cluster_topk::Direction;
@@ -46,7 +46,12 @@ pub(super) unsafe fn move_kth_to_end(
 }
 
 /// The same for `inner` rows whose items alternate.
-fn move_worst_to_end<K: Copy>(values: &mut [K], indices: &mut [i64], inner: usize, is_worse: impl Fn(K, K) -> bool) {
+fn move_worst_to_end<K: Copy>(
+    values: &mut [K],
+    indices: &mut [i64],
+    inner: usize,
+    is_worse: impl Fn(K, K) -> bool,
+) {
     for row in 0..inner {
         let last = values.len() - inner + row;
         let (mut place, mut worst) = (last, values[last]);

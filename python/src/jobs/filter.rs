@@ -1,14 +1,14 @@
 //! `filter_logits`.
 
 use super::parameters::SamplingFilters;
-use super::{LOGIT_DTYPES, MaskedRows, KeySource, aliased_rows, split_last_dim};
+use super::{KeySource, LOGIT_DTYPES, MaskedRows, aliased_rows, split_last_dim};
 use crate::argument::{Argument, NamedArguments, Object};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use crate::error::catch_panic;
 use crate::framework::Framework;
 use crate::inputs::{CallInputs, MaskedKeys, RowTable, element_count};
-use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch};
+use crate::output::{OutputLayout, OutputTarget, PreparedOutput, common_pitch};
 use cluster_topk::Logit;
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Filtering};
@@ -31,8 +31,9 @@ pub(crate) fn filter_logits<'py>(
         let keeps_ties = arguments.get("keep_ties")?.to_bool()?;
         let inputs = &mut CallInputs::new(&framework);
         let filters = SamplingFilters::from_arguments(inputs, &arguments, &of_rows, length)?;
-        let out = arguments
-            .optional("out", |Argument { name, value }| framework.import_output(name, value, &shape, &[dtype]))?;
+        let out = arguments.optional("out", |Argument { name, value }| {
+            framework.import_output(name, value, &shape, &[dtype])
+        })?;
         let keys = MaskedKeys { shape: &shape, dim: of_rows.len(), options: None };
         let mask = arguments.optional("mask", |mask| inputs.import_mask((mask, None), &of_rows, keys))?;
         let run = |source, out, pitch| {
@@ -54,8 +55,13 @@ pub(crate) fn filter_logits<'py>(
         let target = out.map(OutputTarget::Provided);
         let pitch = common_pitch(&[&target], &[], inputs, rows.buffer);
         let layout = OutputLayout { shape: &shape, moved_dim: None, pitch, superset: None };
-        let outcome =
-            PreparedOutput::prepare(inputs, target.unwrap_or(OutputTarget::New), (layout, dtype), None, rows.buffer)?;
+        let outcome = PreparedOutput::prepare(
+            inputs,
+            target.unwrap_or(OutputTarget::New),
+            (layout, dtype),
+            None,
+            rows.buffer,
+        )?;
         run(KeySource::OutOfPlace(rows), outcome.buffer, pitch.unwrap_or(length))?;
         outcome.finish(&framework)
     })
@@ -81,7 +87,9 @@ impl FilterCall<'_> {
         let (k, [temperature, min_p, top_p]) = unsafe { self.filters.to_parameters::<M>() };
         let call = match self.source {
             // SAFETY: as above.
-            KeySource::OutOfPlace(rows) => sampling::filter_logits(unsafe { rows.as_segments_and_mask::<K, M>() }.0, k, out),
+            KeySource::OutOfPlace(rows) => {
+                sampling::filter_logits(unsafe { rows.as_segments_and_mask::<K, M>() }.0, k, out)
+            }
             KeySource::InPlace(shape) => sampling::filter_logits_in_place(out, shape, k),
         };
         let call = call.temperature(temperature).min_p(min_p).top_p(top_p);

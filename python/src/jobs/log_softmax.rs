@@ -7,7 +7,7 @@ use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use crate::error::catch_panic;
 use crate::framework::Framework;
-use crate::inputs::{DtypeRule, CallInputs, append_dim};
+use crate::inputs::{CallInputs, DtypeRule, append_dim};
 use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, LogSoftmaxTopK};
@@ -26,10 +26,16 @@ pub(crate) fn log_softmax_topk<'py>(
         let (framework, logits) = Framework::from_first_array(adapter, "logits", logits, LOGIT_DTYPES)?;
         let arguments = NamedArguments(arguments);
         let (shape, _) = split_last_dim(&logits)?;
-        let (_, k) = checked_dim_and_k(&logits.shape, -1, arguments.get("k")?.to_integer()?, LargeKPolicy::Pad)?;
+        let (_, k) =
+            checked_dim_and_k(&logits.shape, -1, arguments.get("k")?.to_integer()?, LargeKPolicy::Pad)?;
         let inputs = &mut CallInputs::new(&framework);
-        let temperature =
-            ParameterValue::from_argument(inputs, arguments.get("temperature")?, &shape, DtypeRule::FLOAT32, Argument::to_f32)?;
+        let temperature = ParameterValue::from_argument(
+            inputs,
+            arguments.get("temperature")?,
+            &shape,
+            DtypeRule::FLOAT32,
+            Argument::to_f32,
+        )?;
         let rows = MaskedRows::import(inputs, logits, arguments.optional("mask", Ok)?)?;
 
         let of_items = append_dim(&shape, k);
@@ -38,7 +44,8 @@ pub(crate) fn log_softmax_topk<'py>(
             framework.allocate(&of_items, KeyType::I64, None)?,
             framework.allocate(&shape, KeyType::F32, None)?,
         ];
-        let call = LogSoftmaxCall { rows, k, temperature, results: results.each_ref().map(|held| held.buffer) };
+        let call =
+            LogSoftmaxCall { rows, k, temperature, results: results.each_ref().map(|held| held.buffer) };
         with_type!(rows.buffer.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results are new.
             run_job!(&shape, &framework, M => unsafe { call.to_job::<K, M>() }, with_workspace)
@@ -63,7 +70,8 @@ impl LogSoftmaxCall {
         // SAFETY: the caller's promise, here and below. The results were allocated with these types.
         let (rows, mask) = unsafe { self.rows.as_segments_and_mask::<K, M>() };
         // SAFETY: as above.
-        let (best, indices) = (unsafe { M::borrow_output(log_probabilities) }, unsafe { M::borrow_output(indices) });
+        let (best, indices) =
+            (unsafe { M::borrow_output(log_probabilities) }, unsafe { M::borrow_output(indices) });
         let call = sampling::log_softmax_topk(rows, self.k, best, indices);
         // SAFETY: as above.
         let call = call.temperature(unsafe { self.temperature.to_parameter::<M>() });

@@ -4,9 +4,9 @@ use super::{MaskedRows, import_ids, split_last_dim};
 use crate::argument::{NamedArguments, Object};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
-use crate::error::{to_py_err, catch_panic};
-use crate::framework::{Framework, ContiguousArray};
-use crate::inputs::{DtypeRule, CallInputs, element_count, append_dim};
+use crate::error::{catch_panic, to_py_err};
+use crate::framework::{ContiguousArray, Framework};
+use crate::inputs::{CallInputs, DtypeRule, append_dim, element_count};
 use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use crate::topk::options::parse_nan_order;
 use cluster_topk::args::DeferredSequence;
@@ -29,7 +29,11 @@ struct MergeSettings {
 }
 
 impl MergeSettings {
-    fn new(k: usize, arguments: &NamedArguments<'_>, [values, ids]: &[ContiguousArray<'_>; 2]) -> PyResult<Self> {
+    fn new(
+        k: usize,
+        arguments: &NamedArguments<'_>,
+        [values, ids]: &[ContiguousArray<'_>; 2],
+    ) -> PyResult<Self> {
         let direction =
             if arguments.get("largest")?.to_bool()? { Direction::Largest } else { Direction::Smallest };
         let nans = parse_nan_order(arguments.get("nans")?)?;
@@ -44,7 +48,11 @@ fn parse_k(arguments: &NamedArguments<'_>) -> PyResult<usize> {
     Ok(k)
 }
 
-fn allocate_results<'py>(framework: &Framework<'py>, shape: &[usize], dtype: KeyType) -> PyResult<[ContiguousArray<'py>; 2]> {
+fn allocate_results<'py>(
+    framework: &Framework<'py>,
+    shape: &[usize],
+    dtype: KeyType,
+) -> PyResult<[ContiguousArray<'py>; 2]> {
     Ok([framework.allocate(shape, dtype, None)?, framework.allocate(shape, KeyType::I64, None)?])
 }
 
@@ -66,12 +74,18 @@ pub(crate) fn merge<'py>(
         check_shape_limits(element_count(rows), parts.saturating_mul(length)).map_err(to_py_err)?;
         let inputs = &mut CallInputs::new(&framework);
         let ids = inputs.import_with_shape(arguments.get("ids")?, &values.shape, DtypeRule::INDICES)?;
-        let id_offsets =
-            arguments.optional("id_offsets", |each| inputs.import_with_shape(each, &[parts], DtypeRule::INT64))?;
+        let id_offsets = arguments
+            .optional("id_offsets", |each| inputs.import_with_shape(each, &[parts], DtypeRule::INT64))?;
         let values = inputs.keep_contiguous(values)?;
         let results = allocate_results(&framework, &append_dim(rows, k), values.dtype)?;
         let shape = [parts, element_count(rows), length];
-        let call = MergeCall { settings: MergeSettings::new(k, arguments, &results)?, values, ids, id_offsets, shape };
+        let call = MergeCall {
+            settings: MergeSettings::new(k, arguments, &results)?,
+            values,
+            ids,
+            id_offsets,
+            shape,
+        };
         with_type!(values.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
             // results are new.
@@ -106,8 +120,9 @@ impl MergeCall {
             lists = lists.id_offsets(DeferredSequence::new(unsafe { M::borrow_input::<i64>(offsets) }));
         }
         // SAFETY: as above.
-        let call =
-            merging::merge(direction, lists, k, unsafe { M::borrow_output(values_out) }, unsafe { M::borrow_output(ids_out) });
+        let call = merging::merge(direction, lists, k, unsafe { M::borrow_output(values_out) }, unsafe {
+            M::borrow_output(ids_out)
+        });
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans)
     }
 }
@@ -204,11 +219,7 @@ impl AccumulateCall {
         let (values, ids) = (unsafe { M::borrow_output(values_out) }, unsafe { M::borrow_output(ids_out) });
         let new = Accumulator::new(direction, [self.chunk.row_count, k], values, ids).nan_order(nans);
         let new = if by_magnitude { new.by_magnitude() } else { new };
-        if let Some(next_id) = self.next_id {
-            new.resume(next_id).resume_id_mode(self.had_ids)
-        } else {
-            new
-        }
+        if let Some(next_id) = self.next_id { new.resume(next_id).resume_id_mode(self.had_ids) } else { new }
     }
 
     /// # Safety

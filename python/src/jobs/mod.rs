@@ -10,10 +10,10 @@ macro_rules! try_run_job {
     ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
         use crate::engine::{Engine, is_capturing, with_context_restored};
         use cluster_topk::{Env, gpu::DeviceMemory, memory::HostMemory};
-        match Engine::of($framework)? {
+        match Engine::for_call($framework)? {
             Engine::Cpu(cpu) => {
                 type $M = HostMemory;
-                let env = Env::new(cpu.clone())$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
+                let env = Env::new(cpu.clone())$($(.require_contract($contract).map_err(crate::error::to_py_err)?)?)?;
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
                     $call.run(&env)
@@ -21,8 +21,8 @@ macro_rules! try_run_job {
             }
             Engine::Gpu(gpu) => {
                 type $M = DeviceMemory;
-                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu))$($(.require_contract($contract).map_err(crate::error::raised)?)?)?;
-                attempt!(
+                let env = Env::gpu(cluster_topk::Gpu::clone(&gpu))$($(.require_contract($contract).map_err(crate::error::to_py_err)?)?)?;
+                try_run_job!(
                     @workspace $framework,
                     {
                         $(let mut $state = $begun;)?
@@ -34,7 +34,7 @@ macro_rules! try_run_job {
                 );
                 $framework.py().detach(|| {
                     $(let mut $state = $begun;)?
-                    with_context_restored(|| match attempt!(@given $call, buffer $(, $with_workspace)?) {
+                    with_context_restored(|| match try_run_job!(@given $call, buffer $(, $with_workspace)?) {
                         // SAFETY: the engine is never dropped. The framework and the user keep the arrays of
                         // a graph, as for the framework's kernels.
                         call if is_capturing(&gpu) => unsafe { call.capture(&env) },
@@ -46,7 +46,7 @@ macro_rules! try_run_job {
     }};
     (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident) => {};
     (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident, with_workspace) => {
-        let bytes = $bytes.map_err(crate::error::raised)?;
+        let bytes = $bytes.map_err(crate::error::to_py_err)?;
         let $held = $framework.allocate(&[bytes], cluster_topk::KeyType::U8, None)?;
         let $buffer = $held.buffer;
     };
@@ -54,15 +54,15 @@ macro_rules! try_run_job {
     (@given $call:expr, $buffer:ident, with_workspace) => {
         // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream,
         // which is the engine's.
-        $call.workspace(unsafe { <DeviceMemory as crate::buffer::BorrowableMemory>::written($buffer) })
+        $call.workspace(unsafe { <DeviceMemory as crate::buffer::BorrowableMemory>::borrow_output($buffer) })
     };
 }
 
 /// `try_run_job!` with the error as an exception. `$rows` is the shape of the rows, for its message.
 macro_rules! run_job {
     ($rows:expr, $($call:tt)*) => {
-        attempt!($($call)*)
-            .map_err(|error| crate::error::to_py_err_with_rows(&error, crate::wording::RowLabels::of($rows)))
+        try_run_job!($($call)*)
+            .map_err(|error| crate::error::to_py_err_with_rows(&error, crate::messages::RowLabels::from_shape($rows)))
     };
 }
 
@@ -71,10 +71,10 @@ pub(crate) mod log_softmax;
 pub(crate) mod merge;
 pub(crate) mod pack;
 mod parameters;
-pub(crate) mod stack;
 pub(crate) mod route;
 pub(crate) mod sample;
 pub(crate) mod sparsify;
+pub(crate) mod stack;
 
 pub(crate) use parameters::min_allowed_k;
 
@@ -83,7 +83,7 @@ use crate::array::{Array, Device, Dims, StridedView};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use crate::error::to_py_err;
-use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, element_count, append_dim};
+use crate::inputs::{CallInputs, DtypeRule, MaskedKeys, RowTable, append_dim, element_count};
 use crate::topk::options::parse_nan_order;
 use crate::topk::rows::{AllowedLayouts, RowLayout};
 use crate::topk::uneven::layout_with_row_starts;
@@ -179,7 +179,11 @@ impl MaskedRows {
     }
 
     /// The rows along the last dimension, which `x` has, and their mask.
-    fn import<'py>(inputs: &mut CallInputs<'_, 'py>, x: Array<'py>, mask: Option<Argument<'py>>) -> PyResult<Self> {
+    fn import<'py>(
+        inputs: &mut CallInputs<'_, 'py>,
+        x: Array<'py>,
+        mask: Option<Argument<'py>>,
+    ) -> PyResult<Self> {
         let last = x.shape.len() - 1;
         let keys = MaskedKeys { shape: &x.shape, dim: last, options: None };
         let mask = mask.map(|mask| inputs.import_mask((mask, None), &x.shape[..last], keys)).transpose()?;
@@ -189,12 +193,15 @@ impl MaskedRows {
                 (rows, keys, Some(starts))
             }
             None => {
-                let (rows, keys, copy) = RowLayout::view_or_copy(inputs.framework, &x, last, AllowedLayouts::PitchedOnly)?;
+                let (rows, keys, copy) =
+                    RowLayout::view_or_copy(inputs.framework, &x, last, AllowedLayouts::PitchedOnly)?;
                 inputs.keep_alive(copy.unwrap_or(x));
                 (rows, keys, None)
             }
         };
-        let RowLayout::Pitched { count, length, pitch, stride } = rows else { unreachable!("rows are pitched") };
+        let RowLayout::Pitched { count, length, pitch, stride } = rows else {
+            unreachable!("rows are pitched")
+        };
         Ok(Self { buffer: keys, row_count: count, length, pitch, stride, starts, mask })
     }
 
@@ -203,9 +210,13 @@ impl MaskedRows {
         inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
     ) -> PyResult<Option<(RowLayout, Buffer, Buffer)>> {
-        let is_uneven = |&view: &StridedView<'_>| RowLayout::try_from_view(view, x.shape.len() - 1, AllowedLayouts::PitchedOnly).is_none();
+        let is_uneven = |&view: &StridedView<'_>| {
+            RowLayout::try_from_view(view, x.shape.len() - 1, AllowedLayouts::PitchedOnly).is_none()
+        };
         let Some(view) = x.view().filter(is_uneven) else { return Ok(None) };
-        let Some((rows, dimensions)) = layout_with_row_starts(view, x.device != Device::Cpu) else { return Ok(None) };
+        let Some((rows, dimensions)) = layout_with_row_starts(view, x.device != Device::Cpu) else {
+            return Ok(None);
+        };
         // The fast path of a GPU takes only starts of 32 bits.
         let dtype = if i32::try_from(view.buffer.len).is_ok() { KeyType::I32 } else { KeyType::I64 };
         let starts = inputs.keep_contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
@@ -215,7 +226,9 @@ impl MaskedRows {
     /// # Safety
     ///
     /// The buffers are as [`BorrowableMemory::read`] requires, and the keys are `K`s.
-    unsafe fn as_segments_and_mask<'a, K: Key, M: BorrowableMemory>(self) -> (Segments<'a, K, M, usize>, Option<Mask<'a, M>>) {
+    unsafe fn as_segments_and_mask<'a, K: Key, M: BorrowableMemory>(
+        self,
+    ) -> (Segments<'a, K, M, usize>, Option<Mask<'a, M>>) {
         // SAFETY: the caller's promise.
         let keys = unsafe { M::borrow_input::<K>(self.buffer) };
         // SAFETY: as above.

@@ -1,16 +1,16 @@
 //! `topk_packed`.
 
-use super::{MaskedRows, KeyRanking};
+use super::{KeyRanking, MaskedRows};
 use crate::argument::{NamedArguments, Object};
 use crate::array::Device;
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
-use crate::error::{to_py_err_with_rows, catch_panic};
+use crate::error::{catch_panic, to_py_err_with_rows};
 use crate::framework::Framework;
-use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, lower_with_max};
+use crate::inputs::{CallInputs, DtypeRule, MaskedKeys, RowTable, lower_with_max};
+use crate::messages::RowLabels;
 use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use crate::topk::ragged::RaggedRows;
-use crate::messages::RowLabels;
 use cluster_topk::packing::Packing;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Key, KeyType};
@@ -33,12 +33,19 @@ pub(crate) fn topk_packed<'py>(
         let has_global_indices = arguments.get("global_indices")?.to_bool()?;
         let ordering = arguments.get("order")?.parse_choice(&OutputOrdering::ALL, OutputOrdering::word)?;
         let inputs = &mut CallInputs::new(&framework);
-        let ragged =
-            RaggedRows::new(inputs, &x, arguments.get("offsets")?, None, arguments.optional("max_length", Ok)?)?;
+        let ragged = RaggedRows::new(
+            inputs,
+            &x,
+            arguments.get("offsets")?,
+            None,
+            arguments.optional("max_length", Ok)?,
+        )?;
         let (_, k) = checked_dim_and_k(&x.shape, 0, arguments.get("k")?.to_integer()?, LargeKPolicy::Pad)?;
-        let ks = arguments.optional("ks", |ks| inputs.import_with_shape(ks, &[ragged.row_count()], DtypeRule::INTEGERS))?;
+        let ks = arguments
+            .optional("ks", |ks| inputs.import_with_shape(ks, &[ragged.row_count()], DtypeRule::INTEGERS))?;
         let masked = MaskedKeys { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
-        let mask = arguments.optional("mask", |mask| inputs.import_mask((mask, None), &[ragged.row_count()], masked))?;
+        let mask = arguments
+            .optional("mask", |mask| inputs.import_mask((mask, None), &[ragged.row_count()], masked))?;
         // The CPU refuses a row that leaves its mask.
         let covered = mask.filter(|_| framework.device != Device::Cpu).map(RowTable::max_masked_keys);
         let ragged = covered.map_or(ragged, |keys| ragged.clamp_length(keys));
@@ -53,8 +60,8 @@ pub(crate) fn topk_packed<'py>(
         let results = [items(keys.buffer.dtype, 0)?, items(KeyType::I64, -1)?, offsets];
         let outputs = results.each_ref().map(|held| held.buffer);
         let call = PackCall { keys, ragged, ranking, k, ks, mask, has_global_indices, outputs };
-        let contract =
-            framework.reproducible_contract(Contract { ordering, ..ranking.contract }, OutputOrdering::StableSorted)?;
+        let contract = framework
+            .reproducible_contract(Contract { ordering, ..ranking.contract }, OutputOrdering::StableSorted)?;
         let outcome = with_type!(keys.buffer.dtype, K => {
             // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
             // results are new.
@@ -87,7 +94,8 @@ impl PackCall {
         let segments =
             unsafe { self.ragged.as_segments::<K, M>(self.keys.buffer) }.element_stride(self.keys.stride);
         // SAFETY: as above.
-        let selection = cluster_topk::select(direction, segments, unsafe { lower_with_max::<M>(self.ks, self.k) });
+        let selection =
+            cluster_topk::select(direction, segments, unsafe { lower_with_max::<M>(self.ks, self.k) });
         // SAFETY: as above.
         let [indices, offsets] = [1, 2].map(|nth| unsafe { M::borrow_output(self.outputs[nth]) });
         // SAFETY: as above.

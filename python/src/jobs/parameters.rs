@@ -2,7 +2,7 @@
 
 use crate::argument::{Argument, NamedArguments};
 use crate::buffer::{BorrowableMemory, Buffer};
-use crate::inputs::{DtypeRule, CallInputs, is_array, lower_with_bounds};
+use crate::inputs::{CallInputs, DtypeRule, is_array, lower_with_bounds};
 use cluster_topk::args::{Deferred, DeferredSequence, LIMIT, LoweredArg, Number};
 use cluster_topk::sampling::{Among, IntoParameter, Parameter};
 use cluster_topk_abi::sampling::SamplingRule;
@@ -44,20 +44,36 @@ impl SamplingFilters {
         // The package has checked that a call has only one of them.
         let k = arguments.optional("k", |k| k.to_integer())?;
         let k = k.or(arguments.optional("max_k", |k| k.to_integer())?).unwrap_or(0);
-        let max_candidates = SamplingRule::top_k(k as i64, length as u32) as usize;
+        let max_candidates = SamplingRule::effective_top_k(k as i64, length as u32) as usize;
         let survivor_columns = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
-        let mut float =
-            |name| ParameterValue::from_argument(inputs, arguments.get(name)?, rows, DtypeRule::FLOAT32, Argument::to_f32);
+        let mut float = |name| {
+            ParameterValue::from_argument(
+                inputs,
+                arguments.get(name)?,
+                rows,
+                DtypeRule::FLOAT32,
+                Argument::to_f32,
+            )
+        };
         let float_parameters = [float("temperature")?, float("min_p")?, float("top_p")?];
         let ks = arguments.optional("ks", |ks| inputs.import_with_shape(ks, rows, DtypeRule::INTEGERS))?;
         let top_p_among = parse_among(arguments.get("top_p_among")?)?;
-        Ok(Self { survivor_columns, max_candidates, min_k: min_allowed_k(max_candidates, length), ks, float_parameters, top_p_among })
+        Ok(Self {
+            survivor_columns,
+            max_candidates,
+            min_k: min_allowed_k(max_candidates, length),
+            ks,
+            float_parameters,
+            top_p_among,
+        })
     }
 
     /// # Safety
     ///
     /// The buffers are as [`BorrowableMemory::read`] requires.
-    pub(super) unsafe fn to_parameters<'a, M: BorrowableMemory>(&self) -> (LoweredArg<'a, M>, [Parameter<'a, f32, M>; 3]) {
+    pub(super) unsafe fn to_parameters<'a, M: BorrowableMemory>(
+        &self,
+    ) -> (LoweredArg<'a, M>, [Parameter<'a, f32, M>; 3]) {
         // SAFETY: the caller's promise.
         let k = unsafe { lower_with_bounds(self.ks, self.min_k, self.max_candidates) };
         // SAFETY: as above.
@@ -100,7 +116,9 @@ impl<T: Copy> ParameterValue<T> {
             // SAFETY: the caller's promise.
             Self::Shared(buffer) => Deferred::new(unsafe { M::borrow_input(buffer) }).into_parameter(),
             // SAFETY: as above.
-            Self::PerRow(buffer) => DeferredSequence::new(unsafe { M::borrow_input(buffer) }).into_parameter(),
+            Self::PerRow(buffer) => {
+                DeferredSequence::new(unsafe { M::borrow_input(buffer) }).into_parameter()
+            }
         }
     }
 }

@@ -5,10 +5,10 @@ use crate::argument::{Argument, NamedArguments, Object};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{INDEX_DTYPES, with_type};
 use crate::engine::Engine;
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use crate::framework::Framework;
-use crate::inputs::{DtypeRule, CallInputs, element_count, append_dim};
-use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch, provided_array};
+use crate::inputs::{CallInputs, DtypeRule, append_dim, element_count};
+use crate::output::{OutputLayout, OutputTarget, PreparedOutput, common_pitch, provided_array};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::memory::HostMemory;
 use cluster_topk::routing::{Activation, GroupScore, GroupedRouter, Routing};
@@ -53,9 +53,10 @@ pub(crate) fn route<'py>(
         router.route(&[0.0; 0], 0, &mut [0u32; 0], &mut [0.0; 0]).plan(&Env::cpu()).map_err(routing_error)?;
         let inputs = &mut CallInputs::new(&framework);
         let logits = inputs.keep_contiguous(logits)?;
-        let bias = arguments.optional("bias", |bias| inputs.import_with_shape(bias, &[experts], DtypeRule::FLOAT32))?;
-        let unpadded_tokens =
-            arguments.optional("unpadded_tokens", |count| inputs.import_with_shape(count, &[], DtypeRule::INTEGERS))?;
+        let bias = arguments
+            .optional("bias", |bias| inputs.import_with_shape(bias, &[experts], DtypeRule::FLOAT32))?;
+        let unpadded_tokens = arguments
+            .optional("unpadded_tokens", |count| inputs.import_with_shape(count, &[], DtypeRule::INTEGERS))?;
         let padding = arguments.optional("padding", |flags| inputs.import_flags(flags, &shape))?;
         let of_results = append_dim(&shape, k);
         let (results, pitch) = prepare_outputs(inputs, arguments.optional("out", Ok)?, &of_results, logits)?;
@@ -115,8 +116,18 @@ fn prepare_outputs<'py>(
     if let Some(out) = out {
         let not_a_pair = |_| PyTypeError::new_err("out must be a tuple of two arrays: experts and weights");
         let (first, second) = out.value.extract().map_err(not_a_pair)?;
-        experts = Some(OutputTarget::Provided(inputs.framework.import_output("out[0]", first, shape, INDEX_DTYPES)?));
-        weights = Some(OutputTarget::Provided(inputs.framework.import_output("out[1]", second, shape, &[KeyType::F32])?));
+        experts = Some(OutputTarget::Provided(inputs.framework.import_output(
+            "out[0]",
+            first,
+            shape,
+            INDEX_DTYPES,
+        )?));
+        weights = Some(OutputTarget::Provided(inputs.framework.import_output(
+            "out[1]",
+            second,
+            shape,
+            &[KeyType::F32],
+        )?));
     }
     // The engine writes 32 bits, whatever their sign. Wider experts are copied.
     let dtype = provided_array(&experts).map(|array| array.dtype).filter(|&dtype| dtype != KeyType::I64);

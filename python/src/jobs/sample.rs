@@ -1,13 +1,13 @@
 //! `sample`.
 
-use super::parameters::{SamplingFilters, ParameterValue, parse_among};
+use super::parameters::{ParameterValue, SamplingFilters, parse_among};
 use super::{LOGIT_DTYPES, MaskedRows, import_ids, split_last_dim};
 use crate::argument::{Argument, NamedArguments, Object};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use crate::error::catch_panic;
 use crate::framework::Framework;
-use crate::inputs::{DtypeRule, CallInputs, append_dim};
+use crate::inputs::{CallInputs, DtypeRule, append_dim};
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::sampling::{self, Among, Draw, Sampling};
 use cluster_topk::{KeyType, Logit};
@@ -32,7 +32,9 @@ pub(crate) fn sample<'py>(
         let filters = SamplingFilters::from_arguments(inputs, &arguments, &shape, length)?;
         // A negative number has the bits that it has in an array of int64.
         let bits = |number: &Argument<'py>| Ok(number.to_integer()? as u64);
-        let mut integer = |name| ParameterValue::from_argument(inputs, arguments.get(name)?, &shape, DtypeRule::RAW_64_BITS, bits);
+        let mut integer = |name| {
+            ParameterValue::from_argument(inputs, arguments.get(name)?, &shape, DtypeRule::RAW_64_BITS, bits)
+        };
         let seed_and_position = [integer("seed")?, integer("position")?];
         let ids = arguments.optional("ids", |given| import_ids(inputs, &given, &shape, length))?;
         let id_offset = arguments.get("id_offset")?.to_usize()?;
@@ -101,7 +103,8 @@ impl SampleCall {
         // SAFETY: as above.
         let [seed, position] = self.seed_and_position.map(|given| unsafe { given.to_parameter::<M>() });
         // SAFETY: as above.
-        let call = sampling::sample(rows, k, Draw { seed, position }, unsafe { M::borrow_output(self.tokens) });
+        let call =
+            sampling::sample(rows, k, Draw { seed, position }, unsafe { M::borrow_output(self.tokens) });
         let mut call =
             call.temperature(temperature).min_p(min_p).top_p(top_p).top_p_among(self.filters.top_p_among);
         call = call.id_offset(self.id_offset);
@@ -115,7 +118,8 @@ impl SampleCall {
         }
         if let Some([tokens, probabilities]) = self.survivors {
             // SAFETY: as above.
-            call = call.survivors(unsafe { M::borrow_output(tokens) }, unsafe { M::borrow_output(probabilities) });
+            call = call
+                .survivors(unsafe { M::borrow_output(tokens) }, unsafe { M::borrow_output(probabilities) });
         }
         if let Some(mask) = mask { call.mask(mask) } else { call }
     }

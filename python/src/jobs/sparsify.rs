@@ -1,14 +1,14 @@
 //! `sparsify`.
 
-use super::{MaskedRows, KeyRanking, KeySource, aliased_rows};
+use super::{KeyRanking, KeySource, MaskedRows, aliased_rows};
 use crate::argument::{Argument, NamedArguments, Object};
 use crate::array::{Array, Dims};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use crate::framework::Framework;
-use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, lower_with_max, element_count, append_dim};
-use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch};
+use crate::inputs::{CallInputs, DtypeRule, MaskedKeys, RowTable, append_dim, element_count, lower_with_max};
+use crate::output::{OutputLayout, OutputTarget, PreparedOutput, common_pitch};
 use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
 use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::sparsity::{self, Sparsifying};
@@ -36,7 +36,12 @@ pub(crate) fn sparsify<'py>(
         let is_whole = dim.is_none() || shape.is_empty();
         let all = element_count(&shape);
         let of_keys = if is_whole { Dims::from([all]) } else { shape.clone() };
-        let (dim, k) = checked_dim_and_k(&of_keys, dim.unwrap_or(0), arguments.get("k")?.to_integer()?, LargeKPolicy::Reject)?;
+        let (dim, k) = checked_dim_and_k(
+            &of_keys,
+            dim.unwrap_or(0),
+            arguments.get("k")?.to_integer()?,
+            LargeKPolicy::Reject,
+        )?;
         let mut rows = of_keys.clone();
         let length = rows.remove(dim);
         check_shape_limits(element_count(&rows), length).map_err(to_py_err)?;
@@ -97,9 +102,14 @@ pub(crate) fn sparsify<'py>(
             && !is_moved
             && let Some(out) = &out
             && (!is_whole || out.contiguous_buffer.is_some())
-            && let Some((buffer, pitch)) = aliased_rows(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
+            && let Some((buffer, pitch)) =
+                aliased_rows(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
-            run(KeySource::InPlace([all / length.max(1), length]), buffer, if is_whole { all } else { pitch })?;
+            run(
+                KeySource::InPlace([all / length.max(1), length]),
+                buffer,
+                if is_whole { all } else { pitch },
+            )?;
             return Ok(out.object.clone());
         }
         let keys = if is_whole {
@@ -110,10 +120,19 @@ pub(crate) fn sparsify<'py>(
         let target = out.map(OutputTarget::Provided);
         let moved = append_dim(&rows, length);
         let pitch = common_pitch(&[&target], &[], inputs, keys.buffer).filter(|_| !is_whole && !is_moved);
-        let layout =
-            OutputLayout { shape: &shape, moved_dim: is_moved.then_some((dim, &moved[..])), pitch, superset: None };
-        let outcome =
-            PreparedOutput::prepare(inputs, target.unwrap_or(OutputTarget::New), (layout, written), None, keys.buffer)?;
+        let layout = OutputLayout {
+            shape: &shape,
+            moved_dim: is_moved.then_some((dim, &moved[..])),
+            pitch,
+            superset: None,
+        };
+        let outcome = PreparedOutput::prepare(
+            inputs,
+            target.unwrap_or(OutputTarget::New),
+            (layout, written),
+            None,
+            keys.buffer,
+        )?;
         run(KeySource::OutOfPlace(keys), outcome.buffer, pitch.unwrap_or(length))?;
         let result = outcome.finish(&framework)?;
         Ok(flags.map_or(result, |flags| flags.value))

@@ -20,7 +20,8 @@ pub(crate) fn stack_alike<'py>(
     parts: Bound<'py, PyList>,
 ) -> PyResult<Option<Object<'py>>> {
     catch_panic(|| {
-        let Ok((framework, first)) = Framework::from_first_array(adapter, "a part", &parts.get_item(0)?, &KeyType::ALL)
+        let Ok((framework, first)) =
+            Framework::from_first_array(adapter, "a part", &parts.get_item(0)?, &KeyType::ALL)
         else {
             return Ok(None);
         };
@@ -30,13 +31,16 @@ pub(crate) fn stack_alike<'py>(
         let count = parts.len();
         let stack = framework.allocate(&[&[count], &first.shape[..]].concat(), first.dtype, None)?;
         // SAFETY: a new array on the CPU.
-        let mut rest = unsafe { HostMemory::borrow_output::<u8>(as_byte_buffer(stack.buffer)) }.into_view_mut();
+        let mut rest =
+            unsafe { HostMemory::borrow_output::<u8>(as_byte_buffer(stack.buffer)) }.into_view_mut();
         // One at a time, since the descriptions of many parts would take memory that may be missing.
         for nth in 0..count {
             let Ok(part) = framework.import("a part", parts.get_item(nth)?, &[first.dtype]) else {
                 return Ok(None);
             };
-            let Some(buffer) = part.contiguous_buffer.filter(|_| part.shape == first.shape) else { return Ok(None) };
+            let Some(buffer) = part.contiguous_buffer.filter(|_| part.shape == first.shape) else {
+                return Ok(None);
+            };
             // SAFETY: the array is on the CPU and alive, and this thread has the GIL.
             let bytes = unsafe { HostMemory::borrow_input::<u8>(as_byte_buffer(buffer)) }.into_view();
             rest.split_off_mut(..bytes.len()).expect("each part has its place").copy_from_slice(bytes);

@@ -38,10 +38,15 @@ impl<'py> OutputFills<'py> {
             let is_zero_worst = keys.row_options.by_magnitude && is_largest;
             let given = options.fill_value.as_ref().or(is_zero_worst.then_some(&zero));
             let value = FillElement::for_values(py, given, keys.buffer.dtype, is_largest)?;
-            value_and_index = Some([value, FillElement::for_indices(py, options.fill_index.as_ref(), index)?]);
+            value_and_index =
+                Some([value, FillElement::for_indices(py, options.fill_index.as_ref(), index)?]);
         }
         let zero_count = may_lack_kth.then(|| 0.into_bound_py_any(py)).transpose()?;
-        Ok(Self { value_and_index, has_ks: keys.row_options.ks.is_some() && !keys.row_options.fills_to_pitch, zero_count })
+        Ok(Self {
+            value_and_index,
+            has_ks: keys.row_options.ks.is_some() && !keys.row_options.fills_to_pitch,
+            zero_count,
+        })
     }
 
     /// The value and the index for the engine.
@@ -54,7 +59,12 @@ impl<'py> OutputFills<'py> {
         let number = |which: usize, is_needed| {
             self.value_and_index.as_ref().filter(|_| is_needed).map(|fills| &fills[which].py_scalar)
         };
-        [number(0, self.has_ks), number(1, self.has_ks), number(0, self.zero_count.is_some()), self.zero_count.as_ref()]
+        [
+            number(0, self.has_ks),
+            number(1, self.has_ks),
+            number(0, self.zero_count.is_some()),
+            self.zero_count.as_ref(),
+        ]
     }
 }
 
@@ -76,7 +86,12 @@ impl<'py> FillElement<'py> {
         if dtype::INTEGER_DTYPES.contains(&dtype) {
             let worst =
                 with_type!(dtype, T in integers => if is_largest { T::MIN.into() } else { T::MAX.into() });
-            return Self::from_integer(py, "fill_value", given.map_or(Ok(worst), Argument::to_integer)?, dtype);
+            return Self::from_integer(
+                py,
+                "fill_value",
+                given.map_or(Ok(worst), Argument::to_integer)?,
+                dtype,
+            );
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
         let value = given.map_or(Ok(worst), Argument::to_f64)?;

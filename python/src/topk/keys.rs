@@ -1,6 +1,6 @@
 //! The keys of a call, and the shapes of its results.
 
-use super::options::{IndexOffsets, RowLengths, Options, RowOptions};
+use super::options::{IndexOffsets, Options, RowLengths, RowOptions};
 use super::ragged::RaggedRows;
 use super::rows::{AllowedLayouts, RowLayout, outer_length_inner};
 use super::uneven::{RowSuperset, UnevenCall, UnevenStrategy};
@@ -8,7 +8,7 @@ use crate::argument::Argument;
 use crate::array::{Array, Device, Dims};
 use crate::buffer::Buffer;
 use crate::error::{to_py_err, to_py_err_with_rows};
-use crate::inputs::{DtypeRule, CallInputs, RowTable, element_count};
+use crate::inputs::{CallInputs, DtypeRule, RowTable, element_count};
 use crate::messages::RowLabels;
 use cluster_topk::args::LIMIT;
 use cluster_topk::partial_checks::{self, LayoutToCheck, check_shape_limits};
@@ -62,7 +62,11 @@ impl<'py> SelectionKeys<'py> {
         CallProperties { allows_large_k, has_row_results }: CallProperties,
     ) -> PyResult<Self> {
         let mut ragged = RaggedRows::from_options(options, inputs, x)?;
-        let large = if allows_large_k || ragged.is_some() { LargeKPolicy::Pad } else { LargeKPolicy::RejectAndSuggestSelect };
+        let large = if allows_large_k || ragged.is_some() {
+            LargeKPolicy::Pad
+        } else {
+            LargeKPolicy::RejectAndSuggestSelect
+        };
         let (dim, k) = checked_dim_and_k(&x.shape, dim, k, large)?;
         let (mut item_shape, mut batch_shape) = (Dims::new(), Dims::new());
         if let Some(ragged) = ragged {
@@ -82,7 +86,8 @@ impl<'py> SelectionKeys<'py> {
             (None, None) => outer_length_inner(&x.shape, dim)[1],
         };
         check_shape_limits(element_count(&batch_shape), longest).map_err(to_py_err)?;
-        let mut row_options = options.import_row_options(inputs, &batch_shape, (&x.shape, dim), ragged.is_some())?;
+        let mut row_options =
+            options.import_row_options(inputs, &batch_shape, (&x.shape, dim), ragged.is_some())?;
         let has_lengths = row_options.lengths.is_some() || ragged.is_some();
         let [_, length, inner] = outer_length_inner(&x.shape, dim);
         let mut is_clamped_by_framework = false;
@@ -90,15 +95,20 @@ impl<'py> SelectionKeys<'py> {
             // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
             unsafe { check_starts(&row_options, &batch_shape, length) }?;
         } else {
-            is_clamped_by_framework = clamp_to_page_table(inputs, options, &batch_shape, (&mut row_options, &mut ragged))?;
+            is_clamped_by_framework =
+                clamp_to_page_table(inputs, options, &batch_shape, (&mut row_options, &mut ragged))?;
             // The CPU refuses a row that leaves its mask.
             if let Some(keys) = row_options.mask.map(RowTable::max_masked_keys) {
-                row_options.lengths = row_options.lengths.map(|all| RowLengths { max_length: all.max_length.min(keys), ..all });
+                row_options.lengths =
+                    row_options.lengths.map(|all| RowLengths { max_length: all.max_length.min(keys), ..all });
                 ragged = ragged.map(|rows| rows.clamp_length(keys));
             }
         }
-        let reading =
-            if row_options.starts.is_some() || row_options.lengths.is_some() { AllowedLayouts::PitchedOnly } else { AllowedLayouts::Any };
+        let reading = if row_options.starts.is_some() || row_options.lengths.is_some() {
+            AllowedLayouts::PitchedOnly
+        } else {
+            AllowedLayouts::Any
+        };
         let may_have_short_rows = row_options.lengths.is_some()
             || row_options.ks.is_some()
             || row_options.mask.is_some()
@@ -106,7 +116,10 @@ impl<'py> SelectionKeys<'py> {
             || ragged.is_some()
             || k > length;
         // What an option has for each row would have to follow the rows of each call.
-        let is_plain = !may_have_short_rows && k > 0 && row_options.index_offsets.is_none() && row_options.pages.is_none();
+        let is_plain = !may_have_short_rows
+            && k > 0
+            && row_options.index_offsets.is_none()
+            && row_options.pages.is_none();
         let demand = UnevenCall { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
         let (rows, buffer, uneven, copy) =
             if let Some((rows, buffer)) = x.view().and_then(|x| RowLayout::try_from_view(x, dim, reading)) {
@@ -157,14 +170,17 @@ impl<'py> SelectionKeys<'py> {
 ///
 /// The buffers are those of live arrays in host memory, which nothing writes meanwhile.
 unsafe fn check_starts(tables: &RowOptions, rows: &[usize], length: usize) -> PyResult<()> {
-    let (Some(starts), Some(RowLengths { sizes, are_ends: sizes_are_ends, next_n, max_length: most })) = (tables.starts, tables.lengths)
+    let (Some(starts), Some(RowLengths { sizes, are_ends: sizes_are_ends, next_n, max_length: most })) =
+        (tables.starts, tables.lengths)
     else {
         return Ok(());
     };
     // SAFETY: the caller's promise.
     let [starts, sizes] = [starts, sizes].map(|each| unsafe { each.as_integers() });
     let layout = LayoutToCheck::Padded { sizes, starts: Some(starts), sizes_are_ends, next_n };
-    let checked = partial_checks::RowsToCheck { count: element_count(rows), length, max_length: Some(most), layout }.check();
+    let checked =
+        partial_checks::RowsToCheck { count: element_count(rows), length, max_length: Some(most), layout }
+            .check();
     checked.map_err(|error| to_py_err_with_rows(&error, tables.row_names(rows)))
 }
 
@@ -183,7 +199,8 @@ fn clamp_to_page_table<'py>(
     };
     let slots = table.width().saturating_mul(page_size).min(i64::MAX as usize);
     let (begins, sizes) = inputs.framework.clamp_to_page_table(given, rows, slots)?;
-    let mut imported = |each| inputs.import_with_shape(Argument::new("lengths", each), rows, DtypeRule::OFFSETS);
+    let mut imported =
+        |each| inputs.import_with_shape(Argument::new("lengths", each), rows, DtypeRule::OFFSETS);
     let sizes = imported(sizes)?;
     if let (Some(ragged), Some(begins)) = (ragged, begins) {
         *ragged = ragged.with_windows(imported(begins)?, sizes);
@@ -204,7 +221,12 @@ pub(crate) enum LargeKPolicy {
 }
 
 /// The dimension, counted from the front, and `k`.
-pub(crate) fn checked_dim_and_k(shape: &[usize], dim: i128, k: i128, large: LargeKPolicy) -> PyResult<(usize, usize)> {
+pub(crate) fn checked_dim_and_k(
+    shape: &[usize],
+    dim: i128,
+    k: i128,
+    large: LargeKPolicy,
+) -> PyResult<(usize, usize)> {
     let dims = shape.len().max(1) as i128;
     if !(-dims..dims).contains(&dim) {
         return Err(PyIndexError::new_err(format!(

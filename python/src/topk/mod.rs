@@ -6,10 +6,10 @@ pub(crate) mod options;
 pub(crate) mod plain;
 mod prepare;
 pub(crate) mod ragged;
+mod request;
 mod results;
 pub(crate) mod rows;
 mod run;
-mod request;
 pub(crate) mod uneven;
 mod windows;
 
@@ -27,19 +27,20 @@ use cluster_topk::requirement::OutputOrdering;
 use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
 use fill::OutputFills;
-use keys::{SelectionKeys, CallProperties};
-use options::{Options, parse_nan_order, check_prerequisite, take_option};
+use keys::{CallProperties, SelectionKeys};
+use options::{Options, check_prerequisite, parse_nan_order, take_option};
 use prepare::KernelPreparation;
 pub(crate) use prepare::repeat_preparations;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use results::{Outputs, OutputRequest};
-use run::{OperationResult, EngineOperation};
 use request::RawSelection;
+use results::{OutputRequest, Outputs};
+use run::{EngineOperation, OperationResult};
 
 /// The arguments of `torch.topk` from `x` to `sorted`, and the options.
-type TopkArguments<'py> = (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
+type TopkArguments<'py> =
+    (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
 
 /// Returns the values and the indices.
 #[pyfunction]
@@ -50,7 +51,10 @@ pub(crate) fn topk<'py>(
 ) -> PyResult<(Option<Object<'py>>, Option<Object<'py>>)> {
     with_checked_call(adapter, arguments, Outputs::for_topk(out)?, EntryPoint::TopK, |call| {
         call.run(EngineOperation::Run, None)?;
-        Ok((call.finish_output(&call.prepared_outputs.values)?, call.finish_output(&call.prepared_outputs.indices)?))
+        Ok((
+            call.finish_output(&call.prepared_outputs.values)?,
+            call.finish_output(&call.prepared_outputs.indices)?,
+        ))
     })
 }
 
@@ -124,7 +128,9 @@ pub(crate) fn tuning_status<'py>(
     outputs: [Object<'py>; 7],
 ) -> PyResult<Option<Status>> {
     with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
-        let OperationResult::Status(status) = call.run(EngineOperation::TuningStatus, None)? else { return Ok(None) };
+        let OperationResult::Status(status) = call.run(EngineOperation::TuningStatus, None)? else {
+            return Ok(None);
+        };
         Ok(Some(*status))
     })
 }
@@ -140,7 +146,9 @@ pub(crate) fn variants<'py>(
 ) -> PyResult<Vec<&'static str>> {
     with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
         let mut kernels = Vec::new();
-        let OperationResult::Variants(all) = call.run(EngineOperation::ListVariants, None)? else { return Ok(kernels) };
+        let OperationResult::Variants(all) = call.run(EngineOperation::ListVariants, None)? else {
+            return Ok(kernels);
+        };
         for variant in all {
             if let OperationResult::Plan(plan) = call.run(EngineOperation::Plan, Some(variant))?
                 && let EnginePlan::Gpu(plan) = &plan.engine
@@ -221,17 +229,24 @@ fn with_checked_call<'py, T>(
         options.read(&given)?;
         let k = Argument::new("k", k).to_integer()?;
         let dim = Argument::new("dim", dim).to_integer()?;
-        let direction =
-            if Argument::new("largest", largest).to_bool()? { Direction::Largest } else { Direction::Smallest };
+        let direction = if Argument::new("largest", largest).to_bool()? {
+            Direction::Largest
+        } else {
+            Direction::Smallest
+        };
         let contract = options.take_contract(Argument::new("sorted", sorted).to_bool()?)?;
         let nans = take_option(&mut options.nans, parse_nan_order)?.unwrap_or(NanOrder::Largest);
         check_index_options(options, &wanted)?;
 
         let (framework, x) = &Framework::from_first_array(adapter, "x", &x, &KeyType::ALL)?;
         let inputs = &mut CallInputs::new(framework);
-        let terms = CallProperties { allows_large_k: of == EntryPoint::Select, has_row_results: wanted.has_row_results() };
+        let terms = CallProperties {
+            allows_large_k: of == EntryPoint::Select,
+            has_row_results: wanted.has_row_results(),
+        };
         let keys = &SelectionKeys::import(inputs, x, options, [dim, k], terms)?;
-        let named = take_option(&mut options.index_dtype, |given| framework.parse_dtype(given, INDEX_DTYPES))?;
+        let named =
+            take_option(&mut options.index_dtype, |given| framework.parse_dtype(given, INDEX_DTYPES))?;
         let has_kth = wanted.has_kth();
         let (targets, index) = wanted.import(framework, keys, named)?;
         let filling = &OutputFills::new(framework.py(), options, keys, (direction, index), has_kth)?;
@@ -264,7 +279,8 @@ fn with_checked_call<'py, T>(
 /// `_torch/calls/reproducible_contract.py` has the same rule.
 fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
     const MAX_K_FOR_INDEX_ORDER: usize = 4096;
-    if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MAX_K_FOR_INDEX_ORDER {
+    if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MAX_K_FOR_INDEX_ORDER
+    {
         OutputOrdering::SortedByIndex
     } else {
         OutputOrdering::StableSorted

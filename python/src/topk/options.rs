@@ -3,7 +3,7 @@
 use crate::argument::Argument;
 use crate::array::{Device, Dims};
 use crate::buffer::Buffer;
-use crate::inputs::{DtypeRule, CallInputs, MaskedKeys, RowTable, is_array};
+use crate::inputs::{CallInputs, DtypeRule, MaskedKeys, RowTable, is_array};
 use crate::messages::RowLabels;
 use cluster_topk::NanOrder;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
@@ -91,7 +91,11 @@ impl RowOptions {
     /// Those of ragged rows, behind so many of the `rows`.
     pub(super) fn skip_rows(&self, rows: usize) -> Self {
         let of_offsets = |offsets| {
-            if let IndexOffsets::PerRow(each) = offsets { IndexOffsets::PerRow(each.skip(rows)) } else { offsets }
+            if let IndexOffsets::PerRow(each) = offsets {
+                IndexOffsets::PerRow(each.skip(rows))
+            } else {
+                offsets
+            }
         };
         Self {
             ks: self.ks.map(|ks| ks.skip(rows)),
@@ -105,7 +109,11 @@ impl RowOptions {
     /// The same for any number of rows, up to the `longest_row`. See [`Buffer::unbounded`].
     pub(super) fn unbounded(&self, longest_row: usize) -> Self {
         let of_offsets = |offsets| {
-            if let IndexOffsets::PerRow(each) = offsets { IndexOffsets::PerRow(each.unbounded()) } else { offsets }
+            if let IndexOffsets::PerRow(each) = offsets {
+                IndexOffsets::PerRow(each.unbounded())
+            } else {
+                offsets
+            }
         };
         Self {
             lengths: self.lengths.map(|lengths| RowLengths {
@@ -124,7 +132,11 @@ impl RowOptions {
 }
 
 /// Refuses an option without another that it needs.
-pub(super) fn check_prerequisite(option: &Option<Argument<'_>>, has_other: bool, other: &str) -> PyResult<()> {
+pub(super) fn check_prerequisite(
+    option: &Option<Argument<'_>>,
+    has_other: bool,
+    other: &str,
+) -> PyResult<()> {
     match option {
         Some(Argument { name, .. }) if !has_other => {
             Err(PyValueError::new_err(format!("{name} needs {other}")))
@@ -144,15 +156,19 @@ pub(super) fn take_option<'py, T>(
 impl<'py> Options<'py> {
     /// What is not named is as strong as the rest allows.
     pub(super) fn take_contract(&mut self, is_sorted: bool) -> PyResult<Contract> {
-        let determinism =
-            take_option(&mut self.determinism, |word| word.parse_choice(&Determinism::ALL, Determinism::word))?
-                .unwrap_or(Determinism::GpuToGpu);
-        let tie_break = take_option(&mut self.tie_break, |word| word.parse_choice(&TieBreak::ALL, TieBreak::word))?;
+        let determinism = take_option(&mut self.determinism, |word| {
+            word.parse_choice(&Determinism::ALL, Determinism::word)
+        })?
+        .unwrap_or(Determinism::GpuToGpu);
+        let tie_break =
+            take_option(&mut self.tie_break, |word| word.parse_choice(&TieBreak::ALL, TieBreak::word))?;
         let tie_break = tie_break.unwrap_or(match determinism {
             Determinism::GpuToGpu => TieBreak::PreferSmallerIndex,
             _ => TieBreak::Unspecified,
         });
-        let order = take_option(&mut self.order, |word| word.parse_choice(&OutputOrdering::ALL, OutputOrdering::word))?;
+        let order = take_option(&mut self.order, |word| {
+            word.parse_choice(&OutputOrdering::ALL, OutputOrdering::word)
+        })?;
         let ordering = match (order, is_sorted) {
             (order, true) => order.unwrap_or(OutputOrdering::StableSorted),
             (None | Some(OutputOrdering::Unsorted), false) => OutputOrdering::Unsorted,
@@ -165,7 +181,11 @@ impl<'py> Options<'py> {
 
     /// `lengths`, or `ends` beside `starts`, and what says more about them. Ragged rows have taken their
     /// options.
-    fn import_lengths(&mut self, inputs: &mut CallInputs<'_, 'py>, rows: &[usize]) -> PyResult<Option<RowLengths>> {
+    fn import_lengths(
+        &mut self,
+        inputs: &mut CallInputs<'_, 'py>,
+        rows: &[usize],
+    ) -> PyResult<Option<RowLengths>> {
         check_prerequisite(
             &self.ends,
             self.starts.is_some() && self.lengths.is_none(),
@@ -206,18 +226,28 @@ impl<'py> Options<'py> {
         is_ragged: bool,
     ) -> PyResult<RowOptions> {
         let Some(given) = self.given.clone() else { return Ok(RowOptions::default()) };
-        check_prerequisite(&self.lengths, !is_ragged, "rows: offsets, or begins and ends, give the lengths already")?;
+        check_prerequisite(
+            &self.lengths,
+            !is_ragged,
+            "rows: offsets, or begins and ends, give the lengths already",
+        )?;
         check_prerequisite(&self.mask_rows, self.mask.is_some(), "a mask")?;
         check_prerequisite(&self.page_rows, self.page_table.is_some(), "a page_table")?;
         let lengths = self.import_lengths(inputs, rows)?;
-        let mut numbers = |option| take_option(option, |each| inputs.import_with_shape(each, rows, DtypeRule::INTEGERS));
+        let mut numbers =
+            |option| take_option(option, |each| inputs.import_with_shape(each, rows, DtypeRule::INTEGERS));
         let starts = numbers(&mut self.starts)?;
         let ks = numbers(&mut self.ks)?;
         let keys = MaskedKeys { shape, dim, options: Some(&given) };
-        let mask = take_option(&mut self.mask, |mask| inputs.import_mask((mask, self.mask_rows.take()), rows, keys))?;
-        let pages = match (self.page_table.take(), take_option(&mut self.page_size, |size| size.to_usize())?) {
+        let mask = take_option(&mut self.mask, |mask| {
+            inputs.import_mask((mask, self.mask_rows.take()), rows, keys)
+        })?;
+        let pages = match (self.page_table.take(), take_option(&mut self.page_size, |size| size.to_usize())?)
+        {
             (None, None) => None,
-            (Some(table), Some(size)) => Some((inputs.import_page_table((table, self.page_rows.take()), rows)?, size)),
+            (Some(table), Some(size)) => {
+                Some((inputs.import_page_table((table, self.page_rows.take()), rows)?, size))
+            }
             _ => return Err(PyValueError::new_err("page_table and a positive page_size go together")),
         };
         let index_offsets = take_option(&mut self.index_offsets, |offsets| {

@@ -1,10 +1,10 @@
 //! A `topk` without options, for callers that have no Python objects and may lack the GIL.
 
 use super::options::RowOptions;
+use super::request::RawSelection;
 use super::results::Outputs;
 use super::rows::RowLayout;
-use super::run::{EngineOperation, CpuAction, GpuAction, CpuMultiDimAction, WorkspaceBytesAction};
-use super::request::RawSelection;
+use super::run::{CpuAction, CpuMultiDimAction, EngineOperation, GpuAction, WorkspaceBytesAction};
 use super::uneven::UnevenStrategy;
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::engine::with_context_restored;
@@ -53,7 +53,8 @@ impl PlainTopk<'_> {
         let env = Env::gpu(gpu).require_contract(self.contract)?;
         let runs = self.uneven.and_then(UnevenStrategy::as_runs);
         // SAFETY: the caller's promise.
-        let bytes = self.with_selection(|all| unsafe { all.first_run(runs).apply(WorkspaceBytesAction(&env)) })?;
+        let bytes =
+            self.with_selection(|all| unsafe { all.first_run(runs).apply(WorkspaceBytesAction(&env)) })?;
         let held = (bytes > 0).then(|| allocate(bytes)).transpose()?;
         let one = |each: &RawSelection<'_>| {
             // SAFETY: as above. Runs use it one after another, in the order of the stream.

@@ -1,10 +1,10 @@
 //! Kernels that are loaded ahead of their calls, and again when a table or a limit calls for others.
 
 use super::options::RowOptions;
+use super::request::RawSelection;
 use super::results::Outputs;
 use super::rows::RowLayout;
 use super::run;
-use super::request::RawSelection;
 use crate::buffer::Buffer;
 use crate::engine::default_stream_gpu;
 use crate::error::to_py_err;

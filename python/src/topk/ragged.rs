@@ -6,7 +6,7 @@ use crate::array::{Array, Device};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::with_type;
 use crate::error::{to_py_err, to_py_err_with_rows};
-use crate::inputs::{DtypeRule, CallInputs};
+use crate::inputs::{CallInputs, DtypeRule};
 use crate::messages::RowLabels;
 use cluster_topk::partial_checks::{self, LayoutToCheck, check_shape_limits};
 use cluster_topk::segments::WholeBuffer;
@@ -30,7 +30,11 @@ impl RaggedRows {
         inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
     ) -> PyResult<Option<Self>> {
-        check_prerequisite(&options.begins, options.ends.is_some() && options.offsets.is_none(), "ends, and no offsets")?;
+        check_prerequisite(
+            &options.begins,
+            options.ends.is_some() && options.offsets.is_none(),
+            "ends, and no offsets",
+        )?;
         check_prerequisite(&options.ends, options.offsets.is_none(), "begins")?;
         let begins = options.offsets.take().or(options.begins.take());
         begins
@@ -60,7 +64,9 @@ impl RaggedRows {
         check_shape_limits(count.saturating_sub(ends.is_none().into()), 0).map_err(to_py_err)?;
         let ragged = Self {
             begins: inputs.convert_for_engine(begins, DtypeRule::OFFSETS)?,
-            ends: ends.map(|ends| inputs.import_with_shape(ends, &[count], DtypeRule::OFFSETS)).transpose()?,
+            ends: ends
+                .map(|ends| inputs.import_with_shape(ends, &[count], DtypeRule::OFFSETS))
+                .transpose()?,
             max_length: max_length.map(|most| most.to_usize()).transpose()?,
         };
         // The selection would refuse them, too, but only after a broadcast had been copied, a mask packed, and
@@ -69,11 +75,15 @@ impl RaggedRows {
             // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
             let integers = |each: Buffer| unsafe { each.as_integers() };
             let (begins, count) = (integers(ragged.begins), ragged.row_count());
-            let layout = ragged.ends.map_or(LayoutToCheck::Ragged { offsets: begins }, |ends| LayoutToCheck::Windows {
-                begins,
-                ends: integers(ends),
+            let layout = ragged.ends.map_or(LayoutToCheck::Ragged { offsets: begins }, |ends| {
+                LayoutToCheck::Windows { begins, ends: integers(ends) }
             });
-            let rows = partial_checks::RowsToCheck { count, length: x.shape[0], max_length: ragged.max_length, layout };
+            let rows = partial_checks::RowsToCheck {
+                count,
+                length: x.shape[0],
+                max_length: ragged.max_length,
+                layout,
+            };
             rows.check().map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(&[count])))?;
         }
         Ok(ragged)

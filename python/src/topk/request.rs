@@ -42,7 +42,7 @@ pub(super) trait RequestAction<'a, M: BorrowableMemory> {
 macro_rules! borrow_input {
     ($buffer:expr, $T:ty) => {
         // SAFETY: see the macro.
-        unsafe { M::read::<$T>($buffer) }
+        unsafe { M::borrow_input::<$T>($buffer) }
     };
 }
 
@@ -50,7 +50,7 @@ macro_rules! borrow_input {
 macro_rules! borrow_output {
     ($buffer:expr, $T:ty) => {
         // SAFETY: see the macro.
-        unsafe { M::written::<$T>($buffer) }
+        unsafe { M::borrow_output::<$T>($buffer) }
     };
 }
 
@@ -73,14 +73,19 @@ impl RawSelection<'_> {
 
     /// That of the first of the `runs`. All have its plan, and its size of workspace.
     pub(super) fn first_run(&self, runs: Option<&RowRuns>) -> Self {
-        let pitch = runs.map(|runs| runs.output_row_stride * self.output_pitch.unwrap_or(self.k)).or(self.output_pitch);
+        let pitch = runs
+            .map(|runs| runs.output_row_stride * self.output_pitch.unwrap_or(self.k))
+            .or(self.output_pitch);
         Self { output_pitch: pitch, ..*self }
     }
 
     /// # Safety
     ///
     /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs.
-    pub(super) unsafe fn apply<'a, M: BorrowableMemory, A: RequestAction<'a, M>>(&self, action: A) -> A::Output {
+    pub(super) unsafe fn apply<'a, M: BorrowableMemory, A: RequestAction<'a, M>>(
+        &self,
+        action: A,
+    ) -> A::Output {
         // SAFETY: the caller's promise.
         with_type!(self.keys.dtype, K => unsafe { self.with_segments::<K, M, A>(action) })
     }
@@ -88,15 +93,19 @@ impl RawSelection<'_> {
     /// # Safety
     ///
     /// As for [`apply`](Self::apply), here and in the functions below; the keys are `K`s.
-    unsafe fn with_segments<'a, K: Key, M: BorrowableMemory, A: RequestAction<'a, M>>(&self, action: A) -> A::Output {
+    unsafe fn with_segments<'a, K: Key, M: BorrowableMemory, A: RequestAction<'a, M>>(
+        &self,
+        action: A,
+    ) -> A::Output {
         let segments = match (self.rows, self.ragged) {
             (RowLayout::Pitched { count, length: length_of_array, pitch, stride }, None) => {
                 let lengths = self.row_options.lengths;
                 let most = lengths.map_or(length_of_array, |lengths| lengths.max_length.min(length_of_array));
                 // SAFETY: the caller's promise.
                 let length = unsafe { lower_with_max(lengths.map(|lengths| lengths.sizes), most) };
-                let mut rows =
-                    Segments::rows(borrow_input!(self.keys, K), count, length).pitch(pitch).element_stride(stride);
+                let mut rows = Segments::rows(borrow_input!(self.keys, K), count, length)
+                    .pitch(pitch)
+                    .element_stride(stride);
                 if let Some(starts) = self.row_options.starts {
                     rows = with_type!(starts.dtype, T in integers => rows.starts(borrow_input!(starts, T)).starts_within(length_of_array));
                 }
@@ -132,16 +141,16 @@ impl RawSelection<'_> {
         let selection = cluster_topk::select(self.direction, segments, k);
         macro_rules! fill_and_perform {
             ($request:expr, $fill:pat => $($element:ident),*) => {{
-                let request = if let Some($fill) = self.fill { $request.fill_with($(element($element)),*) } else { $request };
+                let request = if let Some($fill) = self.fill { $request.fill_with($(element_from_bytes($element)),*) } else { $request };
                 // SAFETY: the caller's promise.
-                action.on(unsafe { self.with_options(request) })
+                action.perform(unsafe { self.with_options(request) })
             }};
         }
         macro_rules! with_indices {
             ($I:ident, $request:expr) => {{
                 let mut request = $request;
                 if let Some(raw) = self.outputs.raw_indices {
-                    request = request.raw_indices(written!(raw, $I));
+                    request = request.raw_indices(borrow_output!(raw, $I));
                 }
                 // SAFETY: the caller's promise.
                 unsafe { self.with_index_map(request) }
@@ -195,7 +204,9 @@ impl RawSelection<'_> {
         &self,
         request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
-        let &RowOptions { mask, always_selected: [first, last], skips_negative_infinity, by_magnitude, .. } = self.row_options;
+        let &RowOptions {
+            mask, always_selected: [first, last], skips_negative_infinity, by_magnitude, ..
+        } = self.row_options;
         let outputs = self.outputs;
         let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
         if let Some(pitch) = self.output_pitch {

@@ -7,7 +7,7 @@ use crate::buffer::Buffer;
 use crate::dtype::INDEX_DTYPES;
 use crate::framework::Framework;
 use crate::inputs::{CallInputs, append_dim};
-use crate::output::{OutputLayout, PreparedOutput, OutputTarget, common_pitch, provided_array};
+use crate::output::{OutputLayout, OutputTarget, PreparedOutput, common_pitch, provided_array};
 use cluster_topk::KeyType;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -52,12 +52,20 @@ impl<'py> Outputs<OutputRequest<'py>> {
     /// Those of `topk`.
     pub(super) fn for_topk(out: Option<&Object<'py>>) -> PyResult<Self> {
         let Some(out) = out else {
-            return Ok(Self { values: OutputRequest::Allocate, indices: OutputRequest::Allocate, ..Self::default() });
+            return Ok(Self {
+                values: OutputRequest::Allocate,
+                indices: OutputRequest::Allocate,
+                ..Self::default()
+            });
         };
         let not_a_pair = |_| PyTypeError::new_err("out must be a tuple of two arrays: values and indices");
         let (values, indices) = out.extract().map_err(not_a_pair)?;
         let (values, indices) = (Argument::new("out[0]", values), Argument::new("out[1]", indices));
-        Ok(Self { values: OutputRequest::WriteTo(values), indices: OutputRequest::WriteTo(indices), ..Self::default() })
+        Ok(Self {
+            values: OutputRequest::WriteTo(values),
+            indices: OutputRequest::WriteTo(indices),
+            ..Self::default()
+        })
     }
 
     /// Those of `select`: a flag or an array for each.
@@ -106,20 +114,23 @@ impl<'py> Outputs<OutputRequest<'py>> {
         let import = |wanted, shape: &[usize], allowed: &[KeyType]| match wanted {
             OutputRequest::Omit => Ok(None),
             OutputRequest::Allocate => Ok(Some(OutputTarget::New)),
-            OutputRequest::WriteTo(Argument { name, value }) => {
-                framework.import_output(name, value, shape, allowed).map(|array| Some(OutputTarget::Provided(array)))
-            }
+            OutputRequest::WriteTo(Argument { name, value }) => framework
+                .import_output(name, value, shape, allowed)
+                .map(|array| Some(OutputTarget::Provided(array))),
         };
         let mut index = named;
         let key = [keys.buffer.dtype];
         let mut of_indices = |wanted| {
-            let target = import(wanted, &keys.item_shape, index.as_ref().map_or(INDEX_DTYPES, core::slice::from_ref))?;
+            let target =
+                import(wanted, &keys.item_shape, index.as_ref().map_or(INDEX_DTYPES, core::slice::from_ref))?;
             index = provided_array(&target).map(|array| array.dtype).or(index);
             PyResult::Ok(target)
         };
         // A request has items or k-th keys.
         let kth_values = match self.kth_values {
-            OutputRequest::Omit if self.values.is_omitted() && self.indices.is_omitted() => OutputRequest::Allocate,
+            OutputRequest::Omit if self.values.is_omitted() && self.indices.is_omitted() => {
+                OutputRequest::Allocate
+            }
             wanted => wanted,
         };
         let targets = Outputs {
@@ -138,7 +149,11 @@ impl<'py> Outputs<OutputRequest<'py>> {
 impl<'py> Outputs<Option<OutputTarget<'py>>> {
     /// The distance between the rows of items, if the engine writes them into slices of wider arrays.
     #[inline]
-    pub(super) fn item_pitch(&self, inputs: &CallInputs<'_, 'py>, keys: &SelectionKeys<'py>) -> Option<usize> {
+    pub(super) fn item_pitch(
+        &self,
+        inputs: &CallInputs<'_, 'py>,
+        keys: &SelectionKeys<'py>,
+    ) -> Option<usize> {
         let all = self.each();
         let is_as_written = keys.dim + 1 == keys.item_shape.len() && keys.row_options.ks.is_none();
         let (with_items, others) = all.split_at(ITEM_OUTPUT_COUNT);
@@ -162,7 +177,8 @@ impl<'py> Outputs<Option<OutputTarget<'py>>> {
             pitch,
             superset: None,
         };
-        let mut row_layout = OutputLayout { shape: &keys.batch_shape, moved_dim: None, pitch: None, superset: None };
+        let mut row_layout =
+            OutputLayout { shape: &keys.batch_shape, moved_dim: None, pitch: None, superset: None };
         let strides;
         if let Some(cover) = keys.superset() {
             strides = [cover.item_output_strides(keys.k), cover.row_output_strides()];
@@ -192,7 +208,8 @@ impl Outputs<Option<Buffer>> {
     pub(super) fn skip_rows(&self, rows: usize, pitch: usize) -> Self {
         let mut all = Self::default();
         for (place, (to, buffer)) in all.each_mut().into_iter().zip(self.each()).enumerate() {
-            *to = buffer.map(|buffer| buffer.skip(if place < ITEM_OUTPUT_COUNT { rows * pitch } else { rows }));
+            *to =
+                buffer.map(|buffer| buffer.skip(if place < ITEM_OUTPUT_COUNT { rows * pitch } else { rows }));
         }
         all
     }

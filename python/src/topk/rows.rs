@@ -2,7 +2,7 @@
 
 use crate::array::{Array, StridedView};
 use crate::buffer::Buffer;
-use crate::framework::{Framework, ContiguousArray};
+use crate::framework::{ContiguousArray, Framework};
 use crate::inputs::element_count;
 use pyo3::PyResult;
 
@@ -41,7 +41,11 @@ impl RowLayout {
     }
 
     /// None if the rows are not evenly spaced.
-    pub(crate) fn try_from_view(x: StridedView<'_>, dim: usize, reading: AllowedLayouts) -> Option<(Self, Buffer)> {
+    pub(crate) fn try_from_view(
+        x: StridedView<'_>,
+        dim: usize,
+        reading: AllowedLayouts,
+    ) -> Option<(Self, Buffer)> {
         let buffer = x.buffer;
         let all = 0..x.shape.len();
         let shape @ [outer, length, inner] = outer_length_inner(x.shape, dim);
@@ -50,8 +54,9 @@ impl RowLayout {
             return Some((Self::Pitched { count: outer, length, pitch: length, stride: 1 }, buffer));
         }
         let forward = |stride: &usize| *stride > 0;
-        if let Some(stride) =
-            x.merged_stride(all.clone()).filter(|stride| forward(stride) && inner > 1 && reading == AllowedLayouts::Any)
+        if let Some(stride) = x
+            .merged_stride(all.clone())
+            .filter(|stride| forward(stride) && inner > 1 && reading == AllowedLayouts::Any)
         {
             return Some((Self::Axis { shape, stride }, buffer));
         }

@@ -1,14 +1,14 @@
 //! A selection on the engine of its arrays.
 
-use super::request::{RequestAction, RawSelection};
+use super::request::{RawSelection, RequestAction};
 use super::uneven::UnevenStrategy;
-use crate::buffer::{BorrowableMemory, Buffer, BorrowedOutput};
+use crate::buffer::{BorrowableMemory, BorrowedOutput, Buffer};
 use crate::counters::engine_with_counters;
 use crate::engine::{Engine, is_capturing, with_context_restored};
 use crate::error::{to_py_err, to_py_err_with_rows};
 use crate::framework::Framework;
-use crate::tuning::{Status, TuningSettings, Tuner};
 use crate::messages::RowLabels;
+use crate::tuning::{Status, Tuner, TuningSettings};
 use cluster_topk::args::Argument;
 use cluster_topk::env::Cpu;
 use cluster_topk::gpu::DeviceMemory;
@@ -60,7 +60,8 @@ pub(super) unsafe fn execute(
     let done = match Engine::for_call(framework)? {
         Engine::Cpu(_) if goal == EngineOperation::LoadKernels => Ok(OperationResult::None),
         Engine::Cpu(cpu) => {
-            let action = CpuAction(Env::new(cpu.clone()).require_contract(contract).map_err(to_py_err)?, goal);
+            let action =
+                CpuAction(Env::new(cpu.clone()).require_contract(contract).map_err(to_py_err)?, goal);
             // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads
             // leave the arrays alone meanwhile.
             py.detach(|| unsafe { selection.apply(action) })
@@ -87,20 +88,24 @@ pub(super) unsafe fn execute(
             // Without a workspace of the call's, the tuner allocates what each launch needs.
             if goal == EngineOperation::Run
                 && let Some(tuner) = Tuner::for_current_thread(py)
-                && let OperationResult::Status(status) = reach(EngineOperation::TuningStatus, None).map_err(to_py_err)?
+                && let OperationResult::Status(status) =
+                    reach(EngineOperation::TuningStatus, None).map_err(to_py_err)?
                 && let Some(terms) = tuner.settings_for(&status)?
-                && let OperationResult::Report(report) = reach(EngineOperation::Tune(&terms), None).map_err(to_py_err)?
+                && let OperationResult::Report(report) =
+                    reach(EngineOperation::Tune(&terms), None).map_err(to_py_err)?
             {
                 return tuner.record_report(*status, *report).map(|()| OperationResult::None);
             }
             // SAFETY: the caller's promise; nothing is accessed.
-            let bytes =
-                unsafe { selection.apply(WorkspaceBytesAction(&env)) }.map_err(|error| to_py_err_with_rows(&error, rows))?;
+            let bytes = unsafe { selection.apply(WorkspaceBytesAction(&env)) }
+                .map_err(|error| to_py_err_with_rows(&error, rows))?;
             let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
-            let may_group = goal == EngineOperation::Run || goal == EngineOperation::Plan && variant.is_none();
+            let may_group =
+                goal == EngineOperation::Run || goal == EngineOperation::Plan && variant.is_none();
             if may_group && selection.needs_groups(bytes) && !is_capturing(env.engine()) {
                 // SAFETY: the caller's promise, and a group's buffers lie within those of the whole.
-                let one = |each: &RawSelection<'_>| unsafe { execute(framework, (each, rows), goal, variant) };
+                let one =
+                    |each: &RawSelection<'_>| unsafe { execute(framework, (each, rows), goal, variant) };
                 // SAFETY: the caller's promise.
                 let groups = unsafe { selection.split_into_groups(py, env.engine()) }?;
                 if goal == EngineOperation::Plan
@@ -111,7 +116,9 @@ pub(super) unsafe fn execute(
                 }
                 // This call may be the warm-up of a capture, which cannot wait, and so takes all rows at once.
                 reach(EngineOperation::LoadKernels, Some(unused)).map_err(to_py_err)?;
-                return groups.iter().try_fold(OperationResult::None, |_, group| selection.with_group(group, one));
+                return groups
+                    .iter()
+                    .try_fold(OperationResult::None, |_, group| selection.with_group(group, one));
             }
             let held = (bytes > 0 && goal == EngineOperation::Run)
                 .then(|| framework.allocate(&[bytes], KeyType::U8, None))
@@ -145,7 +152,10 @@ pub(super) unsafe fn execute_uneven(
     {
         let env = Env::new(cpu.clone()).require_contract(selection.contract).map_err(to_py_err)?;
         // SAFETY: as in `run`.
-        framework.py().detach(|| unsafe { selection.apply(CpuMultiDimAction(env, grid)) }).map_err(to_py_err)?;
+        framework
+            .py()
+            .detach(|| unsafe { selection.apply(CpuMultiDimAction(env, grid)) })
+            .map_err(to_py_err)?;
     } else {
         selection.for_each_run(uneven.as_runs(), |each| one(each).map(drop))?;
     }
@@ -161,7 +171,10 @@ pub(super) fn load_kernels(gpu: &Gpu, selection: &RawSelection<'_>) -> Result<()
     // SAFETY: as above.
     let workspace = (bytes > 0).then(|| unsafe { DeviceMemory::borrow_output(unused) });
     // SAFETY: as above.
-    with_context_restored(|| unsafe { selection.apply(GpuAction(&env, workspace, EngineOperation::LoadKernels)) }).map(drop)
+    with_context_restored(|| unsafe {
+        selection.apply(GpuAction(&env, workspace, EngineOperation::LoadKernels))
+    })
+    .map(drop)
 }
 
 pub(super) struct CpuAction<'t>(pub(super) Env<Cpu>, pub(super) EngineOperation<'t>);
@@ -175,7 +188,10 @@ impl<'a> RequestAction<'a, HostMemory> for CpuAction<'_> {
         match self.1 {
             EngineOperation::Plan => request.plan(&self.0).map(|plan| OperationResult::Plan(plan.into())),
             EngineOperation::Run => request.run(&self.0).map(|()| OperationResult::None),
-            EngineOperation::LoadKernels | EngineOperation::ListVariants | EngineOperation::TuningStatus | EngineOperation::Tune(_) => Ok(OperationResult::None),
+            EngineOperation::LoadKernels
+            | EngineOperation::ListVariants
+            | EngineOperation::TuningStatus
+            | EngineOperation::Tune(_) => Ok(OperationResult::None),
         }
     }
 }
@@ -225,11 +241,13 @@ impl<'a> RequestAction<'a, DeviceMemory> for GpuAction<'a> {
             EngineOperation::Plan => request.plan(env).map(|plan| OperationResult::Plan(plan.into())),
             EngineOperation::LoadKernels => request.prepare(env).map(|()| OperationResult::None),
             EngineOperation::ListVariants => request.variants(env).map(OperationResult::Variants),
-            EngineOperation::TuningStatus => request.tuning_status(env).map(|status| OperationResult::Status(Box::new(status.into()))),
-            EngineOperation::Tune(_) if is_capturing(env.engine()) => Ok(OperationResult::None),
-            EngineOperation::Tune(TuningSettings { time_limit, variant_names }) => {
-                request.tune_among(env, *time_limit, variant_names.as_deref()).map(|report| OperationResult::Report(report.into()))
+            EngineOperation::TuningStatus => {
+                request.tuning_status(env).map(|status| OperationResult::Status(Box::new(status.into())))
             }
+            EngineOperation::Tune(_) if is_capturing(env.engine()) => Ok(OperationResult::None),
+            EngineOperation::Tune(TuningSettings { time_limit, variant_names }) => request
+                .tune_among(env, *time_limit, variant_names.as_deref())
+                .map(|report| OperationResult::Report(report.into())),
             EngineOperation::Run if is_capturing(env.engine()) => {
                 // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph,
                 // as for the framework's kernels.

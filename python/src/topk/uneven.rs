@@ -76,7 +76,8 @@ impl UnevenStrategy {
     /// the keys must be copied, or if that is much faster.
     #[cold]
     pub(crate) fn choose(x: StridedView<'_>, demand: UnevenCall) -> Option<(RowLayout, Self)> {
-        let all = UnevenRows::from_view(x, demand.dim).filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
+        let all =
+            UnevenRows::from_view(x, demand.dim).filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
         if demand.is_on_gpu {
             return all.choose_gpu_strategy(x, demand);
         }
@@ -112,8 +113,12 @@ impl UnevenStrategy {
 ///
 /// None if a start would lie between two keys, or if a copy is faster.
 #[cold]
-pub(crate) fn layout_with_row_starts(x: StridedView<'_>, is_on_gpu: bool) -> Option<(RowLayout, Vec<(usize, usize)>)> {
-    let all = UnevenRows::from_view(x, x.shape.len() - 1).filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
+pub(crate) fn layout_with_row_starts(
+    x: StridedView<'_>,
+    is_on_gpu: bool,
+) -> Option<(RowLayout, Vec<(usize, usize)>)> {
+    let all = UnevenRows::from_view(x, x.shape.len() - 1)
+        .filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
     // The framework counts along each dimension, and adds up.
     let is_slower = is_on_gpu && 2 * all.batch_dims.len() * LAUNCH_COST_BYTES > all.copy_cost();
     if is_slower || all.batch_dims.iter().any(|level| level.pitch % all.stride != 0) {
@@ -158,7 +163,11 @@ impl UnevenRows {
     }
 
     /// The way that adds the least to the time of a dense call. It is counted as [`LAUNCH_COST_BYTES`] is.
-    fn choose_gpu_strategy(&self, x: StridedView<'_>, demand: UnevenCall) -> Option<(RowLayout, UnevenStrategy)> {
+    fn choose_gpu_strategy(
+        &self,
+        x: StridedView<'_>,
+        demand: UnevenCall,
+    ) -> Option<(RowLayout, UnevenStrategy)> {
         /// A selection also leaves a part of the GPU idle at its start and its end.
         const CALL_COST_BYTES: usize = 20 * MIB;
         const ITEM_BYTES: usize = 12;
@@ -175,7 +184,8 @@ impl UnevenRows {
 
         let surplus = row_count.saturating_sub(self.row_count).saturating_mul(self.row_bytes);
         let results = row_count.saturating_mul(demand.k).saturating_mul(ITEM_BYTES);
-        let by_cover = surplus.saturating_add(results.saturating_mul(2)).saturating_add(2 * LAUNCH_COST_BYTES);
+        let by_cover =
+            surplus.saturating_add(results.saturating_mul(2)).saturating_add(2 * LAUNCH_COST_BYTES);
         let by_runs = (self.row_count / self.batch_dims[longest].count - 1).saturating_mul(CALL_COST_BYTES);
         let by_copy = self.copy_cost();
         if by_cover <= by_runs.min(by_copy) && i32::try_from(row_count).is_ok() {
@@ -183,7 +193,11 @@ impl UnevenRows {
                 let is_of_rows = other != demand.dim && x.shape[other] > 1;
                 x.merged_stride(other..other + 1).filter(|_| is_of_rows).map_or(0, |step| step / pitch)
             };
-            let cover = RowSuperset { row_count, row_strides: (0..x.shape.len()).map(step).collect(), dim: demand.dim };
+            let cover = RowSuperset {
+                row_count,
+                row_strides: (0..x.shape.len()).map(step).collect(),
+                dim: demand.dim,
+            };
             return Some((self.pitched_layout(row_count, pitch), UnevenStrategy::Superset(cover)));
         }
         (by_runs <= by_copy).then(|| self.split_into_runs(longest))

@@ -4,8 +4,8 @@
 //! allowed. These calls wait for the lengths, and take the rows in groups, each with its own longest row.
 
 use super::ragged::RaggedRows;
-use super::rows::RowLayout;
 use super::request::RawSelection;
+use super::rows::RowLayout;
 use crate::buffer::Buffer;
 use crate::dtype::{self, with_type};
 use crate::engine::with_context_restored;
@@ -45,7 +45,9 @@ impl RawSelection<'_> {
     /// As the call states it.
     pub(super) fn max_row_length(&self) -> usize {
         let (RowLayout::Pitched { length, .. } | RowLayout::Axis { shape: [_, length, _], .. }) = self.rows;
-        let bound = self.ragged.map_or(self.row_options.lengths.map(|lengths| lengths.max_length), RaggedRows::max_length);
+        let bound = self
+            .ragged
+            .map_or(self.row_options.lengths.map(|lengths| lengths.max_length), RaggedRows::max_length);
         bound.unwrap_or(length).min(length)
     }
 
@@ -59,7 +61,8 @@ impl RawSelection<'_> {
         let read = |buffer: Buffer| {
             let mut words = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
             // SAFETY: the caller's promise.
-            let copied = py.detach(|| with_context_restored(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
+            let copied =
+                py.detach(|| with_context_restored(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
             copied.map_err(to_py_err)?.map_err(|error| {
                 PyRuntimeError::new_err(format!("the lengths of the rows cannot be read: {error}"))
             })?;
@@ -78,7 +81,9 @@ impl RawSelection<'_> {
     pub(super) fn with_group<T>(&self, group: &WindowGroup, work: impl FnOnce(&RawSelection<'_>) -> T) -> T {
         let first = group.rows.start;
         work(&RawSelection {
-            ragged: self.ragged.map(|ragged| ragged.slice_rows(group.rows.clone()).clamp_length(group.max_length)),
+            ragged: self
+                .ragged
+                .map(|ragged| ragged.slice_rows(group.rows.clone()).clamp_length(group.max_length)),
             row_options: &self.row_options.skip_rows(first),
             outputs: &self.outputs.skip_rows(first, self.output_pitch.unwrap_or(self.k)),
             ..*self
@@ -92,7 +97,8 @@ fn group_rows(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<WindowGr
     for (row, length) in lengths.enumerate() {
         match groups.last_mut() {
             Some(last) if (last.rows.len() + 1).saturating_mul(last.max_length.max(length)) <= room => {
-                *last = WindowGroup { rows: last.rows.start..row + 1, max_length: last.max_length.max(length) };
+                *last =
+                    WindowGroup { rows: last.rows.start..row + 1, max_length: last.max_length.max(length) };
             }
             _ => groups.push(WindowGroup { rows: row..row + 1, max_length: length }),
         }

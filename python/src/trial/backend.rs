@@ -52,11 +52,11 @@ macro_rules! with_backend {
     ($gpu:expr, $machine:ident => $body:expr) => {
         match $gpu {
             Some(gpu) => {
-                let $machine = super::machine::GpuBackend(gpu);
+                let $machine = super::backend::GpuBackend(gpu);
                 $body
             }
             None => {
-                let $machine = super::machine::CpuBackend;
+                let $machine = super::backend::CpuBackend;
                 $body
             }
         }
@@ -69,7 +69,7 @@ macro_rules! run_with_workspace {
     ($machine:expr, $env:expr, $job:expr) => {{
         let job = $job;
         let bytes = cluster_topk::Job::workspace_bytes(&job, $env)?;
-        let mut workspace = $machine.put(&vec![0u8; bytes.max(1)])?;
+        let mut workspace = $machine.upload(&vec![0u8; bytes.max(1)])?;
         let job = job.workspace(&mut workspace);
         let plan = job.plan($env)?;
         job.run($env)?;
@@ -84,7 +84,8 @@ pub(super) fn run_without_gil<T: Send>(
     gpu: Option<Gpu>,
     work: impl FnOnce(Option<Gpu>) -> BackendResult<T> + Send,
 ) -> PyResult<T> {
-    let done = py.detach(|| if gpu.is_some() { with_context_restored(|| Ok(work(gpu))) } else { Ok(work(None)) });
+    let done =
+        py.detach(|| if gpu.is_some() { with_context_restored(|| Ok(work(gpu))) } else { Ok(work(None)) });
     done.map_err(to_py_err)?.map_err(|error| PyRuntimeError::new_err(error.to_string()))
 }
 

@@ -1,12 +1,12 @@
 //! The call that the adapters make for a server's indexer.
 
-use super::backend::{BackendResult, run_without_gil, elements_from_bytes, describe_kernels, with_backend};
+use super::backend::{BackendResult, describe_kernels, elements_from_bytes, run_without_gil, with_backend};
 use crate::argument::{Argument, Object};
 use crate::array::Device;
 use crate::counters::engine_with_counters;
 use crate::dtype::{self, with_type};
 use crate::engine::default_stream_gpu;
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::half::bf16;
@@ -56,13 +56,17 @@ pub(crate) fn trial_of_indexer(
         let case = case.extract::<IndexerCase>()?;
         let gpu = ordinal.map(|ordinal| server_engine(py, ordinal, variant)).transpose()?;
         let is_named = variant.is_some();
-        run_without_gil(py, gpu, |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_named)))
+        run_without_gil(
+            py,
+            gpu,
+            |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_named)),
+        )
     })
 }
 
 fn parse_variant(name: &str) -> PyResult<Variant> {
     let unknown = || PyValueError::new_err(format!("no variant is called '{name}'"));
-    Variant::named(name).ok_or_else(unknown)
+    Variant::from_name(name).ok_or_else(unknown)
 }
 
 /// An engine with dependent launches, and with the counters that divided launches pass on to each other.
@@ -73,7 +77,11 @@ fn server_engine(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> Py
 }
 
 impl IndexerCase {
-    fn run<K: Key + DeviceRepr>(&self, gpu: Option<Gpu>, is_named: bool) -> BackendResult<Option<IndexerTrialResult>> {
+    fn run<K: Key + DeviceRepr>(
+        &self,
+        gpu: Option<Gpu>,
+        is_named: bool,
+    ) -> BackendResult<Option<IndexerTrialResult>> {
         let rows = self.lengths.len();
         let pages_of_row = self.page_table.first().map_or(0, Vec::len);
         let bound = self.width.min(pages_of_row * self.page_size);

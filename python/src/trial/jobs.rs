@@ -1,7 +1,9 @@
 //! The calls that the adapters make for a server's sampler and router. Their results are returned as bytes,
 //! which are the same on every engine, except for the last bits of a log-probability.
 
-use super::backend::{BackendResult, run_without_gil, elements_from_bytes, describe_kernels, with_backend, run_with_workspace};
+use super::backend::{
+    BackendResult, describe_kernels, elements_from_bytes, run_with_workspace, run_without_gil, with_backend,
+};
 use crate::engine::default_stream_gpu;
 use crate::error::catch_panic;
 use bytemuck::cast_slice;
@@ -69,7 +71,11 @@ macro_rules! with_logit_type {
 
 /// Draws a token from each row.
 #[pyfunction]
-pub(crate) fn trial_of_sampler(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
+pub(crate) fn trial_of_sampler(
+    py: Python<'_>,
+    case: LogitsCase,
+    ordinal: Option<usize>,
+) -> PyResult<JobTrialResult> {
     let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     run_with_server_engine(py, ordinal, |gpu| {
         with_logit_type!(dtype, L => with_backend!(gpu, machine => {
@@ -87,7 +93,11 @@ pub(crate) fn trial_of_sampler(py: Python<'_>, case: LogitsCase, ordinal: Option
 
 /// Filters the logits of each row.
 #[pyfunction]
-pub(crate) fn trial_of_filter(py: Python<'_>, case: LogitsCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
+pub(crate) fn trial_of_filter(
+    py: Python<'_>,
+    case: LogitsCase,
+    ordinal: Option<usize>,
+) -> PyResult<JobTrialResult> {
     let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     run_with_server_engine(py, ordinal, |gpu| {
         with_logit_type!(dtype, L => with_backend!(gpu, machine => {
@@ -127,7 +137,11 @@ pub(crate) fn trial_of_log_softmax(
 
 /// Routes each token, by the sigmoid and with a bias. The results are the experts, and then their weights.
 #[pyfunction]
-pub(crate) fn trial_of_router(py: Python<'_>, case: RouterCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
+pub(crate) fn trial_of_router(
+    py: Python<'_>,
+    case: RouterCase,
+    ordinal: Option<usize>,
+) -> PyResult<JobTrialResult> {
     let RouterCase { tokens, experts, groups, best_groups, k, logits, bias } = case;
     let router = GroupedRouter { experts, groups, best_groups, k };
     run_with_server_engine(py, ordinal, |gpu| {

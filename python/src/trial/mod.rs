@@ -1,8 +1,8 @@
 //! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes and lists.
 
+mod backend;
 pub(crate) mod indexer;
 pub(crate) mod jobs;
-mod backend;
 pub(crate) mod rows;
 pub(crate) mod selection;
 
@@ -16,7 +16,7 @@ use pyo3::prelude::*;
 
 #[pyfunction]
 pub(crate) fn families() -> Vec<&'static str> {
-    Family::ALL.iter().map(|family| family.words().name).collect()
+    Family::ALL.iter().map(|family| family.description().name).collect()
 }
 
 /// The name of a GPU, its compute capability, the CUDA of its driver, and the code that it runs.

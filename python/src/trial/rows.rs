@@ -1,8 +1,8 @@
 //! The calls that join, thin out or pack rows. Their results are the same on every engine, bit for bit, so
 //! they are returned as bytes.
 
+use super::backend::{GpuBackend, describe_kernels, elements_from_bytes, run_with_workspace, with_backend};
 use super::jobs::{JobTrialResult, run_with_server_engine};
-use super::backend::{GpuBackend, elements_from_bytes, describe_kernels, with_backend, run_with_workspace};
 use crate::masks::pack_on_cpu;
 use bytemuck::cast_slice;
 use cluster_topk::gpu::BooleanRows;
@@ -47,7 +47,11 @@ pub(crate) struct MaskCase {
 
 /// Merges the parts of each row. The results are the values, and then their ids.
 #[pyfunction]
-pub(crate) fn trial_of_merge(py: Python<'_>, case: MergeCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
+pub(crate) fn trial_of_merge(
+    py: Python<'_>,
+    case: MergeCase,
+    ordinal: Option<usize>,
+) -> PyResult<JobTrialResult> {
     let MergeCase { parts, rows, length, k, values, ids } = case;
     run_with_server_engine(py, ordinal, |gpu| {
         with_backend!(gpu, machine => {
@@ -86,7 +90,11 @@ pub(crate) fn trial_of_sparsify(
 
 /// Makes the words of a mask.
 #[pyfunction]
-pub(crate) fn trial_of_pack_mask(py: Python<'_>, case: MaskCase, ordinal: Option<usize>) -> PyResult<JobTrialResult> {
+pub(crate) fn trial_of_pack_mask(
+    py: Python<'_>,
+    case: MaskCase,
+    ordinal: Option<usize>,
+) -> PyResult<JobTrialResult> {
     let MaskCase { rows, length, booleans } = case;
     run_with_server_engine(py, ordinal, |gpu| {
         let mut words = vec![UNWRITTEN_WORD; rows * length.div_ceil(32)];

@@ -4,7 +4,7 @@ use super::backend::describe_kernels;
 use crate::argument::{Argument, Object};
 use crate::dtype::{self, with_type};
 use crate::engine::{default_stream_gpu, with_context_restored};
-use crate::error::{to_py_err, catch_panic};
+use crate::error::{catch_panic, to_py_err};
 use cluster_topk::args::{Argument as _, DeferredSequence};
 use cluster_topk::env::BestAvailable;
 use cluster_topk::half::bf16;
@@ -46,8 +46,9 @@ pub(crate) fn trial(
     catch_panic(|| {
         let py = case.py();
         let dtype = Argument::new("dtype", case.getattr("dtype")?).parse_choice(KEY_DTYPES, dtype::name)?;
-        let family = family
-            .map(|word| Argument::new("family", word).parse_choice(Family::ALL, |family| family.words().name));
+        let family = family.map(|word| {
+            Argument::new("family", word).parse_choice(Family::ALL, |family| family.description().name)
+        });
         let family = family.transpose()?;
         let case = case.extract::<SelectionCase>()?;
         let gpu = ordinal.map(|ordinal| default_stream_gpu(py, ordinal)).transpose()?;

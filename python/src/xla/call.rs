@@ -5,7 +5,7 @@
 //! graph does.
 
 use super::abi::*;
-use super::frame::{HandlerError, CallFrame};
+use super::frame::{CallFrame, HandlerError};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype;
 use crate::limits::LaunchLimits;
@@ -74,10 +74,17 @@ impl CustomCall {
             return Err(invalid_argument("an array has no dimension, or a dtype that the library lacks"));
         };
         if values.buffer.dtype != keys.buffer.dtype || indices.buffer.dtype != KeyType::I32 {
-            return Err(invalid_argument("the values must have the dtype of the operand, and the indices int32"));
+            return Err(invalid_argument(
+                "the values must have the dtype of the operand, and the indices int32",
+            ));
         }
-        if values.leading_dims != keys.leading_dims || indices.leading_dims != keys.leading_dims || indices.last_dim != values.last_dim {
-            return Err(invalid_argument("both results must have the shape of the operand, with k as its last size"));
+        if values.leading_dims != keys.leading_dims
+            || indices.leading_dims != keys.leading_dims
+            || indices.last_dim != values.last_dim
+        {
+            return Err(invalid_argument(
+                "both results must have the shape of the operand, with k as its last size",
+            ));
         }
         if values.last_dim > keys.last_dim {
             return Err(invalid_argument(&format!(
@@ -116,7 +123,9 @@ impl CustomCall {
         let is_aligned = |buffer: Buffer| buffer.address.is_multiple_of(dtype::size(buffer.dtype));
         let overlap = keys.overlaps(values) || keys.overlaps(indices) || values.overlaps(indices);
         if overlap || ![keys, values, indices].into_iter().all(is_aligned) {
-            return Err(invalid_argument("the operand and the results must be aligned, and must not overlap"));
+            return Err(invalid_argument(
+                "the operand and the results must be aligned, and must not overlap",
+            ));
         }
         Ok(())
     }

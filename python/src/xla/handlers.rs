@@ -2,8 +2,8 @@
 
 use super::abi::*;
 use super::call::CustomCall;
-use super::frame::{HandlerError, CallFrame};
 use super::engine_cache::XlaStream;
+use super::frame::{CallFrame, HandlerError};
 use crate::buffer::BorrowableMemory;
 use crate::dtype::with_type;
 use crate::engine::{is_capturing, with_context_restored};

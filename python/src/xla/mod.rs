@@ -15,16 +15,16 @@
 
 mod abi;
 mod call;
-mod handlers;
-mod frame;
 mod engine_cache;
+mod frame;
+mod handlers;
 mod workspace;
 
 pub(crate) use workspace::xla_workspace_bytes;
 
 use crate::error::panic_message;
 use abi::{Handler, Status, XLA_FFI_CallFrame, XLA_FFI_Error_Code_INTERNAL};
-use frame::{HandlerError, CallFrame};
+use frame::{CallFrame, HandlerError};
 use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
@@ -82,6 +82,7 @@ unsafe fn dispatch_frame(
     match catch_unwind(AssertUnwindSafe(checked_work)) {
         Ok(Ok(())) => ptr::null_mut(),
         Ok(Err(failure)) => frame.error_status(failure),
-        Err(panic) => frame.error_status(HandlerError::Message(XLA_FFI_Error_Code_INTERNAL, panic_message(&*panic).into())),
+        Err(panic) => frame
+            .error_status(HandlerError::Message(XLA_FFI_Error_Code_INTERNAL, panic_message(&*panic).into())),
     }
 }

@@ -5,7 +5,7 @@ use super::handlers::LAX_TOP_K_CONTRACT;
 use crate::dtype;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyKind;
-use cluster_topk_abi::plan::{CallFlags, Problem, DeviceLimits, Planner};
+use cluster_topk_abi::plan::{CallFlags, DeviceLimits, Planner, Problem, ProblemSize};
 use cluster_topk_abi::selector::BackendOverride;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -25,10 +25,17 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     };
     let mut flags = CallFlags::empty();
     flags.set(CallFlags::SORTED, LAX_TOP_K_CONTRACT.is_sorted());
-    flags.set(CallFlags::FLOATS | CallFlags::FAST_ROWS, key_type.kind() == KeyKind::Float);
-    let demand = Problem::of(key_type.width(), [rows, length, k], flags);
+    flags.set(CallFlags::FLOAT_KEYS | CallFlags::SUPPORTS_FAST_PATH, key_type.kind() == KeyKind::Float);
+    let demand = Problem::new(
+        key_type.width(),
+        ProblemSize { num_segments: rows, max_segment_size: length, max_k: k },
+        flags,
+    );
     let most_on = |planner: Planner| {
-        planner.variants(&demand, BackendOverride::Automatic).map(|choice| choice.total_workspace_bytes()).max()
+        planner
+            .supported_variants(&demand, BackendOverride::Automatic)
+            .map(|choice| choice.total_workspace_bytes())
+            .max()
     };
     Ok(planners_for_largest_gpus().filter_map(most_on).max().unwrap_or(0))
 }
@@ -42,7 +49,7 @@ fn planners_for_largest_gpus() -> impl Iterator<Item = Planner> {
         let limits = DeviceLimits {
             smem_per_block_optin_bytes: of_architecture.smem_per_block_optin_bytes,
             max_cluster_width: of_architecture.max_cluster_width,
-            multiprocessors: MAX_SM_COUNT,
+            sm_count: MAX_SM_COUNT,
             ..DeviceLimits::H200
         };
         Some(Planner { capability, limits, ..Planner::H200 })

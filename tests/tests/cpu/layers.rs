@@ -27,7 +27,7 @@ const CPU: &[&[&str]] = &[
     &["io"],
     &["segment"],
     &["batch"],
-    &["rows", "route", "draw", "threshold"],
+    &["rows", "route", "sampling", "threshold"],
     &["plan"],
     &["mod"],
 ];

@@ -5,7 +5,7 @@ use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_fault};
 use super::job::{Extent, Job};
-use super::kernel_text::PORTABLE;
+use super::kernel_text::PORTABLE_SUFFIX;
 use super::manifest::Manifest;
 use super::ptx::Ptx;
 use super::record::{self, Record, Report};
@@ -182,8 +182,9 @@ fn judge(job: &Job<'_>, report: &Report, found: &Expected) -> Vec<String> {
             continue;
         }
         faults.extend(usage_fault(name, arch, *usage));
-        let of_ptx =
-            found.get(&job.module.target).and_then(|kernels| kernels.get(name.trim_end_matches(PORTABLE)));
+        let of_ptx = found
+            .get(&job.module.target)
+            .and_then(|kernels| kernels.get(name.trim_end_matches(PORTABLE_SUFFIX)));
         let (block, cluster) = of_ptx.map(sites::barriers).unwrap_or_default();
         let copies = of_ptx.and_then(|sites| sites.get(sites::COPY)).copied().unwrap_or(0);
         if usage.bulk_copies != copies {

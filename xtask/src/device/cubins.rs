@@ -5,7 +5,7 @@ use super::job::{Extent, Job};
 use super::manifest::{Manifest, Module};
 use super::prebuilt::LEVEL;
 use super::record::{self, Assembly, Record};
-use crate::cubin_index::{self, EMPTY, Entry};
+use crate::cubin_index::{self, CubinEntry, EMPTY_MODULE_NAME};
 use crate::workspace;
 use anyhow::{Context, Result};
 use rayon::prelude::*;
@@ -22,8 +22,11 @@ pub(super) const IN_WHEELS: [&str; 2] = ["sm_100", "sm_120"];
 const HEAD: &str = "# Written by `cargo xtask device build`. Each line has a module and three hashes: of its PTX as the library\n\
                     # stores it, of its compressed cubin, and of the text that was assembled.\n";
 
-static EMPTY_MODULE: LazyLock<Module> =
-    LazyLock::new(|| Module { target: "sm_80".into(), name: EMPTY.into(), entries: vec![EMPTY.into()] });
+static EMPTY_MODULE: LazyLock<Module> = LazyLock::new(|| Module {
+    target: "sm_80".into(),
+    name: EMPTY_MODULE_NAME.into(),
+    entries: vec![EMPTY_MODULE_NAME.into()],
+});
 
 /// A folder with the cubins for one architecture.
 pub(super) struct Folder {
@@ -47,8 +50,8 @@ impl Folder {
 
     /// Whether the library would embed all of its cubins.
     pub(super) fn is_current(&self) -> bool {
-        let index = cubin_index::read(&self.path);
-        !index.is_empty() && index.iter().all(|entry| entry.holds(&host(), &self.path))
+        let index = cubin_index::read_entries(&self.path);
+        !index.is_empty() && index.iter().all(|entry| entry.is_up_to_date(&host(), &self.path))
     }
 
     /// One for each module that the architecture runs, and one for the empty kernel.
@@ -65,7 +68,7 @@ impl Folder {
 
     /// Assembles the modules whose PTX has changed. The other cubins keep their bytes.
     pub(super) fn renew(&self, manifest: &Manifest) -> Result<()> {
-        let (jobs, index) = (self.jobs(manifest)?, cubin_index::read(&self.path));
+        let (jobs, index) = (self.jobs(manifest)?, cubin_index::read_entries(&self.path));
         let is_current = |Job { assembly, .. }: &Job<'_>| {
             let hash = cubin_index::cubin_hash(&self.path, &assembly.module);
             let mut lines = index.iter().filter(|entry| entry.module == assembly.module);
@@ -102,8 +105,8 @@ impl Folder {
     fn index(&self, jobs: &[Job<'_>]) -> Option<String> {
         let mut text = HEAD.to_owned();
         for Job { assembly, .. } in jobs {
-            let Entry { module, ptx_hash, cubin_hash, text_hash } =
-                Entry::from_files(&host(), &self.path, &assembly.module, &text_hash(assembly))?;
+            let CubinEntry { module, ptx_hash, cubin_hash, text_hash } =
+                CubinEntry::from_files(&host(), &self.path, &assembly.module, &text_hash(assembly))?;
             writeln!(text, "{module} {ptx_hash} {cubin_hash} {text_hash}").ok()?;
         }
         Some(text)
@@ -136,7 +139,7 @@ impl Folder {
         }
         let mut faults = Vec::new();
         for Job { assembly, .. } in &jobs {
-            if assembly.module == EMPTY || !is_covered(&assembly.module) {
+            if assembly.module == EMPTY_MODULE_NAME || !is_covered(&assembly.module) {
                 continue;
             }
             let file = fs::File::open(cubin_index::cubin_path(&self.path, &assembly.module))?;

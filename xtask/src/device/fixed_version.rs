@@ -4,7 +4,7 @@
 //! a kernel. Compiled in the workspace, modules would change with each release. The hash of the sources
 //! leaves the planner out, so a kernel that used it could go out of date unnoticed.
 
-use super::source_hash::PLANNER;
+use super::source_hash::PLANNER_DIR;
 use crate::workspace;
 use anyhow::{Context, Result};
 use std::fs;
@@ -31,7 +31,7 @@ fn copy_to(to: &Path) -> Result<()> {
     for member in MEMBERS {
         copy_folder(&from.join(member), &to.join(member))?;
     }
-    let planner = to.join("abi").join(PLANNER);
+    let planner = to.join("abi").join(PLANNER_DIR);
     fs::remove_dir_all(&planner)?;
     fs::create_dir(&planner)?;
     fs::write(planner.join("mod.rs"), "//! The device build has no planner.\n")?;

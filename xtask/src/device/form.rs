@@ -1,7 +1,7 @@
 //! The text of a module as ptxas gets it for one architecture. The library gives the driver the same text of
 //! each kernel, if it falls back to PTX.
 
-use super::kernel_text::{ENTRY_DIRECTIVE, PORTABLE, alone, waiting};
+use super::kernel_text::{ENTRY_DIRECTIVE, PORTABLE_SUFFIX, extract_kernel, with_grid_dependency_wait};
 use super::manifest::Module;
 use anyhow::{Context, Result};
 
@@ -13,7 +13,7 @@ fn with_portable_form(module: &Module) -> &[String] {
 
 /// The kernels of a module's [`text`].
 pub(super) fn entries(module: &Module) -> impl Iterator<Item = String> {
-    let portable = with_portable_form(module).iter().map(|entry| format!("{entry}{PORTABLE}"));
+    let portable = with_portable_form(module).iter().map(|entry| format!("{entry}{PORTABLE_SUFFIX}"));
     module.entries.iter().cloned().chain(portable)
 }
 
@@ -21,11 +21,12 @@ pub(super) fn entries(module: &Module) -> impl Iterator<Item = String> {
 pub(super) fn text(module: &Module, stored: &str, arch: &str) -> Result<String> {
     let mut text = stored.to_owned();
     for entry in with_portable_form(module) {
-        let kernel = alone(stored, &format!("{entry}{PORTABLE}")).with_context(|| format!("no {entry}"))?;
+        let kernel = extract_kernel(stored, &format!("{entry}{PORTABLE_SUFFIX}"))
+            .with_context(|| format!("no {entry}"))?;
         // It comes with the module's head, which must stand only once.
         text += &kernel[kernel.find(ENTRY_DIRECTIVE).context("no entry point")?..];
     }
-    Ok(if arch == "sm_80" { text } else { waiting(&text) })
+    Ok(if arch == "sm_80" { text } else { with_grid_dependency_wait(&text) })
 }
 
 #[cfg(test)]

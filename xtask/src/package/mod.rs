@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: &Package) -> Result<()> {
     }
     let mut cubins = 0;
     for arch in device::ARCHITECTURES_IN_GIT {
-        cubins += cubin_index::read(&workspace::root().join("cubins").join(arch)).len();
+        cubins += cubin_index::read_entries(&workspace::root().join("cubins").join(arch)).len();
     }
     trial::run(
         &files,

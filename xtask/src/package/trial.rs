@@ -117,7 +117,7 @@ impl Trial<'_> {
         let out_dir = messages.iter().find(is_script).and_then(|message| message.out_dir.as_ref());
         let generated = out_dir.context("the library's build script did not run")?.join("modules.rs");
         let generated = fs::read_to_string(generated)?;
-        let [modules, cubins] = ["Embedded {", "Cubin {"].map(|item| generated.matches(item).count());
+        let [modules, cubins] = ["EmbeddedModule {", "Cubin {"].map(|item| generated.matches(item).count());
         let found = Embedded { modules, cubins };
         ensure!(found == wanted, "{what}: there is {found:?}, and should be {wanted:?}");
         let program = messages.iter().find_map(|message| message.executable.as_ref());

@@ -210,7 +210,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         setting: Setting,
     ) -> Result<Vec<Variant>, cluster_topk::Error> {
         let env = &setting.env(gpu)?;
-        with_request!(self, setting, 0, |request| request.every_variant(env))
+        with_request!(self, setting, 0, |request| request.all_variants(env))
     }
 
     pub(crate) fn tune(

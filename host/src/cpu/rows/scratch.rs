@@ -46,7 +46,7 @@ macro_rules! impl_rank_with_indirect_scratch {
     ($($rank:ty)*) => {$(
         impl RankWithIndirectScratch for $rank {
             fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T {
-                lend!(IndirectScratch<$rank>, f)
+                with_thread_scratch!(IndirectScratch<$rank>, f)
             }
         }
     )*};

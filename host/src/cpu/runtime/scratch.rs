@@ -103,7 +103,7 @@ macro_rules! impl_rank_with_scratch {
     ($($rank:ty)*) => {$(
         impl RankWithScratch for $rank {
             fn with_scratch<T>(f: impl FnOnce(&mut SelectionScratch<Self>) -> T) -> T {
-                lend!(SelectionScratch<$rank>, f)
+                with_thread_scratch!(SelectionScratch<$rank>, f)
             }
         }
     )*};

@@ -6,13 +6,13 @@ pub(crate) struct Pool;
 
 impl Pool {
     pub(crate) const GLOBAL: Self = Self;
-    pub(crate) const ALONE: Self = Self;
+    pub(crate) const SINGLE_THREADED: Self = Self;
 
     pub(crate) const fn threads(&self) -> usize {
         1
     }
 
-    pub(crate) const fn nests(&self) -> bool {
+    pub(crate) const fn supports_nesting(&self) -> bool {
         true
     }
 

@@ -48,7 +48,11 @@ pub(in crate::gpu) trait ReadableBuffer {
 /// A buffer that a call may write.
 pub(in crate::gpu) trait WritableBuffer {
     /// As [`ReadableBuffer::acquire_for_read`].
-    fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+    fn acquire_for_write<'s>(
+        &'s mut self,
+        streams: &mut StreamOrder<'s>,
+        name: BufferName,
+    ) -> Result<u64, Error>;
 }
 
 impl BufferSource<'_> {
@@ -165,10 +169,10 @@ impl<'a, T: Copy + 'a> Output<'a> for DeviceViewMut<'a, T> {
 macro_rules! impl_readable {
     ($($buffer:ty),*) => {$(
         impl<T> ReadableBuffer for $buffer {
-            fn read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+            fn acquire_for_read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
                 let owner = DeviceSlice::stream(self).clone();
                 streams.add_owner(&owner, name)?;
-                let (address, access) = self.device_ptr(streams.engine());
+                let (address, access) = self.device_ptr(streams.engine_stream());
                 streams.add_access_event(access, owner);
                 Ok(address)
             }
@@ -177,7 +181,7 @@ macro_rules! impl_readable {
             type Elem = T;
             type Memory = DeviceMemory;
             fn into_view(self) -> DeviceView<'a, T> {
-                DeviceView { source: BufferSource::Managed(self), len: self.len(), elements: PhantomData }
+                DeviceView { source: BufferSource::Managed(self), len: self.len(), marker: PhantomData }
             }
         }
     )*};
@@ -187,10 +191,10 @@ impl_readable!(CudaSlice<T>, CudaView<'_, T>);
 macro_rules! impl_writable {
     ($($buffer:ty),*) => {$(
         impl<T> WritableBuffer for $buffer {
-            fn write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+            fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
                 let owner = DeviceSlice::stream(self).clone();
                 streams.add_owner(&owner, name)?;
-                let (address, access) = self.device_ptr_mut(streams.engine());
+                let (address, access) = self.device_ptr_mut(streams.engine_stream());
                 streams.add_access_event(access, owner);
                 Ok(address)
             }
@@ -200,7 +204,7 @@ macro_rules! impl_writable {
             type Memory = DeviceMemory;
             fn into_view_mut(self) -> DeviceViewMut<'a, T> {
                 let len = self.len();
-                DeviceViewMut { source: BufferSourceMut::Managed(self), len, elements: PhantomData }
+                DeviceViewMut { source: BufferSourceMut::Managed(self), len, marker: PhantomData }
             }
         }
     )*};

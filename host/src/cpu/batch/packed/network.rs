@@ -37,7 +37,7 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         let mut all = Self { sorted: numbers, ..Self::empty(simd) };
         // The vectors stay in registers only if their places are constants, so the pairs are written out.
         macro_rules! compare {
-            ($(($a:literal $b:literal))*) => {{ $(all.compare($a, $b);)* }};
+            ($(($a:literal $b:literal))*) => {{ $(all.compare_exchange($a, $b);)* }};
         }
         compare!((0 1) (2 3) (0 2) (1 3) (1 2));
         if N > 4 {
@@ -74,9 +74,11 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
     fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
         let mut partners = *self;
         for i in 0..N {
-            (self.sorted[i], partners.sorted[i]) = pair_lanes::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
+            (self.sorted[i], partners.sorted[i]) =
+                pair_lanes::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
         }
-        (self.next_largest, partners.next_largest) = pair_lanes::<S, DISTANCE>(simd, self.next_largest, other.next_largest);
+        (self.next_largest, partners.next_largest) =
+            pair_lanes::<S, DISTANCE>(simd, self.next_largest, other.next_largest);
         self.merge(&partners);
     }
 
