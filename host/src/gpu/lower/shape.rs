@@ -6,10 +6,10 @@ use super::{
 };
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
-    IndexRange, OutputRows, check_bounds, check_buffer_len, checked_axis_output_rows,
-    checked_full_pitch_rows, checked_k, checked_mask_width, checked_max_length, checked_page_table_width,
-    checked_segment_count, checked_segment_size, elements_spanned_by_axis, elements_spanned_by_rows,
-    implied_pitch, required_size_count, resolve_axis,
+    IndexRange, check_bounds, check_buffer_len, checked_axis_output_rows, checked_full_pitch_rows, checked_k,
+    checked_mask_width, checked_max_length, checked_page_table_width, checked_segment_count,
+    checked_segment_size, elements_spanned_by_axis, elements_spanned_by_rows, implied_pitch,
+    required_size_count, resolve_axis,
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
@@ -84,13 +84,13 @@ impl DeviceShape {
                 checked_axis_output_rows(axis, num_segments, max_k, max_segment_size, name, pitch, is_filled)
             }
         };
-        let OutputRows { row_len, pitch, required_elements } =
-            rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let output_rows = rows(ArgumentName::OutputPitch, call.output_pitch)?;
         let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
             check_buffer_len(BufferName::KeysOut, keys_out.required_elements, out.len)?;
         }
-        let values = check_buffer_lengths(call, num_segments, required_elements, required_elements)?;
+        let values =
+            check_buffer_lengths(call, num_segments, required_elements, output_rows.required_elements)?;
         if num_segments > 0 && max_segment_size > 0 {
             check_index_offset(call, covered, known_size)?;
         }
@@ -98,12 +98,12 @@ impl DeviceShape {
             num_segments,
             max_segment_size,
             max_k,
-            output_len: row_len.max(keys_out.row_len),
-            output_pitch: pitch,
+            output_len: output_rows.row_len.max(keys_out.row_len),
+            output_pitch: output_rows.pitch,
             keys_pitch: keys_out.pitch,
             axis,
             mask_words,
-            output_elements: required_elements.max(keys_out.required_elements),
+            output_elements: output_rows.required_elements.max(keys_out.required_elements),
             row_pitch,
             readable_elements: call.keys.len.min(values) as u64,
         })
