@@ -1,5 +1,5 @@
-//! The launch of a call: the table's or the planner's. The latest are kept, since planning takes longer
-//! than all else that the library does for a call on the host.
+//! Decides between a pinned variant, the tuning table's entry and the planner's choice. Recent decisions are
+//! cached per thread, because planning takes longer than all other host work of a call.
 
 use crate::gpu::tuning::{ResolvedTable, TableAdvice};
 use cluster_topk_abi::plan::{AuxiliaryLaunches, Choice, PlanError, Planner, Problem, Variant};
@@ -7,27 +7,31 @@ use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
-/// A call whose items go through the workspace takes up to three. To time new shapes, `python/benches` takes
-/// 40 in turn, which must be more than are kept.
+/// The number of cached decisions. A call with compaction uses up to three.
+///
+/// `python/benches/gpu_overhead.py` times uncached calls by cycling through 40 shapes, so the capacity must
+/// stay below 40.
 const CACHE_CAPACITY: usize = 32;
 
-/// What is asked before the planner.
+/// The sources of a variant that take precedence over the planner. A pinned variant also overrides the table.
 #[derive(Clone, Copy, Default)]
 pub(super) struct VariantOverrides<'t> {
     pub(super) pinned_variant: Option<Variant>,
     pub(super) table: Option<&'t ResolvedTable>,
 }
 
+/// The launches that were chosen for a problem, and how the choice was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) struct LaunchDecision {
     pub(in crate::gpu) choice: Choice,
-    /// Whether the selection within a compaction takes this variant, too, and not the planner's.
+    /// Whether the inner selection of a compaction must use this variant too, instead of the planner's
+    /// choice.
     pub(super) overrides_inner_selection: bool,
-    /// If a table has an entry for the call: what has become of it.
+    /// Whether the tuning table's entry was used or ignored; `None` if there is no entry for the call.
     pub(in crate::gpu) table_advice: Option<TableAdvice>,
 }
 
-/// All that a choice depends on, beside the workspace.
+/// The cache key: everything that a decision depends on, except for the size of the workspace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct PlanQuery {
     problem: Problem,
@@ -39,12 +43,12 @@ struct PlanQuery {
 
 struct CachedDecision {
     query: PlanQuery,
-    /// The sizes of the workspace for which it holds.
+    /// The workspace sizes, in bytes, for which the decision is valid.
     workspace_range: RangeInclusive<u64>,
     decision: LaunchDecision,
 }
 
-/// An array, since a call allocates nothing.
+/// A ring buffer of recent decisions. It has a fixed size, because a call must not allocate.
 struct DecisionCache {
     entries: [Option<CachedDecision>; CACHE_CAPACITY],
     oldest_index: usize,
@@ -54,87 +58,95 @@ thread_local! {
     static DECISION_CACHE: RefCell<DecisionCache> = const { RefCell::new(DecisionCache { entries: [const { None }; CACHE_CAPACITY], oldest_index: 0 }) };
 }
 
-/// [`Planner::choose`], unless the preference names a variant that can serve the call.
+/// Returns the variant from `overrides` if it supports the problem and fits the workspace. Otherwise returns
+/// the result of [`Planner::choose`].
 pub(super) fn choose_cached(
     planner: &Planner,
-    preference: VariantOverrides<'_>,
-    demand: &Problem,
+    overrides: VariantOverrides<'_>,
+    problem: &Problem,
     backend: BackendOverride,
-    workspace: u64,
+    workspace_bytes: u64,
 ) -> Result<LaunchDecision, PlanError> {
     let query = PlanQuery {
-        problem: *demand,
+        problem: *problem,
         backend,
         planner: *planner,
-        pinned_variant: preference.pinned_variant,
-        table_id: preference.table.map(|table| table.id),
+        pinned_variant: overrides.pinned_variant,
+        table_id: overrides.table.map(|table| table.id),
     };
-    DECISION_CACHE.with_borrow_mut(|latest| {
-        let holds =
-            |answer: &&CachedDecision| answer.query == query && answer.workspace_range.contains(&workspace);
-        if let Some(answer) = latest.entries.iter().flatten().find(holds) {
-            return Ok(answer.decision);
+    DECISION_CACHE.with_borrow_mut(|cache| {
+        let is_match = |entry: &&CachedDecision| {
+            entry.query == query && entry.workspace_range.contains(&workspace_bytes)
+        };
+        if let Some(entry) = cache.entries.iter().flatten().find(is_match) {
+            return Ok(entry.decision);
         }
-        let decision = query.decide(preference.table, workspace)?;
-        // The fastest launches stay so with any workspace that holds them. So a call that has asked for its
-        // workspace is not planned again when it comes with that.
+        let decision = query.decide(overrides.table, workspace_bytes)?;
+        // The fastest launches remain the best choice for any workspace that is large enough. A call that
+        // first asks for its workspace size, and then runs with that size, is therefore planned only once.
         let needed = decision.choice.total_workspace_bytes();
-        let is_fastest = decision.choice.preferred_workspace_bytes.is_none() && needed <= workspace;
-        let workspace_range = if is_fastest { needed..=u64::MAX } else { workspace..=workspace };
-        latest.entries[latest.oldest_index] = Some(CachedDecision { query, workspace_range, decision });
-        latest.oldest_index = (latest.oldest_index + 1) % CACHE_CAPACITY;
+        let is_fastest = decision.choice.preferred_workspace_bytes.is_none() && needed <= workspace_bytes;
+        let workspace_range = if is_fastest { needed..=u64::MAX } else { workspace_bytes..=workspace_bytes };
+        cache.entries[cache.oldest_index] = Some(CachedDecision { query, workspace_range, decision });
+        cache.oldest_index = (cache.oldest_index + 1) % CACHE_CAPACITY;
         Ok(decision)
     })
 }
 
 impl PlanQuery {
-    fn decide(&self, table: Option<&ResolvedTable>, workspace: u64) -> Result<LaunchDecision, PlanError> {
+    fn decide(
+        &self,
+        table: Option<&ResolvedTable>,
+        workspace_bytes: u64,
+    ) -> Result<LaunchDecision, PlanError> {
         if let Some(variant) = self.pinned_variant {
-            // No table has had a say.
-            return Ok(LaunchDecision { table_advice: None, ..self.try_variant(variant, workspace)? });
+            // `try_variant` reports its outcome as a table's advice, but no table was consulted.
+            return Ok(LaunchDecision { table_advice: None, ..self.try_variant(variant, workspace_bytes)? });
         }
         match table.and_then(|table| table.advice(&self.problem, &self.planner, self.backend)) {
-            Some(TableAdvice::UseVariant(variant)) => self.try_variant(variant, workspace),
+            Some(TableAdvice::UseVariant(variant)) => self.try_variant(variant, workspace_bytes),
             table_advice => Ok(LaunchDecision {
-                choice: self.planner_choice(workspace)?,
+                choice: self.planner_choice(workspace_bytes)?,
                 overrides_inner_selection: false,
                 table_advice,
             }),
         }
     }
 
-    fn planner_choice(&self, workspace: u64) -> Result<Choice, PlanError> {
-        self.planner.choose(&self.problem, self.backend, workspace)
+    fn planner_choice(&self, workspace_bytes: u64) -> Result<Choice, PlanError> {
+        self.planner.choose(&self.problem, self.backend, workspace_bytes)
     }
 
-    /// That variant, or the planner's choice and the reason for it.
-    fn try_variant(&self, variant: Variant, workspace: u64) -> Result<LaunchDecision, PlanError> {
-        let taken = Some(TableAdvice::UseVariant(variant));
-        let Some(offer) = self.planner.plan_variant(variant, &self.problem, self.backend) else {
+    /// Chooses `variant` if it supports the problem and fits the workspace. Otherwise falls back to the
+    /// planner's choice, and records the reason in `table_advice`.
+    fn try_variant(&self, variant: Variant, workspace_bytes: u64) -> Result<LaunchDecision, PlanError> {
+        let advice_if_used = Some(TableAdvice::UseVariant(variant));
+        let Some(requested) = self.planner.plan_variant(variant, &self.problem, self.backend) else {
             let table_advice = Some(TableAdvice::Ignored("its launch cannot serve this call"));
             return Ok(LaunchDecision {
-                choice: self.planner_choice(workspace)?,
+                choice: self.planner_choice(workspace_bytes)?,
                 overrides_inner_selection: false,
                 table_advice,
             });
         };
-        if offer.total_workspace_bytes() <= workspace {
-            let compacts = matches!(offer.problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
+        if requested.total_workspace_bytes() <= workspace_bytes {
+            let compacts =
+                matches!(requested.problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
             let overrides_inner_selection = compacts && self.planner_choice(u64::MAX)?.variant != variant;
-            let choice = Choice { reason: "the least time by measurement", ..offer };
-            return Ok(LaunchDecision { choice, overrides_inner_selection, table_advice: taken });
+            let choice = Choice { reason: "the least time by measurement", ..requested };
+            return Ok(LaunchDecision { choice, overrides_inner_selection, table_advice: advice_if_used });
         }
-        let planned = self.planner_choice(workspace)?;
-        if planned.variant == variant && planned.preferred_workspace_bytes.is_none() {
-            // The call needs that workspace in any case.
+        let fallback = self.planner_choice(workspace_bytes)?;
+        if fallback.variant == variant && fallback.preferred_workspace_bytes.is_none() {
+            // No variant fits the workspace, and the planner asks for this same variant.
             return Ok(LaunchDecision {
-                choice: planned,
+                choice: fallback,
                 overrides_inner_selection: false,
-                table_advice: taken,
+                table_advice: advice_if_used,
             });
         }
         Ok(LaunchDecision {
-            choice: Choice { preferred_workspace_bytes: Some(offer.total_workspace_bytes()), ..planned },
+            choice: Choice { preferred_workspace_bytes: Some(requested.total_workspace_bytes()), ..fallback },
             overrides_inner_selection: false,
             table_advice: Some(TableAdvice::Ignored("its launch needs a larger workspace")),
         })
@@ -148,20 +160,23 @@ mod tests {
     use cluster_topk_abi::key_order::KeyWidth;
 
     #[test]
-    fn each_question_gets_its_own_answer_again() {
+    fn cached_choices_match_the_planner() {
         let planners = [Planner::H200, Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 }];
         let backends = [BackendOverride::Automatic, BackendOverride::ForceCluster];
+        // Each length occurs twice in a row, so that the second round hits the cache.
         for length in (8..24).flat_map(|bits| [1 << bits; 2]) {
-            let demand = Problem::for_plain_rows(KeyWidth::W32, 2, length, 100);
-            for (planner, backend) in planners.iter().flat_map(|one| backends.map(|backend| (one, backend))) {
-                let wanted = planner
-                    .choose(&demand, backend, u64::MAX)
+            let problem = Problem::for_plain_rows(KeyWidth::W32, 2, length, 100);
+            for (planner, backend) in
+                planners.iter().flat_map(|planner| backends.map(|backend| (planner, backend)))
+            {
+                let needed = planner
+                    .choose(&problem, backend, u64::MAX)
                     .map_or(0, |choice| choice.total_workspace_bytes());
-                for bytes in [0, u64::MAX, wanted, wanted.saturating_sub(1), wanted + 1, 0] {
+                for bytes in [0, u64::MAX, needed, needed.saturating_sub(1), needed + 1, 0] {
                     assert_eq!(
-                        choose_cached(planner, VariantOverrides::default(), &demand, backend, bytes)
-                            .map(|chosen| chosen.choice),
-                        planner.choose(&demand, backend, bytes)
+                        choose_cached(planner, VariantOverrides::default(), &problem, backend, bytes)
+                            .map(|decision| decision.choice),
+                        planner.choose(&problem, backend, bytes)
                     );
                 }
             }

@@ -1,5 +1,5 @@
-//! The launches around the selection of a call whose items go through the workspace: they copy keys, find
-//! the k-th ones and write items.
+//! The launches that run before and after the inner calls of a [compaction](crate::gpu::lower::compact). They
+//! copy the keys, find the k-th keys and write the items.
 
 use super::map_indices;
 use super::params::AnyKernelParams;
@@ -14,21 +14,24 @@ use cluster_topk_abi::params::{
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::{CollectMemory, TransposeTile};
 
-/// What such a launch does.
+/// A launch that is part of a compaction. The variants are listed in launch order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CompactionKernel {
-    /// Counts the eligible keys of each part of a long segment.
+    /// Counts the eligible keys in each block's part of a segment.
     CountEligible,
+    /// Copies the eligible keys to the workspace, without gaps.
     Collect,
-    /// Copies segments that lie side by side to rows.
+    /// Copies columns to rows in the workspace.
     Transpose,
-    /// Finds the worst of each part of many items.
+    /// Divides a segment's selected items among several blocks, each of which finds its worst item.
     FindWorst,
+    /// Finds the k-th key, which is the worst selected item.
     FindKth,
-    /// Counts the keys that are better than the k-th, and its ties.
+    /// Counts the keys that are better than the k-th key, and the keys that tie with it.
     CountKth,
+    /// Writes the output rows.
     WriteItems,
-    /// Writes the keys, if they have a pitch of their own.
+    /// Writes the key output separately, if it has a pitch of its own.
     WriteKeys,
 }
 
@@ -37,7 +40,7 @@ impl CompactionKernel {
     pub(super) const AFTER_SELECTION: [Self; 5] =
         [Self::FindWorst, Self::FindKth, Self::CountKth, Self::WriteItems, Self::WriteKeys];
 
-    /// Its kernel and shape, if the call needs it.
+    /// Returns the kernel and the shape of this launch, or `None` if the call does not need it.
     pub(super) fn launch_if_needed(
         self,
         layout: &CompactionLayout,
@@ -59,7 +62,7 @@ impl CompactionKernel {
                 let (tile, width) = (transpose_tile(layout, shape), call.key_type.width());
                 let blocks = shape.num_segments.div_ceil(tile.width().into())
                     * shape.max_segment_size.div_ceil(tile.height.into());
-                // No device has the memory for more tiles than a grid has blocks.
+                // The conversion cannot fail: no device has enough memory for that many tiles.
                 LaunchShape::new(
                     blocks.try_into().unwrap_or(u32::MAX),
                     TransposeTile::THREADS,
@@ -74,9 +77,10 @@ impl CompactionKernel {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
             }
             Self::WriteItems | Self::WriteKeys => {
-                let in_whole_groups =
+                // Segments are interleaved in sets, and the last set also needs all of its threads.
+                let padded_segments =
                     shape.num_segments.next_multiple_of(1 << interleaved_segments_log2(shape));
-                map_indices::per_item_launch(in_whole_groups, write_threads_per_segment(shape)).shape
+                map_indices::per_item_launch(padded_segments, write_threads_per_segment(shape)).shape
             }
         };
         Some((self.kernel_name(call.key_type.width(), threads), launch))
@@ -114,27 +118,27 @@ impl CompactionKernel {
     pub(super) fn params(
         self,
         layout: &CompactionLayout,
-        numbers: &DeviceCall,
+        call: &DeviceCall,
         shape: &DeviceShape,
         lowered: &LoweredParams,
     ) -> AnyKernelParams {
-        let compaction = CompactionParamsBuilder { layout, call: numbers, shape, lowered };
+        let builder = CompactionParamsBuilder { layout, call, shape, lowered };
         match self {
             Self::CountEligible => {
-                AnyKernelParams::Collect(CollectParams { is_count_only: 1, ..compaction.collect_params() })
+                AnyKernelParams::Collect(CollectParams { is_count_only: 1, ..builder.collect_params() })
             }
-            Self::Collect => AnyKernelParams::Collect(compaction.collect_params()),
-            Self::Transpose => AnyKernelParams::Transpose(compaction.transpose_params()),
-            Self::FindWorst => AnyKernelParams::Kth(compaction.find_worst_params()),
-            Self::FindKth => AnyKernelParams::Kth(compaction.find_kth_params()),
-            Self::CountKth => AnyKernelParams::Kth(compaction.base_kth_params()),
-            Self::WriteItems => AnyKernelParams::WriteItems(compaction.write_items_params()),
-            Self::WriteKeys => AnyKernelParams::WriteItems(compaction.write_keys_params()),
+            Self::Collect => AnyKernelParams::Collect(builder.collect_params()),
+            Self::Transpose => AnyKernelParams::Transpose(builder.transpose_params()),
+            Self::FindWorst => AnyKernelParams::Kth(builder.find_worst_params()),
+            Self::FindKth => AnyKernelParams::Kth(builder.find_kth_params()),
+            Self::CountKth => AnyKernelParams::Kth(builder.base_kth_params()),
+            Self::WriteItems => AnyKernelParams::WriteItems(builder.write_items_params()),
+            Self::WriteKeys => AnyKernelParams::WriteItems(builder.write_keys_params()),
         }
     }
 }
 
-/// How the segments lie that are transposed.
+/// Returns the strides of the original segments if they are transposed, and [`AxisStrides::NONE`] otherwise.
 const fn transposed_axis(layout: &CompactionLayout) -> AxisStrides {
     if let KeyCopy::Transposed(axis) = layout.key_copy { axis } else { AxisStrides::NONE }
 }
@@ -143,19 +147,25 @@ fn transpose_tile(layout: &CompactionLayout, shape: &DeviceShape) -> TransposeTi
     TransposeTile::new(shape.max_segment_size as u32, transposed_axis(layout).inner_size)
 }
 
-/// See [`WriteItemsParams::interleaved_segments_log2`]. The items of a warp fill whole sectors even if they have one byte.
+/// Returns [`WriteItemsParams::interleaved_segments_log2`]. Up to 32 segments are interleaved, so that a warp
+/// writes a whole 32-byte sector even if an element has only one byte.
 fn interleaved_segments_log2(shape: &DeviceShape) -> u32 {
     shape.axis.inner_size.clamp(1, 32).next_power_of_two().ilog2()
 }
 
-/// The items of a segment that are written at a time, each by a thread. To start a thread takes longer than
-/// to write an item, so very many items get only as many threads as about fill a GPU.
+/// Returns the number of threads that write the items of one segment.
+///
+/// Each item normally gets its own thread. However, starting a thread takes longer than writing an item, so
+/// very long output rows get only about as many threads as fill a GPU.
 fn write_threads_per_segment(shape: &DeviceShape) -> u64 {
-    let share_of_gpu = (1 << 17) / shape.num_segments.max(1);
-    shape.output_len.min(share_of_gpu.max(1 << 15))
+    const THREADS_TO_FILL_GPU: u64 = 1 << 17;
+    /// An output row of up to this many items gets one thread per item, however many segments there are.
+    const MIN_THREAD_LIMIT: u64 = 1 << 15;
+    let thread_limit = (THREADS_TO_FILL_GPU / shape.num_segments.max(1)).max(MIN_THREAD_LIMIT);
+    shape.output_len.min(thread_limit)
 }
 
-/// What the parameters of all jobs are made of.
+/// Computes the parameters of each [`CompactionKernel`] for one call.
 struct CompactionParamsBuilder<'a> {
     layout: &'a CompactionLayout,
     call: &'a DeviceCall,
@@ -164,33 +174,33 @@ struct CompactionParamsBuilder<'a> {
 }
 
 impl CompactionParamsBuilder<'_> {
-    /// The device address of a part of the workspace.
+    /// Returns the device address of byte `offset` of the workspace.
     const fn workspace_address(&self, offset: u64) -> u64 {
         self.lowered.workspace_address + offset
     }
 
-    /// Where the eligible keys are collected, if they are.
+    /// Describes the copy of the keys in the workspace. Returns [`CollectedKeys::NONE`] if there is no copy.
     const fn collected_keys(&self) -> CollectedKeys {
         let layout = self.layout;
-        let all = CollectedKeys {
+        let full_copy = CollectedKeys {
             keys: self.workspace_address(layout.keys_offset),
             pitch: layout.collected_pitch,
             ..CollectedKeys::NONE
         };
-        let keeps_indices = self.call.eligible.is_unfiltered();
+        let keeps_all_keys = self.call.eligible.is_unfiltered();
         match layout.key_copy {
             KeyCopy::None => CollectedKeys::NONE,
-            KeyCopy::Transposed(_) => all,
+            KeyCopy::Transposed(_) => full_copy,
             KeyCopy::Collected => CollectedKeys {
-                indices: if keeps_indices { 0 } else { self.workspace_address(layout.indices_offset) },
+                indices: if keeps_all_keys { 0 } else { self.workspace_address(layout.indices_offset) },
                 spans: self.workspace_address(0),
                 ks: self.workspace_address(layout.ks_offset),
-                ..all
+                ..full_copy
             },
         }
     }
 
-    /// What becomes of the keys that are copied.
+    /// Returns the conversion to absolute values that is applied to the copied keys, if the call needs one.
     const fn magnitude(&self) -> Magnitude {
         if self.call.eligible.by_magnitude { Magnitude::of(self.call.key_type) } else { Magnitude::NONE }
     }
@@ -221,7 +231,8 @@ impl CompactionParamsBuilder<'_> {
         }
     }
 
-    /// Those with which one block looks at all selected items of a segment.
+    /// Returns the parameters with which a single block searches all selected items of a segment for the k-th
+    /// key. `CountKth` uses them too.
     const fn base_kth_params(&self) -> KthParams {
         let layout = self.layout;
         KthParams {
@@ -245,7 +256,8 @@ impl CompactionParamsBuilder<'_> {
         }
     }
 
-    /// If several blocks have found their worst items, the k-th is the worst of these.
+    /// Returns the parameters of `FindKth`. If `FindWorst` has run, only the items that it found are
+    /// searched.
     const fn find_kth_params(&self) -> KthParams {
         if self.layout.find_kth_blocks <= 1 {
             return self.base_kth_params();
@@ -274,11 +286,11 @@ impl CompactionParamsBuilder<'_> {
         self.write_params(call)
     }
 
-    /// Those with which the outputs of `call` are written.
+    /// Returns the parameters of a launch that writes the outputs that `call` describes.
     fn write_params(&self, call: KernelParams) -> WriteItemsParams {
-        let Self { layout, call: numbers, shape, .. } = self;
-        let places =
-            if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
+        let Self { layout, shape, .. } = self;
+        let positions_offset =
+            if self.call.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
         let (call, axis) = if self.can_read_transposed_keys() {
             self.with_transposed_keys(call)
         } else {
@@ -288,7 +300,7 @@ impl CompactionParamsBuilder<'_> {
             call,
             axis,
             collected: self.collected_keys(),
-            selected: self.workspace_address(places),
+            selected: self.workspace_address(positions_offset),
             selected_pitch: layout.selected_pitch,
             threads_log2: map_indices::per_item_launch(shape.num_segments, write_threads_per_segment(shape))
                 .threads_log2,
@@ -299,15 +311,16 @@ impl CompactionParamsBuilder<'_> {
         }
     }
 
-    /// Whether the transposed rows have all that the items need. Magnitudes have lost their signs, and the
-    /// value of a pair lies where its key did.
+    /// Returns whether the items can be written from the transposed copy instead of the original keys. That
+    /// is not possible with magnitudes, whose copies have lost their signs, or with values, which are read at
+    /// the offsets of the original keys.
     const fn can_read_transposed_keys(&self) -> bool {
-        let has_pairs = matches!(self.call.payload, PayloadRegions::Values { .. });
-        self.layout.transposes() && !self.call.eligible.by_magnitude && !has_pairs
+        let has_values = matches!(self.call.payload, PayloadRegions::Values { .. });
+        self.layout.transposes() && !self.call.eligible.by_magnitude && !has_values
     }
 
-    /// The same call and outputs, with the transposed rows as its keys. These are what was selected from, and
-    /// may still be in the cache.
+    /// Returns `call` and its axis strides, changed to read the keys from the transposed copy. The selection
+    /// has just read that copy, so it may still be in the cache.
     fn with_transposed_keys(&self, call: KernelParams) -> (KernelParams, AxisStrides) {
         let Self { layout, shape, .. } = self;
         let pitch = layout.collected_pitch;
@@ -336,23 +349,24 @@ mod tests {
     use cluster_topk_abi::key_order::KeyWidth;
 
     #[test]
-    fn launches_name_kernels_that_are_built() {
+    fn kernels_exist_with_the_expected_block_size() {
         for (width, threads) in KeyWidth::ALL
             .into_iter()
-            .flat_map(|width| [1024, 1025].map(|longest| (width, CollectMemory::block_threads(longest))))
+            .flat_map(|width| [1024, 1025].map(|max_len| (width, CollectMemory::block_threads(max_len))))
         {
-            for job in CompactionKernel::BEFORE_SELECTION.into_iter().chain(CompactionKernel::AFTER_SELECTION)
+            for launch in
+                CompactionKernel::BEFORE_SELECTION.into_iter().chain(CompactionKernel::AFTER_SELECTION)
             {
-                let kernel = kernel_info(job.kernel_name(width, threads));
+                let kernel = kernel_info(launch.kernel_name(width, threads));
                 let expected = if matches!(
-                    job,
+                    launch,
                     CompactionKernel::Transpose | CompactionKernel::WriteItems | CompactionKernel::WriteKeys
                 ) {
                     256
                 } else {
                     threads
                 };
-                assert_eq!((kernel.max_threads, kernel.needs_cluster), (expected, false), "{job:?}");
+                assert_eq!((kernel.max_threads, kernel.needs_cluster), (expected, false), "{launch:?}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The plan that a user sees.
+//! Describes a planned call as the public [`Plan`].
 
 use super::planned::PlannedCall;
 use super::short_columns::ShortColumnsLaunch;
@@ -30,16 +30,17 @@ impl Gpu {
         Ok(Plan { max_length_assumed, ..self.describe(&planned, spec, reason) })
     }
 
+    /// Returns the public plan of a planned call. `reason` says why the GPU engine was chosen.
     pub(crate) fn describe(&self, planned: &PlannedCall, spec: &EnvSpec, reason: &str) -> Plan {
-        let PlannedCall { call: numbers, shape, decision, .. } = planned;
+        let PlannedCall { call, shape, decision, .. } = planned;
         let engine = match planned.short_columns {
             Some(columns) => self.describe_short_columns(columns),
             None => self.describe_selection(planned, spec),
         };
         Plan {
             contract: spec.contract,
-            direction: numbers.direction,
-            key_type: numbers.key_type,
+            direction: call.direction,
+            key_type: call.key_type,
             num_segments: shape.num_segments,
             max_segment_size: shape.max_segment_size,
             max_length_assumed: false,
@@ -57,20 +58,22 @@ impl Gpu {
         &self,
         ShortColumnsLaunch { kernel, shape, slots_per_segment }: ShortColumnsLaunch,
     ) -> GpuPlan {
-        let words = ["a thread block or a part of one", "the rows are too few and short to pay for a copy"];
+        let worker_and_reason =
+            ["a thread block or a part of one", "the rows are too few and short to pay for a copy"];
         GpuPlan {
             path: KernelPath::Other,
-            ..self.describe_single_launch(kernel, shape, words, slots_per_segment.into())
+            ..self.describe_single_launch(kernel, shape, worker_and_reason, slots_per_segment.into())
         }
     }
 
     fn describe_selection(&self, planned: &PlannedCall, spec: &EnvSpec) -> GpuPlan {
         let steps = planned.steps();
         let choice = &planned.selection.choice;
-        // Warps take most rows, if there are any.
+        // If a warp kernel handles the short rows, it takes most of the rows, so the plan describes that
+        // kernel.
         let launch = choice.short_row_launch.unwrap_or(choice.launch);
         let FamilyDescription { backend, worker, .. } = launch.family.description();
-        let for_copy = self.workspace_for_copy(planned, spec);
+        let workspace_for_copy = self.workspace_for_copy(planned, spec);
         let next_best = self.planner.next_best(choice, &planned.selection.problem, spec.backend);
         GpuPlan {
             compute_capability: self.planner.capability,
@@ -92,9 +95,9 @@ impl Gpu {
             order: choice.sort.map(describe_sort),
             further_kernels: auxiliary_kernel_names(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
-            wanted_workspace: for_copy.or_else(|| preferred_workspace_bytes(planned, &steps)),
+            wanted_workspace: workspace_for_copy.or_else(|| preferred_workspace_bytes(planned, &steps)),
             copies_keys: planned.compaction.is_some_and(|layout| layout.key_copy != KeyCopy::None),
-            wants_copy: for_copy.is_some(),
+            wants_copy: workspace_for_copy.is_some(),
             estimates: Some(Estimates::new(choice, next_best)),
             max_cooperative_blocks: self.planner.limits.max_grid_kernel_blocks,
             widest_cluster: steps.launches().map(|(.., shape)| shape.cluster_width).max().unwrap_or(1),
@@ -103,8 +106,8 @@ impl Gpu {
         }
     }
 
-    /// Bytes of a workspace with which interleaved rows would be copied, if they are read in place for want
-    /// of it.
+    /// Returns the workspace size with which the call's interleaved rows would be transposed, if they are
+    /// read in place because the workspace is too small. Returns `None` otherwise.
     fn workspace_for_copy(&self, planned: &PlannedCall, spec: &EnvSpec) -> Option<u64> {
         let layout = CompactionLayout::for_interleaved_rows(&planned.call, &planned.shape)?;
         if planned.compaction == Some(layout) {
@@ -126,7 +129,7 @@ impl Gpu {
 
     fn describe_clusters(&self, choice: &Choice) -> ClusterPlan {
         let Choice { launch, problem, .. } = *choice;
-        let gathering = ClusterPlan {
+        let gather_plan = ClusterPlan {
             width_reason: WidthReason::ReadsOnce,
             waves: None,
             chunk_bytes: launch.key_capacity.saturating_mul(problem.key_width.bytes()),
@@ -136,7 +139,7 @@ impl Gpu {
             streams: false,
             sorted_items: problem.max_sorted_items(),
         };
-        let Some(radix) = launch.radix_plan else { return gathering };
+        let Some(radix) = launch.radix_plan else { return gather_plan };
         ClusterPlan {
             width_reason: radix.reason,
             waves: radix.waves,
@@ -145,7 +148,7 @@ impl Gpu {
             resident_chunks: radix.resident_chunks_per_rank(),
             reread_chunks: radix.reread_chunks_per_rank(),
             streams: radix.is_streaming,
-            ..gathering
+            ..gather_plan
         }
     }
 }
@@ -162,13 +165,14 @@ fn describe_sort(sort: SortLaunch) -> OrderPlan {
     }
 }
 
-/// The kernels that the other fields of a plan do not name, in the order of their launches.
-fn auxiliary_kernel_names(steps: &Steps, items: &Choice) -> Vec<&'static str> {
+/// Returns the kernels for [`GpuPlan::further_kernels`], in launch order. These are all kernels that no other
+/// field of the plan names.
+fn auxiliary_kernel_names(steps: &Steps, main_choice: &Choice) -> Vec<&'static str> {
     let mut kernels = Vec::new();
-    for (job, kernel, _) in steps.launches() {
-        let is_named = match job {
-            // If there are warps, the plan describes these.
-            LaunchKind::Select(SelectionRole::Main) => items.short_row_launch.is_none(),
+    for (kind, kernel, _) in steps.launches() {
+        let is_named = match kind {
+            // If a warp kernel handles the short rows, the plan names that kernel instead.
+            LaunchKind::Select(SelectionRole::Main) => main_choice.short_row_launch.is_none(),
             LaunchKind::SelectShortRows(SelectionRole::Main) | LaunchKind::Sort(SelectionRole::Main) => true,
             _ => false,
         };
@@ -180,18 +184,19 @@ fn auxiliary_kernel_names(steps: &Steps, items: &Choice) -> Vec<&'static str> {
     kernels
 }
 
-/// Bytes of a workspace with which the call would get faster launches.
+/// Returns the workspace size with which the call would get faster launches, or `None` if a larger workspace
+/// would not help.
 fn preferred_workspace_bytes(planned: &PlannedCall, steps: &Steps) -> Option<u64> {
     let PlannedCall { decision, selection, compaction, index_sort, .. } = planned;
-    let by_items = selection.choice.preferred_workspace_bytes;
-    let by_places = index_sort.as_ref().and_then(|places| places.choice.preferred_workspace_bytes);
-    let is_entry_passed_over = matches!(decision.table_advice, Some(TableAdvice::Ignored(_)));
-    let by_table = if is_entry_passed_over { decision.choice.preferred_workspace_bytes } else { None };
-    // `None` is less than any number.
-    let by_selections = by_items.max(by_places);
-    let Some(layout) = compaction else { return by_selections.max(by_table) };
-    // The selections' part lies behind that of the compaction.
-    let by_selections = by_selections.map(|bytes| bytes.saturating_add(layout.inner_workspace_offset));
-    let wanted = by_selections.max(by_table)?;
-    Some(wanted.max(steps.workspace_bytes()))
+    let for_main_selection = selection.choice.preferred_workspace_bytes;
+    let for_index_sort = index_sort.as_ref().and_then(|sort| sort.choice.preferred_workspace_bytes);
+    let is_entry_ignored = matches!(decision.table_advice, Some(TableAdvice::Ignored(_)));
+    let for_table_entry = if is_entry_ignored { decision.choice.preferred_workspace_bytes } else { None };
+    // `None` compares less than any `Some`.
+    let for_selections = for_main_selection.max(for_index_sort);
+    let Some(layout) = compaction else { return for_selections.max(for_table_entry) };
+    // The inner calls' workspace follows the compaction's own parts.
+    let for_selections = for_selections.map(|bytes| bytes.saturating_add(layout.inner_workspace_offset));
+    let preferred = for_selections.max(for_table_entry)?;
+    Some(preferred.max(steps.workspace_bytes()))
 }

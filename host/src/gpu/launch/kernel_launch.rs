@@ -1,6 +1,6 @@
-//! A small kernel that runs beside selections or instead of one: its buffers, a workspace that it shares with
-//! them, and its launch.
-#![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
+//! Launches the kernels that are not part of a selection, such as sampling or routing. They run alone, or
+//! before or after selections with which they share a workspace.
+#![allow(unsafe_code, reason = "launches kernels, and creates views of raw device addresses")]
 
 use super::map_indices::{PerItemLaunch, per_item_launch};
 use crate::args::{ArgSource, IntView, LoweredArg};
@@ -19,15 +19,23 @@ use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::SortWorkspace;
 use core::marker::PhantomData;
 
-/// A launch in the making. Until it is dropped, all work on the engine's stream is ordered with the owners of
-/// the buffers that it was given.
+/// Collects and checks the buffers of a launch, and then enqueues its kernel.
+///
+/// 1. [`Gpu::begin_launch`] loads the kernel.
+/// 2. The `bind_…` methods register each buffer, and return its address for the kernel's parameters.
+/// 3. [`finish_binding`](Self::finish_binding) checks the buffers against each other.
+/// 4. [`launch`](Self::launch) enqueues the kernel. Further kernels and selections may follow.
+///
+/// All work that is enqueued on the engine's stream from step 3 until this value is dropped is ordered with
+/// the streams that own the bound buffers.
 pub(crate) struct KernelLaunch<'s> {
     gpu: &'s Gpu,
     function: Function,
     streams: StreamOrder<'s>,
-    /// Names, addresses and bytes. A draw has the most: `k`, five parameters, logits, starts, mask and row
-    /// map; four outputs and the workspace.
+    /// The bound inputs, as `(name, address, bytes)`. Sampling has the most: `k`, five other parameters, the
+    /// logits, the starts, the mask and its row map.
     inputs: ArrayVec<(BufferName, u64, u64), 10>,
+    /// The bound outputs, as `(name, address, bytes)`. Sampling has the most: four results and the workspace.
     outputs: ArrayVec<(BufferName, u64, u64), 5>,
 }
 
@@ -37,14 +45,16 @@ impl Gpu {
         self.load_function(kernel).map(drop)
     }
 
-    /// The multiprocessors that launches are planned for. The Python package takes a share of them.
+    /// Returns the number of SMs that launches are planned for. The Python package uses it to turn a fraction
+    /// of the GPU into a number of SMs.
     #[doc(hidden)]
     #[must_use]
     pub const fn sm_count(&self) -> u32 {
         self.planner.limits.sm_count
     }
 
-    /// The plan of a job that is this one launch.
+    /// Returns the plan of a job that consists of a single launch. `worker`, `why` and `keys_per_worker`
+    /// become the [`GpuPlan`] fields with those names.
     pub(crate) fn describe_single_launch(
         &self,
         kernel: KernelName,
@@ -79,33 +89,35 @@ impl Gpu {
         }
     }
 
-    /// Begins a launch of `kernel`.
+    /// Loads `kernel`, makes the context current, and returns a [`KernelLaunch`] without any buffers.
     pub(crate) fn begin_launch(
         &self,
         kernel: KernelName,
-        lifetimes: LaunchMode,
+        mode: LaunchMode,
     ) -> Result<KernelLaunch<'_>, Error> {
-        self.check_capture_state(lifetimes)?;
+        self.check_capture_state(mode)?;
         let function = self.load_function(kernel)?;
         self.make_current()?;
-        let streams = StreamOrder::new(&self.stream, lifetimes);
+        let streams = StreamOrder::new(&self.stream, mode);
         Ok(KernelLaunch { gpu: self, function, streams, inputs: ArrayVec::new(), outputs: ArrayVec::new() })
     }
 }
 
+/// Returns `address` if it is aligned to `required` bytes.
 fn check_aligned(buffer: BufferName, address: u64, required: usize) -> Result<u64, Error> {
     let is_aligned = address.is_multiple_of(required as u64);
     if is_aligned { Ok(address) } else { Err(Error::Unaligned { buffer, address, required }) }
 }
 
 impl<'s> KernelLaunch<'s> {
-    /// Has `launch` enqueue another kernel from now on.
+    /// Switches to another kernel for the following launches. The bound buffers stay bound.
     pub(crate) fn set_kernel(&mut self, kernel: KernelName) -> Result<(), Error> {
         self.function = self.gpu.load_function(kernel)?;
         Ok(())
     }
 
-    /// The address of an input, of which `count` elements of `width` bytes are read.
+    /// Binds an input of which the kernel reads `count` elements of `width` bytes, and returns its address.
+    /// The caller must have checked that the input is long enough.
     pub(crate) fn bind_input_with_width<T>(
         &mut self,
         name: BufferName,
@@ -117,7 +129,8 @@ impl<'s> KernelLaunch<'s> {
         Ok(address)
     }
 
-    /// The address of an input, of which `count` elements are read.
+    /// Binds an input of which the kernel reads `count` elements, and returns its address. The caller must
+    /// have checked that the input is long enough.
     pub(crate) fn bind_input<T>(
         &mut self,
         name: BufferName,
@@ -127,7 +140,8 @@ impl<'s> KernelLaunch<'s> {
         self.bind_input_with_width(name, view, [count, size_of::<T>()])
     }
 
-    /// The first `count` elements of an output, which has as many.
+    /// Binds and returns the first `len` elements of an output. The caller must have checked that the output
+    /// is long enough.
     pub(crate) fn bind_output<T>(
         &mut self,
         name: BufferName,
@@ -139,7 +153,8 @@ impl<'s> KernelLaunch<'s> {
         Ok(RawBuffer { address, len, marker: PhantomData })
     }
 
-    /// The address and the type of integers, of which `count` are read.
+    /// Binds an integer input of which the kernel reads `count` elements, and returns its address and element
+    /// type. The caller must have checked that the input is long enough.
     pub(crate) fn bind_integers(
         &mut self,
         name: BufferName,
@@ -160,63 +175,67 @@ impl<'s> KernelLaunch<'s> {
         })
     }
 
-    /// A number for each of `count` rows. An immediate fits an `i64`.
+    /// Binds a scalar argument of a call with `row_count` rows, and checks the length of its buffer if it has
+    /// one. An immediate must fit in an `i64`.
     pub(crate) fn bind_scalar(
         &mut self,
         name: BufferName,
-        number: &'s LoweredArg<'_, DeviceMemory>,
-        count: usize,
+        argument: &'s LoweredArg<'_, DeviceMemory>,
+        row_count: usize,
     ) -> Result<ScalarSource, Error> {
-        Ok(match &number.source {
+        Ok(match &argument.source {
             ArgSource::Immediate(value) => ScalarSource::immediate(*value as i64),
             ArgSource::Deferred(view) => {
-                check_buffer_len(name, count.min(1) as u128, view.len())?;
-                let (address, scalar) = self.bind_integers(name, view, count.min(1))?;
-                ScalarSource::deferred(address, scalar, i64::MAX)
+                check_buffer_len(name, row_count.min(1) as u128, view.len())?;
+                let (address, element_type) = self.bind_integers(name, view, row_count.min(1))?;
+                ScalarSource::deferred(address, element_type, i64::MAX)
             }
-            ArgSource::Sequence(view) => self.bind_sequence(name, view, count)?,
+            ArgSource::Sequence(view) => self.bind_sequence(name, view, row_count)?,
         })
     }
 
-    /// The numbers of `count` rows.
+    /// Binds an array with one integer per row, and checks its length.
     pub(crate) fn bind_sequence(
         &mut self,
         name: BufferName,
         view: &'s IntView<'_, DeviceMemory>,
-        count: usize,
+        row_count: usize,
     ) -> Result<ScalarSource, Error> {
-        check_buffer_len(name, count as u128, view.len())?;
-        let (address, scalar) = self.bind_integers(name, view, count)?;
-        Ok(ScalarSource::deferred_sequence(address, count as u64, scalar, i64::MAX))
+        check_buffer_len(name, row_count as u128, view.len())?;
+        let (address, element_type) = self.bind_integers(name, view, row_count)?;
+        Ok(ScalarSource::deferred_sequence(address, row_count as u64, element_type, i64::MAX))
     }
 
-    /// A mask whose sizes have been checked for so many `segments`, of up to `length` keys.
+    /// Binds an optional mask and its row map. The caller must have validated the mask for `segments`
+    /// segments of up to `length` keys.
     pub(crate) fn bind_mask(
         &mut self,
         mask: &'s Option<Mask<'_, DeviceMemory>>,
         [segments, length]: [usize; 2],
     ) -> Result<Eligibility, Error> {
         let Some(Mask { words, rows, row_map, .. }) = mask else { return Ok(Eligibility::ALL) };
-        let map = match row_map {
-            Some(map) => self.bind_sequence(BufferName::MaskRowMap, map, segments)?,
+        let row_map = match row_map {
+            Some(row_map) => self.bind_sequence(BufferName::MaskRowMap, row_map, segments)?,
             None => ScalarSource::immediate(0),
         };
         let pitch = rows.pitch();
-        let count = rows.row_count(words.len(), segments);
-        // A row map may name a row where there is none.
-        let width = if count == 0 { 0 } else { rows.width(words.len()).min(length.div_ceil(32)) };
-        let reached = count.saturating_sub(1) * pitch + width;
-        let (address, _) = self.bind_integers(BufferName::Mask, words, reached)?;
+        let row_count = rows.row_count(words.len(), segments);
+        // A mask without rows must not be read, even if the row map refers to a row.
+        let words_per_row = if row_count == 0 { 0 } else { rows.width(words.len()).min(length.div_ceil(32)) };
+        let words_read = row_count.saturating_sub(1) * pitch + words_per_row;
+        let (address, _) = self.bind_integers(BufferName::Mask, words, words_read)?;
         Ok(Eligibility {
-            // An empty mask may lie at 0, which stands for none. It is not read.
+            // An empty mask may have the address 0, which would mean "no mask". Such a mask is never read, so
+            // any other aligned address will do.
             mask: address.max(4),
-            rows: TableRows { row_map: map, pitch: pitch as u64, count: count as u64 },
-            words_per_row: width as u32,
+            rows: TableRows { row_map, pitch: pitch as u64, count: row_count as u64 },
+            words_per_row: words_per_row as u32,
             ..Eligibility::ALL
         })
     }
 
-    /// The workspace, to be divided. [`begin`](Self::begin) checks that it has room for the parts.
+    /// Binds the workspace, and returns an allocator for it. [`finish_binding`](Self::finish_binding) later
+    /// checks that the allocations fit.
     pub(crate) fn bind_workspace(
         &mut self,
         workspace: &'s mut Option<DeviceViewMut<'_, u8>>,
@@ -226,91 +245,99 @@ impl<'s> KernelLaunch<'s> {
         Ok(WorkspaceAllocator { address, capacity: Some(workspace.len), used_bytes: 0 })
     }
 
-    /// Checks the workspace, and the buffers against each other. Called when all are known, before anything
-    /// is enqueued.
-    pub(crate) fn finish_binding(&mut self, scratch: &WorkspaceAllocator) -> Result<(), Error> {
-        if scratch.used_bytes > 0 {
+    /// Checks the size and alignment of the workspace, and that no output overlaps another buffer. Then makes
+    /// the engine's stream wait for the streams that own the buffers.
+    ///
+    /// Call this after the last buffer is bound or allocated, and before anything is enqueued.
+    pub(crate) fn finish_binding(&mut self, allocator: &WorkspaceAllocator) -> Result<(), Error> {
+        if allocator.used_bytes > 0 {
             let name = BufferName::Workspace;
-            let required = scratch.used_bytes as u64;
-            let given = scratch.capacity.ok_or(Error::WorkspaceMissing { required })?;
-            check_buffer_len(name, required.into(), given)?;
-            let address = check_aligned(name, scratch.address, SortWorkspace::ALIGN as usize)?;
+            let required = allocator.used_bytes as u64;
+            let capacity = allocator.capacity.ok_or(Error::WorkspaceMissing { required })?;
+            check_buffer_len(name, required.into(), capacity)?;
+            let address = check_aligned(name, allocator.address, SortWorkspace::ALIGN as usize)?;
             self.outputs.push((name, address, required));
         }
         check_no_overlap(&self.outputs, &self.inputs)?;
         self.streams.wait_for_owners()
     }
 
-    /// Enqueues the kernel, with `[threads, shared_bytes]` for each of `blocks` blocks.
+    /// Enqueues the kernel without clusters. `threads` and `shared_bytes` are per block.
     ///
     /// # Safety
     ///
-    /// [`begin`](Self::begin) has succeeded. Parameters and shape are those that the kernel documents, and
-    /// their addresses come from this launch. Where it is captured: the promise of
-    /// [`Request::capture`](crate::Request::capture).
+    /// * [`finish_binding`](Self::finish_binding) must have succeeded.
+    /// * `P` must be the kernel's parameter type, and `params` and the launch shape must meet the kernel's
+    ///   documented requirements.
+    /// * Every address in `params` must come from this `KernelLaunch` or its allocator, and the kernel must
+    ///   stay within the bound or allocated elements.
+    /// * During a graph capture, the conditions of [`Request::capture`](crate::Request::capture) also apply.
     pub(crate) unsafe fn launch<P: Copy>(
         &self,
         blocks: u32,
         [threads, shared_bytes]: [u32; 2],
         params: &P,
     ) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
+        // SAFETY: `launch_with_shape` has the same conditions as this function.
         unsafe { self.launch_with_shape(LaunchShape::new(blocks, threads, shared_bytes), params) }
     }
 
-    /// [`launch`](Self::launch) in any shape.
+    /// Enqueues the kernel with any launch shape, including one with clusters.
     ///
     /// # Safety
     ///
-    /// As for `launch`.
+    /// The conditions of [`launch`](Self::launch) apply.
     pub(crate) unsafe fn launch_with_shape<P: Copy>(
         &self,
         shape: LaunchShape,
         params: &P,
     ) -> Result<(), Error> {
-        // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams`
-        // keeps their order and lifetimes.
+        // SAFETY: the caller guarantees that the parameters and the shape suit the kernel. Binding checked
+        // that the buffers are aligned and that no output overlaps another buffer, and `streams` orders the
+        // kernel with their other uses.
         unsafe { self.function.launch(self.gpu.stream.cu_stream(), shape, params) }
     }
 
-    /// [`launch`](Self::launch) with a thread for each of up to `items` items of every row. `params` gets the
-    /// binary logarithm of a row's threads.
+    /// Enqueues the kernel with [one thread per item](per_item_launch), for `rows` rows of up to `items`
+    /// items. `make_params` receives the log2 of the number of threads per row.
     ///
     /// # Safety
     ///
-    /// As for `launch`.
+    /// The conditions of [`launch`](Self::launch) apply.
     pub(crate) unsafe fn launch_per_item<P: Copy>(
         &self,
         [rows, items]: [usize; 2],
-        params: impl Fn(u32) -> P,
+        make_params: impl Fn(u32) -> P,
     ) -> Result<(), Error> {
         let PerItemLaunch { shape, threads_log2 } = per_item_launch(rows as u64, items as u64);
-        // SAFETY: the caller's promise.
-        unsafe { self.launch(shape.blocks, [shape.threads, 0], &params(threads_log2)) }
+        // SAFETY: the caller guarantees the conditions of `launch`.
+        unsafe { self.launch(shape.blocks, [shape.threads, 0], &make_params(threads_log2)) }
     }
 }
 
-/// Hands out the parts of a workspace, one behind the other.
+/// A bump allocator for a workspace. An allocation never fails, so the same code can measure how much
+/// workspace a job needs. [`KernelLaunch::finish_binding`] checks the total.
 #[derive(Clone, Copy)]
 pub(crate) struct WorkspaceAllocator {
     address: u64,
+    /// The size of the caller's workspace in bytes, or `None` if there is no workspace.
     capacity: Option<usize>,
-    /// The bytes of the parts so far. Where they exceed `usize`, they exceed every buffer.
+    /// The total size of the allocations. It saturates on overflow, which gives a size that no workspace has.
     pub(crate) used_bytes: usize,
 }
 
 impl WorkspaceAllocator {
-    /// No workspace: for calls that are only measured or prepared.
+    /// An allocator without a workspace, for jobs that need none, or that are only measured or prepared.
     pub(crate) const NONE: Self = Self::for_planning(None);
 
-    /// For a call that is only planned, with the bytes of its workspace if it has one.
+    /// Returns an allocator for a job that is only planned. The addresses of its allocations are not valid.
     pub(crate) const fn for_planning(capacity: Option<usize>) -> Self {
         Self { address: 0, capacity, used_bytes: 0 }
     }
 
-    /// Whether a workspace was given, and the parts so far exceed it.
+    /// Returns whether there is a workspace, and the allocations exceed it.
     pub(crate) fn is_too_small(&self) -> bool {
-        self.capacity.is_some_and(|given| given < self.used_bytes)
+        self.capacity.is_some_and(|capacity| capacity < self.used_bytes)
     }
 
     pub(crate) fn allocate<T>(&mut self, len: usize) -> RawBuffer<T> {
@@ -320,32 +347,36 @@ impl WorkspaceAllocator {
         RawBuffer { address, len, marker: PhantomData }
     }
 
-    /// Whether the workspace holds a further part of `count` elements. So it does where it is only measured.
+    /// Returns whether `count` more elements would fit. This is always true if there is no workspace.
     pub(crate) fn can_allocate<T>(mut self, count: usize) -> bool {
         self.allocate::<T>(count);
         !self.is_too_small()
     }
 
-    /// A selection with the part that it needs as its own workspace. It takes slower kernels if only these
-    /// fit what is left, so it must be the last part.
+    /// Allocates the workspace that the selection `call` needs, and returns the call with that workspace.
+    ///
+    /// If little space remains, the selection uses slower kernels that fit. It may take all remaining space,
+    /// so this must be the last allocation.
     pub(crate) fn attach_workspace<'i, 'o, K: Key>(
         &mut self,
         gpu: &Gpu,
         mut call: Call<'i, 'o, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<Call<'i, 'o, K, DeviceMemory>, Error> {
-        let left = self.capacity.map_or(u64::MAX, |given| given.saturating_sub(self.used_bytes) as u64);
-        let room = left - left % SortWorkspace::ALIGN;
-        let bytes = usize::try_from(gpu.workspace_bytes_with_limit(&call, spec, room)?).unwrap_or(usize::MAX);
+        let remaining_bytes =
+            self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used_bytes) as u64);
+        let max_bytes = remaining_bytes - remaining_bytes % SortWorkspace::ALIGN;
+        let bytes =
+            usize::try_from(gpu.workspace_bytes_with_limit(&call, spec, max_bytes)?).unwrap_or(usize::MAX);
         call.workspace = Some(self.allocate(bytes).view_mut());
         Ok(call)
     }
 }
 
-/// Elements of the workspace or of an output.
+/// The address and length of a bound output, or of an allocation in the workspace.
 ///
-/// A selection with its views may be enqueued only between [`KernelLaunch::begin`] and the drop of that launch.
-/// Whoever enqueues one promises that.
+/// Its views are not tied to any lifetime. A selection that uses them must therefore be enqueued only after
+/// [`KernelLaunch::finish_binding`] has succeeded, and before that [`KernelLaunch`] is dropped.
 #[derive(Clone, Copy)]
 pub(crate) struct RawBuffer<T> {
     pub(crate) address: u64,
@@ -354,19 +385,21 @@ pub(crate) struct RawBuffer<T> {
 }
 
 impl<T> RawBuffer<T> {
-    /// Its address, without any element.
+    /// Returns a buffer with the same address and no elements, of any element type.
     pub(crate) const fn to_empty<U>(self) -> RawBuffer<U> {
         RawBuffer { address: self.address, len: 0, marker: PhantomData }
     }
 
     pub(crate) const fn view<'a>(self) -> DeviceView<'a, T> {
-        // SAFETY: by the rule above the memory is checked and ordered before it is accessed. A step before
-        // has written what is read.
+        // SAFETY: a view is used only as the comment on `RawBuffer` requires, so its memory has been checked
+        // and is ordered with the engine's stream. An earlier step has written the elements that are read.
         unsafe { DeviceView::from_raw(self.address, self.len) }
     }
 
     pub(crate) const fn view_mut<'a>(self) -> DeviceViewMut<'a, T> {
-        // SAFETY: as above. Parts do not overlap, and the steps that use one follow each other on one stream.
+        // SAFETY: a view is used only as the comment on `RawBuffer` requires, so its memory has been checked
+        // and is ordered with the engine's stream. Buffers do not overlap, and all steps run on that one
+        // stream.
         unsafe { DeviceViewMut::from_raw(self.address, self.len) }
     }
 }

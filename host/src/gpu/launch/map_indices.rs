@@ -1,27 +1,28 @@
-//! The launch that adds offsets to the indices of selected items, and translates them through a page table:
-//! pure functions over plain numbers.
+//! The launch that adds offsets to the selected indices, and translates them through a page table. Other
+//! kernels with one thread per item use its launch shape too.
 
 use crate::gpu::lower::DeviceShape;
 use cluster_topk_abi::params::{KernelParams, MapIndicesParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// One for all key types, since keys are not read.
+/// The kernel reads no keys, so the same one handles all key types.
 pub(super) const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_indices_32" };
 
 const THREADS: u32 = 256;
 
-/// A launch with a thread for each item.
+/// The shape of a launch with one thread per item.
 pub(super) struct PerItemLaunch {
     pub(super) shape: LaunchShape,
-    /// The binary logarithm of the threads that share a segment.
+    /// The log2 of the number of threads per segment.
     pub(super) threads_log2: u32,
 }
 
-/// For up to `items` items of every segment.
+/// Returns a launch for segments of up to `items` items. The threads per segment are rounded up to a power of
+/// two.
 pub(super) fn per_item_launch(num_segments: u64, items: u64) -> PerItemLaunch {
-    // More than a million threads for a segment would find little to do.
+    // More than 2^20 threads per segment would not be faster, so each thread then takes several items.
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
-    // There are at most two threads for each item of the output, so the number of blocks fits 32 bits.
+    // There are at most two threads per slot of the output, so the number of blocks fits in 32 bits.
     let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
     PerItemLaunch { shape: LaunchShape::new(blocks as u32, THREADS, 0), threads_log2 }
 }

@@ -1,8 +1,18 @@
-//! From a checked call to launches.
+//! Plans and enqueues the launches of a call.
 //!
-//! [`planned`] asks the planner, by way of [`choices`], and [`steps`] turns its answer into a list of fills
-//! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it.
-//! The other files have the launches that do not select.
+//! A selection goes through these modules:
+//!
+//! 1. [`planned`] chooses its kernels. It asks the tuning table or the planner, through the cache in
+//!    [`choices`].
+//! 2. [`steps`] turns the choice into a list of *steps*: memory fills and kernel launches.
+//! 3. [`run`] loads the kernels of the steps and enqueues the steps, with the parameters from [`params`].
+//!    [`describe`] reports them as a [`Plan`](crate::plan::Plan) instead.
+//!
+//! [`compact`], [`map_indices`], [`short_columns`] and [`sort`] define particular steps. *Compaction* and its
+//! *inner calls* are explained in [`lower::compact`](super::lower::compact).
+//!
+//! [`kernel_launch`] launches kernels that are not part of a selection, such as those of [`pack_mask`],
+//! [`route`] and [`whole_rows`].
 
 mod choices;
 mod compact;

@@ -1,4 +1,4 @@
-//! The parameters of each launch of a call.
+//! Computes the parameters of each launch of a planned call.
 
 use super::planned::{PlannedCall, PlannedSelection};
 use super::steps::{LaunchKind, SelectionRole};
@@ -12,8 +12,8 @@ use cluster_topk_abi::params::{
 };
 use cluster_topk_abi::plan::{Choice, SelectionLaunch};
 
-/// The parameters of a kernel.
-#[allow(clippy::large_enum_variant, reason = "it lives for one launch, and a call allocates nothing")]
+/// The parameter struct of any kernel that a selection launches.
+#[allow(clippy::large_enum_variant, reason = "it is short-lived, and a call must not allocate")]
 pub(super) enum AnyKernelParams {
     Select(KernelParams),
     Serving(ServingParams),
@@ -26,18 +26,21 @@ pub(super) enum AnyKernelParams {
     MapIndices(MapIndicesParams),
 }
 
-/// A call whose buffers have addresses, and have been checked.
+/// A planned call whose buffers have been acquired and checked, so that its launches can get their
+/// parameters.
 pub(in crate::gpu) struct LoweredCall<'p> {
     planned: &'p PlannedCall,
+    /// The parameters of the call as the caller made it, with all of its options.
     whole_call: LoweredParams,
+    /// The parameters of the main selection. They differ from `whole_call` only if the call uses compaction.
     selection_params: KernelParams,
     index_sort_params: Option<KernelParams>,
 }
 
 impl<'p> LoweredCall<'p> {
     pub(in crate::gpu) fn new(planned: &'p PlannedCall, workspace_bytes: u64) -> Result<Self, Error> {
-        let PlannedCall { call: numbers, shape, selection: items, compaction, index_sort, .. } = planned;
-        let whole_call = lower(numbers, shape, workspace_bytes)?;
+        let PlannedCall { call, shape, selection, compaction, index_sort, .. } = planned;
+        let whole_call = lower(call, shape, workspace_bytes)?;
         let Some(layout) = compaction else {
             return Ok(Self {
                 planned,
@@ -46,49 +49,51 @@ impl<'p> LoweredCall<'p> {
                 index_sort_params: None,
             });
         };
+        // The inner calls ask `lower` for no workspace, because the whole workspace has just been checked.
         let selection_params =
-            lower(&layout.selection_call(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
-        let index_sort_params = match (layout.index_sort_call(numbers, shape, numbers.workspace), index_sort)
-        {
-            (Some(sorting), Some(places)) => Some(lower(&sorting, &places.shape, 0)?.params),
+            lower(&layout.selection_call(call, shape, call.workspace), &selection.shape, 0)?.params;
+        let index_sort_params = match (layout.index_sort_call(call, shape, call.workspace), index_sort) {
+            (Some(sort_call), Some(index_sort)) => Some(lower(&sort_call, &index_sort.shape, 0)?.params),
             _ => None,
         };
         Ok(Self { planned, whole_call, selection_params, index_sort_params })
     }
 
-    /// The address of the workspace.
     pub(super) const fn workspace_address(&self) -> u64 {
         self.whole_call.workspace_address
     }
 
-    fn selection(&self, part: SelectionRole) -> Option<(&PlannedSelection, KernelParams)> {
-        match part {
+    fn selection(&self, role: SelectionRole) -> Option<(&PlannedSelection, KernelParams)> {
+        match role {
             SelectionRole::Main => Some((&self.planned.selection, self.selection_params)),
             SelectionRole::IndexSort => self.planned.index_sort.as_ref().zip(self.index_sort_params),
         }
     }
 
-    /// Those of a job whose part of the workspace starts at `address`. None if the call has no such job.
-    pub(super) fn params(&self, job: LaunchKind, address: u64) -> Option<AnyKernelParams> {
-        let PlannedCall { call: numbers, shape, compaction, .. } = self.planned;
-        Some(match job {
-            LaunchKind::Select(part) => {
-                let (PlannedSelection { choice, .. }, call) = self.selection(part)?;
+    /// Returns the parameters of a launch whose part of the workspace starts at the device address `address`.
+    /// Returns `None` if the call has no launch of this kind.
+    pub(super) fn params(&self, kind: LaunchKind, address: u64) -> Option<AnyKernelParams> {
+        let PlannedCall { call: device_call, shape, compaction, .. } = self.planned;
+        Some(match kind {
+            LaunchKind::Select(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
                 self.selection_launch_params(call, choice, &choice.launch, address)
             }
-            LaunchKind::SelectShortRows(part) => {
-                let (PlannedSelection { choice, .. }, call) = self.selection(part)?;
+            LaunchKind::SelectShortRows(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
                 self.selection_launch_params(call, choice, choice.short_row_launch.as_ref()?, address)
             }
-            LaunchKind::Sort(part) => {
-                let (PlannedSelection { choice, .. }, call) = self.selection(part)?;
+            LaunchKind::Sort(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
                 AnyKernelParams::Sort(sort::first_launch_params(call, &choice.sort?, address))
             }
-            LaunchKind::SortTail(part) => {
-                let (PlannedSelection { choice, .. }, call) = self.selection(part)?;
+            LaunchKind::SortTail(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
                 AnyKernelParams::Sort(sort::tail_launch_params(call, &choice.sort?, address)?)
             }
-            LaunchKind::Compaction(job) => job.params(compaction.as_ref()?, numbers, shape, &self.whole_call),
+            LaunchKind::Compaction(kernel) => {
+                kernel.params(compaction.as_ref()?, device_call, shape, &self.whole_call)
+            }
             LaunchKind::ShortColumns => {
                 AnyKernelParams::WriteItems(self.planned.short_columns?.params(shape, self.whole_call.params))
             }
@@ -98,7 +103,8 @@ impl<'p> LoweredCall<'p> {
         })
     }
 
-    /// Those of a `launch` of the choice: its selecting kernel, or the warps in front of that.
+    /// Returns the parameters of `launch`, which is either the selection kernel of `choice` or its warp
+    /// kernel for short rows. `workspace` is the device address of that launch's part of the workspace.
     fn selection_launch_params(
         &self,
         mut call: KernelParams,
@@ -107,15 +113,16 @@ impl<'p> LoweredCall<'p> {
         workspace: u64,
     ) -> AnyKernelParams {
         if let Some(sort) = choice.sort {
-            // The selection leaves its items to the sort, at the front of their common workspace.
-            let start = self.workspace_address()
+            // The kernel writes only indices, to the start of the selection's workspace, where the sort reads
+            // them.
+            let sort_workspace = self.workspace_address()
                 + self.planned.compaction.map_or(0, |layout| layout.inner_workspace_offset);
-            call = SortParams::new(call, sort.index_rows, start).selection_params();
+            call = SortParams::new(call, sort.index_rows, sort_workspace).selection_params();
         }
         let has_options = choice.problem.has_options;
         if let Some(plan) = launch.serving_plan {
-            let handover = self.split_row_exchange(launch, workspace);
-            return AnyKernelParams::Serving(ServingParams::new(call, plan, has_options, handover));
+            let exchange = self.split_row_exchange(launch, workspace);
+            return AnyKernelParams::Serving(ServingParams::new(call, plan, has_options, exchange));
         }
         if let Some(memory) = launch.prefill_memory {
             return AnyKernelParams::Prefill(PrefillParams::new(call, memory, has_options));
@@ -127,7 +134,8 @@ impl<'p> LoweredCall<'p> {
         AnyKernelParams::Select(call)
     }
 
-    /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.
+    /// Returns the memory through which the blocks of a divided launch communicate. It uses the engine's
+    /// persistent [`Counters`] if there are any, and counters at the start of the workspace otherwise.
     const fn split_row_exchange(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
         match self.planned.counters_address {

@@ -1,4 +1,4 @@
-//! Whether a planned call takes the fast path, and why not.
+//! Reports whether a planned call takes the fast path or the prefill kernel, and if not, why not.
 
 use super::planned::PlannedCall;
 use crate::gpu::Gpu;
@@ -10,9 +10,9 @@ use cluster_topk_abi::selector::BackendOverride;
 impl Gpu {
     pub(super) fn kernel_path(&self, planned: &PlannedCall, backend: BackendOverride) -> KernelPath {
         let PlannedCall { call, shape, problem, selection, compaction, .. } = planned;
-        // Transposed keys are plain rows, so their selection has the path. That within any other compaction
-        // may be fast, but the call is not.
-        let (numbers, shape, demand, launch) = match compaction {
+        // If the keys are transposed, report the path of the inner selection, which runs on ordinary rows.
+        // Any other compaction does not count as the fast path, even if its inner selection takes that path.
+        let (call, shape, problem, launch) = match compaction {
             None => (*call, shape, problem, Some(&selection.choice.launch)),
             Some(layout) if layout.transposes() => (
                 layout.selection_call(call, shape, None),
@@ -29,19 +29,24 @@ impl Gpu {
             .and_then(|launch| launch.serving_plan)
             .is_some_and(|plan| plan.start_mode != StartMode::GeneralPath)
         {
-            let is_for_prefill = self.planner.would_choose_prefill(demand);
-            let no_prefill = numbers.obstacle_to_prefill(shape).filter(|_| is_for_prefill);
+            let prefill_would_win = self.planner.would_choose_prefill(problem);
+            let no_prefill = call.obstacle_to_prefill(shape).filter(|_| prefill_would_win);
             return KernelPath::Serving { no_prefill };
         }
-        // The serving kernel takes the general path if a block has no room for the keys of its sorted items.
+        // The serving kernel uses its general path if the keys of the sorted items do not fit in shared
+        // memory.
         let sorts_on_general_path =
-            demand.is_sorted && launch.is_some_and(|launch| launch.serving_plan.is_some());
-        let of_device =
+            problem.is_sorted && launch.is_some_and(|launch| launch.serving_plan.is_some());
+        let device_obstacle =
             Obstacle::first_unmet([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
-        let of_size = demand.serving_exclusion().map(exclusion_to_obstacle);
-        let of_rows = numbers.obstacle_to_fast_path(shape);
-        let of_engine = self.planner.serving_exclusion(backend).map(exclusion_to_obstacle);
-        of_size.or(of_rows).or(of_engine).or(of_device).map_or(KernelPath::Other, KernelPath::RuledOut)
+        let size_obstacle = problem.serving_exclusion().map(exclusion_to_obstacle);
+        let argument_obstacle = call.obstacle_to_fast_path(shape);
+        let engine_obstacle = self.planner.serving_exclusion(backend).map(exclusion_to_obstacle);
+        size_obstacle
+            .or(argument_obstacle)
+            .or(engine_obstacle)
+            .or(device_obstacle)
+            .map_or(KernelPath::Other, KernelPath::RuledOut)
     }
 }
 

@@ -1,4 +1,5 @@
-//! A call and the kernels that select for it.
+//! Chooses the kernels of a call: describes the call to the planner, and plans its compaction if it needs
+//! one.
 
 use super::choices::{self, LaunchDecision, VariantOverrides};
 use super::short_columns::ShortColumnsLaunch;
@@ -18,105 +19,111 @@ use cluster_topk_abi::plan::{
 };
 use cluster_topk_abi::selector::{BackendOverride, UnsupportedRequest};
 
-/// A call and its kernels.
+/// A validated call, and the kernels that were chosen for it.
 pub(crate) struct PlannedCall {
     pub(in crate::gpu) call: DeviceCall,
     pub(in crate::gpu) shape: DeviceShape,
-    /// What the whole call asks for, and what serves it.
+    /// The planner's description of the whole call, including its options.
     pub(in crate::gpu) problem: Problem,
+    /// The answer of the planner or the tuning table for `problem`.
     pub(in crate::gpu) decision: LaunchDecision,
-    /// The selection of the items.
+    /// The selection that finds the items. With compaction it is an inner call, and otherwise the whole call.
     pub(super) selection: PlannedSelection,
-    /// The workspace, if the items go through it.
+    /// The layout of the workspace, if the call uses compaction.
     pub(super) compaction: Option<CompactionLayout>,
-    /// The selection that then sorts them by index.
+    /// The inner call that sorts the selected positions, if the call uses compaction and sorts by index.
     pub(super) index_sort: Option<PlannedSelection>,
-    /// The launch that replaces all others, if the call has a few short segments along an axis.
+    /// The launch that replaces all others if the call has only a few short columns.
     pub(super) short_columns: Option<ShortColumnsLaunch>,
-    /// The address of the engine's counters, if it has any.
+    /// The device address of the engine's [`Counters`], if it has any.
     pub(super) counters_address: Option<u64>,
 }
 
 impl PlannedCall {
-    /// Whether its segments lie side by side, and are copied to rows.
+    /// Returns whether the call's segments are transposed into rows before the selection.
     pub(in crate::gpu) fn transposes(&self) -> bool {
         self.compaction.is_some_and(|layout| layout.transposes())
     }
 }
 
-/// An ordinary call: the whole one, or a part of one whose items go through the workspace.
+/// The plan of one selection: either a whole call, or an inner call of a compaction.
 pub(super) struct PlannedSelection {
     pub(super) shape: DeviceShape,
-    /// What the planner was asked.
+    /// The description of the selection that the planner was given.
     pub(super) problem: Problem,
     pub(super) choice: Choice,
 }
 
 impl PlannedSelection {
-    /// A selection within a compaction. No tuning table is asked, since its entries are for whole calls.
+    /// Plans an inner call of a compaction. It ignores the tuning table, whose entries are for whole calls.
     fn new(
         planner: &Planner,
         call: &DeviceCall,
         pinned_variant: Option<Variant>,
         backend: BackendOverride,
-        workspace: u64,
+        workspace_bytes: u64,
     ) -> Result<Self, Error> {
         let shape = DeviceShape::from_call(call)?;
         let problem = problem_for_call(call, &shape, None);
-        let preference = VariantOverrides { pinned_variant, table: None };
-        let chosen = choices::choose_cached(planner, preference, &problem, backend, workspace)
+        let overrides = VariantOverrides { pinned_variant, table: None };
+        let decision = choices::choose_cached(planner, overrides, &problem, backend, workspace_bytes)
             .map_err(from_plan_error)?;
-        Ok(Self { shape, problem, choice: chosen.choice })
+        Ok(Self { shape, problem, choice: decision.choice })
     }
 }
 
 impl Gpu {
-    /// Checks a call that has `workspace` bytes of workspace, and chooses its kernels. Loads nothing and does
-    /// not call the driver.
+    /// Validates a call, and chooses its kernels for a workspace of `workspace_bytes`. This loads no kernels
+    /// and does not call the driver.
     pub(in crate::gpu) fn plan_kernels(
         &self,
-        numbers: DeviceCall,
+        call: DeviceCall,
         spec: &EnvSpec,
-        workspace: u64,
+        workspace_bytes: u64,
     ) -> Result<PlannedCall, Error> {
-        let shape = DeviceShape::from_call(&numbers)?;
-        if let Some(layout) = CompactionLayout::for_interleaved_rows(&numbers, &shape)
-            && layout.inner_workspace_offset <= workspace
+        let shape = DeviceShape::from_call(&call)?;
+        // Transposing interleaved rows is optional, so it is planned only if the workspace is large enough.
+        if let Some(layout) = CompactionLayout::for_interleaved_rows(&call, &shape)
+            && layout.inner_workspace_offset <= workspace_bytes
         {
-            let copying = self.plan_with_layout(numbers, shape, Some(layout), spec, workspace)?;
-            if copying.steps().workspace_bytes() <= workspace {
-                return Ok(copying);
+            let with_transpose = self.plan_with_layout(call, shape, Some(layout), spec, workspace_bytes)?;
+            if with_transpose.steps().workspace_bytes() <= workspace_bytes {
+                return Ok(with_transpose);
             }
         }
-        self.plan_with_layout(numbers, shape, CompactionLayout::for_call(&numbers, &shape), spec, workspace)
+        self.plan_with_layout(call, shape, CompactionLayout::for_call(&call, &shape), spec, workspace_bytes)
     }
 
-    /// The same, with the `layout` that the call has if its selecting kernel does not serve its options.
+    /// Chooses the kernels of a validated call. `layout` is the compaction to use if the chosen kernel does
+    /// not apply the call's options itself.
     fn plan_with_layout(
         &self,
-        numbers: DeviceCall,
+        call: DeviceCall,
         shape: DeviceShape,
         layout: Option<CompactionLayout>,
         spec: &EnvSpec,
-        workspace: u64,
+        workspace_bytes: u64,
     ) -> Result<PlannedCall, Error> {
-        let problem = problem_for_call(&numbers, &shape, layout.as_ref());
-        let preference =
+        let problem = problem_for_call(&call, &shape, layout.as_ref());
+        let overrides =
             VariantOverrides { pinned_variant: self.pinned_variant, table: self.tuning_table.as_deref() };
-        // Whoever names a family, a backend or the shape of clusters gets it.
-        let is_left_open =
+        // The launch for short columns is not used if the caller forces a family or backend, or sets cluster
+        // caps.
+        let is_unconstrained =
             self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none();
         let short_columns = layout
-            .filter(|_| is_left_open)
-            .and_then(|layout| ShortColumnsLaunch::for_call(&numbers, &shape, &layout, self.sm_count()));
-        // That launch needs no workspace, so the planner need not search for another one that fits.
-        let is_replaced =
-            short_columns.is_some() && preference.pinned_variant.is_none() && preference.table.is_none();
-        let workspace = if is_replaced { u64::MAX } else { workspace };
-        let decision = choices::choose_cached(&self.planner, preference, &problem, spec.backend, workspace)
-            .map_err(from_plan_error)?;
+            .filter(|_| is_unconstrained)
+            .and_then(|layout| ShortColumnsLaunch::for_call(&call, &shape, &layout, self.sm_count()));
+        // The launch for short columns needs no workspace. If it is certain to run, the planner need not
+        // search for a variant that fits the workspace.
+        let is_choice_unused =
+            short_columns.is_some() && overrides.pinned_variant.is_none() && overrides.table.is_none();
+        let workspace_bytes = if is_choice_unused { u64::MAX } else { workspace_bytes };
+        let decision =
+            choices::choose_cached(&self.planner, overrides, &problem, spec.backend, workspace_bytes)
+                .map_err(from_plan_error)?;
         let mut planned = PlannedCall {
-            call: numbers,
+            call,
             shape,
             problem,
             decision,
@@ -126,55 +133,63 @@ impl Gpu {
             short_columns: None,
             counters_address: self.counters.as_ref().map(Counters::address),
         };
-        // A kernel that serves the options itself needs no compaction.
+        // If the chosen kernel applies the options itself, the planner has removed the auxiliary launches
+        // from its problem, and no compaction is needed.
         if let Some(layout) = layout
             && decision.choice.problem.auxiliary_launches == problem.auxiliary_launches
         {
             planned.short_columns = short_columns.filter(|_| !decision.overrides_inner_selection);
             if planned.short_columns.is_none() {
-                self.plan_compaction(&mut planned, layout, spec.backend, workspace)?;
+                self.plan_compaction(&mut planned, layout, spec.backend, workspace_bytes)?;
             }
         }
         Ok(planned)
     }
 
-    /// Has the items go through the workspace. The selections there are calls of their own.
+    /// Makes `planned` use compaction with `layout`, and plans each of its inner calls separately.
     fn plan_compaction(
         &self,
         planned: &mut PlannedCall,
         layout: CompactionLayout,
         backend: BackendOverride,
-        workspace: u64,
+        workspace_bytes: u64,
     ) -> Result<(), Error> {
-        let PlannedCall { call: numbers, shape, decision, .. } = planned;
-        let workspace = workspace.saturating_sub(layout.inner_workspace_offset);
-        let pinned = if decision.overrides_inner_selection {
+        let PlannedCall { call, shape, decision, .. } = planned;
+        let inner_workspace_bytes = workspace_bytes.saturating_sub(layout.inner_workspace_offset);
+        let pinned_variant = if decision.overrides_inner_selection {
             Some(Variant { uses_auxiliary_launches: false, ..decision.choice.variant })
         } else {
             None
         };
-        let planner = self.planner;
-        let selecting = layout.selection_call(numbers, shape, None);
-        planned.selection = PlannedSelection::new(&planner, &selecting, pinned, backend, workspace)?;
-        if let Some(sorting) = layout.index_sort_call(numbers, shape, None) {
-            planned.index_sort =
-                Some(PlannedSelection::new(&planner, &sorting, None, BackendOverride::Automatic, workspace)?);
+        let plan_inner_call = |inner_call: &DeviceCall, pinned_variant, backend| {
+            PlannedSelection::new(&self.planner, inner_call, pinned_variant, backend, inner_workspace_bytes)
+        };
+        // Planning needs no addresses, so the inner calls get no workspace region.
+        planned.selection =
+            plan_inner_call(&layout.selection_call(call, shape, None), pinned_variant, backend)?;
+        if let Some(sort_call) = layout.index_sort_call(call, shape, None) {
+            planned.index_sort = Some(plan_inner_call(&sort_call, None, BackendOverride::Automatic)?);
         }
         planned.compaction = Some(layout);
         Ok(())
     }
 
-    /// The kernels of a call with the workspace that it has.
+    /// Plans a call on device buffers, for the workspace that the call has.
     pub(in crate::gpu) fn plan_call<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<PlannedCall, Error> {
-        let numbers = DeviceCall::from_call(call, spec.contract);
-        self.plan_kernels(numbers, spec, numbers.workspace.map_or(0, |workspace| workspace.len as u64))
+        let device_call = DeviceCall::from_call(call, spec.contract);
+        self.plan_kernels(
+            device_call,
+            spec,
+            device_call.workspace.map_or(0, |workspace| workspace.len as u64),
+        )
     }
 
-    /// The kernels of a call on host buffers, once these are copied; `shape` was resolved from it.
+    /// Plans a call on host buffers as it will run after they are copied to the GPU, with an unlimited
+    /// workspace. `shape` must have been resolved from `call`.
     pub(crate) fn plan_host_call<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
@@ -189,7 +204,7 @@ impl Gpu {
         )
     }
 
-    /// Bytes of device memory that the call needs beside its outputs.
+    /// Returns the size of the workspace that the call's fastest kernels need.
     pub(crate) fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -198,18 +213,20 @@ impl Gpu {
         self.workspace_bytes_with_limit(call, spec, u64::MAX)
     }
 
-    /// The same if there are only `room` bytes, which may mean slower kernels. More than that if none fit.
+    /// Returns the size of the workspace that the call needs if at most `max_bytes` are available, which may
+    /// force it to use slower kernels. The result exceeds `max_bytes` if no kernels fit.
     pub(crate) fn workspace_bytes_with_limit<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
-        room: u64,
+        max_bytes: u64,
     ) -> Result<u64, Error> {
-        let planned = self.plan_kernels(DeviceCall::from_call(call, spec.contract), spec, room)?;
+        let planned = self.plan_kernels(DeviceCall::from_call(call, spec.contract), spec, max_bytes)?;
         Ok(planned.steps().workspace_bytes())
     }
 
-    /// A kernel, loaded on first use. A capture does not allow to load one.
+    /// Returns a kernel, and loads it on first use. During a graph capture, the kernel must be loaded
+    /// already.
     pub(super) fn load_function(&self, kernel: KernelName) -> Result<Function, Error> {
         match self.kernel_cache.get_loaded(kernel, self.uses_dependent_launch) {
             Some(function) => Ok(function),
@@ -219,34 +236,35 @@ impl Gpu {
     }
 }
 
+/// Describes a call to the planner. `layout` is the compaction that can apply the call's options.
 fn problem_for_call(call: &DeviceCall, shape: &DeviceShape, layout: Option<&CompactionLayout>) -> Problem {
     let size = ProblemSize {
         num_segments: shape.num_segments,
         max_segment_size: shape.max_segment_size,
         max_k: shape.max_k,
     };
-    let mut demand = Problem::new(call.key_type.width(), size, call_flags(call, shape, layout));
-    demand.load_method = LoadMethod::for_stride(call.element_stride as u64);
-    demand.mean_length = mean_length(call, shape);
-    match (&mut demand.auxiliary_launches, layout) {
+    let mut problem = Problem::new(call.key_type.width(), size, call_flags(call, shape, layout));
+    problem.load_method = LoadMethod::for_stride(call.element_stride as u64);
+    problem.mean_length = mean_length(call, shape);
+    match (&mut problem.auxiliary_launches, layout) {
         (AuxiliaryLaunches::Compaction { workspace_bytes, collects_keys, .. }, Some(layout)) => {
             debug_assert_eq!(*collects_keys, layout.key_copy == KeyCopy::Collected, "{call:?}");
             *workspace_bytes = layout.inner_workspace_offset;
         }
-        (around, _) => {
+        (auxiliary_launches, _) => {
             debug_assert!(
-                layout.is_none() && !matches!(around, AuxiliaryLaunches::Compaction { .. }),
+                layout.is_none() && !matches!(auxiliary_launches, AuxiliaryLaunches::Compaction { .. }),
                 "{call:?}"
             );
         }
     }
-    demand
+    problem
 }
 
 fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&CompactionLayout>) -> CallFlags {
     let DeviceCall { contract, eligible, indexer, kth, .. } = call;
     let flag = |flag, is_set| if is_set { flag } else { CallFlags::empty() };
-    let plain = flag(CallFlags::SORTED, contract.is_sorted())
+    let basic_flags = flag(CallFlags::SORTED, contract.is_sorted())
         | flag(CallFlags::SIZES_ON_DEVICE, !call.are_sizes_known())
         | flag(CallFlags::LENGTHS_ON_DEVICE, call.has_device_lengths())
         | flag(CallFlags::FLOAT_KEYS, call.key_type.kind() == KeyKind::Float)
@@ -254,12 +272,12 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
         | flag(CallFlags::SUPPORTS_PREFILL, call.obstacle_to_prefill(shape).is_none())
         | flag(CallFlags::MAPS_INDICES, call.maps_indices())
         | flag(CallFlags::INDEXER_ARGUMENTS, *indexer != IndexerOptions::NONE);
-    // Without a layout the call has none of the other options, or no item.
-    let Some(layout) = layout else { return plain };
-    // Ties are counted among all keys, and a selecting kernel copies no keys and writes rows of one pitch.
+    // A call without a layout either has none of the remaining options, or writes no items.
+    let Some(layout) = layout else { return basic_flags };
+    // No selection kernel can count the ties among all keys, read along an axis, or write with two pitches.
     let always_compacts =
         kth.tie_counts.is_some() || shape.axis.inner_size > 1 || writes_keys_separately(call, shape);
-    plain
+    basic_flags
         | flag(CallFlags::BY_INDEX, contract.is_by_index())
         | flag(CallFlags::MASK, eligible.mask.is_some())
         | flag(CallFlags::SKIPS_NEG_INFINITY, eligible.skipped_key != 0)
@@ -272,20 +290,20 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
         | flag(CallFlags::TRANSPOSES, layout.transposes())
 }
 
-/// Ragged segments lie one behind the other, so the host knows their mean length without their offsets.
+/// Returns the mean length of ragged segments, or `None` for other layouts. Ragged segments are stored
+/// consecutively, so the host can compute their mean length without reading their offsets.
 fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
     let SegmentsForm::Ragged { .. } = call.segments else { return None };
     let keys = (call.keys.len / call.element_stride) as u64;
     Some(keys / shape.num_segments.max(1))
 }
 
-/// The planner's refusal as the library's error.
 fn from_plan_error(reason: PlanError) -> Error {
     match reason {
         PlanError::TooManySegments { given, limit, cluster_width } => {
             Error::TooManySegments { given: given.into(), limit, cluster_width }
         }
-        // Another device would help.
+        // Unlike the remaining errors, this one would not occur on a newer GPU.
         PlanError::Unsupported(UnsupportedRequest::ForcedClusterNeedsClusters { cc }) => {
             Error::UnsupportedArchitecture { capability: cc.to_string(), reason: reason.to_string() }
         }
@@ -301,9 +319,12 @@ mod tests {
     use std::assert_matches;
 
     #[test]
-    fn refusals_are_typed() {
-        let many = PlanError::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
-        assert_eq!(from_plan_error(many), Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 });
+    fn plan_errors_map_to_typed_errors() {
+        let too_many = PlanError::TooManySegments { given: 9, limit: 8, cluster_width: 4 };
+        assert_eq!(
+            from_plan_error(too_many),
+            Error::TooManySegments { given: 9, limit: 8, cluster_width: 4 }
+        );
         assert_matches!(from_plan_error(PlanError::NothingLaunchable), Error::Unsupported { .. });
         let ampere = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
         let error = |size, backend| {

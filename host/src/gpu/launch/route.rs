@@ -1,5 +1,6 @@
-//! Group-limited expert routing on the GPU: one launch.
-#![allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
+//! Launches the router, which selects the experts of each token in a mixture-of-experts model. A call is a
+//! single launch, with either one warp or one block per token.
+#![allow(unsafe_code, reason = "launches a kernel")]
 
 use super::kernel_launch::WorkspaceAllocator;
 use crate::call::RouteCall;
@@ -12,22 +13,24 @@ use cluster_topk_abi::params::{RouteParams, RouterShape, ScalarSource};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 use cluster_topk_abi::policy::RouterBlockPolicy;
 
-/// The kernel that gives each token a block.
 const BLOCK_PER_TOKEN_KERNEL: KernelName = KernelName { module: "route_32", entry: "route_32_by_block" };
 
-/// The threads of that kernel that a multiprocessor runs at once on every GPU: one wave. Beyond it a warp for
-/// each token is faster, since that takes fewer instructions in all.
+/// The number of threads of the block-per-token kernel that one SM can run at once, on every GPU. If the
+/// tokens need more than one wave, the warp-per-token kernel is faster, because it executes fewer
+/// instructions.
 const WAVE_THREADS_PER_SM: u64 = 1024;
 
-/// Whether few tokens of a router get a block each. It takes several warps to gain from one.
+/// Returns whether small batches of this router should get one block per token. A block has one thread per
+/// expert, so it only helps if there are more experts than a warp has lanes.
 const fn suits_block_per_token(shape: RouterShape) -> bool {
     RouterBlockPolicy::supports(shape) && shape.experts > 32
 }
 
-/// The kernel that gives each token a warp, and how that holds the experts.
+/// A warp-per-token kernel, and how it distributes the experts over the lanes.
 struct WarpPerTokenKernel {
     kernel: KernelName,
     experts_per_lane: u32,
+    /// The number of lanes that hold one group of experts.
     lanes_per_group: u32,
 }
 
@@ -40,13 +43,12 @@ impl WarpPerTokenKernel {
             9..=12 => ("route_32x12", 12),
             13..=16 => ("route_32x16", 16),
             17..=32 => ("route_32x32", 32),
-            // Groups fill more than half of the lanes.
+            // The groups occupy more than half of the lanes, so 64 experts per lane are always enough.
             _ => ("route_32x64", 64),
         };
         Self { kernel: KernelName { module: "route_32", entry }, experts_per_lane, lanes_per_group }
     }
 
-    /// A warp for each token.
     const fn launch_shape(&self, tokens: u32) -> LaunchShape {
         let warps = RouteParams::THREADS / 32;
         let shared_bytes = warps * RouteParams::warp_bytes(self.experts_per_lane);
@@ -55,27 +57,34 @@ impl WarpPerTokenKernel {
 }
 
 impl Gpu {
-    /// The launch with a block for each token, if that is the faster.
+    /// Returns the launch shape of the block-per-token kernel, or `None` if the warp-per-token kernel should
+    /// run.
     fn block_per_token_launch(&self, shape: RouterShape, tokens: u32) -> Option<LaunchShape> {
         let threads = 32 * RouterBlockPolicy::warps(shape);
-        let at_once = u64::from(self.planner.limits.sm_count) * (WAVE_THREADS_PER_SM / u64::from(threads));
-        (suits_block_per_token(shape) && u64::from(tokens) <= at_once)
+        let tokens_per_wave =
+            u64::from(self.planner.limits.sm_count) * (WAVE_THREADS_PER_SM / u64::from(threads));
+        (suits_block_per_token(shape) && u64::from(tokens) <= tokens_per_wave)
             .then(|| LaunchShape::new(tokens, threads, RouterBlockPolicy::SHARED_BYTES))
     }
 
     pub(crate) fn describe_routing(&self, shape: RouterShape, tokens: u32) -> GpuPlan {
         if let Some(launch) = self.block_per_token_launch(shape, tokens) {
-            let words = ["a thread block per token", "few tokens leave a thread for each expert"];
-            return self.describe_single_launch(BLOCK_PER_TOKEN_KERNEL, launch, words, launch.threads.into());
+            let worker_and_reason = ["a thread block per token", "few tokens leave a thread for each expert"];
+            return self.describe_single_launch(
+                BLOCK_PER_TOKEN_KERNEL,
+                launch,
+                worker_and_reason,
+                launch.threads.into(),
+            );
         }
-        let by_warp = WarpPerTokenKernel::for_shape(shape);
-        let words = ["a warp per token", "a warp holds the experts of a token"];
-        let experts_of_warp = 32 * by_warp.experts_per_lane;
+        let warp_kernel = WarpPerTokenKernel::for_shape(shape);
+        let worker_and_reason = ["a warp per token", "a warp holds the experts of a token"];
+        let experts_per_warp = 32 * warp_kernel.experts_per_lane;
         self.describe_single_launch(
-            by_warp.kernel,
-            by_warp.launch_shape(tokens),
-            words,
-            experts_of_warp.into(),
+            warp_kernel.kernel,
+            warp_kernel.launch_shape(tokens),
+            worker_and_reason,
+            experts_per_warp.into(),
         )
     }
 
@@ -87,49 +96,54 @@ impl Gpu {
         self.prepare_kernel(WarpPerTokenKernel::for_shape(shape).kernel)
     }
 
-    /// Enqueues the kernel.
+    /// Enqueues the routing kernel.
     ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
+    /// If `mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
     pub(crate) unsafe fn enqueue_routing(
         &self,
         mut call: RouteCall<'_, '_, DeviceMemory>,
-        lifetimes: LaunchMode,
+        mode: LaunchMode,
     ) -> Result<(), Error> {
         let RouteCall { shape, tokens, config, score_type, output_pitch, .. } = call;
         if tokens == 0 || shape.k == 0 {
-            return self.check_capture_state(lifetimes);
+            return self.check_capture_state(mode);
         }
-        let read = tokens as usize * shape.experts as usize;
-        let written = (tokens as usize - 1) * output_pitch + shape.k as usize;
-        let by_warp = WarpPerTokenKernel::for_shape(shape);
+        let score_count = tokens as usize * shape.experts as usize;
+        let output_elements = (tokens as usize - 1) * output_pitch + shape.k as usize;
+        let warp_kernel = WarpPerTokenKernel::for_shape(shape);
         let (kernel, LaunchShape { blocks, threads, shared_bytes, .. }) =
             match self.block_per_token_launch(shape, tokens) {
                 Some(launch) => (BLOCK_PER_TOKEN_KERNEL, launch),
-                None => (by_warp.kernel, by_warp.launch_shape(tokens)),
+                None => (warp_kernel.kernel, warp_kernel.launch_shape(tokens)),
             };
-        let mut launch = self.begin_launch(kernel, lifetimes)?;
-        if matches!(lifetimes, LaunchMode::Eager) {
-            // A server warms up with one batch, and captures batches of other sizes.
+        let mut launch = self.begin_launch(kernel, mode)?;
+        if matches!(mode, LaunchMode::Eager) {
+            // Load both kernels, because a server warms up with one batch size and then captures others.
             self.prepare_routing(shape)?;
         }
-        let width = score_type.width().bytes() as usize;
+        let score_bytes = score_type.width().bytes() as usize;
         let mut params = RouteParams {
-            scores: launch.bind_input_with_width(BufferName::Scores, &call.scores, [read, width])?,
+            scores: launch.bind_input_with_width(
+                BufferName::Scores,
+                &call.scores,
+                [score_count, score_bytes],
+            )?,
             bias: match &call.bias {
                 Some(bias) => launch.bind_input(BufferName::Bias, bias, shape.experts as usize)?,
                 None => 0,
             },
             unpadded_tokens: match &call.unpadded_token_count {
                 Some(count) => {
-                    let (address, scalar) = launch.bind_integers(BufferName::UnpaddedTokens, count, 1)?;
-                    ScalarSource::deferred(address, scalar, i64::MAX)
+                    let (address, element_type) =
+                        launch.bind_integers(BufferName::UnpaddedTokens, count, 1)?;
+                    ScalarSource::deferred(address, element_type, i64::MAX)
                 }
                 None => ScalarSource::immediate(tokens.into()),
             },
-            experts_out: launch.bind_output(BufferName::Experts, &mut call.experts, written)?.address,
-            weights_out: launch.bind_output(BufferName::Weights, &mut call.weights, written)?.address,
+            experts_out: launch.bind_output(BufferName::Experts, &mut call.experts, output_elements)?.address,
+            weights_out: launch.bind_output(BufferName::Weights, &mut call.weights, output_elements)?.address,
             padding_flags: match &call.padding_flags {
                 Some(flags) => launch.bind_input(BufferName::Padding, flags, tokens as usize)?,
                 None => 0,
@@ -139,20 +153,22 @@ impl Gpu {
             rule: config,
             tokens,
             group_size: shape.group_size(),
-            lanes_per_group_log2: by_warp.lanes_per_group.ilog2(),
-            score_bytes: width as u32,
+            lanes_per_group_log2: warp_kernel.lanes_per_group.ilog2(),
+            score_bytes: score_bytes as u32,
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
         };
-        let first_score = params.scores / width as u64;
+        // The addresses of the scores and the biases, in elements.
+        let first_score = params.scores / score_bytes as u64;
         let first_bias = params.bias / 4;
         let is_aligned = first_score.is_multiple_of(4)
             && first_bias.is_multiple_of(4)
             && params.group_size.is_multiple_of(4);
         params.is_aligned = is_aligned.into();
         launch.finish_binding(&WorkspaceAllocator::NONE)?;
-        // SAFETY: a warp or a block for each token, with the memory that the kernel asks for. A `RouteCall`
-        // has buffers that are long enough.
+        // SAFETY: `finish_binding` has succeeded, and the shape was computed for this kernel. The buffers of
+        // a `RouteCall` are already checked to be long enough, and the caller guarantees what a capture
+        // requires.
         unsafe { launch.launch(blocks, [threads, shared_bytes], &params) }
     }
 }

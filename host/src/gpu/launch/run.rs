@@ -1,4 +1,4 @@
-//! Preparing and enqueuing a call on device buffers.
+//! Loads the kernels of a call on device buffers, and enqueues its steps.
 
 use super::params::{AnyKernelParams, LoweredCall};
 use super::planned::PlannedCall;
@@ -24,22 +24,23 @@ impl Gpu {
         self.load_kernels(&self.plan_call(call, spec)?)
     }
 
-    /// The same, and those that it takes if its workspace is a little smaller.
+    /// Loads the kernels of a call, and also the kernels that it falls back to if it gets slightly less
+    /// workspace than it needs.
     pub(crate) fn prepare_with_fallback<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<(), Error> {
         let planned = self.plan_call(call, spec)?;
-        if let Some(less) = planned.steps().workspace_bytes().checked_sub(1) {
-            self.load_kernels(&self.plan_kernels(planned.call, spec, less)?)?;
+        if let Some(smaller_workspace) = planned.steps().workspace_bytes().checked_sub(1) {
+            self.load_kernels(&self.plan_kernels(planned.call, spec, smaller_workspace)?)?;
         }
         self.load_kernels(&planned)
     }
 
-    /// Loads the kernels of a call and allows them their shared memory.
+    /// Loads the kernels of a planned call, and sets the attributes that their launches need.
     pub(crate) fn load_kernels(&self, planned: &PlannedCall) -> Result<(), Error> {
-        // If all kernels are loaded already, nothing else does this.
+        // Loading a kernel makes the context current, but all kernels may be loaded already.
         self.make_current()?;
         for (_, kernel, shape) in planned.steps().launches() {
             self.load_function(kernel)?.set_attributes_for(shape)?;
@@ -47,7 +48,7 @@ impl Gpu {
         Ok(())
     }
 
-    /// Enqueues a call whose buffers live until its work is done.
+    /// Enqueues a call. Stream ordering keeps its buffers alive until its work has finished.
     pub(crate) fn run<K: Key>(
         &self,
         call: Call<'_, '_, K, DeviceMemory>,
@@ -60,9 +61,9 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// The engine and the buffers outlive the last launch of the graph; nothing writes the inputs or uses the
-    /// outputs meanwhile.
-    #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+    /// The engine and the call's buffers must stay alive until the last launch of the graph has completed.
+    /// While the graph is running, nothing else may write the inputs, or access the outputs or the workspace.
+    #[allow(unsafe_code, reason = "the library cannot check when a graph is launched")]
     pub(crate) unsafe fn capture<K: Key>(
         &self,
         call: Call<'_, '_, K, DeviceMemory>,
@@ -71,92 +72,97 @@ impl Gpu {
         self.enqueue(call, spec, LaunchMode::Captured)
     }
 
-    /// Refuses a call to run while the stream is being captured, and one to capture while it is not.
-    pub(crate) fn check_capture_state(&self, lifetimes: LaunchMode) -> Result<(), Error> {
-        match (driver::is_capturing(&self.stream)?, lifetimes) {
+    /// Rejects an eager call while the stream is being captured, and a captured call while it is not.
+    pub(crate) fn check_capture_state(&self, mode: LaunchMode) -> Result<(), Error> {
+        match (driver::is_capturing(&self.stream)?, mode) {
             (true, LaunchMode::Eager) => Err(Error::Capturing),
             (false, LaunchMode::Captured) => Err(Error::NotCapturing),
             _ => Ok(()),
         }
     }
 
-    /// Makes the engine's context that of the calling thread.
+    /// Makes the engine's context current on the calling thread.
     pub(crate) fn make_current(&self) -> Result<(), Error> {
         self.stream.context().bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))
     }
 
-    #[allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
+    #[allow(unsafe_code, reason = "launches kernels")]
     fn enqueue<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
-        lifetimes: LaunchMode,
+        mode: LaunchMode,
     ) -> Result<(), Error> {
-        self.check_capture_state(lifetimes)?;
+        self.check_capture_state(mode)?;
         let mut planned = self.plan_call(&call, spec)?;
         if planned.shape.output_elements == 0 {
-            return self.clear_item_counts(call, planned, lifetimes);
+            return self.clear_item_counts(call, planned, mode);
         }
-        // Whatever can fail comes before the first step.
+        // Validate and load everything before enqueuing the first step, so that an error writes nothing.
         let steps = planned.steps();
         let functions = self.load_functions(&steps)?;
         self.make_current()?;
         let workspace_bytes = steps.workspace_bytes();
         if workspace_bytes == 0 {
-            // What the call does not need is ignored, whichever stream or device it belongs to.
+            // An unneeded workspace is ignored, even if it belongs to another stream or device.
             call.workspace = None;
         }
-        let mut streams = StreamOrder::new(&self.stream, lifetimes);
+        let mut streams = StreamOrder::new(&self.stream, mode);
         acquire_buffers(&mut call, &mut planned.call, &mut streams)?;
         let lowered = LoweredCall::new(&planned, workspace_bytes)?;
         streams.wait_for_owners()?;
 
         // SAFETY:
-        // * Bounds: `DeviceShape::new` checked the buffers' lengths against the declared bounds, and the
-        //   kernel cuts what it reads from device memory to these. Where the output is the workspace, `lower`
-        //   checked its length, and `CompactionLayout` and the steps keep to it.
+        // * Bounds: `DeviceShape::from_call` checked the buffer lengths against the declared bounds, and the
+        //   kernels clamp arguments in device memory to those bounds. `lower` checked the length of the
+        //   workspace, and every step stays within that length.
         // * Alignment and aliasing: `lower` checked both.
-        // * Lifetime: `streams` found the buffers in this context. The kernel runs after the work that their
-        //   owners had been given before the call; dropping `streams` puts everything after it that they are
-        //   given later, freeing included. In a graph, and for raw addresses, the caller promises that.
-        // * Launch: the shape is the one that the kernel was compiled for, which the planner's tests check.
-        // * Order: each launch uses what the one before, on the same stream, has written.
+        // * Lifetime: `streams` checked that the buffers are in this context. The kernels run after all work
+        //   that was already enqueued on the streams that own the buffers. Dropping `streams` makes later
+        //   work on those streams, including a free, wait for the kernels. For a graph, and for raw
+        //   addresses, the caller of the `unsafe` function guarantees the lifetime instead.
+        // * Launch: each shape is one that its kernel was compiled for, which the planner's tests check.
+        // * Order: all steps run on one stream, so each launch sees the results of the previous ones.
         unsafe { steps.enqueue(&functions, &lowered, self.stream.cu_stream()) }
     }
 
-    /// The kernels of the launches, in their order.
+    /// Loads the kernel of each launch in `steps`, and returns them in launch order.
     pub(in crate::gpu) fn load_functions(&self, steps: &Steps) -> Result<ArrayVec<Function, 16>, Error> {
         steps.launches().map(|(_, kernel, _)| self.load_function(kernel)).collect()
     }
 
-    /// All that a call does whose rows get no item.
-    #[allow(unsafe_code, reason = "a fill takes an address")]
+    /// Runs a call that selects no items. Its only work is to zero the item counts, if it has that output.
+    #[allow(unsafe_code, reason = "fills device memory by its address")]
     fn clear_item_counts<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
-        PlannedCall { call: mut numbers, shape, .. }: PlannedCall,
-        lifetimes: LaunchMode,
+        PlannedCall { call: mut device_call, shape, .. }: PlannedCall,
+        mode: LaunchMode,
     ) -> Result<(), Error> {
-        if numbers.indexer.item_counts.is_none() || shape.num_segments == 0 {
+        if device_call.indexer.item_counts.is_none() || shape.num_segments == 0 {
             return Ok(());
         }
         self.make_current()?;
         call.workspace = None;
-        let mut streams = StreamOrder::new(&self.stream, lifetimes);
-        acquire_buffers(&mut call, &mut numbers, &mut streams)?;
-        let counts = lower(&numbers, &shape, 0)?.params.options.item_counts;
+        let mut streams = StreamOrder::new(&self.stream, mode);
+        acquire_buffers(&mut call, &mut device_call, &mut streams)?;
+        let counts = lower(&device_call, &shape, 0)?.params.options.item_counts;
         streams.wait_for_owners()?;
-        // SAFETY: as for a launch: `DeviceShape::new` checked the length, `lower` the alignment, and `streams`
-        // orders the fill.
+        // SAFETY: `DeviceShape::from_call` checked that there is a count for each segment, and `lower`
+        // checked their alignment. `streams` orders the fill with the stream that owns the buffer.
         unsafe { driver::memset_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
     }
 }
 
 impl Steps {
+    /// Enqueues all steps on `stream`.
+    ///
     /// # Safety
     ///
-    /// All three are of one call, whose buffers are live and ordered with `stream`.
-    #[allow(unsafe_code, reason = "a launch is unsafe")]
+    /// `self`, `functions` and `lowered` must come from the same planned call, and `stream` must be a live
+    /// stream of the engine's context. The call's buffers must stay alive until the steps have run, and all
+    /// other accesses to them must be ordered with `stream`.
+    #[allow(unsafe_code, reason = "launches kernels")]
     pub(in crate::gpu) unsafe fn enqueue(
         &self,
         functions: &[Function],
@@ -168,7 +174,8 @@ impl Steps {
             let address = lowered.workspace_address() + workspace_range.start;
             match *action {
                 StepAction::Fill(word) => {
-                    // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
+                    // SAFETY: the range is within the workspace, which the caller keeps alive. Every part of
+                    // a workspace starts at a multiple of 16 bytes.
                     unsafe {
                         driver::memset_words(
                             stream,
@@ -178,11 +185,12 @@ impl Steps {
                         )
                     }?;
                 }
-                StepAction::Launch { job, shape, .. } => {
-                    // The steps of a call have a function for each launch, and parameters for each job.
+                StepAction::Launch { kind, shape, .. } => {
+                    // Neither lookup can fail: every launch has a function and parameters.
                     let Some(function) = functions.next() else { continue };
-                    let Some(params) = lowered.params(job, address) else { continue };
-                    // SAFETY: the caller's promise; each job has the parameters and the shape of its kernel.
+                    let Some(params) = lowered.params(kind, address) else { continue };
+                    // SAFETY: the caller guarantees that the stream and the buffers are live, and that the
+                    // function, the parameters and the shape were planned for the same launch.
                     unsafe { params.launch(function, stream, shape) }?;
                 }
             }
@@ -192,13 +200,15 @@ impl Steps {
 }
 
 impl AnyKernelParams {
+    /// Launches `function` with the parameter struct that this enum holds.
+    ///
     /// # Safety
     ///
-    /// That of [`Function::launch`], with the parameters that this holds.
-    #[allow(unsafe_code, reason = "a launch is unsafe")]
+    /// The conditions of [`Function::launch`] apply, with that struct as `P`.
+    #[allow(unsafe_code, reason = "launches a kernel")]
     unsafe fn launch(&self, function: &Function, stream: CUstream, shape: LaunchShape) -> Result<(), Error> {
         match self {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees the conditions of `Function::launch`.
             Self::Select(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
             Self::Serving(params) => unsafe { function.launch(stream, shape, params) },

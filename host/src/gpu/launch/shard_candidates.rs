@@ -1,5 +1,6 @@
-//! The launch that copies what one of several GPUs sends to the others.
-#![allow(unsafe_code, reason = "a launch is unsafe; see the argument there")]
+//! Launches the kernel that copies one GPU's items into the buffer that it exchanges with the other GPUs, in
+//! a selection that is [sharded](crate::sharded) across several GPUs (*ranks*).
+#![allow(unsafe_code, reason = "launches a kernel")]
 
 use crate::call::Call;
 use crate::error::Error;
@@ -14,16 +15,18 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// The samples by which candidates are found.
+/// The keys that were sampled from the sorted lists of all ranks. The kernel uses them to decide which of
+/// this rank's items are candidates.
 #[derive(Clone, Copy)]
 pub(crate) struct ShardSamples {
     pub(crate) samples: RegularSamples,
+    /// The index of this rank.
     pub(crate) rank: usize,
-    /// Device address of the samples' keys.
+    /// The device address of the sampled keys.
     pub(crate) sample_keys: u64,
-    /// Device address of the number of items in each rank's lists.
+    /// The device address of one `u32` per rank: the number of items in that rank's lists.
     pub(crate) list_lengths: u64,
-    /// Device address for the number of candidates of each segment.
+    /// The device address of one `u32` per segment, which receives the number of candidates of all ranks.
     pub(crate) candidate_counts: u64,
 }
 
@@ -33,14 +36,14 @@ const fn kernel_name(width: KeyWidth) -> KernelName {
 
 const THREADS: u32 = 256;
 
-/// Blocks for each of `segments` segments with lists of `items` items: several only if there are few
-/// segments.
+/// Returns the number of blocks per segment, for lists of `items` items. A segment gets several blocks only
+/// if there are few segments.
 fn blocks_per_segment(segments: u32, items: u64) -> u32 {
-    /// Each thread copies at least this many items.
+    /// A block is added only for this many items, which is four per thread.
     const MIN_ITEMS_PER_BLOCK: u64 = 4 * THREADS as u64;
     const TARGET_TOTAL_BLOCKS: u32 = 1024;
-    let most = (TARGET_TOTAL_BLOCKS / segments.max(1)).max(1);
-    items.div_ceil(MIN_ITEMS_PER_BLOCK).clamp(1, most.into()) as u32
+    let max_blocks = (TARGET_TOTAL_BLOCKS / segments.max(1)).max(1);
+    items.div_ceil(MIN_ITEMS_PER_BLOCK).clamp(1, max_blocks.into()) as u32
 }
 
 impl Gpu {
@@ -49,41 +52,42 @@ impl Gpu {
         self.load_function(kernel_name(K::TYPE.width())).map(drop)
     }
 
-    /// Enqueues the copying of sorted lists, the segments of `call`, to its outputs: of all items, or of
-    /// those that can be among the best of all ranks.
+    /// Enqueues a copy of the segments of `call`, which are sorted lists, to its outputs.
+    ///
+    /// Without `shard_samples`, all items are copied. Otherwise only the candidates are copied, which are the
+    /// items that may be among the best of all ranks.
     ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so. The addresses are those of live memory of this
-    /// device, which nobody else uses until the stream has done it. The outputs have room for the
-    /// candidates of all ranks.
+    /// * If `mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    /// * The addresses in `shard_samples` must point to live memory of this device, which nothing else uses
+    ///   until the copy has completed.
+    /// * Each output row must have space for everything that is copied to it. With `shard_samples`, that
+    ///   means the candidates of all ranks.
     pub(crate) unsafe fn copy_shard_candidates<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
-        sampled: Option<ShardSamples>,
-        lifetimes: LaunchMode,
+        shard_samples: Option<ShardSamples>,
+        mode: LaunchMode,
     ) -> Result<(), Error> {
         let function = self.load_function(kernel_name(K::TYPE.width()))?;
-        let mut numbers = DeviceCall::from_call(&call, Contract::WEAKEST);
-        let shape = DeviceShape::from_call(&numbers)?;
-        let mut streams = StreamOrder::new(&self.stream, lifetimes);
-        acquire::acquire_buffers(&mut call, &mut numbers, &mut streams)?;
-        let call = lower(&numbers, &shape, 0)?.params;
+        let mut device_call = DeviceCall::from_call(&call, Contract::WEAKEST);
+        let shape = DeviceShape::from_call(&device_call)?;
+        let mut streams = StreamOrder::new(&self.stream, mode);
+        acquire::acquire_buffers(&mut call, &mut device_call, &mut streams)?;
+        let call = lower(&device_call, &shape, 0)?.params;
         let blocks_per_segment = blocks_per_segment(call.num_segments, shape.max_segment_size);
-        let all = ShardSamples {
+        // If the address of the sampled keys is 0, the kernel copies whole lists and ignores the other
+        // fields.
+        let no_samples = ShardSamples {
             samples: RegularSamples::new(1, 1),
             rank: 0,
             sample_keys: 0,
             list_lengths: 0,
             candidate_counts: 0,
         };
-        let ShardSamples {
-            samples,
-            rank,
-            sample_keys: sample_keys,
-            list_lengths: list_lengths,
-            candidate_counts: candidate_counts,
-        } = sampled.unwrap_or(all);
+        let ShardSamples { samples, rank, sample_keys, list_lengths, candidate_counts } =
+            shard_samples.unwrap_or(no_samples);
         let rank = rank as u32;
         let params = ShardCandidateParams {
             call,
@@ -101,8 +105,9 @@ impl Gpu {
             cluster_width: 1,
         };
         streams.wait_for_owners()?;
-        // SAFETY: the launch has the shape that the kernel was compiled for, and the memory it asks for.
-        // `DeviceShape::from_call` and `lower` checked the buffers; the rest is the caller's promise.
+        // SAFETY: the launch has the block size and the shared memory that the kernel requires.
+        // `DeviceShape::from_call` and `lower` checked the call's buffers. The caller guarantees that the
+        // other addresses are valid, and that the output rows are long enough.
         unsafe { function.launch(self.stream.cu_stream(), launch, &params) }
     }
 }
@@ -112,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn launches_name_kernels_that_are_built() {
+    fn kernels_exist_and_only_few_segments_get_several_blocks() {
         for width in KeyWidth::ALL {
             assert_eq!(
                 crate::gpu::driver::kernel_catalog::kernel_info(kernel_name(width)).max_threads,
@@ -120,7 +125,8 @@ mod tests {
             );
         }
         assert_eq!(
-            [(1, 0), (1, 100_000), (1000, 100_000), (1 << 20, 1)].map(|(s, i)| blocks_per_segment(s, i)),
+            [(1, 0), (1, 100_000), (1000, 100_000), (1 << 20, 1)]
+                .map(|(segments, items)| blocks_per_segment(segments, items)),
             [1, 98, 1, 1]
         );
     }

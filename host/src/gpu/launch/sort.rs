@@ -1,39 +1,43 @@
-//! The parameters of the launches that sort the selected items.
+//! Computes the parameters of the launches that sort the selected items.
 
 use cluster_topk_abi::params::{
     GridSortParams, KernelParams, LaunchParams, ScalarForm, ScalarSource, SegmentForm, SortParams, ValueKind,
 };
 use cluster_topk_abi::plan::SortLaunch;
 
-/// Those of the first launch, whose workspace starts at `address`. The kernel of one block reads only the
-/// first field, `order`.
+/// Returns the parameters of the first sort launch, whose workspace starts at the device address `address`.
+///
+/// They also suit the single-block sort kernel, which reads only their first field, `sort`.
 pub(super) const fn first_launch_params(
     call: KernelParams,
     sort: &SortLaunch,
     address: u64,
 ) -> GridSortParams {
-    let order = SortParams::new(KernelParams { launch: sort.params(), ..call }, sort.index_rows, address);
-    GridSortParams { sort: order, exchange: address + sort.exchange_offset }
+    let sort_params =
+        SortParams::new(KernelParams { launch: sort.params(), ..call }, sort.index_rows, address);
+    GridSortParams { sort: sort_params, exchange: address + sort.exchange_offset }
 }
 
-/// Those of the launch for the [rest](SortLaunch::rest), to which the segments look like a call of their own.
+/// Returns the parameters of the sort's [tail launch](SortLaunch::tail_launch), or `None` if it has none. The
+/// kernel sees the remaining segments as a complete call.
 pub(super) fn tail_launch_params(
     call: KernelParams,
     sort: &SortLaunch,
     address: u64,
 ) -> Option<GridSortParams> {
-    let rest = sort.tail_launch?;
-    let launch = LaunchParams { members: rest.members, ..sort.params() };
-    let call = KernelParams { launch, ..skip_segments(call, rest.first_segment) };
-    let order =
-        SortParams::new(call, sort.index_rows, address + sort.index_rows.bytes(rest.first_segment.into()));
-    Some(GridSortParams { sort: order, exchange: address + rest.exchange_offset })
+    let tail = sort.tail_launch?;
+    let launch = LaunchParams { members: tail.members, ..sort.params() };
+    let call = KernelParams { launch, ..skip_segments(call, tail.first_segment) };
+    let sort_params =
+        SortParams::new(call, sort.index_rows, address + sort.index_rows.bytes(tail.first_segment.into()));
+    Some(GridSortParams { sort: sort_params, exchange: address + tail.exchange_offset })
 }
 
-/// A plain call without its first `count` segments. It reaches no memory that the whole call does not.
+/// Returns `call` without its first `count` segments. The call must have no options. The result accesses only
+/// memory that the whole call may access.
 fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
     let segments = u64::from(count);
-    let numbers = |source: ScalarSource| match source.form {
+    let skip_values = |source: ScalarSource| match source.form {
         ScalarForm::Immediate | ScalarForm::Deferred => source,
         ScalarForm::DeferredSequence => ScalarSource {
             address: source.address + segments * u64::from(source.element_type.bytes()),
@@ -41,26 +45,27 @@ fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
             ..source
         },
     };
-    let keys = match call.segment_form {
-        // Rows whose lengths are on the device may begin behind the buffer, and are then empty.
+    let skipped_keys = match call.segment_form {
+        // If the lengths are in device memory, a row may start past the end of the buffer. Such a row is
+        // empty.
         SegmentForm::Strided => segments.saturating_mul(call.segment_stride).min(call.keys_len),
         SegmentForm::Offsets | SegmentForm::Windows => 0,
     };
-    let (items, key_bytes) = (segments * call.output_pitch, u64::from(call.key_type.width().bytes()));
+    let (skipped_slots, key_bytes) = (segments * call.output_pitch, u64::from(call.key_type.width().bytes()));
     let value_bytes = match call.value_kind {
         ValueKind::None | ValueKind::Payload => call.payload_bytes.into(),
         ValueKind::IndexU32 | ValueKind::IndexI32 => 4,
         ValueKind::IndexI64 => 8,
     };
     KernelParams {
-        keys_in: call.keys_in + keys * key_bytes,
-        values_in: call.values_in + keys * u64::from(call.payload_bytes),
-        keys_len: call.keys_len - keys,
-        keys_out: call.keys_out + items * key_bytes,
-        values_out: call.values_out + items * value_bytes,
-        size: numbers(call.size),
-        k: numbers(call.k),
-        offsets: numbers(call.offsets),
+        keys_in: call.keys_in + skipped_keys * key_bytes,
+        values_in: call.values_in + skipped_keys * u64::from(call.payload_bytes),
+        keys_len: call.keys_len - skipped_keys,
+        keys_out: call.keys_out + skipped_slots * key_bytes,
+        values_out: call.values_out + skipped_slots * value_bytes,
+        size: skip_values(call.size),
+        k: skip_values(call.k),
+        offsets: skip_values(call.offsets),
         num_segments: call.num_segments - count,
         ..call
     }

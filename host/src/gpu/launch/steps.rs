@@ -1,4 +1,4 @@
-//! A call as a list of fills and launches.
+//! Turns a planned call into a list of memory fills and kernel launches.
 
 use super::planned::PlannedCall;
 use super::{compact, map_indices};
@@ -10,61 +10,65 @@ use cluster_topk_abi::plan::{
 use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
-/// The steps of a call, in the order of the stream.
+/// The steps of a call, in the order in which they are enqueued.
 #[derive(Default)]
 pub(in crate::gpu) struct Steps(pub(super) ArrayVec<Step, 16>);
 
-/// A fill or a launch.
+/// One memory fill or kernel launch.
 pub(super) struct Step {
     pub(super) action: StepAction,
-    /// The bytes of the workspace that it is given.
+    /// The byte range of the workspace that the step uses.
     pub(super) workspace_range: Range<u64>,
 }
 
 pub(super) enum StepAction {
-    /// Sets each word of these bytes.
+    /// Sets every 32-bit word in the step's workspace range to this value.
     Fill(u32),
     Launch {
-        job: LaunchKind,
+        kind: LaunchKind,
         kernel: KernelName,
         shape: LaunchShape,
     },
 }
 
-/// What a launch does, which decides its parameters.
+/// The purpose of a launch, which determines its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaunchKind {
     Select(SelectionRole),
-    /// The [warps](Choice::warps) that take the short rows.
+    /// The [warp kernel](Choice::short_row_launch) that handles the short rows before the selection kernel
+    /// runs.
     SelectShortRows(SelectionRole),
-    /// Sorts what has been selected.
+    /// Sorts the selected items.
     Sort(SelectionRole),
-    /// Sorts the [rest](SortLaunch::tail_launch) of the segments.
+    /// Sorts [the last segments](SortLaunch::tail_launch), if the first sort launch does not cover them all.
     SortTail(SelectionRole),
     Compaction(compact::CompactionKernel),
+    /// Applies the index offset and the page table to the selected indices.
     MapIndices,
-    /// Selects from short segments along an axis, and writes their items.
+    /// Selects from short columns and writes their items, without any other launch.
     ShortColumns,
 }
 
-/// One of the selections of a [`PlannedCall`].
+/// Which of the two selections of a [`PlannedCall`] a launch belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SelectionRole {
+    /// The selection that finds the items.
     Main,
+    /// The inner call of a compaction that sorts the selected positions.
     IndexSort,
 }
 
 impl Steps {
-    /// Bytes of device memory that the call needs beside its outputs.
+    /// Returns the size of the workspace that the steps need.
     pub(in crate::gpu) fn workspace_bytes(&self) -> u64 {
         self.0.iter().map(|step| step.workspace_range.end).max().unwrap_or(0)
     }
 
-    /// The launches.
+    /// Returns the launches in order, without the fills.
     pub(super) fn launches(&self) -> impl Iterator<Item = (LaunchKind, KernelName, LaunchShape)> {
         self.0.iter().filter_map(|step| match step.action {
             StepAction::Fill(_) => None,
-            StepAction::Launch { job, kernel, shape, .. } => Some((job, kernel, shape)),
+            StepAction::Launch { kind, kernel, shape, .. } => Some((kind, kernel, shape)),
         })
     }
 
@@ -76,16 +80,17 @@ impl Steps {
 
     fn push_launch(
         &mut self,
-        job: LaunchKind,
+        kind: LaunchKind,
         kernel: KernelName,
         shape: LaunchShape,
         workspace_range: Range<u64>,
     ) {
-        self.0.push(Step { action: StepAction::Launch { job, kernel, shape }, workspace_range });
+        self.0.push(Step { action: StepAction::Launch { kind, kernel, shape }, workspace_range });
     }
 }
 
-/// So many bytes from `start` on. Where a sum exceeds 64 bits, it exceeds every device.
+/// Returns the range of `bytes` bytes from `start`. Its end saturates on overflow, which gives a size that no
+/// workspace has.
 const fn byte_range(start: u64, bytes: u64) -> Range<u64> {
     start..start.saturating_add(bytes)
 }
@@ -103,7 +108,7 @@ impl PlannedCall {
         steps
     }
 
-    /// The steps of a call whose selecting kernel writes the items.
+    /// Adds the steps of a call without compaction, whose selection kernel or sort writes the items.
     fn add_direct_call(&self, steps: &mut Steps) {
         self.add_selection(steps, SelectionRole::Main, &self.selection.choice, 0);
         if self.selection.choice.problem.auxiliary_launches == AuxiliaryLaunches::MapIndices {
@@ -116,37 +121,37 @@ impl PlannedCall {
         }
     }
 
-    /// The steps of a call whose items go through the workspace.
+    /// Adds the steps of a call that uses compaction.
     fn add_compaction(&self, steps: &mut Steps, layout: &CompactionLayout) {
         self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::BEFORE_SELECTION);
         if self.index_sort.is_some() {
-            // What is behind the last item of a shorter row is sorted to its end.
+            // A segment with fewer items leaves slots unused. `u32::MAX` sorts them to the end of their row.
             steps.push_fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
-        // The two selections use the same memory, one after the other.
+        // The two selections run one after the other, so they can use the same part of the workspace.
         self.add_selection(steps, SelectionRole::Main, &self.selection.choice, layout.inner_workspace_offset);
-        if let Some(places) = &self.index_sort {
+        if let Some(index_sort) = &self.index_sort {
             self.add_selection(
                 steps,
                 SelectionRole::IndexSort,
-                &places.choice,
+                &index_sort.choice,
                 layout.inner_workspace_offset,
             );
         }
         self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::AFTER_SELECTION);
     }
 
-    /// Those of the `jobs` that the call needs.
+    /// Adds each of the `launches` that the call needs.
     fn add_compaction_kernels(
         &self,
         steps: &mut Steps,
         layout: &CompactionLayout,
-        jobs: &[compact::CompactionKernel],
+        launches: &[compact::CompactionKernel],
     ) {
-        for &job in jobs {
-            if let Some((kernel, shape)) = job.launch_if_needed(layout, &self.call, &self.shape) {
+        for &launch in launches {
+            if let Some((kernel, shape)) = launch.launch_if_needed(layout, &self.call, &self.shape) {
                 steps.push_launch(
-                    LaunchKind::Compaction(job),
+                    LaunchKind::Compaction(launch),
                     kernel,
                     shape,
                     0..layout.inner_workspace_offset,
@@ -155,35 +160,37 @@ impl PlannedCall {
         }
     }
 
-    /// The steps of a selection whose workspace starts at `start`.
-    fn add_selection(&self, steps: &mut Steps, part: SelectionRole, choice: &Choice, start: u64) {
+    /// Adds the steps of one selection, including its sort. Its workspace begins at the byte offset `start`.
+    fn add_selection(&self, steps: &mut Steps, role: SelectionRole, choice: &Choice, start: u64) {
         let SelectionLaunch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
+        // The sort's part of the workspace comes first, and the selection kernel's part follows it.
         let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
-        let own_start =
+        let kernel_start =
             if has_workspace { start.saturating_add(choice.selection_workspace_offset()) } else { start };
-        let workspace = byte_range(own_start, workspace_bytes);
+        let workspace = byte_range(kernel_start, workspace_bytes);
 
-        // The engine's counters replace those in the workspace of a divided launch, and need no fill.
+        // A divided launch needs no fill if the engine has persistent `Counters`, which it uses instead of
+        // counters in the workspace.
         let uses_counters = family.is_serving() && self.counters_address.is_some();
         if !uses_counters {
-            steps.push_fill(byte_range(own_start, zeroed_bytes), 0);
+            steps.push_fill(byte_range(kernel_start, zeroed_bytes), 0);
         }
-        if let Some(warps) = choice.short_row_launch {
-            steps.push_launch(LaunchKind::SelectShortRows(part), warps.kernel, warps.shape, 0..0);
+        if let Some(short_rows) = choice.short_row_launch {
+            steps.push_launch(LaunchKind::SelectShortRows(role), short_rows.kernel, short_rows.shape, 0..0);
         }
-        steps.push_launch(LaunchKind::Select(part), kernel, shape, workspace);
+        steps.push_launch(LaunchKind::Select(role), kernel, shape, workspace);
         if let Some(sort) = choice.sort {
-            add_sort(steps, part, sort, start);
+            add_sort(steps, role, sort, start);
         }
     }
 }
 
-/// The steps of a sort whose workspace starts at `start`.
-fn add_sort(steps: &mut Steps, part: SelectionRole, sort: SortLaunch, start: u64) {
+/// Adds the steps of a sort whose workspace begins at the byte offset `start`.
+fn add_sort(steps: &mut Steps, role: SelectionRole, sort: SortLaunch, start: u64) {
     let SortLaunch { kernel, shape, exchange_offset, workspace_bytes, .. } = sort;
     steps.push_fill(byte_range(start.saturating_add(exchange_offset), workspace_bytes - exchange_offset), 0);
-    steps.push_launch(LaunchKind::Sort(part), kernel, shape, byte_range(start, workspace_bytes));
+    steps.push_launch(LaunchKind::Sort(role), kernel, shape, byte_range(start, workspace_bytes));
     if let Some(SortTailLaunch { shape, .. }) = sort.tail_launch {
-        steps.push_launch(LaunchKind::SortTail(part), kernel, shape, byte_range(start, workspace_bytes));
+        steps.push_launch(LaunchKind::SortTail(role), kernel, shape, byte_range(start, workspace_bytes));
     }
 }

@@ -1,5 +1,8 @@
-//! The launch of the kernels that search whole rows of logits, for a draw, a filter or a log-softmax.
-#![allow(unsafe_code, reason = "a launch is unsafe")]
+//! Launches the kernels that process whole rows of logits, for sampling, filtering or a log-softmax.
+//!
+//! A short row gets a *team* of threads, which holds the row in registers. A long row gets a block or a
+//! cluster.
+#![allow(unsafe_code, reason = "launches kernels")]
 
 use crate::error::Error;
 use crate::gpu::{Gpu, KernelLaunch};
@@ -13,18 +16,19 @@ use cluster_topk_abi::plan::{
 };
 use cluster_topk_abi::policy::ClusterSizing;
 
-/// The steps of a search that do not depend on the row's length take about as long as so many logits.
+/// The cost of the steps that do not depend on the row length, in units of the time to process one logit.
 const FIXED_COST: u64 = 16_000;
-/// What the exchanges within a cluster add to that.
+/// The additional cost of the exchanges between the blocks of a cluster, in the units of [`FIXED_COST`].
 const CLUSTER_COST: u64 = 8_000;
-/// The fewest logits for a block of a cluster. With fewer, most of its warps have none.
+/// The minimum number of logits for each block of a cluster. With fewer, most of a block's warps would be
+/// idle.
 const MIN_LOGITS_PER_BLOCK: u64 = 4096;
 
-/// The threads that keep a multiprocessor busy. Each thread of a team repeats the work that does not depend
-/// on the row's length, so teams grow no further than that.
+/// The number of threads that keep an SM busy. Teams get extra threads only until every SM has this many,
+/// because each thread repeats the work that does not depend on the row length.
 const THREADS_TO_FILL_SM: u64 = 256;
 
-/// The kernels that do one job on whole rows.
+/// The three kernels that implement one operation on whole rows, with a team, a block or a cluster per row.
 #[derive(Clone, Copy)]
 pub(crate) struct WholeRowKernels {
     pub(crate) team_kernel: KernelName,
@@ -32,80 +36,81 @@ pub(crate) struct WholeRowKernels {
     pub(crate) cluster_kernel: KernelName,
 }
 
-/// The filters for which a team may have to bisect its row. Each makes it slower, whereas the time of a block's
-/// search hardly depends on the length of a short row.
+/// The filters whose cutoffs a team may have to find by bisection. Each filter makes teams slower, whereas a
+/// block takes nearly the same time for any short row. The filters therefore affect which kernel is chosen.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BisectedFilters {
     pub(crate) has_top_k: bool,
     pub(crate) has_top_p: bool,
-    /// Whether the logits have 16 bits. A bisection then mostly ends among equal ones, and has to count them.
+    /// True for 16-bit logits. A bisection then usually ends at a tie, and has to count the tied logits.
     pub(crate) has_many_ties: bool,
 }
 
 impl BisectedFilters {
-    /// The longest rows for which teams are faster than blocks, from timings of both on an H200.
-    const fn max_team_row_len(self, rows: u64, multiprocessors: u64) -> u64 {
-        let has_blocks_to_spare = rows <= multiprocessors;
+    /// Returns the maximum row length for which teams are faster than blocks, as measured on an H200.
+    const fn max_team_row_len(self, rows: u64, sm_count: u64) -> u64 {
+        let has_sm_per_row = rows <= sm_count;
         match self {
-            Self { has_top_p: true, .. } if has_blocks_to_spare => 384,
-            Self { has_top_k: true, .. } if has_blocks_to_spare => 1536,
-            _ if has_blocks_to_spare => 4096,
-            Self { has_top_p: true, has_many_ties, .. } if has_many_ties || rows <= 16 * multiprocessors => {
-                4096
-            }
+            Self { has_top_p: true, .. } if has_sm_per_row => 384,
+            Self { has_top_k: true, .. } if has_sm_per_row => 1536,
+            _ if has_sm_per_row => 4096,
+            Self { has_top_p: true, has_many_ties, .. } if has_many_ties || rows <= 16 * sm_count => 4096,
             _ => TeamLayout::MAX_ROW_LENGTH as u64,
         }
     }
 }
 
-/// A kernel that searches rows, and its launch.
+/// The kernel and the launch shape that were chosen for an operation on whole rows.
 #[derive(Clone, Copy)]
 pub(crate) struct WholeRowLaunch {
     pub(crate) kernel: KernelName,
     shape: LaunchShape,
-    /// If the rows are short.
+    /// The layout of the teams, or `None` if the rows are too long for teams.
     team_layout: Option<TeamLayout>,
-    /// The kernel for long rows if these are short, and the other way round.
+    /// The kernel for long rows if `kernel` is the team kernel, and the team kernel otherwise.
     alternate_kernel: KernelName,
     row_len: u64,
 }
 
 impl Gpu {
-    /// The search of `[rows, length]` logits.
+    /// Plans a kernel that searches each row for its top-k and top-p cutoffs. `dimensions` is `[rows,
+    /// length]`.
     pub(crate) fn plan_cutoff_search(
         &self,
         kernels: WholeRowKernels,
         dimensions: [usize; 2],
-        bisects: BisectedFilters,
+        filters: BisectedFilters,
     ) -> WholeRowLaunch {
-        self.plan_whole_rows(kernels, dimensions, bisects, CutoffSearchLayout::BYTES)
+        self.plan_whole_rows(kernels, dimensions, filters, CutoffSearchLayout::BYTES)
     }
 
-    /// The same for a job that only adds up each row.
+    /// Plans a kernel that only computes a sum over each row. `dimensions` is `[rows, length]`.
     pub(crate) fn plan_row_sums(&self, kernels: WholeRowKernels, dimensions: [usize; 2]) -> WholeRowLaunch {
         self.plan_whole_rows(kernels, dimensions, BisectedFilters::default(), LogSoftmaxParams::SHARED_BYTES)
     }
 
-    /// A GPU with clusters takes the kernel for these even with a block for each row, so that one kernel serves
-    /// all long rows.
+    /// Chooses among the three kernels. `shared_bytes` is the shared memory per block for long rows.
+    ///
+    /// A GPU with clusters uses the cluster kernel even with one block per row, so that a single kernel
+    /// handles all long rows.
     fn plan_whole_rows(
         &self,
         WholeRowKernels { team_kernel, block_kernel, cluster_kernel }: WholeRowKernels,
         [rows, length]: [usize; 2],
-        bisects: BisectedFilters,
+        filters: BisectedFilters,
         shared_bytes: u32,
     ) -> WholeRowLaunch {
         let (rows, row_len) = (rows as u64, length as u64);
         let has_clusters = self.planner.capability.cluster_capable();
-        let for_long_rows = if has_clusters { cluster_kernel } else { block_kernel };
-        let Some(teams) = choose_team_layout(&self.planner.limits, [rows, row_len], bisects) else {
+        let long_row_kernel = if has_clusters { cluster_kernel } else { block_kernel };
+        let Some(teams) = choose_team_layout(&self.planner.limits, [rows, row_len], filters) else {
             let cluster_width =
                 if has_clusters { fastest_cluster_width(&self.planner, rows, row_len) } else { 1 };
-            let of_blocks =
+            let unclustered =
                 LaunchShape::new(rows as u32 * cluster_width, SamplingParams::MAX_THREADS, shared_bytes);
-            let shape = LaunchShape { cluster_width, ..of_blocks };
+            let shape = LaunchShape { cluster_width, ..unclustered };
             return WholeRowLaunch {
-                kernel: for_long_rows,
+                kernel: long_row_kernel,
                 shape,
                 team_layout: None,
                 alternate_kernel: team_kernel,
@@ -117,28 +122,28 @@ impl Gpu {
             kernel: team_kernel,
             shape,
             team_layout: Some(teams),
-            alternate_kernel: for_long_rows,
+            alternate_kernel: long_row_kernel,
             row_len,
         }
     }
 }
 
 impl WholeRowLaunch {
-    /// The plan of a job that is this launch.
+    /// Returns the plan of a job that consists only of this launch.
     pub(crate) fn describe(self, gpu: &Gpu) -> GpuPlan {
         let cluster_width = self.shape.cluster_width;
-        let (backend, words) = match cluster_width {
+        let (backend, worker_and_reason) = match cluster_width {
             _ if self.team_layout.is_some() => {
                 (Backend::Baseline, ["a team of threads per row", "it bisects a short row in its registers"])
             }
             1 => (Backend::Baseline, ["a block per row", "a block searches a row by histograms"]),
             _ => (Backend::Cluster, ["a cluster per row", "its blocks search a row by histograms"]),
         };
-        let share = self.row_len.div_ceil(cluster_width.into());
+        let logits_per_block = self.row_len.div_ceil(cluster_width.into());
         GpuPlan {
             backend,
             cluster_width,
-            ..gpu.describe_single_launch(self.kernel, self.shape, words, share)
+            ..gpu.describe_single_launch(self.kernel, self.shape, worker_and_reason, logits_per_block)
         }
     }
 
@@ -148,52 +153,59 @@ impl WholeRowLaunch {
         plan.widest_cluster = plan.widest_cluster.max(self.shape.cluster_width);
     }
 
-    /// Loads the kernels for short and for long rows. So after any first call a graph can capture all shapes.
+    /// Loads the kernels for both short and long rows, so that a graph can capture any shape after one call.
     pub(crate) fn load_kernels(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.prepare_kernel(self.kernel)?;
         gpu.prepare_kernel(self.alternate_kernel)
     }
 
-    /// Loads the kernels, and allows this one the shape.
+    /// Loads both kernels, and sets the attributes that this launch needs.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.make_current()?;
         self.load_kernels(gpu)?;
         gpu.load_function(self.kernel)?.set_attributes_for(self.shape)
     }
 
-    /// Enqueues the kernel. `call` is the parameter of that for long rows.
+    /// Enqueues the kernel. `base` is the parameter struct of the kernel for long rows. The team kernel gets
+    /// it together with the team layout.
     ///
     /// # Safety
     ///
-    /// `launch` has begun, and has this kernel. `call` describes buffers that are long enough for these rows.
+    /// The conditions of [`KernelLaunch::launch`] apply, except that this function supplies the shape. The
+    /// current kernel of `launch` must be `self.kernel`, and the buffers in `base` must be long enough for
+    /// the dimensions that were planned.
     pub(crate) unsafe fn launch<P: Copy>(self, launch: &KernelLaunch<'_>, base: P) -> Result<(), Error> {
         match self.team_layout {
-            // SAFETY: the caller's promise, and the launch that the teams ask for.
+            // SAFETY: the shape was computed from this layout, and the caller guarantees the other
+            // conditions.
             Some(layout) => unsafe { launch.launch_with_shape(self.shape, &TeamParams { base, layout }) },
-            // SAFETY: the caller's promise, and the launch that the kernel for long rows asks for.
+            // SAFETY: the shape was planned for this kernel, and the caller guarantees the other conditions.
             None => unsafe { launch.launch_with_shape(self.shape, &base) },
         }
     }
 }
 
-/// The teams for rows that are short. Many rows get the fewest threads that hold one, which takes the fewest
-/// instructions. Few rows get more, down to a chunk for each thread.
+/// Returns the layout of the teams, or `None` if blocks are faster for rows of this length.
+///
+/// With many rows, a team is the smallest that can hold a row, which minimises the total number of
+/// instructions. With few rows, teams are larger, until each thread has only one chunk of logits.
 fn choose_team_layout(
     limits: &DeviceLimits,
     [rows, length]: [u64; 2],
-    bisects: BisectedFilters,
+    filters: BisectedFilters,
 ) -> Option<TeamLayout> {
-    let multiprocessors = u64::from(limits.sm_count);
-    if length > bisects.max_team_row_len(rows, multiprocessors) {
+    let sm_count = u64::from(limits.sm_count);
+    if length > filters.max_team_row_len(rows, sm_count) {
         return None;
     }
-    let busy = (multiprocessors * THREADS_TO_FILL_SM / rows.max(1)).max(1).isolate_highest_one();
-    let most = length.div_ceil(TeamLayout::ITEMS_PER_CHUNK.into()).min(TeamLayout::MAX_THREADS.into());
-    Some(TeamLayout::new(rows as u32, length as u32, most.min(busy) as u32))
+    let threads_to_fill_gpu = (sm_count * THREADS_TO_FILL_SM / rows.max(1)).max(1).isolate_highest_one();
+    let max_useful_threads =
+        length.div_ceil(TeamLayout::ITEMS_PER_CHUNK.into()).min(TeamLayout::MAX_THREADS.into());
+    Some(TeamLayout::new(rows as u32, length as u32, max_useful_threads.min(threads_to_fill_gpu) as u32))
 }
 
-/// Of the widths that the device and the engine's caps allow, the one that takes the least time. Clusters
-/// that do not run at once follow each other in waves.
+/// Returns the cluster width with the lowest estimated time, among the widths that the device and the cluster
+/// caps allow. Clusters that cannot all run at once are assumed to run in waves.
 fn fastest_cluster_width(planner: &Planner, rows: u64, length: u64) -> u32 {
     let Planner { limits, policy, .. } = planner;
     let is_allowed = |&width: &u32| {
@@ -202,21 +214,28 @@ fn fastest_cluster_width(planner: &Planner, rows: u64, length: u64) -> u32 {
             && u64::from(width) * rows <= i32::MAX as u64
     };
     let time = |&width: &u32| {
-        let of_wave = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
-        (with_width_penalty(rows.div_ceil(concurrent_clusters(limits, width).into()) * of_wave, width), width)
+        let wave_time = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
+        (
+            with_width_penalty(rows.div_ceil(concurrent_clusters(limits, width).into()) * wave_time, width),
+            width,
+        )
     };
     (1..=planner.max_allowed_width()).filter(is_allowed).min_by_key(time).unwrap_or(1)
 }
 
-/// How many clusters run at once, or fewer. The driver has answered for powers of two, and any other width
-/// fits the room that a wider cluster has: an H200 runs only 30 clusters of 4 blocks, but at least 37 of 3.
+/// Returns a conservative estimate of the number of clusters of `width` blocks that can run at once.
+///
+/// The driver was queried only for widths that are powers of two. The SMs that fit one such cluster form a
+/// *slot*, and the estimate packs clusters of `width` blocks into the slots, widest slots first. For example,
+/// an H200 runs only 30 clusters of 4 blocks, but at least 37 clusters of 3.
 fn concurrent_clusters(limits: &DeviceLimits, width: u32) -> u32 {
     let mut clusters = 0;
-    let mut wider = 0;
-    for room in CLUSTER_WIDTHS {
-        let alone = limits.max_active_clusters[room.ilog2() as usize].one_block_per_sm;
-        clusters += alone.saturating_sub(2 * wider) * (room / width);
-        wider = alone;
+    let mut wider_slots = 0;
+    for slot_width in CLUSTER_WIDTHS {
+        let slots = limits.max_active_clusters[slot_width.ilog2() as usize].one_block_per_sm;
+        // Each slot of twice this width contains two of these slots, which have been counted already.
+        clusters += slots.saturating_sub(2 * wider_slots) * (slot_width / width);
+        wider_slots = slots;
     }
     clusters.min(limits.sm_count / width).max(1)
 }
@@ -233,23 +252,23 @@ mod tests {
     }
 
     #[test]
-    fn the_threads_of_a_short_row_follow_its_length_and_the_rows() {
+    fn team_size_depends_on_row_length_and_row_count() {
         let threads = |rows, length| {
             choose_team_layout(&DeviceLimits::H200, [rows, length], BisectedFilters::default())
                 .map(|teams| teams.threads_per_team)
         };
         let lengths = [0, 5, 32, 33, 1024, 2049, 8192, 8193];
-        let of_many = [Some(1), Some(1), Some(1), Some(2), Some(32), Some(96), Some(256), None];
-        assert_eq!(lengths.map(|length| threads(1 << 20, length)), of_many);
-        let of_one = [Some(1), Some(2), Some(8), Some(16), Some(256), Some(256), None, None];
-        assert_eq!(lengths.map(|length| threads(1, length)), of_one);
+        let for_many_rows = [Some(1), Some(1), Some(1), Some(2), Some(32), Some(96), Some(256), None];
+        assert_eq!(lengths.map(|length| threads(1 << 20, length)), for_many_rows);
+        let for_one_row = [Some(1), Some(2), Some(8), Some(16), Some(256), Some(256), None, None];
+        assert_eq!(lengths.map(|length| threads(1, length)), for_one_row);
     }
 
     #[test]
-    fn other_widths_fit_the_room_of_wider_clusters() {
-        let at_once =
+    fn concurrent_clusters_are_estimated_for_any_width() {
+        let clusters =
             [1, 2, 3, 4, 5, 6, 8, 9, 16].map(|width| concurrent_clusters(&DeviceLimits::H200, width));
-        assert_eq!(at_once, [132, 66, 37, 30, 22, 15, 15, 7, 7]);
+        assert_eq!(clusters, [132, 66, 37, 30, 22, 15, 15, 7, 7]);
     }
 
     #[test]

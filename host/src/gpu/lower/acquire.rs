@@ -1,4 +1,4 @@
-//! Gets the device addresses of a call's buffers, and notes in [`StreamOrder`] which streams own them.
+//! Obtains the device addresses of a call's buffers, and records in a [`StreamOrder`] which streams own them.
 
 use super::{
     DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, PayloadRegions, SegmentsForm,
@@ -11,87 +11,87 @@ use crate::gpu::driver::stream_order::StreamOrder;
 use crate::key::Key;
 use crate::payload::IndexOut;
 
-/// Fills in the addresses that `numbers`, made from the same call, lacks.
+/// Fills in the addresses of `device_call`, which must have been created from `call`.
 pub(in crate::gpu) fn acquire_buffers<'s, K: Key>(
     call: &'s mut Call<'_, '_, K, DeviceMemory>,
-    numbers: &mut DeviceCall,
+    device_call: &mut DeviceCall,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
-    numbers.keys.address = call.keys.source.acquire(streams, BufferName::Keys)?;
-    acquire_scalar(&call.k, &mut numbers.k, BufferName::Ks, streams)?;
-    if let (Some(mask), Some((to, _))) = (&call.eligibility.mask, &mut numbers.eligible.mask) {
-        acquire_integers(&mask.words, to, BufferName::Mask, streams)?;
+    device_call.keys.address = call.keys.source.acquire(streams, BufferName::Keys)?;
+    acquire_scalar(&call.k, &mut device_call.k, BufferName::Ks, streams)?;
+    if let (Some(mask), Some((region, _))) = (&call.eligibility.mask, &mut device_call.eligible.mask) {
+        acquire_integers(&mask.words, region, BufferName::Mask, streams)?;
     }
-    if let (Some(offset), Some(to)) = (&call.index_map.offset, &mut numbers.index_offset) {
-        acquire_scalar(offset, to, BufferName::IndexOffsets, streams)?;
+    if let (Some(offset), Some(scalar)) = (&call.index_map.offset, &mut device_call.index_offset) {
+        acquire_scalar(offset, scalar, BufferName::IndexOffsets, streams)?;
     }
-    if let (Some(pages), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
-        acquire_integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
+    if let (Some(pages), Some(table)) = (&call.index_map.pages, &mut device_call.page_table) {
+        acquire_integers(&pages.table.entries, &mut table.entries, BufferName::PageTable, streams)?;
     }
     let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } =
-        &mut numbers.indexer;
-    if let (SegmentLayout::Rows { starts: Some(from), .. }, Some(to)) = (&call.layout, starts) {
-        acquire_integers(from, to, BufferName::Starts, streams)?;
+        &mut device_call.indexer;
+    if let (SegmentLayout::Rows { starts: Some(view), .. }, Some(region)) = (&call.layout, starts) {
+        acquire_integers(view, region, BufferName::Starts, streams)?;
     }
     if let Some(mask) = &call.eligibility.mask
-        && let (Some(from), Some(to)) = (&mask.row_map, mask_row_map)
+        && let (Some(view), Some(region)) = (&mask.row_map, mask_row_map)
     {
-        acquire_integers(from, to, BufferName::MaskRowMap, streams)?;
+        acquire_integers(view, region, BufferName::MaskRowMap, streams)?;
     }
     if let Some(pages) = &call.index_map.pages
-        && let (Some(from), Some(to)) = (&pages.table.row_map, page_row_map)
+        && let (Some(view), Some(region)) = (&pages.table.row_map, page_row_map)
     {
-        acquire_integers(from, to, BufferName::PageTableRowMap, streams)?;
+        acquire_integers(view, region, BufferName::PageTableRowMap, streams)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.raw_indices, raw_indices) {
-        to.address = acquire_indices(out, BufferName::RawIndices, streams)?;
+    if let (Some(out), Some(region)) = (&mut call.raw_indices, raw_indices) {
+        region.address = acquire_indices(out, BufferName::RawIndices, streams)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.item_counts, item_counts) {
-        to.address = out.source.acquire(streams, BufferName::ItemCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.item_counts, item_counts) {
+        region.address = out.source.acquire(streams, BufferName::ItemCounts)?;
     }
-    match (&call.layout, &mut numbers.segments) {
-        (SegmentLayout::Rows { size, size_rule, .. }, SegmentsForm::Rows { size: to, .. }) => {
-            acquire_scalar(size, to, size_rule.buffer_name(), streams)?;
+    match (&call.layout, &mut device_call.segments) {
+        (SegmentLayout::Rows { size, size_rule, .. }, SegmentsForm::Rows { size: scalar, .. }) => {
+            acquire_scalar(size, scalar, size_rule.buffer_name(), streams)?;
         }
-        (SegmentLayout::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: to, .. }) => {
-            acquire_integers(offsets, to, BufferName::Offsets, streams)?;
+        (SegmentLayout::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: region, .. }) => {
+            acquire_integers(offsets, region, BufferName::Offsets, streams)?;
         }
         (
             SegmentLayout::Windows { begins, ends, .. },
-            SegmentsForm::Windows { begins: to_begins, ends: to_ends, .. },
+            SegmentsForm::Windows { begins: begins_region, ends: ends_region, .. },
         ) => {
-            acquire_integers(begins, to_begins, BufferName::Begins, streams)?;
-            acquire_integers(ends, to_ends, BufferName::Ends, streams)?;
+            acquire_integers(begins, begins_region, BufferName::Begins, streams)?;
+            acquire_integers(ends, ends_region, BufferName::Ends, streams)?;
         }
         _ => {}
     }
-    if let (Some(out), Some(to)) = (&mut call.keys_out, &mut numbers.keys_out) {
-        to.address = out.source.acquire(streams, BufferName::KeysOut)?;
+    if let (Some(out), Some(region)) = (&mut call.keys_out, &mut device_call.keys_out) {
+        region.address = out.source.acquire(streams, BufferName::KeysOut)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth_out.keys, &mut numbers.kth.keys) {
-        to.address = out.source.acquire(streams, BufferName::KthKeys)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.keys, &mut device_call.kth.keys) {
+        region.address = out.source.acquire(streams, BufferName::KthKeys)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth_out.better_counts, &mut numbers.kth.better_counts) {
-        to.address = out.source.acquire(streams, BufferName::BetterCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.better_counts, &mut device_call.kth.better_counts) {
+        region.address = out.source.acquire(streams, BufferName::BetterCounts)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth_out.tie_counts, &mut numbers.kth.tie_counts) {
-        to.address = out.source.acquire(streams, BufferName::TieCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.tie_counts, &mut device_call.kth.tie_counts) {
+        region.address = out.source.acquire(streams, BufferName::TieCounts)?;
     }
-    match (&mut call.payload, &mut numbers.payload) {
+    match (&mut call.payload, &mut device_call.payload) {
         (PayloadOut::Index(out), PayloadRegions::Index { output, .. }) => {
             output.address = acquire_indices(out, BufferName::IndicesOut, streams)?;
         }
         (
             PayloadOut::Values { input, output, .. },
-            PayloadRegions::Values { input: from, output: to, .. },
+            PayloadRegions::Values { input: input_region, output: output_region, .. },
         ) => {
-            from.address = input.source.acquire(streams, BufferName::Values)?;
-            to.address = output.source.acquire(streams, BufferName::ValuesOut)?;
+            input_region.address = input.source.acquire(streams, BufferName::Values)?;
+            output_region.address = output.source.acquire(streams, BufferName::ValuesOut)?;
         }
         _ => {}
     }
-    if let (Some(workspace), Some(to)) = (&mut call.workspace, &mut numbers.workspace) {
-        to.address = workspace.source.acquire(streams, BufferName::Workspace)?;
+    if let (Some(workspace), Some(region)) = (&mut call.workspace, &mut device_call.workspace) {
+        region.address = workspace.source.acquire(streams, BufferName::Workspace)?;
     }
     Ok(())
 }
@@ -110,15 +110,15 @@ fn acquire_indices<'s>(
 }
 
 fn acquire_scalar<'s>(
-    from: &'s args::LoweredArg<'_, DeviceMemory>,
-    to: &mut DeviceScalar,
+    argument: &'s args::LoweredArg<'_, DeviceMemory>,
+    scalar: &mut DeviceScalar,
     name: BufferName,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
-    match (&from.source, &mut to.source) {
-        (args::ArgSource::Deferred(view), DeviceScalarSource::Deferred(to))
-        | (args::ArgSource::Sequence(view), DeviceScalarSource::Sequence(to)) => {
-            acquire_integers(view, to, name, streams)
+    match (&argument.source, &mut scalar.source) {
+        (args::ArgSource::Deferred(view), DeviceScalarSource::Deferred(integers))
+        | (args::ArgSource::Sequence(view), DeviceScalarSource::Sequence(integers)) => {
+            acquire_integers(view, integers, name, streams)
         }
         _ => Ok(()),
     }
@@ -126,7 +126,7 @@ fn acquire_scalar<'s>(
 
 fn acquire_integers<'s>(
     view: &'s IntView<'_, DeviceMemory>,
-    to: &mut IntRegion,
+    integers: &mut IntRegion,
     name: BufferName,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
@@ -142,6 +142,6 @@ fn acquire_integers<'s>(
         IntView::U64(view) => &view.source,
         IntView::Usize(view) => &view.source,
     };
-    to.region.address = source.acquire(streams, name)?;
+    integers.region.address = source.acquire(streams, name)?;
     Ok(())
 }

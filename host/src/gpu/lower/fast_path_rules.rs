@@ -1,8 +1,11 @@
-//! The rule for the rows that the fast path takes. It needs no address, since the planner must know before
-//! any is.
+//! Decides whether the serving kernel's fast path supports a call. The rules use no addresses, because a call
+//! is planned before its buffers are acquired.
 //!
-//! Nothing else checks it. The planner hears the verdict, and starts a launch on the fast path only if there
-//! is no obstacle. The lowering follows that start, and `plan` prints the obstacle.
+//! These conditions are checked only here, and the fast path relies on them to stay within its buffers. The
+//! planner chooses the fast path only if there is no [`Obstacle`], and `plan` reports the obstacle otherwise.
+//!
+//! Each rule is a tuple of a condition that must hold, the argument that it concerns, and what that argument
+//! would have to be.
 
 use super::compact::writes_keys_separately;
 use super::{
@@ -16,21 +19,26 @@ use cluster_topk_abi::params::ScalarArray;
 const NEEDS_32_OR_64_BITS: &str = "integers of 32 or 64 bits";
 
 impl DeviceCall {
-    /// What keeps it from having [`FastPathParams`](cluster_topk_abi::params::FastPathParams).
+    /// Returns the first reason why the fast path does not support this call, or `None` if it does.
     pub(in crate::gpu) fn obstacle_to_fast_path(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(DeviceScalarSource::Immediate(0), |offset| offset.source);
-        let is_one_word = matches!(offset, DeviceScalarSource::Deferred(one) if is_32_or_64_bit(one));
+        let is_supported_shared_offset =
+            matches!(offset, DeviceScalarSource::Deferred(value) if is_32_or_64_bit(value));
         let table = self.page_table;
-        // With starts the kernel checks where each row ends.
-        let reached_in_last_row = if self.indexer.starts.is_some() { 0 } else { shape.max_segment_size };
+        // If the rows have starts, the kernel itself checks that each row ends within the buffer.
+        let unchecked_keys = if self.indexer.starts.is_some() { 0 } else { shape.max_segment_size };
 
-        self.common_obstacle(shape, reached_in_last_row).or(Obstacle::first_unmet([
+        self.common_obstacle(shape, unchecked_keys).or(Obstacle::first_unmet([
             (
                 self.eligible.skipped_key == 0 || self.direction == Direction::Largest,
                 "`skip_negative_infinity`",
                 "a call for the largest keys",
             ),
-            (is_supported_scalar(offset) || is_one_word, "`index_offsets`", NEEDS_32_OR_64_BITS),
+            (
+                is_supported_scalar(offset) || is_supported_shared_offset,
+                "`index_offsets`",
+                NEEDS_32_OR_64_BITS,
+            ),
             (
                 table.is_none() || offset == DeviceScalarSource::Immediate(0),
                 "`index_offsets`",
@@ -51,15 +59,18 @@ impl DeviceCall {
         ]))
     }
 
-    /// What rules out the fast path of the serving kernel and the prefill kernel alike. The kernel reads so
-    /// many keys of the last row without a check.
-    pub(super) fn common_obstacle(&self, shape: &DeviceShape, reached_in_last_row: u64) -> Option<Obstacle> {
+    /// Returns the first reason that rules out both the serving kernel's fast path and the prefill kernel.
+    ///
+    /// `unchecked_keys` is the number of keys of the last row that the kernel may read without a bounds
+    /// check.
+    pub(super) fn common_obstacle(&self, shape: &DeviceShape, unchecked_keys: u64) -> Option<Obstacle> {
         let size =
             if let SegmentsForm::Rows { size, .. } = &self.segments { Some(size.source) } else { None };
         let eligible = &self.eligible;
-        let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
-        // A multiplication of 32 bits finds the length that a row shares with others.
-        let shares_exactly =
+        let last_row_offset = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
+        // Each group of `next_n` rows shares one length. The kernel divides the row index by `next_n` with a
+        // 32-bit multiplication, which is exact only up to this limit.
+        let is_division_exact =
             shape.num_segments.saturating_mul(self.indexer.size_rule.next_n as u64) <= 1 << 31;
 
         Obstacle::first_unmet([
@@ -95,21 +106,22 @@ impl DeviceCall {
             ),
             (self.indexer.starts.is_none_or(is_32_or_64_bit), "`starts`", NEEDS_32_OR_64_BITS),
             (
-                last_row.saturating_add(reached_in_last_row) <= shape.readable_elements,
+                last_row_offset.saturating_add(unchecked_keys) <= shape.readable_elements,
                 "the buffer of the keys",
                 "room for a whole last row",
             ),
-            (shares_exactly, "`next_n`", "a product with the number of rows of at most 2^31"),
+            (is_division_exact, "`next_n`", "a product with the number of rows of at most 2^31"),
         ])
     }
 
-    /// Whether its page table, if there is one, has a row for each segment that is as long as the longest.
+    /// Returns whether the page table has all the rows that the segments need, each with enough pages for the
+    /// longest segment. Returns `true` if there is no page table.
     fn page_table_covers_all_keys(&self, shape: &DeviceShape) -> bool {
         let Some(table) = self.page_table else { return true };
         let (entries, segments) = (table.entries.region.len, shape.num_segments as usize);
         let needed_rows = if self.indexer.page_row_map.is_none() { segments } else { 1 };
         let pitch = table.rows.pitch() as u64;
-        // An empty table may lie at address 0, which tells the kernel that there is none.
+        // An empty table may have the address 0, which the kernel would take to mean that there is no table.
         entries > 0
             && table.rows.row_count(entries, segments) >= needed_rows
             && pitch < 1 << 31
@@ -117,16 +129,15 @@ impl DeviceCall {
     }
 }
 
-/// Whether they have 32 or 64 bits.
 const fn is_32_or_64_bit(integers: IntRegion) -> bool {
     ScalarArray::supports(integers.element_type)
 }
 
-/// Whether the host knows the number, or each row has its own, of 32 or 64 bits.
-const fn is_supported_scalar(number: DeviceScalarSource) -> bool {
-    match number {
+/// Returns whether the argument is either an immediate, or one 32-bit or 64-bit integer per row.
+const fn is_supported_scalar(source: DeviceScalarSource) -> bool {
+    match source {
         DeviceScalarSource::Immediate(_) => true,
-        DeviceScalarSource::Sequence(each) => is_32_or_64_bit(each),
+        DeviceScalarSource::Sequence(values) => is_32_or_64_bit(values),
         DeviceScalarSource::Deferred(_) => false,
     }
 }

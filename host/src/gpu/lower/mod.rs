@@ -1,11 +1,12 @@
-//! From a call to the parameters of a kernel, in plain numbers: no driver, no device.
+//! *Lowering* validates a call on device buffers, and computes the parameters of its kernels.
 //!
-//! [`DeviceCall`] is a request whose buffers are addresses and lengths. [`DeviceShape::of`] checks it, and
-//! [`KernelParams`](cluster_topk_abi::params::KernelParams) are what [`lower`] makes of it. The GPU engine
-//! fills the addresses in from the caller's buffers; the tests of this workspace fill in those of emulated
-//! memory, and so run the same checks and the same arithmetic.
+//! 1. [`DeviceCall::from_call`] describes the call without generic types. Each buffer becomes a [`Region`].
+//! 2. [`DeviceShape::from_call`] validates the lengths, strides and bounds. The call can now be planned.
+//! 3. [`acquire::acquire_buffers`] fills in the device addresses of the regions.
+//! 4. [`lower`] checks the addresses, and computes the
+//!    [`KernelParams`](cluster_topk_abi::params::KernelParams).
 //!
-//! Public for these tests only: it changes without notice.
+//! Only the third step uses the driver. The others are pure functions, which can be tested without a GPU.
 
 pub(super) mod acquire;
 pub(super) mod compact;
@@ -30,12 +31,12 @@ use crate::requirement::Contract;
 use crate::table::{MaskLengthMismatch, TableLayout};
 use cluster_topk_abi::params::{ScalarType, ValueKind};
 
-/// A run of elements in device memory.
+/// A contiguous array in device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Region {
-    /// Device address of the first element; 0 while it is not known.
+    /// The device address of the first element. It is 0 until the buffer has been [acquired](acquire).
     pub address: u64,
-    /// Number of elements.
+    /// The number of elements.
     pub len: usize,
 }
 
@@ -45,29 +46,27 @@ impl Region {
     }
 }
 
-/// Integers in device memory.
+/// An array of integers in device memory, whose type is known only at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IntRegion {
-    /// Where they are.
     pub region: Region,
-    /// Their type.
     pub element_type: ScalarType,
 }
 
-/// Where a number is.
+/// Where the value of a [`DeviceScalar`] is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeviceScalarSource {
-    /// The host knows it.
+    /// One value for all segments, which the host knows.
     Immediate(i128),
-    /// One number in device memory.
+    /// One value for all segments, in device memory.
     Deferred(IntRegion),
-    /// One number per segment in device memory.
+    /// One value per segment, in device memory.
     Sequence(IntRegion),
 }
 
 impl DeviceScalarSource {
-    /// The largest value that the number may have, where `bound` is the largest declared: its type may hold
-    /// less.
+    /// Returns the declared upper `bound`, limited to the largest value that the integer type in device
+    /// memory can represent.
     fn max_value(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,
@@ -76,59 +75,58 @@ impl DeviceScalarSource {
     }
 }
 
-/// `k`, or the length of the segments, with its declared bounds.
+/// An integer argument of a call, such as `k` or the row length, with the bounds that the caller declared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceScalar {
-    /// Where it is.
     pub source: DeviceScalarSource,
-    /// The smallest value declared.
+    /// The declared lower bound, inclusive.
     pub lo: i128,
-    /// The largest value declared.
+    /// The declared upper bound, inclusive.
     pub hi: i128,
 }
 
-/// How the key buffer is cut into segments.
+/// How the key buffer is divided into segments. This is a [`SegmentLayout`] whose buffers are regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentsForm {
-    /// Rows at a common pitch: that of the size's upper bound where none is given.
+    /// Evenly spaced rows.
     Rows {
-        /// Number of rows.
         count: i128,
-        /// Keys of a row.
+        /// The number of keys in a row. [`IndexerOptions::size_rule`] can give it another meaning.
         size: DeviceScalar,
-        /// Elements between the first keys of neighbouring rows.
+        /// The distance between the first keys of consecutive rows, in elements. It defaults to the maximum
+        /// size.
         pitch: Option<usize>,
     },
-    /// The lines of an array along its middle axis.
+    /// Segments that run along the middle axis of a three-dimensional array.
     Axis {
-        /// Its shape: elements in front of the axis, its length, elements behind it.
+        /// The shape of the array, as `[outer, axis, inner]`.
         shape: [i128; 3],
-        /// Elements of the key buffer from a line to the next.
+        /// The distance between consecutive elements of the array, in elements of the key buffer.
         element_stride: usize,
-        /// The largest length declared.
+        /// The declared upper bound of the axis length.
         max_length: i128,
     },
-    /// Segment `i` holds the keys from offset `i` up to offset `i + 1`.
+    /// Segment `i` has the keys in `offsets[i]..offsets[i + 1]`.
     Ragged {
-        /// One offset more than there are segments, or none.
+        /// One offset per segment, plus the end of the last segment. An empty array means no segments.
         offsets: IntRegion,
-        /// The longest segment, as far as declared.
+        /// The maximum segment length, if the caller declared one.
         max_length: Option<i128>,
     },
-    /// Segment `i` holds the keys from begin `i` up to end `i`.
+    /// Segment `i` has the keys in `begins[i]..ends[i]`.
     Windows {
-        /// One number per segment.
+        /// The length of this array is the number of segments.
         begins: IntRegion,
-        /// At least as many.
+        /// This array must be at least as long as `begins`.
         ends: IntRegion,
-        /// The longest segment, as far as declared.
+        /// The maximum segment length, if the caller declared one.
         max_length: Option<i128>,
     },
 }
 
 impl SegmentsForm {
-    pub(in crate::gpu) fn from_form<M: Memory>(form: &SegmentLayout<'_, M>) -> Self {
-        match form {
+    pub(in crate::gpu) fn from_form<M: Memory>(layout: &SegmentLayout<'_, M>) -> Self {
+        match layout {
             SegmentLayout::Rows { count, size, pitch, .. } => {
                 Self::Rows { count: *count, size: to_device_scalar(size), pitch: *pitch }
             }
@@ -149,71 +147,64 @@ impl SegmentsForm {
     }
 }
 
-/// What is written beside, or instead of, the keys.
+/// The buffers of a call's *payload*: the indices or values that it writes for the selected keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PayloadRegions {
-    /// Nothing.
     None,
-    /// Indices.
     Index {
         /// [`ValueKind::IndexU32`], [`ValueKind::IndexI32`] or [`ValueKind::IndexI64`].
         kind: ValueKind,
-        /// The output.
         output: Region,
     },
-    /// Values; the lengths of their regions are in bytes.
+    /// One value of any type per key. The lengths of both regions are in bytes.
     Values {
-        /// Bytes of a value, 1 to 16.
+        /// The size of a value in bytes, from 1 to 16.
         width: usize,
-        /// One value per key.
         input: Region,
-        /// The output.
         output: Region,
     },
 }
 
-/// What is written of the k-th key of each segment: an element for each.
+/// The optional outputs that describe each segment's k-th key. Each has one element per segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KthRegions {
-    /// The key.
+    /// Receives the k-th key itself.
     pub keys: Option<Region>,
-    /// How many keys are better.
+    /// Receives the number of keys that are better than the k-th key.
     pub better_counts: Option<Region>,
-    /// How many tie with it.
+    /// Receives the number of keys that tie with the k-th key.
     pub tie_counts: Option<Region>,
 }
 
 impl KthRegions {
-    /// Nothing.
     pub(crate) const NONE: Self = Self { keys: None, better_counts: None, tie_counts: None };
 
-    /// Whether keys are counted.
     pub(in crate::gpu) const fn has_counts(&self) -> bool {
         self.better_counts.is_some() || self.tie_counts.is_some()
     }
 }
 
-/// Which keys of each segment may be selected, which are in any case, and how they compare.
+/// The options that decide which keys may be selected, which are always selected, and how keys compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EligibleKeys {
-    /// The words of the mask, and whether all segments share them.
+    /// The packed bitmask of the keys that may be selected, and the layout of its rows.
     pub(crate) mask: Option<(IntRegion, TableLayout)>,
-    /// Whether it was made for the caller's lengths. A call that is derived from this one keeps the verdict.
+    /// An error if the mask was built for other segment lengths than the caller declared. It is stored rather
+    /// than recomputed, because a call that is derived from this one may have tighter bounds on its lengths.
     pub(crate) mask_check: Result<(), MaskLengthMismatch>,
-    /// Keys at the front of each segment that are always selected.
+    /// The number of keys at the start of each segment that are always selected.
     pub always_first: u32,
-    /// Keys at its end.
+    /// The number of keys at the end of each segment that are always selected.
     pub always_last: u32,
-    /// Where NaNs stand, if there are any in the key type.
     pub nan_order: NanOrder,
-    /// The bits of the key that is absent; 0 if none is.
+    /// The bits of the key that is never selected, which is −∞; 0 if no key is skipped.
     pub skipped_key: u64,
-    /// Whether keys have signs that do not count.
+    /// Whether keys are compared by their absolute values. It is always false for unsigned keys.
     pub by_magnitude: bool,
 }
 
 impl EligibleKeys {
-    /// All keys, in their usual order.
+    /// The defaults: all keys may be selected, and NaNs are the largest keys.
     pub(crate) const ALL: Self = Self {
         mask: None,
         mask_check: Ok(()),
@@ -224,7 +215,7 @@ impl EligibleKeys {
         by_magnitude: false,
     };
 
-    fn new<K: Key, M: Memory>(eligible: &EligibilityOptions<'_, M>, form: &SegmentLayout<'_, M>) -> Self {
+    fn new<K: Key, M: Memory>(eligible: &EligibilityOptions<'_, M>, layout: &SegmentLayout<'_, M>) -> Self {
         let (always_first, always_last) = eligible.always_selected_counts();
         let mask = eligible.mask.as_ref().map(|mask| (to_int_region(&mask.words), mask.rows));
         let skipped_key = eligible.skipped_key_bits(K::TYPE).unwrap_or(0);
@@ -232,7 +223,7 @@ impl EligibleKeys {
         let mask_check = eligible
             .mask
             .as_ref()
-            .map_or(Ok(()), |mask| mask.check_declared_lengths(form.declared_lengths()));
+            .map_or(Ok(()), |mask| mask.check_declared_lengths(layout.declared_lengths()));
         Self {
             mask,
             mask_check,
@@ -244,46 +235,44 @@ impl EligibleKeys {
         }
     }
 
-    /// Whether every key may be selected, so that the eligible ones have the same indices.
+    /// Returns whether all keys compete for selection. A compacted key's position then equals its index.
     pub(in crate::gpu) const fn is_unfiltered(&self) -> bool {
         self.mask.is_none() && self.always_first == 0 && self.always_last == 0 && self.skipped_key == 0
     }
 }
 
-/// A page table: for each segment a row of entries, all rows of one length.
+/// A page table in device memory, which translates the selected indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PageTableRegion {
-    /// The entries.
     pub entries: IntRegion,
     pub(crate) rows: TableLayout,
-    /// Keys of a page.
+    /// The number of keys per page.
     pub page_size: usize,
 }
 
-/// What the unused places of an output row are filled with. The key is in the low bits.
+/// The padding for the unused slots of an output row. The padding key is stored in the low bits of a `u64`.
 pub(crate) type DeviceFill = crate::call::Fill<u64>;
 
-/// What an indexer of sparse attention adds to a call.
+/// The options for the *indexer* of sparse attention, which is the step that selects the tokens to attend to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexerOptions {
-    /// The first key of each row.
+    /// For each row, the position at which its keys start.
     pub starts: Option<IntRegion>,
-    /// How their lengths follow from the sizes.
+    /// How the row lengths are derived from the `size` of [`SegmentsForm::Rows`].
     pub(crate) size_rule: SizeRule,
-    /// The row of the mask that each segment has.
+    /// For each segment, the row of the mask that it uses.
     pub mask_row_map: Option<IntRegion>,
-    /// Likewise of the page table.
+    /// For each segment, the row of the page table that it uses.
     pub page_row_map: Option<IntRegion>,
-    /// The output of indices before offset and page table.
+    /// Receives the selected indices as they are before the index offset and the page table are applied.
     pub raw_indices: Option<Region>,
-    /// The output of the number of items of each segment.
+    /// Receives the number of selected items of each segment.
     pub item_counts: Option<Region>,
-    /// Whether rows are filled up to their pitch.
+    /// Whether each output row is padded up to its pitch, rather than only up to `k`.
     pub fills_to_pitch: bool,
 }
 
 impl IndexerOptions {
-    /// Nothing.
     pub(crate) const NONE: Self = Self {
         starts: None,
         size_rule: SizeRule::PLAIN,
@@ -320,73 +309,64 @@ impl IndexerOptions {
         }
     }
 
-    /// Whether a row's start is subtracted from its size.
+    /// Returns whether a row's size is its end position, so that its length is its size minus its start.
     pub(in crate::gpu) const fn sizes_are_ends(&self) -> bool {
         self.size_rule.are_ends && self.starts.is_some()
     }
 
-    /// Whether lengths follow from the sizes in a way that no plain kernel knows.
+    /// Returns whether the row lengths have to be computed from the sizes, which a kernel without options
+    /// cannot do.
     pub(in crate::gpu) const fn derives_lengths(&self) -> bool {
         self.sizes_are_ends() || self.size_rule.next_n > 1
     }
 
-    /// Whether it writes more than a plain kernel does.
+    /// Returns whether the call has outputs or padding that a kernel without options cannot write.
     pub(in crate::gpu) const fn has_extra_outputs(&self) -> bool {
         self.raw_indices.is_some() || self.item_counts.is_some() || self.fills_to_pitch
     }
 }
 
-/// A request on device buffers.
+/// A call on device buffers, described only by numbers and addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceCall {
-    /// Type of the keys.
     pub key_type: KeyType,
-    /// Largest or smallest.
     pub direction: Direction,
-    /// Which items, in what order.
     pub contract: Contract,
-    /// The keys.
     pub keys: Region,
-    /// Elements between neighbouring keys of a segment.
+    /// The distance between consecutive keys of a segment, in elements.
     pub element_stride: usize,
-    /// The segments.
     pub segments: SegmentsForm,
-    /// How many items of each segment.
     pub k: DeviceScalar,
-    /// The key output.
     pub keys_out: Option<Region>,
-    /// The other output.
     pub payload: PayloadRegions,
-    /// What is written of the k-th key of each segment.
     pub kth: KthRegions,
-    /// Which keys may be selected, and in which order.
     pub eligible: EligibleKeys,
-    /// What is added to the indices of each segment; its bounds do not matter. A request has this, or a page
-    /// table, only if it writes indices.
+    /// The offset that is added to each segment's indices. Its bounds are ignored. Only a call that writes
+    /// indices can have an offset or a page table.
     pub index_offset: Option<DeviceScalar>,
-    /// Whether the sum must not be negative, although it is written as an `i64`.
+    /// Whether the caller's indices are `u64`. Kernels write them as `i64`, so no index may be negative after
+    /// its offset is added.
     pub has_unsigned_indices: bool,
-    /// The page table that translates the indices, after the offset was added.
+    /// The page table that translates each index after its offset is added.
     pub page_table: Option<PageTableRegion>,
-    /// Elements between neighbouring output rows; the upper bound of `k` where none is given.
+    /// The distance between consecutive output rows, in elements. It defaults to the maximum `k`.
     pub output_pitch: Option<usize>,
-    /// The same for the key output, if it is not that of the other output.
+    /// The distance between consecutive rows of `keys_out`, in elements. It defaults to `output_pitch`.
     pub keys_pitch: Option<usize>,
-    /// What unused places are filled with, if they are.
+    /// The padding for unused output slots. Without it, those slots are not written.
     pub fill: Option<DeviceFill>,
-    /// Row maps, starts and further outputs.
     pub indexer: IndexerOptions,
-    /// Device memory beside the outputs, in bytes.
+    /// The caller's workspace. Its length is in bytes.
     pub workspace: Option<Region>,
 }
 
 impl DeviceCall {
-    /// Whether indices become others before they are written.
+    /// Returns whether an offset or a page table is applied to the indices.
     pub(in crate::gpu) const fn maps_indices(&self) -> bool {
         self.index_offset.is_some() || self.page_table.is_some()
     }
 
-    /// Whether only the device knows the lengths.
+    /// Returns whether the segment lengths are in device memory, so that the host does not know them.
     pub(in crate::gpu) const fn has_device_lengths(&self) -> bool {
         match &self.segments {
             SegmentsForm::Rows { size, .. } => !matches!(size.source, DeviceScalarSource::Immediate(_)),
@@ -395,14 +375,14 @@ impl DeviceCall {
         }
     }
 
-    /// Whether the host knows the place, the length and `k` of every segment.
+    /// Returns whether the host knows the position, the length and the `k` of every segment.
     pub(in crate::gpu) const fn are_sizes_known(&self) -> bool {
         !self.has_device_lengths()
             && self.indexer.starts.is_none()
             && matches!(self.k.source, DeviceScalarSource::Immediate(_))
     }
 
-    /// The numbers of a typed call; its addresses are not known yet.
+    /// Describes a typed call. All addresses are 0 until [`acquire::acquire_buffers`] fills them in.
     pub(in crate::gpu) fn from_call<K: Key, M: Memory>(
         call: &Call<'_, '_, K, M>,
         contract: Contract,
@@ -471,13 +451,13 @@ impl DeviceCall {
     }
 }
 
-fn to_device_scalar<M: Memory>(number: &args::LoweredArg<'_, M>) -> DeviceScalar {
-    let source = match &number.source {
+fn to_device_scalar<M: Memory>(argument: &args::LoweredArg<'_, M>) -> DeviceScalar {
+    let source = match &argument.source {
         args::ArgSource::Immediate(value) => DeviceScalarSource::Immediate(*value),
         args::ArgSource::Deferred(view) => DeviceScalarSource::Deferred(to_int_region(view)),
         args::ArgSource::Sequence(view) => DeviceScalarSource::Sequence(to_int_region(view)),
     };
-    DeviceScalar { source, lo: number.lo, hi: number.hi }
+    DeviceScalar { source, lo: argument.lo, hi: argument.hi }
 }
 
 fn to_int_region<M: Memory>(view: &IntView<'_, M>) -> IntRegion {

@@ -1,4 +1,4 @@
-//! The parameter block of a kernel.
+//! Computes a call's [`KernelParams`], and checks that its buffers are aligned and do not overlap.
 
 use super::{
     DeviceCall, DeviceScalar, DeviceScalarSource, DeviceShape, EligibleKeys, IntRegion, PageTableRegion,
@@ -14,22 +14,24 @@ use cluster_topk_abi::params::{
 };
 use cluster_topk_abi::policy::SortWorkspace;
 
-/// A call as its kernels get it.
+/// The result of [`lower`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LoweredParams {
-    /// What every kernel of the call gets; the engine adds the shape of the launch.
+    /// The parameters that all kernels of the call share. The fields of a particular launch are set later.
     pub params: KernelParams,
-    /// Device address of the workspace; 0 where the call needs none.
+    /// The device address of the workspace; 0 if the call needs none.
     pub workspace_address: u64,
 }
 
-/// Lowers a call that [`DeviceShape::of`] has checked and that needs `workspace_bytes` bytes of workspace. A
-/// workspace that is not needed is ignored.
+/// Computes the kernel parameters of a call whose buffers have been acquired. `shape` must be the result of
+/// [`DeviceShape::from_call`] for that call.
+///
+/// `workspace_bytes` is the size of the workspace that the call needs. If it is 0, the workspace is ignored.
 ///
 /// # Errors
 ///
-/// [`Error::Unaligned`], [`Error::Overlap`], [`Error::WorkspaceMissing`], or [`Error::BufferTooShort`] for
-/// the workspace.
+/// Returns [`Error::Unaligned`], [`Error::Overlap`] or [`Error::WorkspaceMissing`]. Returns
+/// [`Error::BufferTooShort`] if the workspace is too small.
 pub(crate) fn lower(
     call: &DeviceCall,
     shape: &DeviceShape,
@@ -46,9 +48,10 @@ pub(crate) fn lower(
     params.keys_len = shape.readable_elements;
     params.key_element_stride = call.element_stride as u64;
     params.num_segments = shape.num_segments as u32;
-    // A pitch lies between rows. Those that are interleaved count as one.
-    let is_alone = shape.num_segments <= shape.axis.inner_size.into();
-    params.output_pitch = if is_alone { shape.max_k } else { shape.output_pitch };
+    // A single output row has no use for the caller's pitch. Rows that are interleaved along an axis count as
+    // one row here.
+    let has_one_output_row = shape.num_segments <= shape.axis.inner_size.into();
+    params.output_pitch = if has_one_output_row { shape.max_k } else { shape.output_pitch };
     params.k = lower_scalar(&mut buffers, BufferName::Ks, &call.k)?;
     match &call.segments {
         SegmentsForm::Rows { size, .. } => {
@@ -60,7 +63,7 @@ pub(crate) fn lower(
                 params.offsets = lower_sequence(&mut buffers, BufferName::Starts, starts, i64::MAX)?;
             }
         }
-        // Only kernels that know the axis read these segments.
+        // Kernels that read along an axis get its strides in a separate parameter.
         SegmentsForm::Axis { .. } => params.size = ScalarSource::immediate(shape.max_segment_size as i64),
         SegmentsForm::Ragged { offsets, .. } => {
             params.segment_form = SegmentForm::Offsets;
@@ -74,16 +77,16 @@ pub(crate) fn lower(
                 lower_sequence(&mut buffers, BufferName::Ends, ends, shape.max_segment_size as i64)?;
         }
     }
-    let k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
+    let immediate_k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
     if call.are_sizes_known() {
-        // `DeviceShape::of` found every row within the key buffer.
+        // `DeviceShape::from_call` has checked that every row is within the key buffer.
         params.flags.insert(Flags::HOST_CHECKED);
         params.size = ScalarSource::immediate(shape.max_segment_size as i64);
-        params.k = k;
+        params.k = immediate_k;
     } else if has_padded_rows(call, shape) {
         params.flags.insert(Flags::PADDED_ROWS);
         params.size.max = shape.max_segment_size as i64;
-        params.k = k;
+        params.k = immediate_k;
     }
     if let Some(out) = call.keys_out {
         params.keys_out = buffers.add_output(BufferName::KeysOut, out, key_bytes, key_bytes)?;
@@ -93,28 +96,33 @@ pub(crate) fn lower(
     match call.payload {
         PayloadRegions::None => {}
         PayloadRegions::Index { kind, output } => {
-            let bytes = if kind == ValueKind::IndexI64 { 8 } else { 4 };
+            let index_bytes = if kind == ValueKind::IndexI64 { 8 } else { 4 };
             params.value_kind = kind;
-            params.values_out = buffers.add_output(BufferName::IndicesOut, output, bytes, bytes)?;
+            params.values_out =
+                buffers.add_output(BufferName::IndicesOut, output, index_bytes, index_bytes)?;
             options.index_map = lower_index_map(&mut buffers, call, shape)?;
             options.raw_indices =
-                buffers.add_optional_output(BufferName::RawIndices, call.indexer.raw_indices, bytes)?;
+                buffers.add_optional_output(BufferName::RawIndices, call.indexer.raw_indices, index_bytes)?;
         }
         PayloadRegions::Values { width, input, output } => {
             params.value_kind = ValueKind::Payload;
             params.payload_bytes = width as u8;
-            // Kernels move a payload in pieces that its width and both addresses allow, so any alignment will
-            // do.
-            params.values_in = buffers.add_input(BufferName::Values, input, 1, 1)?;
-            params.values_out = buffers.add_output(BufferName::ValuesOut, output, 1, 1)?;
+            // Values need no alignment, because a kernel copies them in pieces that are small enough for
+            // their width and for both addresses.
+            let (element_bytes, alignment) = (1, 1);
+            params.values_in = buffers.add_input(BufferName::Values, input, element_bytes, alignment)?;
+            params.values_out =
+                buffers.add_output(BufferName::ValuesOut, output, element_bytes, alignment)?;
         }
     }
     options.eligibility = lower_eligibility(&mut buffers, call, shape)?;
     options.kth_keys = buffers.add_optional_output(BufferName::KthKeys, call.kth.keys, key_bytes)?;
     options.better_counts =
-        buffers.add_optional_output(BufferName::BetterCounts, call.kth.better_counts, 4)?;
-    options.tie_counts = buffers.add_optional_output(BufferName::TieCounts, call.kth.tie_counts, 4)?;
-    options.item_counts = buffers.add_optional_output(BufferName::ItemCounts, call.indexer.item_counts, 4)?;
+        buffers.add_optional_output(BufferName::BetterCounts, call.kth.better_counts, size_of::<u32>())?;
+    options.tie_counts =
+        buffers.add_optional_output(BufferName::TieCounts, call.kth.tie_counts, size_of::<u32>())?;
+    options.item_counts =
+        buffers.add_optional_output(BufferName::ItemCounts, call.indexer.item_counts, size_of::<u32>())?;
     options.fill_len = if call.indexer.fills_to_pitch { shape.output_pitch } else { 0 };
     if let Some(fill) = &call.fill {
         let value = u128::from_le_bytes(fill.value);
@@ -127,22 +135,23 @@ pub(crate) fn lower(
     let mut workspace_address = 0;
     if workspace_bytes > 0 {
         let name = BufferName::Workspace;
-        let given = call.workspace.ok_or(Error::WorkspaceMissing { required: workspace_bytes })?;
-        check_buffer_len(name, workspace_bytes.into(), given.len)?;
-        workspace_address = buffers.add_output(name, given, 1, const { SortWorkspace::ALIGN as usize })?;
+        let workspace = call.workspace.ok_or(Error::WorkspaceMissing { required: workspace_bytes })?;
+        check_buffer_len(name, workspace_bytes.into(), workspace.len)?;
+        workspace_address =
+            buffers.add_output(name, workspace, 1, const { SortWorkspace::ALIGN as usize })?;
     }
     check_no_overlap(&buffers.outputs, &buffers.inputs)?;
     Ok(LoweredParams { params, workspace_address })
 }
 
-/// Whether the call has what [`Flags::PADDED`] says.
+/// Returns whether the call meets the conditions of [`Flags::PADDED_ROWS`].
 fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let SegmentsForm::Rows { size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. }, .. } =
         call.segments
     else {
         return false;
     };
-    let reached = elements_spanned_by_rows(
+    let max_elements_read = elements_spanned_by_rows(
         shape.num_segments,
         shape.row_pitch,
         shape.max_segment_size,
@@ -151,10 +160,11 @@ fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
     sizes.element_type.bytes() == 4
         && matches!(call.k.source, DeviceScalarSource::Immediate(_))
         && call.indexer.starts.is_none()
-        && reached <= shape.readable_elements.into()
+        && max_elements_read <= shape.readable_elements.into()
 }
 
-/// The rows of a table of `elements`, with their row map.
+/// Describes the rows of a mask or a page table that has `elements` elements. `name` is the name of its row
+/// map.
 fn lower_table_rows(
     buffers: &mut BufferRanges,
     name: BufferName,
@@ -175,17 +185,15 @@ fn lower_table_rows(
     })
 }
 
-/// Which keys of the call may be selected.
+/// Describes the call's mask, and the keys that are always selected.
 fn lower_eligibility(
     buffers: &mut BufferRanges,
     call: &DeviceCall,
     shape: &DeviceShape,
 ) -> Result<Eligibility, Error> {
-    let EligibleKeys { mask, always_first: forced_first, always_last: forced_last, .. } = call.eligible;
-    let ends = Eligibility { forced_first, forced_last, ..Eligibility::ALL };
-    let Some((words, rows)) = mask else { return Ok(ends) };
-    // No segment is so long that it needs more.
-    let count = shape.mask_words.min(1 << 26) as u32;
+    let EligibleKeys { mask, always_first, always_last, .. } = call.eligible;
+    let unmasked = Eligibility { forced_first: always_first, forced_last: always_last, ..Eligibility::ALL };
+    let Some((words, rows)) = mask else { return Ok(unmasked) };
     let rows = lower_table_rows(
         buffers,
         BufferName::MaskRowMap,
@@ -194,27 +202,30 @@ fn lower_eligibility(
         rows,
         shape,
     )?;
-    // A row map may name a row where there is none.
-    let count = if rows.count == 0 { 0 } else { count };
-    // An empty mask may lie at 0, which stands for none. It is not read.
+    // A table without rows must not be read, even if the row map refers to a row. 2^26 words cover the
+    // longest possible segment.
+    let words_per_row = if rows.count == 0 { 0 } else { shape.mask_words.min(1 << 26) as u32 };
+    // An empty mask may have the address 0, which would mean "no mask". Such a mask is never read, so any
+    // other aligned address will do.
     let mask = lower_integers(buffers, BufferName::Mask, &words)?.max(4);
-    Ok(Eligibility { mask, words_per_row: count, rows, ..ends })
+    Ok(Eligibility { mask, words_per_row, rows, ..unmasked })
 }
 
-/// What becomes of the call's indices.
+/// Describes the offset and the page table that are applied to the selected indices.
 fn lower_index_map(
     buffers: &mut BufferRanges,
     call: &DeviceCall,
     shape: &DeviceShape,
 ) -> Result<IndexMap, Error> {
-    // Sums are taken modulo 2^64, where `u64` and `i64` are the same. A kernel cuts a `u64` to the largest
-    // `i64`.
-    let wrapping = |scalar| if scalar == ScalarType::U64 { ScalarType::I64 } else { scalar };
+    // A kernel clamps a `u64` to `i64::MAX` when it loads it. Indices are computed modulo 2^64, so loading
+    // the same bits as an `i64` gives the right result.
+    let u64_as_i64 =
+        |element_type| if element_type == ScalarType::U64 { ScalarType::I64 } else { element_type };
     let mut offset = match &call.index_offset {
         Some(offset) => lower_scalar(buffers, BufferName::IndexOffsets, offset)?,
         None => ScalarSource::immediate(0),
     };
-    offset.element_type = wrapping(offset.element_type);
+    offset.element_type = u64_as_i64(offset.element_type);
     let pages = match &call.page_table {
         Some(PageTableRegion { entries, page_size, rows }) => abi::PageTable {
             address: lower_integers(buffers, BufferName::PageTable, entries)?,
@@ -227,7 +238,7 @@ fn lower_index_map(
                 shape,
             )?,
             page_size: *page_size as u32,
-            entry_type: wrapping(entries.element_type),
+            entry_type: u64_as_i64(entries.element_type),
             ..abi::PageTable::NONE
         },
         None => abi::PageTable::NONE,
@@ -235,7 +246,7 @@ fn lower_index_map(
     Ok(IndexMap { offset, pages })
 }
 
-/// The bytes that a call reads and writes: name, address and length of each buffer.
+/// The buffers that a call reads and writes, as `(name, address, bytes)`, for the overlap check.
 #[derive(Default)]
 struct BufferRanges {
     outputs: ArrayVec<(BufferName, u64, u64), MAX_WRITTEN_BUFFERS>,
@@ -243,53 +254,57 @@ struct BufferRanges {
 }
 
 impl BufferRanges {
+    /// Checks the alignment of an input, records its byte range, and returns its address.
     fn add_input(
         &mut self,
         name: BufferName,
         region: Region,
-        width: usize,
-        align: usize,
+        element_bytes: usize,
+        alignment: usize,
     ) -> Result<u64, Error> {
-        self.inputs.push(aligned_byte_range(name, region, width, align)?);
+        self.inputs.push(aligned_byte_range(name, region, element_bytes, alignment)?);
         Ok(region.address)
     }
 
+    /// Checks the alignment of an output, records its byte range, and returns its address.
     fn add_output(
         &mut self,
         name: BufferName,
         region: Region,
-        width: usize,
-        align: usize,
+        element_bytes: usize,
+        alignment: usize,
     ) -> Result<u64, Error> {
-        self.outputs.push(aligned_byte_range(name, region, width, align)?);
+        self.outputs.push(aligned_byte_range(name, region, element_bytes, alignment)?);
         Ok(region.address)
     }
 
-    /// An output that may not be asked for: its address is 0 then.
+    /// Adds an output that must be aligned to its element size, and returns its address. Returns 0 if the
+    /// call does not have this output.
     fn add_optional_output(
         &mut self,
         name: BufferName,
         region: Option<Region>,
-        width: usize,
+        element_bytes: usize,
     ) -> Result<u64, Error> {
-        region.map_or(Ok(0), |region| self.add_output(name, region, width, width))
+        region.map_or(Ok(0), |region| self.add_output(name, region, element_bytes, element_bytes))
     }
 }
 
-/// A buffer of elements of `width` bytes, its alignment checked.
+/// Checks the alignment of `region`, and returns `(name, address, bytes)`.
 fn aligned_byte_range(
     name: BufferName,
     region: Region,
-    width: usize,
-    align: usize,
+    element_bytes: usize,
+    alignment: usize,
 ) -> Result<(BufferName, u64, u64), Error> {
-    if region.address.is_multiple_of(align as u64) {
-        Ok((name, region.address, region.len as u64 * width as u64))
+    if region.address.is_multiple_of(alignment as u64) {
+        Ok((name, region.address, region.len as u64 * element_bytes as u64))
     } else {
-        Err(Error::Unaligned { buffer: name, address: region.address, required: align })
+        Err(Error::Unaligned { buffer: name, address: region.address, required: alignment })
     }
 }
 
+/// Adds an array of integers to the inputs, and returns its address.
 fn lower_integers(buffers: &mut BufferRanges, name: BufferName, integers: &IntRegion) -> Result<u64, Error> {
     let width = integers.element_type.bytes() as usize;
     buffers.add_input(name, integers.region, width, width)
@@ -298,25 +313,26 @@ fn lower_integers(buffers: &mut BufferRanges, name: BufferName, integers: &IntRe
 fn lower_scalar(
     buffers: &mut BufferRanges,
     name: BufferName,
-    number: &DeviceScalar,
+    scalar: &DeviceScalar,
 ) -> Result<ScalarSource, Error> {
-    let max = number.hi as i64;
-    Ok(match &number.source {
+    let max = scalar.hi as i64;
+    Ok(match &scalar.source {
         DeviceScalarSource::Immediate(value) => ScalarSource::immediate(*value as i64),
-        DeviceScalarSource::Deferred(one) => {
-            ScalarSource::deferred(lower_integers(buffers, name, one)?, one.element_type, max)
+        DeviceScalarSource::Deferred(value) => {
+            ScalarSource::deferred(lower_integers(buffers, name, value)?, value.element_type, max)
         }
-        DeviceScalarSource::Sequence(each) => lower_sequence(buffers, name, each, max)?,
+        DeviceScalarSource::Sequence(values) => lower_sequence(buffers, name, values, max)?,
     })
 }
 
-/// One number per segment, at most `max`.
+/// Describes an array with one value per segment, and adds it to the inputs. `max` is the upper bound that
+/// the kernel applies.
 fn lower_sequence(
     buffers: &mut BufferRanges,
     name: BufferName,
-    each: &IntRegion,
+    values: &IntRegion,
     max: i64,
 ) -> Result<ScalarSource, Error> {
-    let address = lower_integers(buffers, name, each)?;
-    Ok(ScalarSource::deferred_sequence(address, each.region.len as u64, each.element_type, max))
+    let address = lower_integers(buffers, name, values)?;
+    Ok(ScalarSource::deferred_sequence(address, values.region.len as u64, values.element_type, max))
 }

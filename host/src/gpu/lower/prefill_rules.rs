@@ -1,13 +1,15 @@
-//! Whether the prefill kernel can take the rows of a call. The planner must know before any address is.
+//! Decides whether the prefill kernel supports a call. The rules use no addresses, because a call is planned
+//! before its buffers are acquired.
 
 use super::{DeviceCall, DeviceShape};
 use crate::plan::Obstacle;
 
 impl DeviceCall {
-    /// What keeps it from having [`PrefillRowParams`](cluster_topk_abi::params::PrefillRowParams), or which of its
-    /// options or outputs the kernel lacks.
+    /// Returns the first reason why the prefill kernel does not support this call, or `None` if it does.
     pub(in crate::gpu) fn obstacle_to_prefill(&self, shape: &DeviceShape) -> Option<Obstacle> {
-        self.common_obstacle(shape, 0).or(Obstacle::first_unmet([
+        // The kernel checks that each row ends within the key buffer.
+        let unchecked_keys = 0;
+        self.common_obstacle(shape, unchecked_keys).or(Obstacle::first_unmet([
             (self.eligible.skipped_key == 0, "`skip_negative_infinity`", "a call without it"),
             (!self.contract.is_sorted(), "the order", "unsorted items, or items sorted by index"),
         ]))

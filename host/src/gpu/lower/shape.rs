@@ -1,4 +1,5 @@
-//! What the host can check of a call whose numbers may lie in device memory.
+//! Validates the lengths, strides and bounds of a call. The host cannot read arguments that are in device
+//! memory, so it checks their declared bounds instead.
 
 use super::{
     DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, KthRegions, PageTableRegion,
@@ -13,58 +14,62 @@ use crate::validate::{
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
-/// The checked shape of a call. What lies in device memory counts as its upper bound.
+/// The validated dimensions of a call. An argument in device memory is represented by its upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceShape {
-    /// Number of segments.
     pub num_segments: u64,
-    /// Keys of the longest segment there can be.
+    /// An upper bound of the number of keys in a segment.
     pub max_segment_size: u64,
-    /// The largest `k` there can be.
     pub max_k: u64,
-    /// The most items that are selected or filled in an output row.
+    /// The maximum number of slots that are written in an output row, including padding.
     pub(crate) output_len: u64,
-    /// Elements between neighbouring output rows.
+    /// The distance between consecutive output rows, in elements.
     pub output_pitch: u64,
-    /// Elements between neighbouring rows of keys.
+    /// The distance between consecutive rows of the key output, in elements.
     pub keys_pitch: u64,
-    /// How segments and output rows lie, if along an axis.
+    /// The strides of the segments if they run along an axis, and [`AxisStrides::NONE`] otherwise.
     pub(crate) axis: AxisStrides,
-    /// Words of the mask for each segment, or for all that share them; 0 without one.
+    /// The number of words in a row of the mask; 0 without a mask.
     pub(in crate::gpu) mask_words: u64,
-    /// Elements that the longest output must hold; 0 where nothing is written.
+    /// The number of elements that the longest output buffer must have; 0 if no slot is written.
     pub output_elements: u128,
-    /// Elements between the first keys of neighbouring rows; 0 for segments of other forms.
+    /// The distance between the first keys of consecutive rows, in elements; 0 unless the segments are
+    /// [rows](SegmentsForm::Rows).
     pub(in crate::gpu) row_pitch: u64,
-    /// Elements of the key buffer that a kernel may read. Values are read at the same places, so it is at
-    /// most their number.
+    /// The number of elements of the key buffer that a kernel may read. A value is read at the same offset as
+    /// its key, so this is also limited by the number of values.
     pub(crate) readable_elements: u64,
 }
 
 impl DeviceShape {
-    /// Checks lengths, strides and bounds.
+    /// Validates the lengths, strides and bounds of `call`, and returns its dimensions.
     ///
     /// # Errors
     ///
-    /// [`Error`] names the argument or the buffer, what was required and what was given.
+    /// The error names the argument or the buffer, what was required and what was given.
     pub(crate) fn from_call(call: &DeviceCall) -> Result<Self, Error> {
-        let KeyExtent { num_segments, max_segment_size, row_pitch, axis, required_elements } =
+        let KeyExtent { num_segments, max_segment_size, row_pitch, axis, required_keys } =
             KeyExtent::from_call(call)?;
         let max_k = checked_upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
             check_scalar_buffer(BufferName::IndexOffsets, offset, num_segments)?;
         }
-        let known_size = if required_elements > 0 { max_segment_size } else { 0 };
-        let covered = match &call.page_table {
+        // The segment length if the host knows it, and 0 otherwise.
+        let known_size = if required_keys > 0 { max_segment_size } else { 0 };
+        let page_table_range = match &call.page_table {
             Some(PageTableRegion { entries, rows, page_size }) => {
-                let length = if call.index_offset.is_none() { known_size } else { 0 };
-                let pages =
-                    checked_page_table_width((entries.region.len, *rows), *page_size, num_segments, length)?;
-                // Whatever a row map names, a kernel reads a row.
+                let keys_to_cover = if call.index_offset.is_none() { known_size } else { 0 };
+                let pages_per_row = checked_page_table_width(
+                    (entries.region.len, *rows),
+                    *page_size,
+                    num_segments,
+                    keys_to_cover,
+                )?;
+                // A kernel reads some row of the table whatever the row map contains, so one must exist.
                 if num_segments > 0 && max_k > 0 && max_segment_size > 0 {
-                    check_buffer_len(BufferName::PageTable, pages.into(), entries.region.len)?;
+                    check_buffer_len(BufferName::PageTable, pages_per_row.into(), entries.region.len)?;
                 }
-                Some(IndexRange::for_page_table(pages, *page_size))
+                Some(IndexRange::for_page_table(pages_per_row, *page_size))
             }
             None => None,
         };
@@ -77,22 +82,22 @@ impl DeviceShape {
         if call.indexer.fills_to_pitch && !is_filled {
             return Err(Error::FillMissing);
         }
-        let rows = |name, pitch| {
+        let checked_rows = |name, pitch| {
             if call.indexer.fills_to_pitch {
                 checked_full_pitch_rows(num_segments, max_k, name, pitch)
             } else {
                 checked_axis_output_rows(axis, num_segments, max_k, max_segment_size, name, pitch, is_filled)
             }
         };
-        let output_rows = rows(ArgumentName::OutputPitch, call.output_pitch)?;
-        let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
+        let output_rows = checked_rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let keys_out = checked_rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
             check_buffer_len(BufferName::KeysOut, keys_out.required_elements, out.len)?;
         }
-        let values =
-            check_buffer_lengths(call, num_segments, required_elements, output_rows.required_elements)?;
+        let value_count =
+            check_buffer_lengths(call, num_segments, required_keys, output_rows.required_elements)?;
         if num_segments > 0 && max_segment_size > 0 {
-            check_index_offset(call, covered, known_size)?;
+            check_index_offset(call, page_table_range, known_size)?;
         }
         Ok(Self {
             num_segments,
@@ -105,19 +110,20 @@ impl DeviceShape {
             mask_words,
             output_elements: output_rows.required_elements.max(keys_out.required_elements),
             row_pitch,
-            readable_elements: call.keys.len.min(values) as u64,
+            readable_elements: call.keys.len.min(value_count) as u64,
         })
     }
 }
 
-/// How the segments of a call lie in its key buffer. [`DeviceShape`] has most of these fields, too.
+/// The positions of a call's segments in its key buffer. The first four fields are copied to [`DeviceShape`].
 struct KeyExtent {
     num_segments: u64,
     max_segment_size: u64,
     row_pitch: u64,
     axis: AxisStrides,
-    /// The elements that the segments are known to reach: none if sizes or offsets lie in device memory.
-    required_elements: u128,
+    /// The number of elements that the key buffer must have. It is 0 if the lengths or offsets are in device
+    /// memory, because the host then cannot check them.
+    required_keys: u128,
 }
 
 impl KeyExtent {
@@ -130,9 +136,9 @@ impl KeyExtent {
             SegmentsForm::Axis { shape, element_stride, max_length } => {
                 let (num_segments, axis) = resolve_axis(*shape, *element_stride, *max_length)?;
                 let max_segment_size = shape[1] as u64;
-                let required_elements = elements_spanned_by_axis(axis, num_segments, max_segment_size);
-                check_buffer_len(BufferName::Keys, required_elements, call.keys.len)?;
-                Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis, required_elements })
+                let required_keys = elements_spanned_by_axis(axis, num_segments, max_segment_size);
+                check_buffer_len(BufferName::Keys, required_keys, call.keys.len)?;
+                Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis, required_keys })
             }
             SegmentsForm::Ragged { offsets, max_length } => {
                 let num_segments = checked_segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
@@ -154,75 +160,75 @@ impl KeyExtent {
     ) -> Result<Self, Error> {
         let num_segments = checked_segment_count(count, 1)?;
         let rule = call.indexer.size_rule;
-        let sizes = required_size_count(
+        let size_count = required_size_count(
             num_segments,
             rule.next_n,
             matches!(size.source, DeviceScalarSource::Sequence(_)),
         )?;
-        let bound = checked_upper_bound(ArgumentName::SegmentSize, rule.buffer_name(), size, sizes)?;
+        let bound = checked_upper_bound(ArgumentName::SegmentSize, rule.buffer_name(), size, size_count)?;
         let row_pitch = match (pitch, size.source) {
             (Some(pitch), _) => pitch as u64,
             (None, DeviceScalarSource::Immediate(_)) => bound,
             (None, _) => implied_pitch(num_segments, bound, call.keys.len)?,
         };
-        let mut required_elements = 0;
+        let mut required_keys = 0;
         if let DeviceScalarSource::Immediate(_) = size.source {
-            required_elements = elements_spanned_by_rows(num_segments, row_pitch, bound, call.element_stride);
-            check_buffer_len(BufferName::Keys, required_elements, call.keys.len)?;
+            required_keys = elements_spanned_by_rows(num_segments, row_pitch, bound, call.element_stride);
+            check_buffer_len(BufferName::Keys, required_keys, call.keys.len)?;
         }
         Ok(Self {
             num_segments,
             max_segment_size: size.source.max_value(bound),
             row_pitch,
             axis: AxisStrides::NONE,
-            required_elements,
+            required_keys,
         })
     }
 
-    /// Segments whose ends lie in device memory. None is longer than the key buffer.
+    /// Returns the extent of segments that are delimited by offsets in device memory. No segment can be
+    /// longer than the key buffer.
     fn for_delimited_segments(
         call: &DeviceCall,
         num_segments: u64,
         max_length: Option<i128>,
     ) -> Result<Self, Error> {
-        let all_keys = call.keys.len.div_ceil(call.element_stride) as u64;
-        let max_segment_size = checked_max_length(max_length)?.min(all_keys);
-        Ok(Self {
-            num_segments,
-            max_segment_size,
-            row_pitch: 0,
-            axis: AxisStrides::NONE,
-            required_elements: 0,
-        })
+        let total_keys = call.keys.len.div_ceil(call.element_stride) as u64;
+        let max_segment_size = checked_max_length(max_length)?.min(total_keys);
+        Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis: AxisStrides::NONE, required_keys: 0 })
     }
 }
 
 impl DeviceCall {
-    /// The same call, with lengths in device memory bounded by the slots of its page table. A kernel would
-    /// give further keys those of the last page again. An offset in device memory counts as 0.
+    /// Limits the upper bound of lengths in device memory to the number of keys that the page table covers.
+    /// Without this limit, a kernel would map any further keys to the last page. An index offset in device
+    /// memory is assumed to be 0.
     pub(super) fn clamp_to_page_table(mut self) -> Self {
         let Some(PageTableRegion { entries, rows, page_size }) = self.page_table else { return self };
-        // A call that is refused keeps its numbers for the message.
-        let Ok(KeyExtent { max_segment_size, row_pitch, required_elements: 0, .. }) =
-            KeyExtent::from_call(&self)
+        // Lengths that the host knows are validated later instead. An invalid call also stays unchanged, so
+        // that its error reports the caller's own arguments.
+        let Ok(KeyExtent { max_segment_size, row_pitch, required_keys: 0, .. }) = KeyExtent::from_call(&self)
         else {
             return self;
         };
-        let covered = IndexRange::for_page_table(rows.width(entries.region.len) as u64, page_size).range;
+        let page_table_range =
+            IndexRange::for_page_table(rows.width(entries.region.len) as u64, page_size).range;
         let offset = immediate_index_offset(&self).unwrap_or(0);
-        let keys = if covered.contains(&offset) { covered.end() + 1 - offset } else { 0 };
+        let max_keys =
+            if page_table_range.contains(&offset) { page_table_range.end() + 1 - offset } else { 0 };
         match &mut self.segments {
-            _ if keys >= max_segment_size.into() => {}
+            _ if max_keys >= max_segment_size.into() => {}
             SegmentsForm::Rows {
                 size: DeviceScalar { source: DeviceScalarSource::Immediate(_), .. },
                 ..
             }
             | SegmentsForm::Axis { .. } => {}
             SegmentsForm::Rows { size, pitch, .. } => {
-                (size.lo, size.hi, *pitch) = (size.lo.min(keys), keys, Some(row_pitch as usize));
+                // The pitch defaults to the upper bound, so it has to be made explicit when the bound
+                // changes.
+                (size.lo, size.hi, *pitch) = (size.lo.min(max_keys), max_keys, Some(row_pitch as usize));
             }
             SegmentsForm::Ragged { max_length, .. } | SegmentsForm::Windows { max_length, .. } => {
-                *max_length = Some(keys);
+                *max_length = Some(max_keys);
             }
         }
         self
@@ -233,38 +239,44 @@ fn immediate_index_offset(call: &DeviceCall) -> Option<i128> {
     if let DeviceScalarSource::Immediate(offset) = call.index_offset?.source { Some(offset) } else { None }
 }
 
-/// Refuses an offset that the host knows, if a key has no place in the page table, or gets an index that the
-/// output cannot hold. `checked_segment_size` is 0 where only the device knows the lengths. The first key of a segment
-/// then counts, though all segments may be empty.
-fn check_index_offset(call: &DeviceCall, covered: Option<IndexRange>, known_size: u64) -> Result<(), Error> {
+/// Checks that the indices are still in range after an immediate index offset is added. With a page table
+/// they must be in `page_table_range`, and without one they must fit the index type.
+///
+/// `known_size` is 0 if the lengths are in device memory. Index 0 is then checked anyway, although every
+/// segment may turn out to be empty.
+fn check_index_offset(
+    call: &DeviceCall,
+    page_table_range: Option<IndexRange>,
+    known_size: u64,
+) -> Result<(), Error> {
     let Some(offset) = immediate_index_offset(call) else { return Ok(()) };
-    let sums = covered.unwrap_or(match &call.payload {
+    let valid_range = page_table_range.unwrap_or(match &call.payload {
         PayloadRegions::Index { kind: ValueKind::IndexU32, .. } => IndexRange::U32,
         PayloadRegions::Index { kind: ValueKind::IndexI32, .. } => IndexRange::I32,
         _ if call.has_unsigned_indices => IndexRange::U64,
         _ => IndexRange::I64,
     });
-    sums.check_contains_range(0, offset, known_size.max(1))
+    valid_range.check_contains_range(0, offset, known_size.max(1))
 }
 
-/// Checks the lengths of values and of outputs other than keys, and returns the number of values, or
-/// `usize::MAX` without values.
+/// Checks the lengths of the values, the starts, the row maps and all outputs except `keys_out`. Returns the
+/// number of values, or `usize::MAX` if the call has none.
 ///
-/// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must
-/// be a value for each of the `reached` elements of the key buffer.
+/// Starts, row maps, counts and k-th keys need one element per segment. The other outputs need
+/// `output_elements`, and there must be at least `required_keys` values.
 fn check_buffer_lengths(
     call: &DeviceCall,
     segments: u64,
-    reached: u128,
-    elements: u128,
+    required_keys: u128,
+    output_elements: u128,
 ) -> Result<usize, Error> {
     let KthRegions { keys, better_counts, tie_counts } = &call.kth;
     let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } = &call.indexer;
     let region = |integers: &Option<IntRegion>| integers.map(|integers| integers.region);
     if let Some(out) = raw_indices {
-        check_buffer_len(BufferName::RawIndices, elements, out.len)?;
+        check_buffer_len(BufferName::RawIndices, output_elements, out.len)?;
     }
-    for (buffer, out) in [
+    for (buffer, region) in [
         (BufferName::Starts, region(starts)),
         (BufferName::PageTableRowMap, region(page_row_map)),
         (BufferName::MaskRowMap, region(mask_row_map)),
@@ -273,50 +285,51 @@ fn check_buffer_lengths(
         (BufferName::TieCounts, *tie_counts),
         (BufferName::ItemCounts, *item_counts),
     ] {
-        if let Some(out) = out {
-            check_buffer_len(buffer, segments.into(), out.len)?;
+        if let Some(region) = region {
+            check_buffer_len(buffer, segments.into(), region.len)?;
         }
     }
     match &call.payload {
         PayloadRegions::None => {}
         PayloadRegions::Index { output, .. } => {
-            check_buffer_len(BufferName::IndicesOut, elements, output.len)?
+            check_buffer_len(BufferName::IndicesOut, output_elements, output.len)?
         }
         PayloadRegions::Values { width, input, output } => {
-            let values = input.len / width;
-            check_buffer_len(BufferName::Values, reached, values)?;
-            check_buffer_len(BufferName::ValuesOut, elements, output.len / width)?;
-            return Ok(values);
+            let value_count = input.len / width;
+            check_buffer_len(BufferName::Values, required_keys, value_count)?;
+            check_buffer_len(BufferName::ValuesOut, output_elements, output.len / width)?;
+            return Ok(value_count);
         }
     }
     Ok(usize::MAX)
 }
 
-/// The upper bound of a number that may lie in device memory, its buffer checked for length.
+/// Validates a scalar argument and the length of its buffer. Returns its value if the host knows it, and its
+/// upper bound otherwise.
 fn checked_upper_bound(
     argument: ArgumentName,
     buffer: BufferName,
-    number: &DeviceScalar,
+    scalar: &DeviceScalar,
     segments: u64,
 ) -> Result<u64, Error> {
-    check_scalar_buffer(buffer, number, segments)?;
-    let bound = check_bounds(argument, number.lo, number.hi)?;
-    match number.source {
+    check_scalar_buffer(buffer, scalar, segments)?;
+    let bound = check_bounds(argument, scalar.lo, scalar.hi)?;
+    match scalar.source {
         DeviceScalarSource::Immediate(value) => {
             let check = if argument == ArgumentName::K { checked_k } else { checked_segment_size };
-            Ok(check(None, value, number.lo, number.hi)? as u64)
+            Ok(check(None, value, scalar.lo, scalar.hi)? as u64)
         }
         DeviceScalarSource::Deferred(_) | DeviceScalarSource::Sequence(_) => Ok(bound),
     }
 }
 
-/// The buffer of a number in device memory holds one for all segments, or one for each.
-fn check_scalar_buffer(buffer: BufferName, number: &DeviceScalar, segments: u64) -> Result<(), Error> {
-    match number.source {
+/// Checks that a scalar in device memory has enough elements: one for all segments, or one per segment.
+fn check_scalar_buffer(buffer: BufferName, scalar: &DeviceScalar, segments: u64) -> Result<(), Error> {
+    match scalar.source {
         DeviceScalarSource::Immediate(_) => Ok(()),
-        DeviceScalarSource::Deferred(one) => {
-            check_buffer_len(buffer, u128::from(segments > 0), one.region.len)
+        DeviceScalarSource::Deferred(value) => {
+            check_buffer_len(buffer, u128::from(segments > 0), value.region.len)
         }
-        DeviceScalarSource::Sequence(each) => check_buffer_len(buffer, segments.into(), each.region.len),
+        DeviceScalarSource::Sequence(values) => check_buffer_len(buffer, segments.into(), values.region.len),
     }
 }

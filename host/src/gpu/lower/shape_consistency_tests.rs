@@ -1,5 +1,5 @@
-//! The two shapes of one call: what [`HostShape`] accepts, for the CPU engine, [`DeviceShape`] accepts with
-//! the same bounds.
+//! Tests that the two engines validate calls consistently. If [`HostShape`] accepts a call for the CPU
+//! engine, [`DeviceShape`] must accept it with matching bounds.
 
 use super::{DeviceCall, DeviceShape, SegmentsForm};
 use crate::args::{Argument, Deferred, DeferredSequence, Immediate, constant};
@@ -19,28 +19,30 @@ fn device_shape<K: Key>(call: &Call<'_, '_, K, HostMemory>) -> Result<DeviceShap
     DeviceShape::from_call(&DeviceCall::from_call(call, Contract::WEAKEST))
 }
 
-/// With the bounds that the host found: what runs when the buffers are copied to the GPU.
+/// Returns the shape with which the call runs if its host buffers are copied to the GPU. The host can read
+/// the lengths of such a call, so it tightens their bounds first.
 fn staged_shape<K: Key>(
     call: &Call<'_, '_, K, HostMemory>,
     host: &HostShape<'_>,
 ) -> Result<DeviceShape, Error> {
-    let form = host.tighten_bounds(call.layout);
+    let layout = host.tighten_bounds(call.layout);
     let call = DeviceCall::from_call(call, Contract::WEAKEST);
-    DeviceShape::from_call(&DeviceCall { segments: SegmentsForm::from_form(&form), ..call })
+    DeviceShape::from_call(&DeviceCall { segments: SegmentsForm::from_form(&layout), ..call })
 }
 
-/// How many calls were looked at.
+/// Counts the checked calls, so that the test can assert that it covers each outcome.
 #[derive(Default)]
 struct Tally {
     accepted: usize,
     rejected: usize,
-    /// Accepted with fewer values than keys.
+    /// The number of accepted calls that have fewer values than keys.
     with_short_values: usize,
 }
 
 impl Tally {
+    /// If [`HostShape`] accepts `call`, asserts that [`DeviceShape`] agrees with it.
     #[track_caller]
-    fn check<K: Key>(&mut self, call: &Call<'_, '_, K, HostMemory>, values: usize, context: &str) {
+    fn check<K: Key>(&mut self, call: &Call<'_, '_, K, HostMemory>, value_count: usize, context: &str) {
         let Ok(host) = HostShape::resolve(call) else {
             self.rejected += 1;
             return;
@@ -59,19 +61,19 @@ impl Tally {
             "{context}"
         );
         assert_eq!(staged.row_pitch, device.row_pitch, "{context}");
-        // Nothing that a segment holds is cut off.
+        // A kernel must be allowed to read every key of every segment.
         for segment in (0..host.num_segments).map(|i| host.segment(i)).filter(|segment| segment.len > 0) {
             let last = segment.start + (segment.len - 1) * call.element_stride;
             assert!((last as u64) < staged.readable_elements, "{context}: {segment:?}");
             assert!(segment.len as u64 <= host.max_segment_size, "{context}: {segment:?}");
         }
-        assert!(staged.readable_elements <= values.min(call.keys.len()) as u64, "{context}");
+        assert!(staged.readable_elements <= value_count.min(call.keys.len()) as u64, "{context}");
         self.accepted += 1;
-        self.with_short_values += usize::from(values < call.keys.len());
+        self.with_short_values += usize::from(value_count < call.keys.len());
     }
 }
 
-/// Every layout of few keys, with every number of values.
+/// Tries many layouts of 12 keys, each with 0 to 14 values.
 #[test]
 fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
     let mut tally = Tally::default();
@@ -80,18 +82,18 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
     let all_values = [7u8; 14];
     macro_rules! check {
         ($segments:expr, $k:expr, $($context:tt)*) => {
-            for values in 0..=all_values.len() {
-                let context = format!("{values} values, {}", format_args!($($context)*));
-                let values_in = &all_values[..values];
+            for value_count in 0..=all_values.len() {
+                let context = format!("{value_count} values, {}", format_args!($($context)*));
+                let values_in = &all_values[..value_count];
                 let Request { call, .. } = max_pairs($segments, values_in, $k, &mut keys_out, &mut values_out);
-                tally.check(&call, values, &context);
+                tally.check(&call, value_count, &context);
             }
         };
     }
-    // More numbers than there are segments, one of them beyond the last segment out of its bounds.
+    // These arrays are longer than the number of segments. The last `k` is out of bounds, but is never used.
     let ks = [2u8, 0, 1, 3, 99];
     let sizes = [3i8, 0, -5, 4, 1];
-    let numbers = [0u8, 1, 2, 3, 4];
+    let deferred_sizes = [0u8, 1, 2, 3, 4];
     for stride in 1..=4 {
         check!(Segments::single(&KEYS).element_stride(stride), 2, "single, stride {stride}");
         for count in 0..=4 {
@@ -103,7 +105,7 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
                 for size in 0..=4 {
                     let rows = Segments::rows(&KEYS, count, size).pitch(pitch).element_stride(stride);
                     check!(rows, 2, "{count} rows of {size}, pitch {pitch}, stride {stride}");
-                    let deferred = Segments::rows(&KEYS, count, Deferred::new(&numbers[size..]));
+                    let deferred = Segments::rows(&KEYS, count, Deferred::new(&deferred_sizes[size..]));
                     let deferred = deferred.pitch(pitch).element_stride(stride);
                     check!(deferred, k.clone(), "{count} rows of {size}, pitch {pitch}, stride {stride}");
                 }
@@ -127,14 +129,17 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
             check!(windows.max_length(3), 1, "begins {begins:?}, ends {ends:?}, stride {stride}, bounded");
         }
     }
-    let Tally { accepted, rejected: refused, with_short_values: short_values } = tally;
-    assert!(accepted > 5000 && refused > 5000 && short_values > 2000, "{accepted} {refused} {short_values}");
+    let Tally { accepted, rejected, with_short_values } = tally;
+    assert!(
+        accepted > 5000 && rejected > 5000 && with_short_values > 2000,
+        "{accepted} {rejected} {with_short_values}"
+    );
 }
 
-/// No segment is longer than the type system was told: what a strict environment compiles for a list of GPUs
-/// runs on them.
+/// No segment may be longer than the static bound in its type. A strict environment relies on this bound to
+/// check at compile time that a call runs on all of its target GPUs.
 #[test]
-fn static_bounds_hold_or_are_refused() {
+fn segments_longer_than_their_static_bound_are_rejected() {
     const fn static_max<'a, G: IntoSegments<'a, Memory = HostMemory>>(_: &G) -> i64 {
         G::Bound::STATIC_MAX
     }
@@ -144,8 +149,8 @@ fn static_bounds_hold_or_are_refused() {
             let mut out = [0; 8];
             assert_eq!(static_max(&segments), $max);
             let Request { call, .. } = max_keys(segments, 1, &mut out);
-            let host = HostShape::resolve(&call).expect("it is in order");
-            let device = device_shape(&call).expect("it is in order");
+            let host = HostShape::resolve(&call).expect("the call is valid");
+            let device = device_shape(&call).expect("the call is valid");
             assert!(device.max_segment_size <= $max, "{} keys in {}", device.max_segment_size, stringify!($segments));
             assert!(host.max_segment_size <= device.max_segment_size, "{}", stringify!($segments));
         })*};
@@ -175,7 +180,7 @@ fn static_bounds_hold_or_are_refused() {
             let error = Error::OutOfBounds { argument, segment: $segment, lo: 0, hi: $max, value: $length };
             assert_eq!(HostShape::resolve(&call).err(), Some(error.clone()), stringify!($segments));
             if $segment.is_none() {
-                // The number is no number in device memory.
+                // The length is an immediate, so the GPU engine can check it too.
                 assert_eq!(device_shape(&call).err(), Some(error), stringify!($segments));
             }
         })*};

@@ -1,4 +1,4 @@
-//! What is checked and computed of a call before any kernel sees it, at the edges.
+//! Tests the validation and the lowering of calls, with a focus on boundary cases.
 
 use super::*;
 use crate::error::{ArgumentName, BufferName, Error};
@@ -11,22 +11,22 @@ use cluster_topk_abi::params::{
 use cluster_topk_abi::plan::{CallFlags, Family, Planner, Problem, ProblemSize, ServingBlockSize};
 use std::assert_matches;
 
-/// Addresses far apart, aligned to 256 bytes.
-const fn region(nth: u64, len: usize) -> Region {
-    Region { address: nth << 20, len }
+/// Returns a region at the address `mib` MiB, so that regions with different values of `mib` never overlap.
+const fn region(mib: u64, len: usize) -> Region {
+    Region { address: mib << 20, len }
 }
 
 const fn immediate(value: i128) -> DeviceScalar {
     DeviceScalar { source: DeviceScalarSource::Immediate(value), lo: 0, hi: i32::MAX as i128 }
 }
 
-/// A number per segment in device memory, of up to `hi`.
-const fn per_segment(nth: u64, len: usize, hi: i128) -> DeviceScalar {
-    let integers = IntRegion { region: region(nth, len), element_type: ScalarType::U16 };
+/// Returns a scalar with one `u16` per segment in device memory, and the upper bound `hi`.
+const fn per_segment(mib: u64, len: usize, hi: i128) -> DeviceScalar {
+    let integers = IntRegion { region: region(mib, len), element_type: ScalarType::U16 };
     DeviceScalar { source: DeviceScalarSource::Sequence(integers), lo: 0, hi }
 }
 
-/// Three rows of five `f32` keys, the two largest of each with their indices.
+/// Selects the two largest of five `f32` keys in each of three rows, with their indices.
 const CALL: DeviceCall = DeviceCall {
     key_type: KeyType::F32,
     direction: Direction::Largest,
@@ -56,8 +56,8 @@ fn lower_to_params(call: &DeviceCall) -> Result<KernelParams, Error> {
 #[track_caller]
 fn assert_too_short(call: &DeviceCall, buffer: BufferName, required: u128) {
     match lower_to_params(call) {
-        Err(Error::BufferTooShort { buffer: found, required: needed, .. }) => {
-            assert_eq!((found, needed), (buffer, required));
+        Err(Error::BufferTooShort { buffer: found_buffer, required: found_required, .. }) => {
+            assert_eq!((found_buffer, found_required), (buffer, required));
         }
         other => panic!("{other:?}"),
     }
@@ -74,18 +74,18 @@ fn addresses_and_strides_reach_the_kernel() {
     assert_eq!((params.value_kind, params.segment_form), (ValueKind::IndexU32, SegmentForm::Strided));
 }
 
-/// The last key of the last row is the last that must be there, at every stride and pitch.
 #[test]
-fn the_last_row_ends_where_its_last_key_does() {
+fn key_buffer_must_reach_the_last_key_of_the_last_row() {
     for (stride, pitch, needed) in
         [(1, None, 15), (2, None, 2 * 5 + 4 * 2 + 1), (3, Some(40), 2 * 40 + 4 * 3 + 1)]
     {
         let segments = SegmentsForm::Rows { count: 3, size: immediate(5), pitch };
-        let of_len = |len| DeviceCall { keys: region(1, len), element_stride: stride, segments, ..CALL };
-        lower_to_params(&of_len(needed)).unwrap();
-        assert_too_short(&of_len(needed - 1), BufferName::Keys, needed as u128);
+        let call_with_len =
+            |len| DeviceCall { keys: region(1, len), element_stride: stride, segments, ..CALL };
+        lower_to_params(&call_with_len(needed)).unwrap();
+        assert_too_short(&call_with_len(needed - 1), BufferName::Keys, needed as u128);
     }
-    // Where nothing is read nothing must be there.
+    // The key buffer may be empty if no key is read.
     for (count, size) in [(0, 5), (3, 0)] {
         let segments = SegmentsForm::Rows { count, size: immediate(size), pitch: None };
         DeviceShape::from_call(&DeviceCall { keys: region(1, 0), segments, ..CALL }).unwrap();
@@ -93,7 +93,7 @@ fn the_last_row_ends_where_its_last_key_does() {
 }
 
 #[test]
-fn values_reach_as_far_as_the_segments() {
+fn values_must_cover_the_segments() {
     let call = |input, output| {
         let payload = PayloadRegions::Values { width: 3, input: region(4, input), output: region(3, output) };
         DeviceCall { payload, ..CALL }
@@ -102,7 +102,8 @@ fn values_reach_as_far_as_the_segments() {
     assert_eq!((params.values_in, params.values_out, params.payload_bytes), (4 << 20, 3 << 20, 3));
     assert_too_short(&call(44, 18), BufferName::Values, 15);
     assert_too_short(&call(45, 17), BufferName::ValuesOut, 6);
-    // Fewer than there are keys are enough, and a kernel reads no key beyond them, wherever the sizes lie.
+    // There may be fewer values than keys. A kernel then reads only the keys that have a value, even if the
+    // sizes are in device memory.
     let longer = DeviceCall { keys: region(1, 20), ..call(45, 18) };
     assert_eq!(lower_to_params(&longer).unwrap().keys_len, 15);
     let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
@@ -110,11 +111,11 @@ fn values_reach_as_far_as_the_segments() {
 }
 
 #[test]
-fn outputs_hold_every_row() {
+fn outputs_must_hold_every_row() {
     assert_too_short(&DeviceCall { keys_out: Some(region(2, 5)), ..CALL }, BufferName::KeysOut, 6);
     let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: region(3, 5) };
     assert_too_short(&DeviceCall { payload, ..CALL }, BufferName::IndicesOut, 6);
-    // The last row needs no more than its items, a row at a pitch of 4 that much.
+    // The last row needs space only for its two items, so three rows at a pitch of 4 need 10 elements.
     let wide = DeviceCall { output_pitch: Some(4), keys_out: Some(region(2, 10)), ..CALL };
     let payload = PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 10) };
     assert_eq!(lower_to_params(&DeviceCall { payload, ..wide }).unwrap().output_pitch, 4);
@@ -126,7 +127,7 @@ fn outputs_hold_every_row() {
 }
 
 #[test]
-fn numbers_in_device_memory_are_described() {
+fn scalars_in_device_memory_reach_the_kernel() {
     let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     let call = DeviceCall { segments, k: per_segment(6, 3, 2), ..CALL };
     let params = lower_to_params(&call).unwrap();
@@ -134,7 +135,7 @@ fn numbers_in_device_memory_are_described() {
         assert_eq!((found.form, found.element_type), (ScalarForm::DeferredSequence, ScalarType::U16));
         assert_eq!((found.address, found.len, found.max), (address, 3, hi));
     }
-    // The kernel has to cut them to the buffers.
+    // The kernel has to clamp the sizes and `k` itself.
     assert!(!params.flags.contains(Flags::HOST_CHECKED));
     assert_too_short(&DeviceCall { k: per_segment(6, 2, 2), ..call }, BufferName::Ks, 3);
     let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 2, 5), pitch: None };
@@ -144,7 +145,7 @@ fn numbers_in_device_memory_are_described() {
 }
 
 #[test]
-fn offsets_are_one_more_than_segments() {
+fn ragged_segments_have_one_extra_offset() {
     let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::I64 };
     let call = |max_length| DeviceCall { segments: SegmentsForm::Ragged { offsets, max_length }, ..CALL };
     let params = lower_to_params(&call(None)).unwrap();
@@ -153,7 +154,7 @@ fn offsets_are_one_more_than_segments() {
         (params.offsets.address, params.offsets.len, params.offsets.element_type),
         (5 << 20, 4, ScalarType::I64)
     );
-    // Nobody has said how long a segment is, but the buffer.
+    // Without a declared maximum length, the length of the key buffer is the bound.
     assert_eq!(params.size.max, 15);
     assert_eq!(lower_to_params(&call(Some(7))).unwrap().size.max, 7);
 }
@@ -174,44 +175,49 @@ fn begins_and_ends_are_one_per_segment() {
         assert_eq!((found.len, found.element_type), (3, scalar));
     }
     assert!(!params.flags.contains(Flags::HOST_CHECKED));
-    // The bound of the ends is that of the lengths.
+    // The maximum in `params.size` applies to the lengths, and not to the ends themselves.
     assert_eq!(params.size.max, 15);
     assert_eq!(lower_to_params(&call(4, Some(7))).unwrap().size.max, 7);
     assert_too_short(&call(2, None), BufferName::Ends, 3);
-    // The most buffers that a call reads: keys, values, `k`, begins and ends.
+    // This call has many inputs: keys, values, `k`, begins and ends.
     let payload = PayloadRegions::Values { width: 3, input: region(4, 45), output: region(3, 18) };
     lower_to_params(&DeviceCall { payload, k: per_segment(7, 3, 2), ..call(3, None) }).unwrap();
 }
 
 #[test]
-fn offsets_of_indices_and_page_tables_reach_the_kernel() {
-    let mapped = |call: &DeviceCall| {
+fn index_offsets_and_page_tables_reach_the_kernel() {
+    let index_map = |call: &DeviceCall| {
         lower(call, &DeviceShape::from_call(call)?, 0).map(|LoweredParams { params, .. }| {
-            // They are no numbers of which segments or rows are made.
+            // An index offset in device memory does not affect the segments, so they still count as checked.
             assert!(params.flags.contains(Flags::HOST_CHECKED) && params.value_kind == ValueKind::IndexU32);
             Some(params.options.index_map).filter(|map| *map != IndexMap::NONE)
         })
     };
-    assert_eq!(mapped(&CALL), Ok(None));
+    assert_eq!(index_map(&CALL), Ok(None));
     let offset = |source| Some(DeviceScalar { source, lo: 0, hi: 0 });
-    let immediate = DeviceCall { index_offset: offset(DeviceScalarSource::Immediate(7)), ..CALL };
+    let with_immediate_offset = DeviceCall { index_offset: offset(DeviceScalarSource::Immediate(7)), ..CALL };
     let pages = abi::PageTable::NONE;
-    assert_eq!(mapped(&immediate), Ok(Some(IndexMap { offset: ScalarSource::immediate(7), pages })));
-    let each = |len| IntRegion { region: region(6, len), element_type: ScalarType::U64 };
-    let of_each = |len| DeviceCall { index_offset: offset(DeviceScalarSource::Sequence(each(len))), ..CALL };
-    let found = mapped(&of_each(3)).unwrap().unwrap().offset;
+    assert_eq!(
+        index_map(&with_immediate_offset),
+        Ok(Some(IndexMap { offset: ScalarSource::immediate(7), pages }))
+    );
+    let u64_array = |len| IntRegion { region: region(6, len), element_type: ScalarType::U64 };
+    let with_offsets =
+        |len| DeviceCall { index_offset: offset(DeviceScalarSource::Sequence(u64_array(len))), ..CALL };
+    let found = index_map(&with_offsets(3)).unwrap().unwrap().offset;
     assert_eq!((found.address, found.len, found.element_type), (6 << 20, 3, ScalarType::I64));
-    assert_too_short(&of_each(2), BufferName::IndexOffsets, 3);
+    assert_too_short(&with_offsets(2), BufferName::IndexOffsets, 3);
 
-    let table =
-        |len, page_size| Some(PageTableRegion { entries: each(len), rows: three_table_rows(len), page_size });
+    let table = |len, page_size| {
+        Some(PageTableRegion { entries: u64_array(len), rows: three_table_rows(len), page_size })
+    };
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
     let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
     let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, entry_type: ScalarType::I64, ..pages };
-    assert_eq!(mapped(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
-    // Five keys a segment take three pages of two, if nothing is added to their indices.
-    assert_matches!(mapped(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. }));
-    assert!(mapped(&DeviceCall { index_offset: of_each(3).index_offset, ..paged(6, 2) }).is_ok());
+    assert_eq!(index_map(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
+    // Five keys need three pages of two keys. The host cannot check that if the indices have an offset.
+    assert_matches!(index_map(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. }));
+    assert!(index_map(&DeviceCall { index_offset: with_offsets(3).index_offset, ..paged(6, 2) }).is_ok());
 }
 
 const fn three_table_rows(elements: usize) -> TableLayout {
@@ -219,64 +225,78 @@ const fn three_table_rows(elements: usize) -> TableLayout {
 }
 
 #[test]
-fn buffers_are_aligned_to_their_elements() {
-    let off = |nth: u64, by: u64| Region { address: (nth << 20) + by, ..region(nth, 15) };
+fn buffers_must_be_aligned_to_their_elements() {
+    let misaligned =
+        |mib: u64, extra_bytes: u64| Region { address: (mib << 20) + extra_bytes, ..region(mib, 15) };
     let unaligned = |buffer, address, required| Err(Error::Unaligned { buffer, address, required });
-    let call = DeviceCall { keys: off(1, 2), ..CALL };
+    let call = DeviceCall { keys: misaligned(1, 2), ..CALL };
     assert_eq!(lower_to_params(&call), unaligned(BufferName::Keys, (1 << 20) + 2, 4));
-    let call = DeviceCall { keys_out: Some(off(2, 1)), ..CALL };
+    let call = DeviceCall { keys_out: Some(misaligned(2, 1)), ..CALL };
     assert_eq!(lower_to_params(&call), unaligned(BufferName::KeysOut, (2 << 20) + 1, 4));
-    let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: off(3, 4) };
+    let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: misaligned(3, 4) };
     assert_eq!(
         lower_to_params(&DeviceCall { payload, ..CALL }),
         unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8)
     );
-    // Values may lie anywhere.
+    // Values need no alignment.
     let payload = PayloadRegions::Values {
         width: 4,
-        input: Region { len: 60, ..off(4, 1) },
-        output: Region { len: 24, ..off(3, 3) },
+        input: Region { len: 60, ..misaligned(4, 1) },
+        output: Region { len: 24, ..misaligned(3, 3) },
     };
     lower_to_params(&DeviceCall { payload, ..CALL }).unwrap();
 }
 
-/// Every pair with an output in it, by one byte and not at all.
+/// Places the index output so that it overlaps the last element of another buffer, and then directly after
+/// it.
 #[test]
-fn outputs_share_no_byte() {
-    let last_of = |nth: u64, bytes: u64| Region { address: (nth << 20) + bytes - 4, len: 6 };
-    let behind = |nth: u64, bytes: u64| Region { address: (nth << 20) + bytes, len: 6 };
+fn outputs_must_not_overlap_other_buffers() {
+    let overlapping_end = |mib: u64, bytes: u64| Region { address: (mib << 20) + bytes - 4, len: 6 };
+    let directly_after = |mib: u64, bytes: u64| Region { address: (mib << 20) + bytes, len: 6 };
     let indices =
         |output| DeviceCall { payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output }, ..CALL };
-    let shared = |first, second| Err(Error::Overlap { first, second });
-    assert_eq!(lower_to_params(&indices(last_of(1, 60))), shared(BufferName::IndicesOut, BufferName::Keys));
+    let overlap_error = |first, second| Err(Error::Overlap { first, second });
     assert_eq!(
-        lower_to_params(&indices(last_of(2, 24))),
-        shared(BufferName::KeysOut, BufferName::IndicesOut)
+        lower_to_params(&indices(overlapping_end(1, 60))),
+        overlap_error(BufferName::IndicesOut, BufferName::Keys)
     );
-    lower_to_params(&indices(behind(1, 60))).unwrap();
-    lower_to_params(&indices(behind(2, 24))).unwrap();
+    assert_eq!(
+        lower_to_params(&indices(overlapping_end(2, 24))),
+        overlap_error(BufferName::KeysOut, BufferName::IndicesOut)
+    );
+    lower_to_params(&indices(directly_after(1, 60))).unwrap();
+    lower_to_params(&indices(directly_after(2, 24))).unwrap();
 }
 
 #[test]
-fn the_workspace_is_as_long_as_needed() {
+fn workspace_is_checked_only_if_needed() {
     let shape = DeviceShape::from_call(&CALL).unwrap();
-    let of = |workspace| {
+    let workspace_address = |workspace| {
         lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace_address)
     };
-    assert_eq!(of(Some(region(7, 100))), Ok(7 << 20));
-    assert_eq!(of(None), Err(Error::WorkspaceMissing { required: 100 }));
+    assert_eq!(workspace_address(Some(region(7, 100))), Ok(7 << 20));
+    assert_eq!(workspace_address(None), Err(Error::WorkspaceMissing { required: 100 }));
     let buffer = BufferName::Workspace;
-    assert_eq!(of(Some(region(7, 99))), Err(Error::BufferTooShort { buffer, required: 100, given: 99 }));
-    let off = Region { address: (7 << 20) + 8, len: 100 };
-    assert_eq!(of(Some(off)), Err(Error::Unaligned { buffer, address: (7 << 20) + 8, required: 16 }));
-    assert_eq!(of(Some(region(2, 100))), Err(Error::Overlap { first: BufferName::KeysOut, second: buffer }));
-    // One that is not needed is ignored, wherever it is.
+    assert_eq!(
+        workspace_address(Some(region(7, 99))),
+        Err(Error::BufferTooShort { buffer, required: 100, given: 99 })
+    );
+    let misaligned = Region { address: (7 << 20) + 8, len: 100 };
+    assert_eq!(
+        workspace_address(Some(misaligned)),
+        Err(Error::Unaligned { buffer, address: (7 << 20) + 8, required: 16 })
+    );
+    assert_eq!(
+        workspace_address(Some(region(2, 100))),
+        Err(Error::Overlap { first: BufferName::KeysOut, second: buffer })
+    );
+    // A workspace that is not needed is ignored, even if it overlaps an output.
     let call = DeviceCall { workspace: Some(region(2, 1)), ..CALL };
     assert_eq!(lower(&call, &shape, 0).map(|lowered| lowered.workspace_address), Ok(0));
 }
 
 #[test]
-fn what_fills_unused_places_is_passed_on() {
+fn padding_reaches_the_kernel() {
     let value = core::array::from_fn(|i| i as u8 + 1);
     let fill = Some(DeviceFill { value, index: -3, ..DeviceFill::from_key(0xABCD) });
     let params = lower_to_params(&DeviceCall { fill, ..CALL }).unwrap();
@@ -286,9 +306,9 @@ fn what_fills_unused_places_is_passed_on() {
     assert_eq!(params.fill_value_hi.to_le_bytes(), value[8..]);
 }
 
-/// Kernels sanitize what the host has not seen.
+/// Without the flag, a kernel sanitises the sizes and `k` itself.
 #[test]
-fn a_call_is_checked_only_if_all_is_known() {
+fn host_checked_flag_needs_immediate_sizes_and_k() {
     let sizes = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     for (call, checked) in [
         (CALL, true),
@@ -299,29 +319,28 @@ fn a_call_is_checked_only_if_all_is_known() {
     }
 }
 
-/// One number for all segments is read if there is a segment.
 #[test]
-fn a_deferred_number_is_there_for_the_first_segment() {
+fn deferred_scalar_needs_an_element_unless_there_are_no_segments() {
     let deferred = |len| {
         let integers = IntRegion { region: region(6, len), element_type: ScalarType::U32 };
         DeviceScalar { source: DeviceScalarSource::Deferred(integers), lo: 0, hi: 2 }
     };
-    let of = |count, len| {
+    let call = |count, len| {
         let segments = SegmentsForm::Rows { count, size: immediate(5), pitch: None };
         DeviceCall { segments, k: deferred(len), ..CALL }
     };
-    lower_to_params(&of(3, 1)).unwrap();
-    lower_to_params(&of(0, 0)).unwrap();
-    assert_too_short(&of(1, 0), BufferName::Ks, 1);
+    lower_to_params(&call(3, 1)).unwrap();
+    lower_to_params(&call(0, 0)).unwrap();
+    assert_too_short(&call(1, 0), BufferName::Ks, 1);
 }
 
 #[test]
-fn what_needs_further_kernels() {
-    let some = Some(region(4, 3));
-    assert!(!KthRegions { keys: some, ..KthRegions::NONE }.has_counts());
-    assert!(KthRegions { better_counts: some, ..KthRegions::NONE }.has_counts());
-    assert!(KthRegions { tie_counts: some, ..KthRegions::NONE }.has_counts());
-    let kth = KthRegions { keys: some, better_counts: None, tie_counts: Some(region(5, 3)) };
+fn kth_outputs_and_key_filters_are_recognized() {
+    let output = Some(region(4, 3));
+    assert!(!KthRegions { keys: output, ..KthRegions::NONE }.has_counts());
+    assert!(KthRegions { better_counts: output, ..KthRegions::NONE }.has_counts());
+    assert!(KthRegions { tie_counts: output, ..KthRegions::NONE }.has_counts());
+    let kth = KthRegions { keys: output, better_counts: None, tie_counts: Some(region(5, 3)) };
     let call = DeviceCall { kth, ..CALL };
     let lowered = lower(&call, &DeviceShape::from_call(&call).unwrap(), 0).unwrap();
     let options = lowered.params.options;
@@ -335,7 +354,7 @@ fn what_needs_further_kernels() {
 }
 
 #[test]
-fn what_may_be_selected_reaches_the_kernel() {
+fn masks_and_forced_keys_reach_the_kernel() {
     let words = |len| IntRegion { region: region(4, len), element_type: ScalarType::U32 };
     let size = immediate(70);
     let call = DeviceCall {
@@ -364,10 +383,9 @@ fn what_may_be_selected_reaches_the_kernel() {
     }
 }
 
-/// The mask of segments whose lengths only the device knows may end before the longest segment that there
-/// could be.
+/// If the lengths are in device memory, the mask may be shorter than the maximum segment length.
 #[test]
-fn masks_are_checked_where_the_lengths_are_known() {
+fn mask_length_is_checked_only_if_the_host_knows_the_lengths() {
     let mask = Some((IntRegion { region: region(4, 1), element_type: ScalarType::U32 }, TableLayout::Shared));
     let eligible = EligibleKeys { mask, ..EligibleKeys::ALL };
     let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::U32 };
@@ -379,9 +397,9 @@ fn masks_are_checked_where_the_lengths_are_known() {
     assert!(shape(rows).is_err());
 }
 
-/// A row that is filled may be far longer than its segment.
+/// A padded output row has `k` slots, even if its segment is much shorter.
 #[test]
-fn filled_items_count_as_written() {
+fn output_len_includes_padding() {
     let written = |fill| {
         let contract = Contract { ordering: OutputOrdering::SortedByIndex, ..Contract::WEAKEST };
         let keys_out = Some(region(2, 3000));
@@ -392,7 +410,8 @@ fn filled_items_count_as_written() {
     assert_eq!([None, Some(DeviceFill { index: -1, ..DeviceFill::from_key(0) })].map(written), [5, 1000]);
 }
 
-/// The changes that rule out both kernels of the fast path, each with the argument that a plan names.
+/// The [changes](call_changes) that rule out both the fast path and the prefill kernel. Each entry has the
+/// name of the change, and the argument that its obstacle must name.
 const COMMON_OBSTACLES: &[(&str, &str)] = &[
     ("integer keys", "the type of the keys"),
     ("k-th keys", "the k-th keys or their counts"),
@@ -408,7 +427,7 @@ const COMMON_OBSTACLES: &[(&str, &str)] = &[
     ("axis", "the axis"),
     ("keys with a pitch of their own", "the pitch of the keys' output"),
 ];
-/// Those that rule out only the fast path.
+/// The changes that have an obstacle which is specific to the fast path.
 const FAST_PATH_OBSTACLES: &[(&str, &str)] = &[
     ("lengths beyond the buffer", "the buffer of the keys"),
     ("narrow offsets", "`index_offsets`"),
@@ -419,7 +438,7 @@ const FAST_PATH_OBSTACLES: &[(&str, &str)] = &[
     ("skipped keys of the smallest", "`skip_negative_infinity`"),
     ("offset and pages", "`index_offsets`"),
 ];
-/// Those that rule out only the prefill kernel.
+/// The changes that have an obstacle which is specific to the prefill kernel.
 const PREFILL_OBSTACLES: &[(&str, &str)] = &[
     ("sorted", "the order"),
     ("skipped keys", "`skip_negative_infinity`"),
@@ -427,13 +446,13 @@ const PREFILL_OBSTACLES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn each_change_meets_its_obstacle_or_none() {
+fn each_change_has_its_expected_obstacle() {
     for (name, call) in changed_calls() {
         let shape = DeviceShape::from_call(&call).unwrap();
-        let expected = |own: &[(&str, &'static str)]| {
+        let expected = |specific_obstacles: &[(&str, &'static str)]| {
             COMMON_OBSTACLES
                 .iter()
-                .chain(own)
+                .chain(specific_obstacles)
                 .find(|(change, _)| *change == name)
                 .map(|&(_, argument)| argument)
         };
@@ -443,31 +462,33 @@ fn each_change_meets_its_obstacle_or_none() {
     }
 }
 
-/// The kernel would read other rows out of bounds, and only the planner stands between the rule and it.
+/// The fast path would read an unsupported call's rows out of bounds. Only the planner's flag prevents that.
 #[test]
-fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
+fn fast_path_is_enabled_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
-        let has_fast_rows = call.obstacle_to_fast_path(&DeviceShape::from_call(&call).unwrap()).is_none();
-        let flags = if has_fast_rows { CallFlags::SUPPORTS_FAST_PATH } else { CallFlags::empty() };
-        let demand = Problem::new(
+        let supports_fast_path =
+            call.obstacle_to_fast_path(&DeviceShape::from_call(&call).unwrap()).is_none();
+        let flags = if supports_fast_path { CallFlags::SUPPORTS_FAST_PATH } else { CallFlags::empty() };
+        let problem = Problem::new(
             KeyWidth::W32,
             ProblemSize { num_segments: 3, max_segment_size: 64, max_k: 2 },
             flags,
         );
         let plan = Family::Serving(ServingBlockSize::T256)
-            .launch_if_forced(&Planner::H200, &demand)
+            .launch_if_forced(&Planner::H200, &problem)
             .unwrap()
             .serving_plan
             .unwrap();
+        // A `k` of 0 in these parameters disables the fast path.
         assert_eq!(
             abi::FastPathParams::new(&lower_to_params(&call).unwrap(), &plan).k > 0,
-            has_fast_rows,
+            supports_fast_path,
             "{name}"
         );
     }
 }
 
-/// Three rows of 64 floats, after each change.
+/// Applies each of the [`call_changes`] to a call on three rows of 64 floats. Yields its name and the result.
 fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
     call_changes().into_iter().map(|(name, change)| {
         let segments = SegmentsForm::Rows { count: 3, size: immediate(64), pitch: None };
@@ -479,22 +500,27 @@ fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
 
 type CallChange = (&'static str, fn(&mut DeviceCall));
 
-/// Changes to three rows of 64 floats, on either side of each condition for fast rows.
+/// Returns named changes to a call. They cover both outcomes of the rules of the fast path and the prefill
+/// kernel.
 fn call_changes() -> Vec<CallChange> {
-    const fn integers(nth: u64, len: usize, element_type: ScalarType) -> IntRegion {
-        IntRegion { region: region(nth, len), element_type }
+    const fn integers(mib: u64, len: usize, element_type: ScalarType) -> IntRegion {
+        IntRegion { region: region(mib, len), element_type }
     }
     const fn rows(count: i128, size: DeviceScalar, pitch: usize) -> SegmentsForm {
         SegmentsForm::Rows { count, size, pitch: Some(pitch) }
     }
-    const fn lengths(scalar: ScalarType) -> DeviceScalar {
-        DeviceScalar { source: DeviceScalarSource::Sequence(integers(4, 3, scalar)), lo: 0, hi: 64 }
+    const fn lengths(element_type: ScalarType) -> DeviceScalar {
+        DeviceScalar { source: DeviceScalarSource::Sequence(integers(4, 3, element_type)), lo: 0, hi: 64 }
     }
     const fn indices(kind: ValueKind) -> PayloadRegions {
         PayloadRegions::Index { kind, output: region(3, 6) }
     }
-    const fn pages(entries: usize, page_size: usize, scalar: ScalarType) -> PageTableRegion {
-        PageTableRegion { entries: integers(5, entries, scalar), rows: three_table_rows(entries), page_size }
+    const fn pages(entries: usize, page_size: usize, element_type: ScalarType) -> PageTableRegion {
+        PageTableRegion {
+            entries: integers(5, entries, element_type),
+            rows: three_table_rows(entries),
+            page_size,
+        }
     }
     vec![
         ("nothing", |_| {}),
