@@ -1,20 +1,20 @@
-//! The parameters of each launch of a call.
+//! Computes the parameters of each launch of a planned call.
 
-use super::planned::{Planned, Selection};
-use super::steps::{Job, Part};
+use super::planned::{PlannedCall, PlannedSelection};
+use super::steps::{LaunchKind, SelectionRole};
 use super::{map_indices, sort};
 use crate::error::Error;
 use crate::gpu::Counters;
-use crate::gpu::lower::{Lowered, lower};
+use crate::gpu::lower::{LoweredParams, lower};
 use cluster_topk_abi::params::{
     CollectParams, GridSortParams, KernelParams, KthParams, LaunchParams, MapIndicesParams, PrefillParams,
     ServingParams, SortParams, SplitRowExchange, TransposeParams, WriteItemsParams,
 };
 use cluster_topk_abi::plan::{Choice, SelectionLaunch};
 
-/// The parameters of a kernel.
-#[allow(clippy::large_enum_variant, reason = "it lives for one launch, and a call allocates nothing")]
-pub(super) enum Params {
+/// The parameter struct of any kernel that a selection launches.
+#[allow(clippy::large_enum_variant, reason = "it is short-lived, and a call must not allocate")]
+pub(super) enum AnyKernelParams {
     Select(KernelParams),
     Serving(ServingParams),
     Prefill(PrefillParams),
@@ -22,104 +22,126 @@ pub(super) enum Params {
     Collect(CollectParams),
     Transpose(TransposeParams),
     Kth(KthParams),
-    Write(WriteItemsParams),
+    WriteItems(WriteItemsParams),
     MapIndices(MapIndicesParams),
 }
 
-/// A call whose buffers have addresses, and have been checked.
+/// A planned call whose buffers have been acquired and checked, so that its launches can get their
+/// parameters.
 pub(in crate::gpu) struct LoweredCall<'p> {
-    planned: &'p Planned,
-    whole: Lowered,
-    items: KernelParams,
-    places: Option<KernelParams>,
+    planned: &'p PlannedCall,
+    /// The parameters of the call as the caller made it, with all of its options.
+    whole_call: LoweredParams,
+    /// The parameters of the main selection. They differ from `whole_call` only if the call uses compaction.
+    selection_params: KernelParams,
+    index_sort_params: Option<KernelParams>,
 }
 
 impl<'p> LoweredCall<'p> {
-    pub(in crate::gpu) fn of(planned: &'p Planned, workspace_bytes: u64) -> Result<Self, Error> {
-        let Planned { numbers, shape, items, compact, places, .. } = planned;
-        let whole = lower(numbers, shape, workspace_bytes)?;
-        let Some(layout) = compact else {
-            return Ok(Self { planned, items: whole.params, whole, places: None });
+    pub(in crate::gpu) fn new(planned: &'p PlannedCall, workspace_bytes: u64) -> Result<Self, Error> {
+        let PlannedCall { call, shape, selection, compaction, index_sort, .. } = planned;
+        let whole_call = lower(call, shape, workspace_bytes)?;
+        let Some(layout) = compaction else {
+            return Ok(Self {
+                planned,
+                selection_params: whole_call.params,
+                whole_call,
+                index_sort_params: None,
+            });
         };
-        let items = lower(&layout.selection(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
-        let places = match (layout.sorting(numbers, shape, numbers.workspace), places) {
-            (Some(sorting), Some(places)) => Some(lower(&sorting, &places.shape, 0)?.params),
+        // The inner calls ask `lower` for no workspace, because the whole workspace has just been checked.
+        let selection_params =
+            lower(&layout.selection_call(call, shape, call.workspace), &selection.shape, 0)?.params;
+        let index_sort_params = match (layout.index_sort_call(call, shape, call.workspace), index_sort) {
+            (Some(sort_call), Some(index_sort)) => Some(lower(&sort_call, &index_sort.shape, 0)?.params),
             _ => None,
         };
-        Ok(Self { planned, whole, items, places })
+        Ok(Self { planned, whole_call, selection_params, index_sort_params })
     }
 
-    /// The address of the workspace.
-    pub(super) const fn workspace(&self) -> u64 {
-        self.whole.workspace
+    pub(super) const fn workspace_address(&self) -> u64 {
+        self.whole_call.workspace_address
     }
 
-    fn selection(&self, part: Part) -> Option<(&Selection, KernelParams)> {
-        match part {
-            Part::Items => Some((&self.planned.items, self.items)),
-            Part::Places => self.planned.places.as_ref().zip(self.places),
+    fn selection(&self, role: SelectionRole) -> Option<(&PlannedSelection, KernelParams)> {
+        match role {
+            SelectionRole::Main => Some((&self.planned.selection, self.selection_params)),
+            SelectionRole::IndexSort => self.planned.index_sort.as_ref().zip(self.index_sort_params),
         }
     }
 
-    /// Those of a job whose part of the workspace starts at `address`. None if the call has no such job.
-    pub(super) fn params(&self, job: Job, address: u64) -> Option<Params> {
-        let Planned { numbers, shape, compact, .. } = self.planned;
-        Some(match job {
-            Job::Select(part) => {
-                let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, &choice.launch, address)
+    /// Returns the parameters of a launch whose part of the workspace starts at the device address `address`.
+    /// Returns `None` if the call has no launch of this kind.
+    pub(super) fn params(&self, kind: LaunchKind, address: u64) -> Option<AnyKernelParams> {
+        let PlannedCall { call: device_call, shape, compaction, .. } = self.planned;
+        Some(match kind {
+            LaunchKind::Select(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
+                self.selection_launch_params(call, choice, &choice.launch, address)
             }
-            Job::SelectShort(part) => {
-                let (Selection { choice, .. }, call) = self.selection(part)?;
-                self.select(call, choice, choice.short_row_launch.as_ref()?, address)
+            LaunchKind::SelectShortRows(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
+                self.selection_launch_params(call, choice, choice.short_row_launch.as_ref()?, address)
             }
-            Job::Sort(part) => {
-                let (Selection { choice, .. }, call) = self.selection(part)?;
-                Params::Sort(sort::params(call, &choice.sort?, address))
+            LaunchKind::Sort(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
+                AnyKernelParams::Sort(sort::first_launch_params(call, &choice.sort?, address))
             }
-            Job::SortRest(part) => {
-                let (Selection { choice, .. }, call) = self.selection(part)?;
-                Params::Sort(sort::params_of_rest(call, &choice.sort?, address)?)
+            LaunchKind::SortTail(role) => {
+                let (PlannedSelection { choice, .. }, call) = self.selection(role)?;
+                AnyKernelParams::Sort(sort::tail_launch_params(call, &choice.sort?, address)?)
             }
-            Job::Compact(job) => job.params(compact.as_ref()?, numbers, shape, &self.whole),
-            Job::ShortColumns => Params::Write(self.planned.short_columns?.params(shape, self.whole.params)),
-            Job::MapIndices => Params::MapIndices(map_indices::params(shape, self.whole.params)),
+            LaunchKind::Compaction(kernel) => {
+                kernel.params(compaction.as_ref()?, device_call, shape, &self.whole_call)
+            }
+            LaunchKind::ShortColumns => {
+                AnyKernelParams::WriteItems(self.planned.short_columns?.params(shape, self.whole_call.params))
+            }
+            LaunchKind::MapIndices => {
+                AnyKernelParams::MapIndices(map_indices::params(shape, self.whole_call.params))
+            }
         })
     }
 
-    /// Those of a `launch` of the choice: its selecting kernel, or the warps in front of that.
-    fn select(
+    /// Returns the parameters of `launch`, which is either the selection kernel of `choice` or its warp
+    /// kernel for short rows. `workspace` is the device address of that launch's part of the workspace.
+    fn selection_launch_params(
         &self,
         mut call: KernelParams,
         choice: &Choice,
         launch: &SelectionLaunch,
         workspace: u64,
-    ) -> Params {
+    ) -> AnyKernelParams {
         if let Some(sort) = choice.sort {
-            // The selection leaves its items to the sort, at the front of their common workspace.
-            let start = self.workspace() + self.planned.compact.map_or(0, |layout| layout.rest_offset);
-            call = SortParams::new(call, sort.index_rows, start).selection_params();
+            // The kernel writes only indices, to the start of the selection's workspace, where the sort reads
+            // them.
+            let sort_workspace = self.workspace_address()
+                + self.planned.compaction.map_or(0, |layout| layout.inner_workspace_offset);
+            call = SortParams::new(call, sort.index_rows, sort_workspace).selection_params();
         }
         let has_options = choice.problem.has_options;
         if let Some(plan) = launch.serving_plan {
-            let handover = self.handover(launch, workspace);
-            return Params::Serving(ServingParams::new(call, plan, has_options, handover));
+            let exchange = self.split_row_exchange(launch, workspace);
+            return AnyKernelParams::Serving(ServingParams::new(call, plan, has_options, exchange));
         }
         if let Some(memory) = launch.prefill_memory {
-            return Params::Prefill(PrefillParams::new(call, memory, has_options));
+            return AnyKernelParams::Prefill(PrefillParams::new(call, memory, has_options));
         }
         if has_options {
             call = call.with_options();
         }
         call.launch = LaunchParams { workspace, ..launch.params };
-        Params::Select(call)
+        AnyKernelParams::Select(call)
     }
 
-    /// Where the blocks of a divided launch meet: at the engine's counters, or at those in the workspace.
-    const fn handover(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
+    /// Returns the memory through which the blocks of a divided launch communicate. It uses the engine's
+    /// persistent [`Counters`] if there are any, and counters at the start of the workspace otherwise.
+    const fn split_row_exchange(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
-        match self.planned.counters {
-            Some(counters) => SplitRowExchange { counters, persistent_slabs: Counters::SLABS, slabs },
+        match self.planned.counters_address {
+            Some(counters) => {
+                SplitRowExchange { counters, persistent_slabs: Counters::MAX_SPLIT_ROWS, slabs }
+            }
             None => SplitRowExchange { counters: workspace, persistent_slabs: 0, slabs },
         }
     }

@@ -1,99 +1,102 @@
-//! Gets the device addresses of a call's buffers, and notes in [`StreamOrder`] which streams own them.
+//! Obtains the device addresses of a call's buffers, and records in a [`StreamOrder`] which streams own them.
 
-use super::{DeviceCall, Indexer, Integers, Number, NumberSource, PayloadRegions, SegmentsForm};
+use super::{
+    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, PayloadRegions, SegmentsForm,
+};
 use crate::args::{self, IntView};
-use crate::call::{Call, Form, PayloadOut};
+use crate::call::{Call, PayloadOut, SegmentLayout};
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::memory::DeviceMemory;
 use crate::gpu::driver::stream_order::StreamOrder;
 use crate::key::Key;
 use crate::payload::IndexOut;
 
-/// Fills in the addresses that `numbers`, made from the same call, lacks.
-pub(in crate::gpu) fn acquire<'s, K: Key>(
+/// Fills in the addresses of `device_call`, which must have been created from `call`.
+pub(in crate::gpu) fn acquire_buffers<'s, K: Key>(
     call: &'s mut Call<'_, '_, K, DeviceMemory>,
-    numbers: &mut DeviceCall,
+    device_call: &mut DeviceCall,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
-    numbers.keys.address = call.keys.source.address(streams, BufferName::Keys)?;
-    number(&call.k, &mut numbers.k, BufferName::Ks, streams)?;
-    if let (Some(mask), Some((to, _))) = (&call.eligible.mask, &mut numbers.eligible.mask) {
-        integers(&mask.words, to, BufferName::Mask, streams)?;
+    device_call.keys.address = call.keys.source.acquire(streams, BufferName::Keys)?;
+    acquire_scalar(&call.k, &mut device_call.k, BufferName::Ks, streams)?;
+    if let (Some(mask), Some((region, _))) = (&call.eligibility.mask, &mut device_call.eligible.mask) {
+        acquire_integers(&mask.words, region, BufferName::Mask, streams)?;
     }
-    if let (Some(offset), Some(to)) = (&call.index_map.offset, &mut numbers.index_offset) {
-        number(offset, to, BufferName::IndexOffsets, streams)?;
+    if let (Some(offset), Some(scalar)) = (&call.index_map.offset, &mut device_call.index_offset) {
+        acquire_scalar(offset, scalar, BufferName::IndexOffsets, streams)?;
     }
-    if let (Some(pages), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
-        integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
+    if let (Some(pages), Some(table)) = (&call.index_map.pages, &mut device_call.page_table) {
+        acquire_integers(&pages.table.entries, &mut table.entries, BufferName::PageTable, streams)?;
     }
-    let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &mut numbers.indexer;
-    if let (Form::Rows { starts: Some(from), .. }, Some(to)) = (&call.form, starts) {
-        integers(from, to, BufferName::Starts, streams)?;
+    let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } =
+        &mut device_call.indexer;
+    if let (SegmentLayout::Rows { starts: Some(view), .. }, Some(region)) = (&call.layout, starts) {
+        acquire_integers(view, region, BufferName::Starts, streams)?;
     }
-    if let Some(mask) = &call.eligible.mask
-        && let (Some(from), Some(to)) = (&mask.row_map, mask_rows)
+    if let Some(mask) = &call.eligibility.mask
+        && let (Some(view), Some(region)) = (&mask.row_map, mask_row_map)
     {
-        integers(from, to, BufferName::MaskRowMap, streams)?;
+        acquire_integers(view, region, BufferName::MaskRowMap, streams)?;
     }
     if let Some(pages) = &call.index_map.pages
-        && let (Some(from), Some(to)) = (&pages.table.row_map, page_rows)
+        && let (Some(view), Some(region)) = (&pages.table.row_map, page_row_map)
     {
-        integers(from, to, BufferName::PageTableRowMap, streams)?;
+        acquire_integers(view, region, BufferName::PageTableRowMap, streams)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.raw_indices, raw_indices) {
-        to.address = indices(out, BufferName::RawIndices, streams)?;
+    if let (Some(out), Some(region)) = (&mut call.raw_indices, raw_indices) {
+        region.address = acquire_indices(out, BufferName::RawIndices, streams)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.item_counts, item_counts) {
-        to.address = out.source.address(streams, BufferName::ItemCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.item_counts, item_counts) {
+        region.address = out.source.acquire(streams, BufferName::ItemCounts)?;
     }
-    match (&call.form, &mut numbers.segments) {
-        (Form::Rows { size, rule, .. }, SegmentsForm::Rows { size: to, .. }) => {
-            number(size, to, rule.buffer(), streams)?;
+    match (&call.layout, &mut device_call.segments) {
+        (SegmentLayout::Rows { size, size_rule, .. }, SegmentsForm::Rows { size: scalar, .. }) => {
+            acquire_scalar(size, scalar, size_rule.buffer_name(), streams)?;
         }
-        (Form::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: to, .. }) => {
-            integers(offsets, to, BufferName::Offsets, streams)?;
+        (SegmentLayout::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: region, .. }) => {
+            acquire_integers(offsets, region, BufferName::Offsets, streams)?;
         }
         (
-            Form::Windows { begins, ends, .. },
-            SegmentsForm::Windows { begins: to_begins, ends: to_ends, .. },
+            SegmentLayout::Windows { begins, ends, .. },
+            SegmentsForm::Windows { begins: begins_region, ends: ends_region, .. },
         ) => {
-            integers(begins, to_begins, BufferName::Begins, streams)?;
-            integers(ends, to_ends, BufferName::Ends, streams)?;
+            acquire_integers(begins, begins_region, BufferName::Begins, streams)?;
+            acquire_integers(ends, ends_region, BufferName::Ends, streams)?;
         }
         _ => {}
     }
-    if let (Some(out), Some(to)) = (&mut call.keys_out, &mut numbers.keys_out) {
-        to.address = out.source.address(streams, BufferName::KeysOut)?;
+    if let (Some(out), Some(region)) = (&mut call.keys_out, &mut device_call.keys_out) {
+        region.address = out.source.acquire(streams, BufferName::KeysOut)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth.keys, &mut numbers.kth.keys) {
-        to.address = out.source.address(streams, BufferName::KthKeys)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.keys, &mut device_call.kth.keys) {
+        region.address = out.source.acquire(streams, BufferName::KthKeys)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth.better, &mut numbers.kth.better) {
-        to.address = out.source.address(streams, BufferName::BetterCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.better_counts, &mut device_call.kth.better_counts) {
+        region.address = out.source.acquire(streams, BufferName::BetterCounts)?;
     }
-    if let (Some(out), Some(to)) = (&mut call.kth.ties, &mut numbers.kth.ties) {
-        to.address = out.source.address(streams, BufferName::TieCounts)?;
+    if let (Some(out), Some(region)) = (&mut call.kth_out.tie_counts, &mut device_call.kth.tie_counts) {
+        region.address = out.source.acquire(streams, BufferName::TieCounts)?;
     }
-    match (&mut call.payload, &mut numbers.payload) {
+    match (&mut call.payload, &mut device_call.payload) {
         (PayloadOut::Index(out), PayloadRegions::Index { output, .. }) => {
-            output.address = indices(out, BufferName::IndicesOut, streams)?;
+            output.address = acquire_indices(out, BufferName::IndicesOut, streams)?;
         }
         (
             PayloadOut::Values { input, output, .. },
-            PayloadRegions::Values { input: from, output: to, .. },
+            PayloadRegions::Values { input: input_region, output: output_region, .. },
         ) => {
-            from.address = input.source.address(streams, BufferName::Values)?;
-            to.address = output.source.address(streams, BufferName::ValuesOut)?;
+            input_region.address = input.source.acquire(streams, BufferName::Values)?;
+            output_region.address = output.source.acquire(streams, BufferName::ValuesOut)?;
         }
         _ => {}
     }
-    if let (Some(workspace), Some(to)) = (&mut call.workspace, &mut numbers.workspace) {
-        to.address = workspace.source.address(streams, BufferName::Workspace)?;
+    if let (Some(workspace), Some(region)) = (&mut call.workspace, &mut device_call.workspace) {
+        region.address = workspace.source.acquire(streams, BufferName::Workspace)?;
     }
     Ok(())
 }
 
-fn indices<'s>(
+fn acquire_indices<'s>(
     out: &'s mut IndexOut<'_, DeviceMemory>,
     name: BufferName,
     streams: &mut StreamOrder<'s>,
@@ -103,25 +106,27 @@ fn indices<'s>(
         IndexOut::I32(out) => &mut out.source,
         IndexOut::I64(out) => &mut out.source,
     };
-    source.address(streams, name)
+    source.acquire(streams, name)
 }
 
-fn number<'s>(
-    from: &'s args::Lowered<'_, DeviceMemory>,
-    to: &mut Number,
+fn acquire_scalar<'s>(
+    argument: &'s args::LoweredArg<'_, DeviceMemory>,
+    scalar: &mut DeviceScalar,
     name: BufferName,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
-    match (&from.source, &mut to.source) {
-        (args::Source::Deferred(view), NumberSource::Deferred(to))
-        | (args::Source::Sequence(view), NumberSource::Sequence(to)) => integers(view, to, name, streams),
+    match (&argument.source, &mut scalar.source) {
+        (args::ArgSource::Deferred(view), DeviceScalarSource::Deferred(integers))
+        | (args::ArgSource::Sequence(view), DeviceScalarSource::Sequence(integers)) => {
+            acquire_integers(view, integers, name, streams)
+        }
         _ => Ok(()),
     }
 }
 
-fn integers<'s>(
+fn acquire_integers<'s>(
     view: &'s IntView<'_, DeviceMemory>,
-    to: &mut Integers,
+    integers: &mut IntRegion,
     name: BufferName,
     streams: &mut StreamOrder<'s>,
 ) -> Result<(), Error> {
@@ -137,6 +142,6 @@ fn integers<'s>(
         IntView::U64(view) => &view.source,
         IntView::Usize(view) => &view.source,
     };
-    to.region.address = source.address(streams, name)?;
+    integers.region.address = source.acquire(streams, name)?;
     Ok(())
 }

@@ -1,283 +1,335 @@
-//! What the host can check of a call whose numbers may lie in device memory.
+//! Validates the lengths, strides and bounds of a call. The host cannot read arguments that are in device
+//! memory, so it checks their declared bounds instead.
 
 use super::{
-    DeviceCall, Indexer, Integers, KthRegions, Number, NumberSource, PageTable, PayloadRegions, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, KthRegions, PageTableRegion,
+    PayloadRegions, SegmentsForm,
 };
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
-    IndexRange, OutputRows, along_axis, declared_length, elements_along, implied_pitch, known_k, known_size,
-    long_enough, mask_words, output_along, pages_per_segment, row_elements, segment_count, shared_sizes,
-    usable_bounds, whole_rows,
+    IndexRange, check_bounds, check_buffer_len, checked_axis_output_rows, checked_full_pitch_rows, checked_k,
+    checked_mask_width, checked_max_length, checked_page_table_width, checked_segment_count,
+    checked_segment_size, elements_spanned_by_axis, elements_spanned_by_rows, implied_pitch,
+    required_size_count, resolve_axis,
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
-/// The checked shape of a call. What lies in device memory counts as its upper bound.
+/// The validated dimensions of a call. An argument in device memory is represented by its upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceShape {
-    /// Number of segments.
     pub num_segments: u64,
-    /// Keys of the longest segment there can be.
-    pub max_size: u64,
-    /// The largest `k` there can be.
+    /// An upper bound of the number of keys in a segment.
+    pub max_segment_size: u64,
     pub max_k: u64,
-    /// The most items that are selected or filled in an output row.
+    /// The maximum number of slots that are written in an output row, including padding.
     pub(crate) output_len: u64,
-    /// Elements between neighbouring output rows.
+    /// The distance between consecutive output rows, in elements.
     pub output_pitch: u64,
-    /// Elements between neighbouring rows of keys.
+    /// The distance between consecutive rows of the key output, in elements.
     pub keys_pitch: u64,
-    /// How segments and output rows lie, if along an axis.
+    /// The strides of the segments if they run along an axis, and [`AxisStrides::NONE`] otherwise.
     pub(crate) axis: AxisStrides,
-    /// Words of the mask for each segment, or for all that share them; 0 without one.
+    /// The number of words in a row of the mask; 0 without a mask.
     pub(in crate::gpu) mask_words: u64,
-    /// Elements that the longest output must hold; 0 where nothing is written.
+    /// The number of elements that the longest output buffer must have; 0 if no slot is written.
     pub output_elements: u128,
-    /// Elements between the first keys of neighbouring rows; 0 for segments of other forms.
+    /// The distance between the first keys of consecutive rows, in elements; 0 unless the segments are
+    /// [rows](SegmentsForm::Rows).
     pub(in crate::gpu) row_pitch: u64,
-    /// Elements of the key buffer that a kernel may read. Values are read at the same places, so it is at
-    /// most their number.
+    /// The number of elements of the key buffer that a kernel may read. A value is read at the same offset as
+    /// its key, so this is also limited by the number of values.
     pub(crate) readable_elements: u64,
 }
 
 impl DeviceShape {
-    /// Checks lengths, strides and bounds.
+    /// Validates the lengths, strides and bounds of `call`, and returns its dimensions.
     ///
     /// # Errors
     ///
-    /// [`Error`] names the argument or the buffer, what was required and what was given.
-    pub(crate) fn of(call: &DeviceCall) -> Result<Self, Error> {
-        let Extent { num_segments, max_size, row_pitch, axis, reached } = Extent::of(call)?;
-        let max_k = upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
+    /// The error names the argument or the buffer, what was required and what was given.
+    pub(crate) fn from_call(call: &DeviceCall) -> Result<Self, Error> {
+        let KeyExtent { num_segments, max_segment_size, row_pitch, axis, required_keys } =
+            KeyExtent::from_call(call)?;
+        let max_k = checked_upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
-            one_or_each(BufferName::IndexOffsets, offset, num_segments)?;
+            check_scalar_buffer(BufferName::IndexOffsets, offset, num_segments)?;
         }
-        let known_size = if reached > 0 { max_size } else { 0 };
-        let covered = match &call.page_table {
-            Some(PageTable { entries, rows, page_size }) => {
-                let length = if call.index_offset.is_none() { known_size } else { 0 };
-                let pages = pages_per_segment((entries.region.len, *rows), *page_size, num_segments, length)?;
-                // Whatever a row map names, a kernel reads a row.
-                if num_segments > 0 && max_k > 0 && max_size > 0 {
-                    long_enough(BufferName::PageTable, pages.into(), entries.region.len)?;
+        // The segment length if the host knows it, and 0 otherwise.
+        let known_size = if required_keys > 0 { max_segment_size } else { 0 };
+        let page_table_range = match &call.page_table {
+            Some(PageTableRegion { entries, rows, page_size }) => {
+                let keys_to_cover = if call.index_offset.is_none() { known_size } else { 0 };
+                let pages_per_row = checked_page_table_width(
+                    (entries.region.len, *rows),
+                    *page_size,
+                    num_segments,
+                    keys_to_cover,
+                )?;
+                // A kernel reads some row of the table whatever the row map contains, so one must exist.
+                if num_segments > 0 && max_k > 0 && max_segment_size > 0 {
+                    check_buffer_len(BufferName::PageTable, pages_per_row.into(), entries.region.len)?;
                 }
-                Some(IndexRange::of_pages(pages, *page_size))
+                Some(IndexRange::for_page_table(pages_per_row, *page_size))
             }
             None => None,
         };
-        call.eligible.mask_fit?;
+        call.eligible.mask_check?;
         let mask_words = match &call.eligible.mask {
-            Some((words, rows)) => mask_words((words.region.len, *rows), num_segments, known_size)?,
+            Some((words, rows)) => checked_mask_width((words.region.len, *rows), num_segments, known_size)?,
             None => 0,
         };
         let is_filled = call.fill.is_some();
         if call.indexer.fills_to_pitch && !is_filled {
             return Err(Error::FillMissing);
         }
-        let rows = |name, pitch| {
+        let checked_rows = |name, pitch| {
             if call.indexer.fills_to_pitch {
-                whole_rows(num_segments, max_k, name, pitch)
+                checked_full_pitch_rows(num_segments, max_k, name, pitch)
             } else {
-                output_along(axis, num_segments, max_k, max_size, name, pitch, is_filled)
+                checked_axis_output_rows(axis, num_segments, max_k, max_segment_size, name, pitch, is_filled)
             }
         };
-        let OutputRows { len, pitch, elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
-        let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
+        let output_rows = checked_rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let keys_out = checked_rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
-            long_enough(BufferName::KeysOut, keys_out.elements, out.len)?;
+            check_buffer_len(BufferName::KeysOut, keys_out.required_elements, out.len)?;
         }
-        let values = check_buffers(call, num_segments, reached, elements)?;
-        if num_segments > 0 && max_size > 0 {
-            check_offset(call, covered, known_size)?;
+        let value_count =
+            check_buffer_lengths(call, num_segments, required_keys, output_rows.required_elements)?;
+        if num_segments > 0 && max_segment_size > 0 {
+            check_index_offset(call, page_table_range, known_size)?;
         }
         Ok(Self {
             num_segments,
-            max_size,
+            max_segment_size,
             max_k,
-            output_len: len.max(keys_out.len),
-            output_pitch: pitch,
+            output_len: output_rows.row_len.max(keys_out.row_len),
+            output_pitch: output_rows.pitch,
             keys_pitch: keys_out.pitch,
             axis,
             mask_words,
-            output_elements: elements.max(keys_out.elements),
+            output_elements: output_rows.required_elements.max(keys_out.required_elements),
             row_pitch,
-            readable_elements: call.keys.len.min(values) as u64,
+            readable_elements: call.keys.len.min(value_count) as u64,
         })
     }
 }
 
-/// How the segments of a call lie in its key buffer. [`DeviceShape`] has most of these fields, too.
-struct Extent {
+/// The positions of a call's segments in its key buffer. The first four fields are copied to [`DeviceShape`].
+struct KeyExtent {
     num_segments: u64,
-    max_size: u64,
+    max_segment_size: u64,
     row_pitch: u64,
     axis: AxisStrides,
-    /// The elements that the segments are known to reach: none if sizes or offsets lie in device memory.
-    reached: u128,
+    /// The number of elements that the key buffer must have. It is 0 if the lengths or offsets are in device
+    /// memory, because the host then cannot check them.
+    required_keys: u128,
 }
 
-impl Extent {
-    fn of(call: &DeviceCall) -> Result<Self, Error> {
+impl KeyExtent {
+    fn from_call(call: &DeviceCall) -> Result<Self, Error> {
         if call.element_stride == 0 {
             return Err(Error::ZeroStride);
         }
         match &call.segments {
-            SegmentsForm::Rows { count, size, pitch } => Self::of_rows(call, *count, size, *pitch),
+            SegmentsForm::Rows { count, size, pitch } => Self::for_rows(call, *count, size, *pitch),
             SegmentsForm::Axis { shape, element_stride, max_length } => {
-                let (num_segments, axis) = along_axis(*shape, *element_stride, *max_length)?;
-                let max_size = shape[1] as u64;
-                let reached = elements_along(axis, num_segments, max_size);
-                long_enough(BufferName::Keys, reached, call.keys.len)?;
-                Ok(Self { num_segments, max_size, row_pitch: 0, axis, reached })
+                let (num_segments, axis) = resolve_axis(*shape, *element_stride, *max_length)?;
+                let max_segment_size = shape[1] as u64;
+                let required_keys = elements_spanned_by_axis(axis, num_segments, max_segment_size);
+                check_buffer_len(BufferName::Keys, required_keys, call.keys.len)?;
+                Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis, required_keys })
             }
             SegmentsForm::Ragged { offsets, max_length } => {
-                let num_segments = segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
-                Self::of_delimited(call, num_segments, *max_length)
+                let num_segments = checked_segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
+                Self::for_delimited_segments(call, num_segments, *max_length)
             }
             SegmentsForm::Windows { begins, ends, max_length } => {
-                let num_segments = segment_count(begins.region.len as i128, 1)?;
-                long_enough(BufferName::Ends, num_segments.into(), ends.region.len)?;
-                Self::of_delimited(call, num_segments, *max_length)
+                let num_segments = checked_segment_count(begins.region.len as i128, 1)?;
+                check_buffer_len(BufferName::Ends, num_segments.into(), ends.region.len)?;
+                Self::for_delimited_segments(call, num_segments, *max_length)
             }
         }
     }
 
-    fn of_rows(call: &DeviceCall, count: i128, size: &Number, pitch: Option<usize>) -> Result<Self, Error> {
-        let num_segments = segment_count(count, 1)?;
-        let rule = call.indexer.sizes;
-        let sizes =
-            shared_sizes(num_segments, rule.next_n, matches!(size.source, NumberSource::Sequence(_)))?;
-        let bound = upper_bound(ArgumentName::SegmentSize, rule.buffer(), size, sizes)?;
+    fn for_rows(
+        call: &DeviceCall,
+        count: i128,
+        size: &DeviceScalar,
+        pitch: Option<usize>,
+    ) -> Result<Self, Error> {
+        let num_segments = checked_segment_count(count, 1)?;
+        let rule = call.indexer.size_rule;
+        let size_count = required_size_count(
+            num_segments,
+            rule.next_n,
+            matches!(size.source, DeviceScalarSource::Sequence(_)),
+        )?;
+        let bound = checked_upper_bound(ArgumentName::SegmentSize, rule.buffer_name(), size, size_count)?;
         let row_pitch = match (pitch, size.source) {
             (Some(pitch), _) => pitch as u64,
-            (None, NumberSource::Immediate(_)) => bound,
+            (None, DeviceScalarSource::Immediate(_)) => bound,
             (None, _) => implied_pitch(num_segments, bound, call.keys.len)?,
         };
-        let mut reached = 0;
-        if let NumberSource::Immediate(_) = size.source {
-            reached = row_elements(num_segments, row_pitch, bound, call.element_stride);
-            long_enough(BufferName::Keys, reached, call.keys.len)?;
+        let mut required_keys = 0;
+        if let DeviceScalarSource::Immediate(_) = size.source {
+            required_keys = elements_spanned_by_rows(num_segments, row_pitch, bound, call.element_stride);
+            check_buffer_len(BufferName::Keys, required_keys, call.keys.len)?;
         }
         Ok(Self {
             num_segments,
-            max_size: size.source.at_most(bound),
+            max_segment_size: size.source.max_value(bound),
             row_pitch,
             axis: AxisStrides::NONE,
-            reached,
+            required_keys,
         })
     }
 
-    /// Segments whose ends lie in device memory. None is longer than the key buffer.
-    fn of_delimited(call: &DeviceCall, num_segments: u64, max_length: Option<i128>) -> Result<Self, Error> {
-        let all_keys = call.keys.len.div_ceil(call.element_stride) as u64;
-        let max_size = declared_length(max_length)?.min(all_keys);
-        Ok(Self { num_segments, max_size, row_pitch: 0, axis: AxisStrides::NONE, reached: 0 })
+    /// Returns the extent of segments that are delimited by offsets in device memory. No segment can be
+    /// longer than the key buffer.
+    fn for_delimited_segments(
+        call: &DeviceCall,
+        num_segments: u64,
+        max_length: Option<i128>,
+    ) -> Result<Self, Error> {
+        let total_keys = call.keys.len.div_ceil(call.element_stride) as u64;
+        let max_segment_size = checked_max_length(max_length)?.min(total_keys);
+        Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis: AxisStrides::NONE, required_keys: 0 })
     }
 }
 
 impl DeviceCall {
-    /// The same call, with lengths in device memory bounded by the slots of its page table. A kernel would
-    /// give further keys those of the last page again. An offset in device memory counts as 0.
-    pub(super) fn cut_to_pages(mut self) -> Self {
-        let Some(PageTable { entries, rows, page_size }) = self.page_table else { return self };
-        // A call that is refused keeps its numbers for the message.
-        let Ok(Extent { max_size, row_pitch, reached: 0, .. }) = Extent::of(&self) else { return self };
-        let covered = IndexRange::of_pages(rows.width(entries.region.len) as u64, page_size).range;
-        let offset = known_offset(&self).unwrap_or(0);
-        let keys = if covered.contains(&offset) { covered.end() + 1 - offset } else { 0 };
+    /// Limits the upper bound of lengths in device memory to the number of keys that the page table covers.
+    /// Without this limit, a kernel would map any further keys to the last page. An index offset in device
+    /// memory is assumed to be 0.
+    pub(super) fn clamp_to_page_table(mut self) -> Self {
+        let Some(PageTableRegion { entries, rows, page_size }) = self.page_table else { return self };
+        // Lengths that the host knows are validated later instead. An invalid call also stays unchanged, so
+        // that its error reports the caller's own arguments.
+        let Ok(KeyExtent { max_segment_size, row_pitch, required_keys: 0, .. }) = KeyExtent::from_call(&self)
+        else {
+            return self;
+        };
+        let page_table_range =
+            IndexRange::for_page_table(rows.width(entries.region.len) as u64, page_size).range;
+        let offset = immediate_index_offset(&self).unwrap_or(0);
+        let max_keys =
+            if page_table_range.contains(&offset) { page_table_range.end() + 1 - offset } else { 0 };
         match &mut self.segments {
-            _ if keys >= max_size.into() => {}
-            SegmentsForm::Rows { size: Number { source: NumberSource::Immediate(_), .. }, .. }
+            _ if max_keys >= max_segment_size.into() => {}
+            SegmentsForm::Rows {
+                size: DeviceScalar { source: DeviceScalarSource::Immediate(_), .. },
+                ..
+            }
             | SegmentsForm::Axis { .. } => {}
             SegmentsForm::Rows { size, pitch, .. } => {
-                (size.lo, size.hi, *pitch) = (size.lo.min(keys), keys, Some(row_pitch as usize));
+                // The pitch defaults to the upper bound, so it has to be made explicit when the bound
+                // changes.
+                (size.lo, size.hi, *pitch) = (size.lo.min(max_keys), max_keys, Some(row_pitch as usize));
             }
             SegmentsForm::Ragged { max_length, .. } | SegmentsForm::Windows { max_length, .. } => {
-                *max_length = Some(keys);
+                *max_length = Some(max_keys);
             }
         }
         self
     }
 }
 
-fn known_offset(call: &DeviceCall) -> Option<i128> {
-    if let NumberSource::Immediate(offset) = call.index_offset?.source { Some(offset) } else { None }
+fn immediate_index_offset(call: &DeviceCall) -> Option<i128> {
+    if let DeviceScalarSource::Immediate(offset) = call.index_offset?.source { Some(offset) } else { None }
 }
 
-/// Refuses an offset that the host knows, if a key has no place in the page table, or gets an index that the
-/// output cannot hold. `known_size` is 0 where only the device knows the lengths. The first key of a segment
-/// then counts, though all segments may be empty.
-fn check_offset(call: &DeviceCall, covered: Option<IndexRange>, known_size: u64) -> Result<(), Error> {
-    let Some(offset) = known_offset(call) else { return Ok(()) };
-    let sums = covered.unwrap_or(match &call.payload {
+/// Checks that the indices are still in range after an immediate index offset is added. With a page table
+/// they must be in `page_table_range`, and without one they must fit the index type.
+///
+/// `known_size` is 0 if the lengths are in device memory. Index 0 is then checked anyway, although every
+/// segment may turn out to be empty.
+fn check_index_offset(
+    call: &DeviceCall,
+    page_table_range: Option<IndexRange>,
+    known_size: u64,
+) -> Result<(), Error> {
+    let Some(offset) = immediate_index_offset(call) else { return Ok(()) };
+    let valid_range = page_table_range.unwrap_or(match &call.payload {
         PayloadRegions::Index { kind: ValueKind::IndexU32, .. } => IndexRange::U32,
         PayloadRegions::Index { kind: ValueKind::IndexI32, .. } => IndexRange::I32,
         _ if call.has_unsigned_indices => IndexRange::U64,
         _ => IndexRange::I64,
     });
-    sums.holds_run(0, offset, known_size.max(1))
+    valid_range.check_contains_range(0, offset, known_size.max(1))
 }
 
-/// Checks the lengths of values and of outputs other than keys, and returns the number of values, or
-/// `usize::MAX` without values.
+/// Checks the lengths of the values, the starts, the row maps and all outputs except `keys_out`. Returns the
+/// number of values, or `usize::MAX` if the call has none.
 ///
-/// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must
-/// be a value for each of the `reached` elements of the key buffer.
-fn check_buffers(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
-    let KthRegions { keys, better, ties } = &call.kth;
-    let Indexer { starts, mask_rows, page_rows, raw_indices, item_counts, .. } = &call.indexer;
-    let region = |integers: &Option<Integers>| integers.map(|integers| integers.region);
+/// Starts, row maps, counts and k-th keys need one element per segment. The other outputs need
+/// `output_elements`, and there must be at least `required_keys` values.
+fn check_buffer_lengths(
+    call: &DeviceCall,
+    segments: u64,
+    required_keys: u128,
+    output_elements: u128,
+) -> Result<usize, Error> {
+    let KthRegions { keys, better_counts, tie_counts } = &call.kth;
+    let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } = &call.indexer;
+    let region = |integers: &Option<IntRegion>| integers.map(|integers| integers.region);
     if let Some(out) = raw_indices {
-        long_enough(BufferName::RawIndices, elements, out.len)?;
+        check_buffer_len(BufferName::RawIndices, output_elements, out.len)?;
     }
-    for (buffer, out) in [
+    for (buffer, region) in [
         (BufferName::Starts, region(starts)),
-        (BufferName::PageTableRowMap, region(page_rows)),
-        (BufferName::MaskRowMap, region(mask_rows)),
+        (BufferName::PageTableRowMap, region(page_row_map)),
+        (BufferName::MaskRowMap, region(mask_row_map)),
         (BufferName::KthKeys, *keys),
-        (BufferName::BetterCounts, *better),
-        (BufferName::TieCounts, *ties),
+        (BufferName::BetterCounts, *better_counts),
+        (BufferName::TieCounts, *tie_counts),
         (BufferName::ItemCounts, *item_counts),
     ] {
-        if let Some(out) = out {
-            long_enough(buffer, segments.into(), out.len)?;
+        if let Some(region) = region {
+            check_buffer_len(buffer, segments.into(), region.len)?;
         }
     }
     match &call.payload {
         PayloadRegions::None => {}
-        PayloadRegions::Index { output, .. } => long_enough(BufferName::IndicesOut, elements, output.len)?,
+        PayloadRegions::Index { output, .. } => {
+            check_buffer_len(BufferName::IndicesOut, output_elements, output.len)?
+        }
         PayloadRegions::Values { width, input, output } => {
-            let values = input.len / width;
-            long_enough(BufferName::Values, reached, values)?;
-            long_enough(BufferName::ValuesOut, elements, output.len / width)?;
-            return Ok(values);
+            let value_count = input.len / width;
+            check_buffer_len(BufferName::Values, required_keys, value_count)?;
+            check_buffer_len(BufferName::ValuesOut, output_elements, output.len / width)?;
+            return Ok(value_count);
         }
     }
     Ok(usize::MAX)
 }
 
-/// The upper bound of a number that may lie in device memory, its buffer checked for length.
-fn upper_bound(
+/// Validates a scalar argument and the length of its buffer. Returns its value if the host knows it, and its
+/// upper bound otherwise.
+fn checked_upper_bound(
     argument: ArgumentName,
     buffer: BufferName,
-    number: &Number,
+    scalar: &DeviceScalar,
     segments: u64,
 ) -> Result<u64, Error> {
-    one_or_each(buffer, number, segments)?;
-    let bound = usable_bounds(argument, number.lo, number.hi)?;
-    match number.source {
-        NumberSource::Immediate(value) => {
-            let check = if argument == ArgumentName::K { known_k } else { known_size };
-            Ok(check(None, value, number.lo, number.hi)? as u64)
+    check_scalar_buffer(buffer, scalar, segments)?;
+    let bound = check_bounds(argument, scalar.lo, scalar.hi)?;
+    match scalar.source {
+        DeviceScalarSource::Immediate(value) => {
+            let check = if argument == ArgumentName::K { checked_k } else { checked_segment_size };
+            Ok(check(None, value, scalar.lo, scalar.hi)? as u64)
         }
-        NumberSource::Deferred(_) | NumberSource::Sequence(_) => Ok(bound),
+        DeviceScalarSource::Deferred(_) | DeviceScalarSource::Sequence(_) => Ok(bound),
     }
 }
 
-/// The buffer of a number in device memory holds one for all segments, or one for each.
-fn one_or_each(buffer: BufferName, number: &Number, segments: u64) -> Result<(), Error> {
-    match number.source {
-        NumberSource::Immediate(_) => Ok(()),
-        NumberSource::Deferred(one) => long_enough(buffer, u128::from(segments > 0), one.region.len),
-        NumberSource::Sequence(each) => long_enough(buffer, segments.into(), each.region.len),
+/// Checks that a scalar in device memory has enough elements: one for all segments, or one per segment.
+fn check_scalar_buffer(buffer: BufferName, scalar: &DeviceScalar, segments: u64) -> Result<(), Error> {
+    match scalar.source {
+        DeviceScalarSource::Immediate(_) => Ok(()),
+        DeviceScalarSource::Deferred(value) => {
+            check_buffer_len(buffer, u128::from(segments > 0), value.region.len)
+        }
+        DeviceScalarSource::Sequence(values) => check_buffer_len(buffer, segments.into(), values.region.len),
     }
 }
