@@ -87,8 +87,8 @@ impl ClusterCaps {
     /// attributes.
     pub const PORTABLE: Self = Self { sizing: ClusterSizing::Portable, ..Self::NONE };
 
-    /// The policy that launches are planned under. What kernels are compiled with is not the caller's to
-    /// change.
+    /// Validates the caps, and converts them to the planner's policy. The policy's other fields keep their
+    /// defaults, because the kernels are compiled for those values.
     pub(super) fn to_policy(self) -> Result<ClusterPolicy, Error> {
         let Self {
             sizing,
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_a_range() {
+    fn out_of_range_fields_are_rejected() {
         let none = ClusterCaps::NONE;
         for (caps, fault) in [
             (ClusterCaps { max_cluster_width: Some(0), ..none }, PolicyError::MaxClusterWidth(0)),

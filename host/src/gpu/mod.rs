@@ -54,7 +54,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use tuning::{ResolvedTable, Table};
 
-/// What to do where the device code is missing.
+/// The advice in [`Error::DeviceCodeMissing`].
 pub(crate) const MISSING_CODE_REMEDY: &str = "its sources were changed, and the modules not renewed: \
     run `cargo xtask device build` in the workspace, and build again";
 
@@ -72,17 +72,18 @@ pub(crate) const MISSING_CODE_REMEDY: &str = "its sources were changed, and the 
 #[derive(Clone, Debug)]
 pub struct Gpu {
     stream: Arc<CudaStream>,
-    /// By this its counters and modules wait for the stream, before they are released.
+    /// Lets the counters and the kernel cache wait for this engine's work before they are released. It must
+    /// be declared before those fields, so that it is dropped first.
     work_tracker: Arc<WorkTracker>,
     planner: Planner,
-    /// The name of the GPU.
+    /// The GPU's model name, which selects the entries of a tuning table.
     device_name: Arc<str>,
     tuning_table: Option<Arc<ResolvedTable>>,
-    /// A variant that serves every call that it can.
+    /// A variant that overrides the planner and the tuning table for every call that it supports.
     pinned_variant: Option<Variant>,
     counters: Option<Counters>,
     kernel_cache: Arc<KernelCache>,
-    /// Whether kernels are launched by programmatic dependent launch.
+    /// Whether kernels use [programmatic dependent launch](Self::with_dependent_launches).
     uses_dependent_launch: bool,
 }
 
@@ -104,7 +105,7 @@ impl Gpu {
         Self::on(context.default_stream())
     }
 
-    /// The primary context of device `ordinal`, current on this thread.
+    /// Returns the primary context of device `ordinal`, and makes it current on this thread.
     fn primary_context(ordinal: usize) -> Result<Arc<CudaContext>, Error> {
         if !embedded::has_device_code() {
             return Err(Error::DeviceCodeMissing { remedy: MISSING_CODE_REMEDY });
@@ -138,9 +139,9 @@ impl Gpu {
             return Err(Error::PerThreadStream { buffer: None });
         }
         let context = stream.context();
-        let machine = probe::query_platform(context)?;
-        let capability = machine.capability;
-        let kernel_cache = KernelCache::for_context(context, machine);
+        let platform = probe::query_platform(context)?;
+        let capability = platform.capability;
+        let kernel_cache = KernelCache::for_context(context, platform);
         let limits = probe::query_limits(context, capability, &kernel_cache)?;
         let device_name: Arc<str> = context.name().map_err(driver::driver_error("cuDeviceGetName"))?.into();
         default_stream::guard_stream(&stream)?;
@@ -255,7 +256,8 @@ impl Gpu {
         Self { uses_dependent_launch, ..self }
     }
 
-    /// The same device, treated as one of a lower compute capability. For tests of what older GPUs run.
+    /// Makes the engine plan as if the device had at most this compute capability. Tests use it to run the
+    /// kernels of older GPUs.
     #[doc(hidden)]
     #[must_use]
     pub fn with_max_compute_capability(mut self, major: u8, minor: u8) -> Self {
@@ -263,12 +265,13 @@ impl Gpu {
         self
     }
 
-    /// The same engine with modules of its own, whose PTX passes through `edit` before it is loaded. For the
-    /// benchmark's stage clock.
+    /// Gives the engine its own kernel cache, which passes the PTX of each kernel through `edit` before
+    /// compiling it. The benchmarks use this to time the stages of a kernel.
     ///
     /// # Safety
     ///
-    /// The edited kernels do what the library's do. Any other memory that they access is live while they run.
+    /// The edited kernels must behave like the original ones. Any additional memory that they access must be
+    /// live while they run.
     #[doc(hidden)]
     #[must_use]
     #[allow(unsafe_code, reason = "the caller supplies device code")]
@@ -317,12 +320,12 @@ impl Gpu {
     }
 }
 
-/// The number of devices, by the driver's answer. It fails to initialise if there are none; any other error
-/// is returned.
-fn interpret_device_count(answer: Result<i32, DriverError>) -> Result<usize, DriverError> {
-    match answer {
+/// Converts the result of the driver's device count query. Without any device, the driver fails to initialise
+/// with `CUDA_ERROR_NO_DEVICE`, which becomes a count of 0. All other errors are returned.
+fn interpret_device_count(result: Result<i32, DriverError>) -> Result<usize, DriverError> {
+    match result {
         Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE)) => Ok(0),
-        answer => answer.map(|count| usize::try_from(count).unwrap_or(0)),
+        result => result.map(|count| usize::try_from(count).unwrap_or(0)),
     }
 }
 
@@ -330,9 +333,9 @@ fn interpret_device_count(answer: Result<i32, DriverError>) -> Result<usize, Dri
 mod tests {
     use super::*;
 
-    /// A driver that fails to initialise is not a machine without devices.
+    /// A broken driver must not be reported as a machine without devices.
     #[test]
-    fn other_errors_of_the_driver_are_returned() {
+    fn only_the_no_device_error_means_zero_devices() {
         assert_eq!(interpret_device_count(Ok(2)), Ok(2));
         assert_eq!(interpret_device_count(Err(DriverError(CUresult::CUDA_ERROR_NO_DEVICE))), Ok(0));
         for error in [CUresult::CUDA_ERROR_SYSTEM_DRIVER_MISMATCH, CUresult::CUDA_ERROR_UNKNOWN] {

@@ -1,19 +1,20 @@
-//! How a test or a measurement overrules the planner.
+//! Lets tests and benchmarks override the planner's choice.
 
 use super::Gpu;
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 
-/// A variant, named wholly or in part. The planner chooses what the name leaves open.
+/// A variant, or one property of a variant, that the planner must use. The planner chooses everything else.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlannerOverride {
-    /// Exactly this one. It takes the place of a tuning table's entry.
+    /// Use exactly this variant. It takes precedence over a tuning table's entry.
     Variant(Variant),
-    /// The best of this family, also in the selections within a compaction. Tuning tables are ignored.
+    /// Use the fastest variant of this family, also for the selections within a compaction. Tuning tables are
+    /// ignored.
     Family(Family),
-    /// Clusters of this width, if there are clusters.
+    /// If the launch has clusters, use this cluster width.
     Width(u32),
-    /// This mode, if the serving kernel runs.
+    /// If the serving kernel is chosen, use this mode.
     ServingMode(ServingMode),
 }
 
@@ -36,14 +37,14 @@ impl From<ServingMode> for PlannerOverride {
 }
 
 impl Gpu {
-    /// The same engine, on which the named variant serves every call that it can. For measurements and tests.
+    /// Makes the engine apply an override to every call that supports it. This is for tests and benchmarks.
     ///
-    /// Names of different kinds add up: with a whole variant and a family, the family serves the calls that
-    /// the variant cannot.
+    /// Overrides of different kinds combine. For example, with both a variant and a family, the family
+    /// handles the calls that the variant does not support.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_variant(mut self, name: impl Into<PlannerOverride>) -> Self {
-        match name.into() {
+    pub fn with_variant(mut self, planner_override: impl Into<PlannerOverride>) -> Self {
+        match planner_override.into() {
             PlannerOverride::Variant(variant) => self.pinned_variant = Some(variant),
             PlannerOverride::Family(family) => self.planner.forced_family = Some(family),
             PlannerOverride::Width(width) => self.planner.policy.forced_width = Some(width),

@@ -1,4 +1,4 @@
-//! The counters of divided launches, if the caller keeps them.
+//! Persistent counters for divided launches, which the user can allocate to save a memset per call.
 
 use super::work_tracker::ResourceUsers;
 use super::{driver_error, memset_words, with_relaxed_capture};
@@ -38,7 +38,8 @@ struct CounterAllocation {
 }
 
 impl Counters {
-    /// The most rows that a launch splits.
+    /// The maximum number of rows that a divided launch splits among several blocks. Each such row takes at
+    /// least two blocks.
     pub(in crate::gpu) const MAX_SPLIT_ROWS: u64 = ServingPlan::MAX_DIVIDED_BLOCKS as u64 / 2;
 
     /// Allocates counters for engines in the same context as `gpu`. This does not wait for the engine's
@@ -49,8 +50,8 @@ impl Counters {
     /// Returns [`Error::Driver`] if the memory cannot be allocated or cleared.
     pub fn new(gpu: &Gpu) -> Result<Self, Error> {
         gpu.make_current()?;
-        // In another mode the allocation and the wait would fail, and invalidate the captures that are under
-        // way.
+        // Outside the relaxed mode, the allocation and the wait would fail during a graph capture, and
+        // invalidate it.
         with_relaxed_capture(|| Self::allocate_zeroed(gpu))?
     }
 
@@ -63,12 +64,12 @@ impl Counters {
         let counters = Self(Arc::new(CounterAllocation { address, context, users }));
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(driver_error("cuStreamCreate"))?;
-        // SAFETY: the stream and the memory are this function's own, here and below.
+        // SAFETY: the stream was just created, and no launch can use the counters yet.
         let zeroed = unsafe { counters.clear(stream) };
-        // SAFETY: as above.
+        // SAFETY: the stream is still live.
         let waited =
             unsafe { result::stream::synchronize(stream) }.map_err(driver_error("cuStreamSynchronize"));
-        // SAFETY: as above, and this is the stream's last use.
+        // SAFETY: this function owns the stream, and does not use it again.
         let destroyed = unsafe { result::stream::destroy(stream) }.map_err(driver_error("cuStreamDestroy"));
         zeroed.and(waited).and(destroyed).map(|()| counters)
     }
@@ -77,11 +78,15 @@ impl Counters {
         self.0.address
     }
 
+    /// Enqueues a memset that zeroes the counters.
+    ///
     /// # Safety
     ///
-    /// The stream is live, and ordered with every launch that uses the counters.
+    /// `stream` must be a live stream of the counters' context, and must be ordered with every launch that
+    /// uses the counters.
     pub(in crate::gpu) unsafe fn clear(&self, stream: cudarc::driver::sys::CUstream) -> Result<(), Error> {
-        // SAFETY: the caller's promise; that is the whole allocation.
+        // SAFETY: the range is exactly the allocation, and the caller guarantees that no launch uses it
+        // meanwhile.
         unsafe { memset_words(stream, self.0.address, COUNTER_BYTES, 0) }
     }
 }
@@ -110,8 +115,9 @@ impl Drop for CounterAllocation {
     fn drop(&mut self) {
         // Errors cannot be returned from here.
         if self.context.bind_to_thread().is_ok() && self.users.wait_for_all() {
-            // SAFETY: the memory is this object's own. Only engines that had it have launched with it, and
-            // their streams have done that work. Of graphs the caller of `capture` promises the same.
+            // SAFETY: this object owns the memory. Only the engines in `users` have launched kernels with it,
+            // and that work has finished. For graphs, the caller of `capture` guarantees that their launches
+            // have finished too.
             let _ = with_relaxed_capture(|| unsafe { result::free_sync(self.address) });
         }
     }

@@ -1,9 +1,13 @@
-//! Has cudarc free the buffers of a default stream on their own device.
+//! Works around cudarc freeing a buffer of the default stream in the wrong context.
 //!
-//! The handle of the default stream is null, and stands for that of whichever context is current on the
-//! thread. `CudaSlice::drop` makes its context current only if its `CudaContext` object counts a further
-//! stream. Otherwise it frees on another device, out of order with the kernels that use the buffer, or fails
-//! on a thread without a context. So the object is made to count a stream for as long as it lives.
+//! The default stream's handle is null, which means the default stream of whichever context is current on the
+//! thread. `CudaSlice::drop` makes the buffer's context current only if its `CudaContext` is in *multi-stream
+//! mode*, that is, if cudarc has counted another stream in it. Otherwise the free may go to another device's
+//! stream, where it does not wait for the kernels that use the buffer. On a thread without a context, it
+//! fails.
+//!
+//! The functions here put a `CudaContext` into multi-stream mode permanently. They create a stream, and
+//! destroy it without decrementing cudarc's count.
 #![allow(unsafe_code, reason = "cudarc has no function for this")]
 
 use crate::error::Error;
@@ -11,35 +15,40 @@ use crate::gpu::driver::{self, driver_error};
 use cudarc::driver::{CudaContext, CudaStream, result};
 use std::sync::Arc;
 
-/// For the default stream of an object that has just been made. Waits for nothing.
+/// Puts a newly created `context`, which nothing else uses yet, into multi-stream mode. This does not wait
+/// for the device.
 pub(in crate::gpu) fn guard_new_context(context: &Arc<CudaContext>) -> Result<(), Error> {
-    // With tracking, cudarc's first stream waits for the whole device.
-    // SAFETY: nobody else has the object yet, so no buffer is made meanwhile.
+    // With event tracking enabled, creating the first stream would wait for the whole device.
+    // SAFETY: nothing else has the context yet, so no buffer is created while tracking is disabled.
     unsafe { context.disable_event_tracking() };
-    let counted = context.new_stream();
-    // SAFETY: as above.
+    let extra_stream = context.new_stream();
+    // SAFETY: no buffer was created while tracking was disabled.
     unsafe { context.enable_event_tracking() };
-    destroy_keeping_count(counted.map_err(driver_error("cuStreamCreate"))?)
+    destroy_keeping_count(extra_stream.map_err(driver_error("cuStreamCreate"))?)
 }
 
-/// For any stream, of an object that may be in use. Without event tracking cudarc never makes the context
-/// current, so nothing can be done.
+/// Puts the context of `stream` into multi-stream mode if `stream` is the default stream. The context may
+/// already be in use.
+///
+/// If event tracking is disabled, cudarc never makes the context current for a free, so this does nothing.
 pub(in crate::gpu) fn guard_stream(stream: &CudaStream) -> Result<(), Error> {
     let context = stream.context();
     if !stream.cu_stream().is_null() || context.is_in_multi_stream_mode() || !context.is_event_tracking() {
         return Ok(());
     }
-    let counted = stream.fork().map_err(driver_error("cuStreamCreate"))?;
-    // cudarc records events from now on. Later streams could not wait for the work so far, which has none.
+    let extra_stream = stream.fork().map_err(driver_error("cuStreamCreate"))?;
+    // cudarc records events only from now on. The earlier work has no events for other streams to wait for,
+    // so it has to finish first.
     driver::synchronize(stream)?;
-    destroy_keeping_count(counted)
+    destroy_keeping_count(extra_stream)
 }
 
-/// Destroys a stream that has just been made, without cudarc's noticing.
+/// Destroys a newly created stream without running cudarc's destructor, so that cudarc still counts it.
 fn destroy_keeping_count(stream: Arc<CudaStream>) -> Result<(), Error> {
     let Some(stream) = Arc::into_inner(stream).map(core::mem::ManuallyDrop::new) else { return Ok(()) };
-    // SAFETY: the stream is never dropped, so this is the only copy of its `Arc` that is.
+    // SAFETY: the stream is never dropped, so its `Arc<CudaContext>` is released only once, through this
+    // copy.
     let _context = unsafe { core::ptr::read(stream.context()) };
-    // SAFETY: the handle is the stream's own, and is not used again.
+    // SAFETY: the stream owns the handle, which is not used again.
     unsafe { result::stream::destroy(stream.cu_stream()) }.map_err(driver_error("cuStreamDestroy"))
 }

@@ -1,4 +1,4 @@
-//! A loaded kernel, and its launches.
+//! Wraps the driver's handles of loaded modules and kernels, and launches kernels.
 
 use super::{driver_error, lock_ignoring_poison, with_relaxed_capture};
 use crate::error::Error;
@@ -7,44 +7,45 @@ use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_abi::plan::LaunchShape;
 use core::ffi::{CStr, c_void};
 use cudarc::driver::sys::{self, CUfunction_attribute, CUlaunchAttribute, CUlaunchAttributeValue, CUresult};
-// The compiler shows the next line, comment included, if cudarc has taken its bindings from an nvcc before
-// 11.8.
+// `CUlaunchConfig` is missing if cudarc generated its bindings for a CUDA version before 11.8. The compiler's
+// error then quotes the line that imports it, so the comment on that line tells the user what to do.
 use cudarc::driver::{CudaContext, DriverError, result};
 use std::sync::{Arc, Mutex};
 use sys::CUlaunchConfig; // Not found? Build with CUDARC_CUDA_VERSION=11080.
 
-/// Dynamic shared memory that every kernel may use without opting in, in bytes.
+/// The dynamic shared memory that every kernel may use without opting in, in bytes.
 const MAX_SMEM_WITHOUT_OPT_IN: u32 = 48 << 10;
 
-/// A loaded module; unloaded when dropped.
+/// A module that is loaded into a context. Dropping it unloads the module.
 #[derive(Debug)]
 pub(super) struct LoadedModule {
     raw: sys::CUmodule,
     context: Arc<CudaContext>,
-    /// The driver loads the kernels of a cubin lazily, and does not promise that it has copied the image.
+    /// Keeps the cubin alive. The driver loads kernels lazily, and does not guarantee that it copies the
+    /// cubin.
     _image: Vec<u8>,
 }
 
-// SAFETY: the handle of a module may be used from any thread; the driver locks.
+// SAFETY: the driver is thread-safe, so a module handle may be used from any thread.
 unsafe impl Send for LoadedModule {}
-// SAFETY: as above.
+// SAFETY: the driver is thread-safe, so a module handle may be used from several threads at once.
 unsafe impl Sync for LoadedModule {}
 
 impl LoadedModule {
-    /// Has the driver compile `ptx`, in the context, which is current.
+    /// JIT-compiles `ptx`, and loads it into `context`, which must be current.
     pub(super) fn from_ptx(context: &Arc<CudaContext>, ptx: &CStr) -> Result<Self, DriverError> {
-        // SAFETY: the image is a string that ends in a zero byte, as the driver wants PTX.
+        // SAFETY: `ptx` is NUL-terminated, as the driver requires.
         let raw = unsafe { result::module::load_data(ptx.as_ptr().cast()) }?;
         Ok(Self { raw, context: context.clone(), _image: Vec::new() })
     }
 
-    /// Loads a cubin into the context, which is current.
+    /// Loads a cubin into `context`, which must be current.
     ///
     /// # Safety
     ///
-    /// It is a whole ELF file: the driver takes its length from its header.
+    /// `cubin` must be a complete ELF file, because the driver takes its length from the ELF headers.
     pub(super) unsafe fn from_cubin(context: &Arc<CudaContext>, cubin: Vec<u8>) -> Result<Self, DriverError> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the file is complete.
         let raw = unsafe { result::module::load_data(cubin.as_ptr().cast()) }?;
         Ok(Self { raw, context: context.clone(), _image: cubin })
     }
@@ -57,14 +58,14 @@ impl Drop for LoadedModule {
             // relaxed mode allows that. In other modes the capture would be invalidated, and the
             // module would stay loaded. Errors cannot be returned from here.
             //
-            // SAFETY: the handle is this object's own, and no function outlives it. `Modules` has waited for
-            // its launches.
+            // SAFETY: this object owns the handle, and outlives all of its kernels. `KernelCache` has waited
+            // for their launches to finish.
             let _ = with_relaxed_capture(|| unsafe { result::module::unload(self.raw) });
         }
     }
 }
 
-/// A loaded kernel. It keeps its module loaded.
+/// A loaded kernel, which all engines of a context share. It keeps its module loaded.
 #[derive(Debug)]
 pub(super) struct LoadedKernel {
     raw: sys::CUfunction,
@@ -72,47 +73,47 @@ pub(super) struct LoadedKernel {
     attributes: Mutex<KernelAttributes>,
 }
 
-/// A loaded kernel, as an engine launches it.
+/// A [`LoadedKernel`], together with one engine's setting for launching it.
 #[derive(Debug)]
 pub(in crate::gpu) struct Function {
     pub(super) kernel: Arc<LoadedKernel>,
-    /// Whether it may start before the kernel in front of it has ended.
+    /// Whether to use programmatic dependent launch, which may start the kernel before the previous kernel on
+    /// the stream has finished.
     pub(super) uses_dependent_launch: bool,
 }
 
-/// The attributes set so far.
+/// The attributes that have been set on a kernel. They are remembered to avoid a driver call per launch.
 #[derive(Debug)]
 struct KernelAttributes {
-    /// Dynamic shared memory, in bytes.
     max_dynamic_smem_bytes: u32,
-    /// Clusters wider than the portable width.
+    /// Whether clusters may have more than [`MAX_PORTABLE_CLUSTER_WIDTH`] blocks.
     allows_non_portable_clusters: bool,
 }
 
-// SAFETY: the handle of a function may be used from any thread; the driver locks.
+// SAFETY: the driver is thread-safe, so a function handle may be used from any thread.
 unsafe impl Send for LoadedKernel {}
-// SAFETY: as above.
+// SAFETY: the driver is thread-safe, so a function handle may be used from several threads at once.
 unsafe impl Sync for LoadedKernel {}
 
 impl LoadedKernel {
-    /// The kernel `entry` of a module whose context is current.
+    /// Looks up the kernel `entry` in `module`, whose context must be current.
     pub(super) fn from_module(module: Arc<LoadedModule>, entry: &CStr) -> Result<Self, DriverError> {
-        // SAFETY: the module is loaded, and stays so for as long as the kernel holds it.
+        // SAFETY: the module is loaded, and stays loaded for as long as the kernel holds it.
         let raw = unsafe { result::module::get_function(module.raw, entry.to_owned()) }?;
-        let allowed = Mutex::new(KernelAttributes {
+        let attributes = Mutex::new(KernelAttributes {
             max_dynamic_smem_bytes: MAX_SMEM_WITHOUT_OPT_IN,
             allows_non_portable_clusters: false,
         });
-        Ok(Self { raw, module, attributes: allowed })
+        Ok(Self { raw, module, attributes })
     }
 }
 
 impl Function {
-    /// Sets the attributes that the shape needs. Limits are only ever raised, since another thread may be
-    /// launching.
+    /// Sets the kernel attributes that a launch with `shape` needs. Limits are never lowered, because another
+    /// thread may be about to launch the kernel with a larger shape.
     pub(in crate::gpu) fn set_attributes_for(&self, shape: LaunchShape) -> Result<(), Error> {
-        let mut allowed = lock_ignoring_poison(&self.kernel.attributes);
-        if shape.shared_bytes > allowed.max_dynamic_smem_bytes {
+        let mut current = lock_ignoring_poison(&self.kernel.attributes);
+        if shape.shared_bytes > current.max_dynamic_smem_bytes {
             let attribute = CUfunction_attribute::CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES;
             // SAFETY: the function's module is loaded.
             unsafe {
@@ -123,20 +124,20 @@ impl Function {
                 )
             }
             .map_err(driver_error("cuFuncSetAttribute"))?;
-            allowed.max_dynamic_smem_bytes = shape.shared_bytes;
+            current.max_dynamic_smem_bytes = shape.shared_bytes;
         }
-        if shape.cluster_width > MAX_PORTABLE_CLUSTER_WIDTH && !allowed.allows_non_portable_clusters {
+        if shape.cluster_width > MAX_PORTABLE_CLUSTER_WIDTH && !current.allows_non_portable_clusters {
             let attribute = CUfunction_attribute::CU_FUNC_ATTRIBUTE_NON_PORTABLE_CLUSTER_SIZE_ALLOWED;
-            // SAFETY: as above.
+            // SAFETY: the function's module is loaded.
             unsafe { result::function::set_function_attribute(self.kernel.raw, attribute, 1) }
                 .map_err(driver_error("cuFuncSetAttribute"))?;
-            allowed.allows_non_portable_clusters = true;
+            current.allows_non_portable_clusters = true;
         }
         Ok(())
     }
 
-    /// How many clusters of this shape the device runs at once; 0 for a width that it does not launch. The
-    /// number of blocks does not matter.
+    /// Returns the number of clusters of this shape that the device can run at once, or 0 if it does not
+    /// support the cluster width. `shape.blocks` is ignored.
     pub(in crate::gpu) fn max_active_clusters(&self, shape: LaunchShape) -> Result<u32, Error> {
         let shape = LaunchShape { blocks: shape.cluster_width, ..shape };
         self.kernel.module.context.bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))?;
@@ -144,26 +145,28 @@ impl Function {
         let mut cluster = [cluster_attribute(shape)];
         let config = launch_config(shape, core::ptr::null_mut(), &mut cluster);
         let mut clusters = 0;
-        // SAFETY: the function is loaded, and configuration and answer outlive the call.
-        let answer = unsafe {
+        // SAFETY: the function is loaded, and `config`, its attributes and `clusters` outlive the call.
+        let status = unsafe {
             sys::cuOccupancyMaxActiveClusters(&raw mut clusters, self.kernel.raw, &raw const config)
         };
-        Ok(match answer {
+        Ok(match status {
             CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE => 0,
-            answer => {
-                answer.result().map_err(driver_error("cuOccupancyMaxActiveClusters"))?;
+            status => {
+                status.result().map_err(driver_error("cuOccupancyMaxActiveClusters"))?;
                 u32::try_from(clusters).unwrap_or(0)
             }
         })
     }
 
-    /// Enqueues a launch.
+    /// Enqueues a launch of the kernel on `stream`.
     ///
     /// # Safety
     ///
-    /// The stream is live, and `P` is what the kernel takes by value. The parameters describe live device
-    /// memory of the stream's context, in the way that the kernel documents, and the shape is one that
-    /// the kernel was compiled for.
+    /// * `stream` must be live.
+    /// * `P` must be the type of the kernel's only parameter.
+    /// * `params` must describe live device memory of the stream's context, as the kernel's documentation
+    ///   requires.
+    /// * `shape` must be a shape that the kernel was compiled for.
     pub(in crate::gpu) unsafe fn launch<P: Copy>(
         &self,
         stream: sys::CUstream,
@@ -175,14 +178,15 @@ impl Function {
             attributes.push(cluster_attribute(shape));
         }
         if self.uses_dependent_launch {
-            // From sm_90 on every kernel waits for the one before it, and only then touches memory.
+            // This is safe because, on sm_90 and newer, each of our kernels waits for the previous kernel
+            // before it accesses memory. See `kernel_text::with_grid_dependency_wait`.
             attributes.push(dependent_launch_attribute());
         }
         self.set_attributes_for(shape)?;
         let config = launch_config(shape, stream, &mut attributes);
         let mut arguments = [core::ptr::from_ref(params).cast_mut().cast::<c_void>()];
-        // SAFETY: configuration and arguments outlive the call, which copies them; the rest is the caller's
-        // promise.
+        // SAFETY: `config`, its attributes and `arguments` outlive the call, which copies them. The caller
+        // guarantees that the stream, the parameters and the shape are valid.
         unsafe {
             sys::cuLaunchKernelEx(
                 &raw const config,
@@ -205,7 +209,7 @@ fn cluster_attribute(shape: LaunchShape) -> CUlaunchAttribute {
     }
 }
 
-/// Programmatic dependent launch: the kernel may start while the one before it in the stream still runs.
+/// Returns the attribute that enables programmatic dependent launch.
 fn dependent_launch_attribute() -> CUlaunchAttribute {
     CUlaunchAttribute {
         id: sys::CUlaunchAttributeID::CU_LAUNCH_ATTRIBUTE_PROGRAMMATIC_STREAM_SERIALIZATION,
@@ -214,7 +218,7 @@ fn dependent_launch_attribute() -> CUlaunchAttribute {
     }
 }
 
-/// The configuration points at the attributes.
+/// Returns the configuration of a launch. It holds a raw pointer to `attributes`, which must outlive its use.
 fn launch_config(
     shape: LaunchShape,
     stream: sys::CUstream,

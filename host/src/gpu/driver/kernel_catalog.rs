@@ -1,11 +1,11 @@
-//! The kernels that the embedded modules hold, for tests that compare launches with them.
+//! Lists the kernels in the embedded PTX, so that tests can check launches against them.
 
 use super::embedded::{MODULES, module_ptx};
 use super::kernel_text::ENTRY_DIRECTIVE;
 use cluster_topk_abi::plan::KernelName;
 use std::sync::LazyLock;
 
-/// What the PTX says about a kernel.
+/// The properties of a kernel, as parsed from its PTX.
 #[derive(Debug)]
 pub(in crate::gpu) struct KernelInfo {
     pub(in crate::gpu) entry: String,
@@ -20,10 +20,11 @@ pub(in crate::gpu) static KERNELS: LazyLock<Vec<KernelInfo>> = LazyLock::new(|| 
     for module in MODULES {
         let text = module_ptx(module.name).unwrap();
         kernels.extend(text.split(ENTRY_DIRECTIVE).skip(1).map(|kernel| {
-            let head = kernel.split_once('{').unwrap().0;
-            let directive = |name| head.split_once(name)?.1.split([',', '\n']).next()?.trim().parse().ok();
+            let declaration = kernel.split_once('{').unwrap().0;
+            let directive =
+                |name| declaration.split_once(name)?.1.split([',', '\n']).next()?.trim().parse().ok();
             KernelInfo {
-                entry: head.split_once('(').unwrap().0.into(),
+                entry: declaration.split_once('(').unwrap().0.into(),
                 module: module.name,
                 max_threads: directive(".maxntid").unwrap(),
                 needs_cluster: text.contains(".target sm_90"),
@@ -33,7 +34,7 @@ pub(in crate::gpu) static KERNELS: LazyLock<Vec<KernelInfo>> = LazyLock::new(|| 
     kernels
 });
 
-/// The kernel of that name, which is built for its module.
+/// Returns the properties of the kernel `name`. Panics if its module does not contain that kernel.
 #[track_caller]
 pub(in crate::gpu) fn kernel_info(name: KernelName) -> &'static KernelInfo {
     let kernel = KERNELS.iter().find(|kernel| kernel.entry == name.entry && kernel.module == name.module);

@@ -1,34 +1,41 @@
-//! The text that the driver gets for a kernel: cut from its module, and changed for the GPU.
+//! Prepares the PTX of a single kernel for compilation: extracts it from its module, and adapts it to the
+//! GPU.
 //!
-//! `cargo xtask device` includes this file, too, and so makes the cubins of the same text.
+//! `cargo xtask device` includes this file too, so that the cubins are compiled from the same PTX as the
+//! driver's JIT compiler would get.
 
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 
-/// What a kernel's PTX begins with.
+/// The text with which the PTX of each kernel begins.
 pub(super) const ENTRY_DIRECTIVE: &str = ".visible .entry ";
-/// What the name of a kernel ends in whose clusters have 8 blocks, whatever the launch says.
+/// The name suffix of a *portable* kernel, whose cluster width of 8 blocks is compiled in. Such kernels are
+/// not stored in the PTX modules. [`extract_kernel`] derives them from the kernel without the suffix.
 pub(super) const PORTABLE_SUFFIX: &str = "_portable";
 
-/// A module of the kernel `entry` alone, so that the driver compiles no other. Kernels call no functions, and
-/// share only the module's head.
+/// Returns a PTX module that contains only the kernel `entry`, so that the driver compiles no other kernels.
+/// Returns `None` if `module` does not contain it.
+///
+/// Our kernels call no functions, so a kernel needs nothing else from its module except the header.
 pub(super) fn extract_kernel(module: &str, entry: &str) -> Option<String> {
-    let stored = entry.trim_end_matches(PORTABLE_SUFFIX);
-    let signature = format!("{stored}(");
+    let base_name = entry.trim_end_matches(PORTABLE_SUFFIX);
+    let signature = format!("{base_name}(");
     let mut parts = module.split(ENTRY_DIRECTIVE);
-    let head = parts.next()?;
+    let header = parts.next()?;
     let kernel = parts.find(|kernel| kernel.starts_with(&signature))?;
-    let text = [head, ENTRY_DIRECTIVE, kernel].concat();
-    if stored == entry {
+    let text = [header, ENTRY_DIRECTIVE, kernel].concat();
+    if base_name == entry {
         return Some(text);
     }
     let with_fixed_width = format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n");
-    Some(text.replace(stored, entry).replacen("\n{\n", &with_fixed_width, 1))
+    Some(text.replace(base_name, entry).replacen("\n{\n", &with_fixed_width, 1))
 }
 
-/// The kernels of `ptx` as they run on sm_90 and newer: the first instruction of each waits for the end of
-/// the kernel before it in the stream. So a programmatic dependent launch may start it early, and in any
-/// other launch the wait costs nothing. It does not release the next kernel early: that made some shapes
-/// slower.
+/// Adapts `ptx` to sm_90 and newer, by making each kernel first wait until the previous kernel on the stream
+/// has completed.
+///
+/// The wait makes it safe for a programmatic dependent launch to start the kernel early, and costs nothing in
+/// other launches. The kernels do not signal the next kernel to start early (`launch_dependents`), because
+/// that was slower for some shapes.
 pub(super) fn with_grid_dependency_wait(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);

@@ -1,4 +1,4 @@
-//! Buffers in the memory of a GPU.
+//! Views of device memory, and the traits that make cudarc's buffers usable as inputs and outputs.
 
 use super::stream_order::StreamOrder;
 use crate::error::{BufferName, Error};
@@ -28,12 +28,16 @@ pub struct DeviceViewMut<'a, T> {
     pub(in crate::gpu) marker: PhantomData<&'a mut [T]>,
 }
 
+/// Where a [`DeviceView`] gets its address from.
 #[derive(Clone, Copy)]
 pub(in crate::gpu) enum BufferSource<'a> {
+    /// A buffer of cudarc or cust, whose stream has to be ordered with the call.
     Managed(&'a dyn ReadableBuffer),
+    /// A raw device address. The user is responsible for its lifetime and for stream ordering.
     Raw(u64),
 }
 
+/// Where a [`DeviceViewMut`] gets its address from. The variants correspond to those of [`BufferSource`].
 pub(in crate::gpu) enum BufferSourceMut<'a> {
     Managed(&'a mut dyn WritableBuffer),
     Raw(u64),
@@ -41,13 +45,15 @@ pub(in crate::gpu) enum BufferSourceMut<'a> {
 
 /// A buffer that a call may read.
 pub(in crate::gpu) trait ReadableBuffer {
-    /// The buffer's address. `streams` notes the stream that owns it; errors call it `name`.
+    /// Returns the buffer's device address, and registers the buffer in `streams`. `name` identifies the
+    /// buffer in errors.
     fn acquire_for_read<'s>(&'s self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
 }
 
 /// A buffer that a call may write.
 pub(in crate::gpu) trait WritableBuffer {
-    /// As [`ReadableBuffer::acquire_for_read`].
+    /// Returns the buffer's device address, and registers the buffer in `streams`. `name` identifies the
+    /// buffer in errors.
     fn acquire_for_write<'s>(
         &'s mut self,
         streams: &mut StreamOrder<'s>,
@@ -56,6 +62,7 @@ pub(in crate::gpu) trait WritableBuffer {
 }
 
 impl BufferSource<'_> {
+    /// Returns the device address, and registers a managed buffer in `streams` for reading.
     pub(in crate::gpu) fn acquire<'s>(
         &'s self,
         streams: &mut StreamOrder<'s>,
@@ -69,6 +76,7 @@ impl BufferSource<'_> {
 }
 
 impl BufferSourceMut<'_> {
+    /// Returns the device address, and registers a managed buffer in `streams` for writing.
     pub(in crate::gpu) fn acquire<'s>(
         &'s mut self,
         streams: &mut StreamOrder<'s>,
@@ -88,7 +96,7 @@ impl<T> DeviceView<'_, T> {
     ///
     /// The elements must be in the memory of the engine's device, initialised, and aligned for `T`. They must
     /// not be freed or written until every call that uses the view has completed on the engine's stream.
-    #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
+    #[allow(unsafe_code, reason = "the library cannot check a raw address")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
         Self { source: BufferSource::Raw(address), len, marker: PhantomData }
@@ -102,7 +110,7 @@ impl<T> DeviceViewMut<'_, T> {
     ///
     /// The elements must be in the memory of the engine's device, and aligned for `T`. Nothing else may free,
     /// read or write them until the call that uses the view has completed on the engine's stream.
-    #[allow(unsafe_code, reason = "the caller vouches for an address that nothing can check")]
+    #[allow(unsafe_code, reason = "the library cannot check a raw address")]
     #[must_use]
     pub const unsafe fn from_raw(address: u64, len: usize) -> Self {
         Self { source: BufferSourceMut::Raw(address), len, marker: PhantomData }

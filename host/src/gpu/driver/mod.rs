@@ -1,4 +1,7 @@
-//! The kernels, and the driver calls for which cudarc has no suitable safe function.
+//! The interface to the CUDA driver: loads and launches the embedded kernels, and orders streams so that
+//! buffers stay alive.
+//!
+//! This file wraps the driver calls for which cudarc has no suitable safe function.
 #![allow(unsafe_code, reason = "calls the driver's C interface")]
 
 pub(super) mod counters;
@@ -29,27 +32,27 @@ use cudarc::driver::{CudaStream, DriverError, result, sys};
 use libloading::Library;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Whether the driver library is there. cudarc's own calls panic where it is not.
+/// Returns whether the driver library can be loaded. Check this first, because cudarc panics without it.
 pub(in crate::gpu) fn is_installed() -> bool {
     let mut names = ["libcuda.so.1", "libcuda.so", "nvcuda.dll"].into_iter();
-    // SAFETY: opens the driver's library, which runs no more than its initialisers.
+    // SAFETY: loading the driver library runs only its initialisers.
     names.any(|name| unsafe { Library::new(name) }.is_ok())
 }
 
-/// The newest CUDA that the driver supports: 11080 for 11.8.
+/// Returns the newest CUDA version that the driver supports, such as 11080 for CUDA 11.8.
 pub(in crate::gpu) fn version() -> Result<u32, Error> {
     let mut version = 0;
-    // SAFETY: the place is there to be written.
+    // SAFETY: `version` is valid for writes.
     unsafe { sys::cuDriverGetVersion(&raw mut version) }
         .result()
         .map_err(driver_error("cuDriverGetVersion"))?;
     Ok(version.unsigned_abs())
 }
 
-/// Turns a driver's answer into the library's error.
+/// Returns a function that converts an error from the driver function `call` to an [`Error::Driver`].
 pub(in crate::gpu) fn driver_error(call: &'static str) -> impl Fn(DriverError) -> Error {
     move |error| {
-        let text = |answer: Result<&core::ffi::CStr, DriverError>| match answer {
+        let text = |description: Result<&core::ffi::CStr, DriverError>| match description {
             Ok(text) => text.to_string_lossy().into_owned(),
             Err(_) => format!("{:?}", error.0),
         };
@@ -59,12 +62,13 @@ pub(in crate::gpu) fn driver_error(call: &'static str) -> impl Fn(DriverError) -
     }
 }
 
-/// Enqueues the setting of all words of 32 bits in `bytes` bytes, a multiple of 4, at a device address.
+/// Enqueues a memset that sets every 32-bit word in the `bytes` bytes at `address` to `word`. `bytes` must be
+/// a multiple of 4.
 ///
 /// # Safety
 ///
-/// The stream is live. They are live device memory of its context, which nobody else uses until the stream
-/// has done it; the address is a multiple of 4.
+/// `stream` must be live, and `address` must be a multiple of 4. The range must be live device memory of the
+/// stream's context, which nothing else uses until the memset has completed.
 pub(in crate::gpu) unsafe fn memset_words(
     stream: sys::CUstream,
     address: u64,
@@ -74,20 +78,20 @@ pub(in crate::gpu) unsafe fn memset_words(
     if bytes == 0 {
         return Ok(());
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the stream and the range are valid.
     unsafe { sys::cuMemsetD32Async(address, word, (bytes / 4) as usize, stream) }
         .result()
         .map_err(driver_error("cuMemsetD32Async"))
 }
 
-/// The context that a stream lies in; for the default stream, the one that is current.
+/// Returns the context that `stream` belongs to. For the default stream, that is the current context.
 ///
 /// # Safety
 ///
-/// The handle is null or that of a live stream.
+/// `stream` must be null or the handle of a live stream.
 pub(in crate::gpu) unsafe fn stream_context(stream: sys::CUstream) -> Result<sys::CUcontext, Error> {
     let mut context = core::ptr::null_mut();
-    // SAFETY: the caller's promise, and the place is there to be written.
+    // SAFETY: the caller guarantees that the handle is valid, and `context` is valid for writes.
     unsafe { sys::cuStreamGetCtx(stream, &raw mut context) }
         .result()
         .map_err(driver_error("cuStreamGetCtx"))?;
@@ -97,72 +101,76 @@ pub(in crate::gpu) unsafe fn stream_context(stream: sys::CUstream) -> Result<sys
 /// The driver's handle of the calling thread's default stream, `CU_STREAM_PER_THREAD`.
 const PER_THREAD_STREAM: usize = 2;
 
-/// Whether the handle stands for another stream on each thread.
+/// Returns whether `stream` is the per-thread default stream, whose handle means a different stream on each
+/// thread.
 pub(in crate::gpu) fn is_per_thread(stream: &CudaStream) -> bool {
     stream.cu_stream() as usize == PER_THREAD_STREAM
 }
 
-/// Whether the stream takes turns with the legacy default stream.
+/// Returns whether `stream` implicitly synchronises with the legacy default stream.
 #[cfg(feature = "cust")]
 pub(in crate::gpu) fn is_blocking(stream: &CudaStream) -> Result<bool, Error> {
     let mut flags = 0;
-    // SAFETY: the handle is the stream's own, and the place is there to be written.
+    // SAFETY: `stream` keeps its handle valid, and `flags` is valid for writes.
     unsafe { sys::cuStreamGetFlags(stream.cu_stream(), &raw mut flags) }
         .result()
         .map_err(driver_error("cuStreamGetFlags"))?;
     Ok(flags & sys::CUstream_flags::CU_STREAM_NON_BLOCKING as u32 == 0)
 }
 
-/// Waits until the stream has done all its work. Not by cudarc's method, which may report an older error
-/// instead of waiting.
+/// Waits until `stream` has finished all its work. This avoids [`CudaStream::synchronize`], which may return
+/// an error from an earlier call without waiting.
 pub(in crate::gpu) fn synchronize(stream: &CudaStream) -> Result<(), Error> {
-    // SAFETY: the stream holds its context alive.
+    // SAFETY: `stream` keeps its context alive.
     unsafe { result::ctx::set_current(stream.context().cu_ctx()) }
         .map_err(driver_error("cuCtxSetCurrent"))?;
-    // SAFETY: the handle is the stream's own.
+    // SAFETY: `stream` keeps its handle valid.
     unsafe { result::stream::synchronize(stream.cu_stream()) }.map_err(driver_error("cuStreamSynchronize"))
 }
 
-/// Whether the stream has done all its work.
+/// Returns whether `stream` has finished all its work.
 #[cfg(feature = "nccl")]
 pub(in crate::gpu) fn is_idle(stream: &CudaStream) -> Result<bool, Error> {
-    // SAFETY: the stream holds its context alive.
+    // SAFETY: `stream` keeps its context alive.
     unsafe { result::ctx::set_current(stream.context().cu_ctx()) }
         .map_err(driver_error("cuCtxSetCurrent"))?;
-    // SAFETY: the handle is the stream's own.
+    // SAFETY: `stream` keeps its handle valid.
     match unsafe { sys::cuStreamQuery(stream.cu_stream()) } {
         CUresult::CUDA_ERROR_NOT_READY => Ok(false),
-        answer => answer.result().map(|()| true).map_err(driver_error("cuStreamQuery")),
+        status => status.result().map(|()| true).map_err(driver_error("cuStreamQuery")),
     }
 }
 
-/// Calls `f` while captures do not forbid this thread to wait for the device.
+/// Calls `f` with this thread in the relaxed stream capture mode.
+///
+/// In the other modes, a driver call that may wait for the device fails while a graph is being captured, and
+/// invalidates that capture. By default this applies even to captures on other threads.
 pub(in crate::gpu) fn with_relaxed_capture<T>(f: impl FnOnce() -> T) -> Result<T, Error> {
     let mut mode = sys::CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED;
-    let mut exchange = || {
-        // SAFETY: the place is there to be read and written.
+    let mut swap_mode = || {
+        // SAFETY: `mode` is valid for reads and writes.
         unsafe { sys::cuThreadExchangeStreamCaptureMode(&raw mut mode) }
             .result()
             .map_err(driver_error("cuThreadExchangeStreamCaptureMode"))
     };
-    exchange()?;
-    let done = f();
-    // The thread gets back the mode that it had.
-    exchange()?;
-    Ok(done)
+    swap_mode()?;
+    let output = f();
+    // Restore the thread's previous mode.
+    swap_mode()?;
+    Ok(output)
 }
 
-/// Waits until the work recorded in an event is done, even if a stream has been captured since.
+/// Waits for the work that `event` has recorded, even if a graph capture has begun since then.
 #[cfg(feature = "cust")]
 pub(in crate::gpu) fn wait_for_event(event: &CudaEvent) -> Result<(), Error> {
-    // SAFETY: the event holds its context alive.
+    // SAFETY: `event` keeps its context alive.
     unsafe { result::ctx::set_current(event.context().cu_ctx()) }.map_err(driver_error("cuCtxSetCurrent"))?;
-    // SAFETY: the handle is the event's own.
+    // SAFETY: `event` keeps its handle valid.
     with_relaxed_capture(|| unsafe { result::event::synchronize(event.cu_event()) })?
         .map_err(driver_error("cuEventSynchronize"))
 }
 
-/// Whether the stream is being captured into a graph.
+/// Returns whether `stream` is being captured into a graph.
 pub(in crate::gpu) fn is_capturing(stream: &CudaStream) -> Result<bool, Error> {
     let status = stream.capture_status().map_err(driver_error("cuStreamIsCapturing"))?;
     Ok(status != sys::CUstreamCaptureStatus::CU_STREAM_CAPTURE_STATUS_NONE)

@@ -1,4 +1,4 @@
-//! The kernels that are loaded into a context.
+//! Loads kernels on first use, from a cubin if possible and from PTX otherwise, and caches them per context.
 
 use super::embedded::{Cubin, DEVICE_CODE_MISSING, EMPTY_KERNEL, EmbeddedModule, MODULES, module_ptx};
 use super::function::{Function, LoadedKernel, LoadedModule};
@@ -19,7 +19,7 @@ use std::panic::{RefUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::{fmt, mem, thread};
 
-/// A change to the PTX of every kernel before it is loaded.
+/// A function that changes the PTX of every kernel before it is compiled.
 pub(in crate::gpu) struct PtxEdit(
     pub(in crate::gpu) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>,
 );
@@ -33,57 +33,59 @@ impl fmt::Debug for PtxEdit {
 /// A kernel that is loaded on first use.
 #[derive(Debug, Default)]
 struct LazyKernel {
-    /// Held during a load, so that no second thread loads the same kernel.
+    /// Held while the kernel is loading, so that no other thread loads it too.
     load_lock: Mutex<()>,
-    /// A failure of the compiler is kept, since another attempt takes as long. Other errors, such as a lack
-    /// of memory, may pass.
+    /// The kernel, or the error of the JIT compiler. That error is cached, because another attempt would be
+    /// just as slow. Other errors, such as a lack of memory, may be temporary and are not cached.
     loaded: OnceLock<Result<Arc<LoadedKernel>, Error>>,
 }
 
-/// The kernels loaded into one context. The library lets threads load different ones at once.
+/// The kernels that are loaded into one context. Several threads may load different kernels at the same time.
 #[derive(Debug)]
 pub(in crate::gpu) struct KernelCache {
     context: Arc<CudaContext>,
     platform: DevicePlatform,
     ptx_edit: Option<PtxEdit>,
-    /// By entry point.
+    /// The kernels, by the name of their entry point.
     kernels: Mutex<HashMap<String, Arc<LazyKernel>>>,
-    /// The loaded cubins by their modules, whose kernels share them.
+    /// The loaded cubins, by module name. All kernels of a module share its cubin.
     cubins: Mutex<HashMap<&'static str, Weak<LoadedModule>>>,
-    /// The modules whose cubins the driver has refused.
+    /// The names of the modules whose cubins the driver has rejected.
     rejected_cubins: Mutex<HashSet<&'static str>>,
-    /// Every engine that has them adds its own.
+    /// The engines that use this cache. Their work must finish before the kernels are unloaded.
     pub(in crate::gpu) users: ResourceUsers,
 }
 
 impl Drop for KernelCache {
     fn drop(&mut self) {
         if !self.users.wait_for_all() {
+            // A launch may still be running, so leak the kernels instead of unloading them.
             mem::forget(mem::take(&mut self.kernels));
         }
     }
 }
 
 impl KernelCache {
-    /// The modules of `context`, shared by all engines in it.
-    pub(in crate::gpu) fn for_context(context: &Arc<CudaContext>, machine: DevicePlatform) -> Arc<Self> {
-        /// By context.
+    /// Returns the cache that all engines in `context` share, and creates it if there is none.
+    pub(in crate::gpu) fn for_context(context: &Arc<CudaContext>, platform: DevicePlatform) -> Arc<Self> {
+        /// The key is the address of the context's handle.
         type CachesByContext = HashMap<usize, Weak<KernelCache>>;
         static CACHES: OnceLock<Mutex<CachesByContext>> = OnceLock::new();
-        let mut all = lock_ignoring_poison(CACHES.get_or_init(Mutex::default));
-        // Modules keep their context alive, so an entry without modules may name a context that no longer
-        // exists.
-        all.retain(|_, modules| modules.strong_count() > 0);
+        let mut caches = lock_ignoring_poison(CACHES.get_or_init(Mutex::default));
+        // A cache keeps its context alive. Once the cache is dropped, the context may be destroyed and its
+        // handle reused, so such entries are removed.
+        caches.retain(|_, cache| cache.strong_count() > 0);
         let key = context.cu_ctx() as usize;
-        if let Some(modules) = all.get(&key).and_then(Weak::upgrade) {
-            return modules;
+        if let Some(cache) = caches.get(&key).and_then(Weak::upgrade) {
+            return cache;
         }
-        let modules = Self::new(context, machine, None);
-        all.insert(key, Arc::downgrade(&modules));
-        modules
+        let cache = Self::new(context, platform, None);
+        caches.insert(key, Arc::downgrade(&cache));
+        cache
     }
 
-    /// Modules in the same context that no other engine has, and whose PTX passes through `edit`.
+    /// Returns a new, unshared cache for the same context, which passes the PTX of each kernel through
+    /// `edit`.
     pub(in crate::gpu) fn with_ptx_edit(&self, edit: PtxEdit) -> Arc<Self> {
         Self::new(&self.context, self.platform, Some(edit))
     }
@@ -101,12 +103,12 @@ impl KernelCache {
     }
 
     fn lazy_kernel(&self, entry: &str) -> Arc<LazyKernel> {
-        let mut slots = lock_ignoring_poison(&self.kernels);
-        // Only the first use allocates.
-        slots.get(entry).cloned().unwrap_or_else(|| slots.entry(entry.into()).or_default().clone())
+        let mut kernels = lock_ignoring_poison(&self.kernels);
+        // `entry` needs an owned `String`, so try `get` first to avoid allocating on every call.
+        kernels.get(entry).cloned().unwrap_or_else(|| kernels.entry(entry.into()).or_default().clone())
     }
 
-    /// A kernel, if it is loaded already. Its launches are programmatic dependent ones if it `is_dependent`.
+    /// Returns a kernel if it is loaded already.
     pub(in crate::gpu) fn get_loaded(
         &self,
         kernel: KernelName,
@@ -116,7 +118,7 @@ impl KernelCache {
         Some(Function { kernel, uses_dependent_launch })
     }
 
-    /// The same, loaded if need be.
+    /// Returns a kernel, and loads it first if necessary.
     pub(in crate::gpu) fn get_or_load(
         &self,
         kernel: KernelName,
@@ -125,61 +127,65 @@ impl KernelCache {
         Ok(Function { kernel: self.load(kernel.module, kernel.entry)?, uses_dependent_launch })
     }
 
-    /// The code that the kernels of `module` run as, unless the driver is yet to refuse its cubin.
+    /// Returns whether the kernels of `module` run from a cubin or from PTX. If the module is not loaded yet,
+    /// the driver may still reject its cubin.
     pub(in crate::gpu) fn kernel_code(&self, module: &str) -> KernelCode {
         self.usable_cubin(module).map_or_else(KernelCode::Ptx, |cubin| KernelCode::Cubin { arch: cubin.arch })
     }
 
-    /// The cubin of `module` that is offered to the driver, or why none is.
+    /// Returns the cubin to try for `module`, or the reason why PTX must be used instead.
     fn usable_cubin(&self, module: &str) -> Result<&'static Cubin, Fallback> {
         if self.ptx_edit.is_some() {
             return Err(Fallback::Edited);
         }
         let cubin = self.platform.find_cubin(module)?;
-        // Every engine loads the empty kernel first. A driver that refuses that one would refuse all.
-        let refused = lock_ignoring_poison(&self.rejected_cubins);
-        if refused.contains(EMPTY_KERNEL.module) || refused.contains(module) {
+        // Every engine loads the empty kernel first. If the driver rejects that cubin, it would reject them
+        // all.
+        let rejected = lock_ignoring_poison(&self.rejected_cubins);
+        if rejected.contains(EMPTY_KERNEL.module) || rejected.contains(module) {
             return Err(Fallback::Refused);
         }
         Ok(cubin)
     }
 
-    /// Loads every kernel that can serve keys of `width`, with a thread for each processor.
+    /// Loads every kernel that supports keys of `width`, in parallel on all CPUs.
     pub(in crate::gpu) fn load_all(&self, width: KeyWidth, has_clusters: bool) -> Result<(), Error> {
         let kernels = kernels_for_key_width(width, has_clusters)?;
         let kernels = Mutex::new(kernels.iter());
-        let next = || lock_ignoring_poison(&kernels).next();
-        let work = || -> Result<(), Error> {
-            while let Some((module, entry)) = next() {
+        let next_kernel = || lock_ignoring_poison(&kernels).next();
+        let load_remaining = || -> Result<(), Error> {
+            while let Some((module, entry)) = next_kernel() {
                 self.load(module, entry)?;
             }
             Ok(())
         };
         thread::scope(|scope| {
-            let mut others = Vec::new();
+            let mut workers = Vec::new();
             for _ in 1..thread::available_parallelism().map_or(1, NonZero::get) {
-                // If no thread can be started, the caller's does all the work.
-                if let Ok(other) = thread::Builder::new().spawn_scoped(scope, work) {
-                    others.push(other);
+                // If a thread cannot be started, the remaining threads do its work.
+                if let Ok(worker) = thread::Builder::new().spawn_scoped(scope, load_remaining) {
+                    workers.push(worker);
                 }
             }
-            work()?;
-            others.into_iter().try_for_each(|other| other.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            load_remaining()?;
+            workers
+                .into_iter()
+                .try_for_each(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic)))
         })
     }
 
     fn load(&self, module: &str, entry: &str) -> Result<Arc<LoadedKernel>, Error> {
-        let slot = self.lazy_kernel(entry);
-        let _loading = lock_ignoring_poison(&slot.load_lock);
-        if let Some(loaded) = slot.loaded.get() {
+        let lazy_kernel = self.lazy_kernel(entry);
+        let _loading = lock_ignoring_poison(&lazy_kernel.load_lock);
+        if let Some(loaded) = lazy_kernel.loaded.get() {
             return loaded.clone();
         }
         self.context.bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))?;
-        // Another stream may be being captured, even by another thread. In other modes loading would fail,
-        // and invalidate that capture.
+        // Another stream may be in a graph capture, even on another thread. Outside the relaxed mode, the
+        // load would then fail and invalidate that capture.
         let loaded = with_relaxed_capture(|| self.load_cubin_or_ptx(module, entry))?;
         match loaded {
-            Ok(_) | Err(Error::Jit { .. }) => slot.loaded.get_or_init(|| loaded.map(Arc::new)).clone(),
+            Ok(_) | Err(Error::Jit { .. }) => lazy_kernel.loaded.get_or_init(|| loaded.map(Arc::new)).clone(),
             Err(error) => Err(error),
         }
     }
@@ -194,16 +200,16 @@ impl KernelCache {
         }
     }
 
-    /// A kernel of a cubin. None if the driver refuses that.
+    /// Loads the kernel `entry` from a cubin. Returns `None` if the driver rejects the cubin.
     fn load_cubin(&self, cubin: &'static Cubin, entry: &str) -> Result<Option<LoadedKernel>, Error> {
         let name = c_string(entry.into())?;
         let mut cubins = lock_ignoring_poison(&self.cubins);
         let module = match cubins.get(cubin.module).and_then(Weak::upgrade) {
             Some(module) => Ok(module),
-            // SAFETY: ptxas has made the file, and the build script has compared it with its hash.
+            // SAFETY: the cubin is a complete file from ptxas, whose hash the build script has verified.
             None => unsafe { LoadedModule::from_cubin(&self.context, cubin.decompress()?) }.map(Arc::new),
         };
-        // A driver that loads lazily may look at the machine code only when it is asked for a kernel.
+        // With lazy loading, the driver may reject the machine code only when the kernel is looked up.
         match module
             .and_then(|module| Ok((Arc::downgrade(&module), LoadedKernel::from_module(module, &name)?)))
         {
@@ -220,7 +226,7 @@ impl KernelCache {
         }
     }
 
-    /// Has the driver compile a kernel, and no other of its module.
+    /// JIT-compiles only the kernel `entry` of a module. `fallback` is the reason why no cubin is used.
     fn jit_compile(&self, module: &str, entry: &str, fallback: Fallback) -> Result<LoadedKernel, Error> {
         self.platform.check_jit_compiler(fallback)?;
         log_load(module, entry, KernelCode::Ptx(fallback));
@@ -248,13 +254,16 @@ fn log_load(module: &str, entry: &str, code: KernelCode) {
     }
 }
 
-/// Whether the driver does not take a cubin, but might take the PTX. No list of such errors is sure to be
-/// whole, so all count but those that say nothing about the cubin: a lack of memory, and a lost context.
+/// Returns whether `error` means that the driver rejects a cubin, so that the PTX is worth trying.
+///
+/// No list of such errors is known to be complete. Every error therefore counts, except for those that have
+/// nothing to do with the cubin: a lack of memory, and a lost context.
 fn is_cubin_rejection(error: DriverError) -> bool {
     error.0 != CUresult::CUDA_ERROR_OUT_OF_MEMORY && !LOST_CONTEXT_ERRORS.contains(&error.0)
 }
 
-/// The errors that every call gives once its context is gone, or a kernel in it has failed.
+/// The errors that every driver call returns once its context is gone, or a kernel in that context has
+/// failed.
 const LOST_CONTEXT_ERRORS: &[CUresult] = &[
     CUresult::CUDA_ERROR_NOT_INITIALIZED,
     CUresult::CUDA_ERROR_DEINITIALIZED,
@@ -274,7 +283,8 @@ const LOST_CONTEXT_ERRORS: &[CUresult] = &[
     CUresult::CUDA_ERROR_EXTERNAL_DEVICE,
 ];
 
-/// The error of PTX that is not loaded.
+/// Returns a function that converts an error from loading PTX. Errors of the JIT compiler become
+/// [`Error::Jit`], and all others become [`Error::Driver`].
 fn jit_error(call: &'static str) -> impl Fn(DriverError) -> Error {
     move |error| match error.0 {
         CUresult::CUDA_ERROR_JIT_COMPILER_NOT_FOUND
@@ -286,13 +296,14 @@ fn jit_error(call: &'static str) -> impl Fn(DriverError) -> Error {
     }
 }
 
-/// The modules and entry points of the kernels that can serve keys of `width` on a device.
+/// Returns the module and entry point of every kernel that supports keys of `width`. Modules that need sm_90
+/// are included only if `has_clusters`.
 fn kernels_for_key_width(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'static str, String)>, Error> {
     let suffix = format!("_{}", width.bits());
     let mut kernels = Vec::new();
     for &EmbeddedModule { name, .. } in MODULES {
-        let serves_every_width = matches!(name, "map_indices_32" | "pack_mask_32" | "route_32");
-        if !name.ends_with(&suffix) && !serves_every_width {
+        let supports_every_width = matches!(name, "map_indices_32" | "pack_mask_32" | "route_32");
+        if !name.ends_with(&suffix) && !supports_every_width {
             continue;
         }
         let text = module_ptx(name)?;
@@ -309,8 +320,8 @@ mod tests {
     use super::{CUresult, DriverError, is_cubin_rejection};
 
     #[test]
-    fn every_error_of_a_cubin_leads_to_ptx_but_a_lack_of_memory_and_a_lost_context() {
-        for (error, leads_to_ptx) in [
+    fn cubin_errors_fall_back_to_ptx_except_out_of_memory_and_lost_context() {
+        for (error, falls_back_to_ptx) in [
             (CUresult::CUDA_ERROR_NO_BINARY_FOR_GPU, true),
             (CUresult::CUDA_ERROR_INVALID_VALUE, true),
             (CUresult::CUDA_ERROR_SHARED_OBJECT_INIT_FAILED, true),
@@ -320,7 +331,7 @@ mod tests {
             (CUresult::CUDA_ERROR_CONTEXT_IS_DESTROYED, false),
             (CUresult::CUDA_ERROR_ILLEGAL_ADDRESS, false),
         ] {
-            assert_eq!(is_cubin_rejection(DriverError(error)), leads_to_ptx, "{error:?}");
+            assert_eq!(is_cubin_rejection(DriverError(error)), falls_back_to_ptx, "{error:?}");
         }
     }
 }

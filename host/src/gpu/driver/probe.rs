@@ -1,4 +1,4 @@
-//! What driver and device can do, asked when an engine is made.
+//! Queries the capabilities of the driver and the device when an engine is created.
 
 use super::embedded::EMPTY_KERNEL;
 use super::modules::KernelCache;
@@ -12,16 +12,17 @@ use cluster_topk_abi::plan::{
 use cudarc::driver::CudaContext;
 use cudarc::driver::sys::CUdevice_attribute;
 
-/// Refuses a driver that lacks a function, for which cudarc would panic, or that cannot read the PTX for a
-/// device of that capability.
+/// Returns an error if the driver is too old. It must have every function that we call, because cudarc panics
+/// otherwise. If `capability` is given, the driver must also support the PTX version for that GPU.
 pub(in crate::gpu) fn check_driver_version(capability: Option<ComputeCapability>) -> Result<(), Error> {
-    // `cuLaunchKernelEx` came with CUDA 11.8, and PTX 8.0 with CUDA 12.0.
+    // `cuLaunchKernelEx` needs CUDA 11.8. The cluster kernels use PTX 8.0, which needs CUDA 12.0.
     let required =
         if capability.is_some_and(|capability| capability.cluster_capable()) { 12_000 } else { 11_080 };
     let found = driver::version()?;
     (found >= required).ok_or(Error::DriverTooOld { found, required })
 }
 
+/// Queries the GPU's compute capability and the driver's version, and checks that both are supported.
 pub(in crate::gpu) fn query_platform(context: &CudaContext) -> Result<DevicePlatform, Error> {
     let (major, minor) = context.compute_capability().map_err(driver_error("cuDeviceGetAttribute"))?;
     let capability = ComputeCapability::new(major as u8, minor as u8);
@@ -33,11 +34,12 @@ pub(in crate::gpu) fn query_platform(context: &CudaContext) -> Result<DevicePlat
     Ok(DevicePlatform::new(capability, driver::version()?))
 }
 
-/// What the device allows. Loads the empty kernel, which fails where the driver can load no kernel.
+/// Queries the device's limits for the planner. This loads the empty kernel, so it also fails if the driver
+/// cannot load kernels at all.
 pub(in crate::gpu) fn query_limits(
     context: &CudaContext,
     capability: ComputeCapability,
-    modules: &KernelCache,
+    kernel_cache: &KernelCache,
 ) -> Result<DeviceLimits, Error> {
     let attribute = |attribute| {
         let value = context.attribute(attribute).map_err(driver_error("cuDeviceGetAttribute"))?;
@@ -45,24 +47,27 @@ pub(in crate::gpu) fn query_limits(
     };
     let sm_count = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT)?;
     let shared_bytes = attribute(CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)?;
-    let empty = modules.get_or_load(EMPTY_KERNEL, false)?;
+    let uses_dependent_launch = false;
+    let empty_kernel = kernel_cache.get_or_load(EMPTY_KERNEL, uses_dependent_launch)?;
 
-    let max_active_clusters = query_max_active_clusters(&empty, capability, shared_bytes)?;
-    // Blocks that fill a multiprocessor are the worst case.
-    let is_launched = |&width: &u32| max_active_clusters[width.ilog2() as usize].one_block_per_sm > 0;
+    let max_active_clusters = query_max_active_clusters(&empty_kernel, capability, shared_bytes)?;
+    // A width counts as supported only if it works in the worst case, where each block fills an SM.
+    let is_launchable = |&width: &u32| max_active_clusters[width.ilog2() as usize].one_block_per_sm > 0;
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
-        max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launched).max().unwrap_or(1),
+        max_cluster_width: CLUSTER_WIDTHS.into_iter().filter(is_launchable).max().unwrap_or(1),
         max_active_clusters,
         sm_count,
         max_grid_kernel_blocks: None,
     })
 }
 
-/// The driver's answers for [`DeviceLimits::max_active_clusters`], if a block may have `shared_bytes`. GPUs of one
-/// architecture differ in the clusters that they run, and so do their MIG slices.
+/// Queries [`DeviceLimits::max_active_clusters`]. `shared_bytes` is the maximum shared memory per block.
+///
+/// The numbers cannot be derived from the architecture, because they differ between GPU models, and between
+/// MIG slices of one GPU.
 fn query_max_active_clusters(
-    empty: &Function,
+    empty_kernel: &Function,
     capability: ComputeCapability,
     shared_bytes: u32,
 ) -> Result<[ActiveClusters; 5], Error> {
@@ -70,14 +75,15 @@ fn query_max_active_clusters(
     if !capability.cluster_capable() {
         return Ok(clusters);
     }
-    let widest = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
+    let max_width = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
     let half_bytes = shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2;
-    for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= widest) {
-        let alone = LaunchShape { blocks: width, threads: 1024, shared_bytes, cluster_width: width };
-        let sharing = LaunchShape { threads: 512, shared_bytes: half_bytes, ..alone };
+    for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= max_width) {
+        let one_block_per_sm =
+            LaunchShape { blocks: width, threads: 1024, shared_bytes, cluster_width: width };
+        let two_blocks_per_sm = LaunchShape { threads: 512, shared_bytes: half_bytes, ..one_block_per_sm };
         clusters[width.ilog2() as usize] = ActiveClusters {
-            one_block_per_sm: empty.max_active_clusters(alone)?,
-            two_blocks_per_sm: empty.max_active_clusters(sharing)?,
+            one_block_per_sm: empty_kernel.max_active_clusters(one_block_per_sm)?,
+            two_blocks_per_sm: empty_kernel.max_active_clusters(two_blocks_per_sm)?,
         };
     }
     Ok(clusters)

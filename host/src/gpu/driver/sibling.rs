@@ -1,4 +1,4 @@
-//! An engine for a further stream of a context, made of one that has probed the device already.
+//! Creates an engine for another stream of the same context, without querying the device again.
 
 use super::work_tracker::WorkTracker;
 use crate::gpu::Gpu;
@@ -6,17 +6,19 @@ use core::ffi::c_void;
 use std::sync::Arc;
 
 impl Gpu {
-    /// The same engine on another stream, without its counters. Unlike [`Gpu::on_raw`] it loads nothing and
-    /// asks the device nothing. For the Python package, to which XLA first shows a stream while it captures
-    /// it.
+    /// Returns a copy of this engine that runs on `stream`, and has no counters.
+    ///
+    /// Unlike [`Gpu::on_raw`], this loads no kernel and does not query the device, so it works during a graph
+    /// capture. The Python package needs that, because XLA may first pass a stream while it is capturing it.
     ///
     /// # Safety
     ///
-    /// `stream` lies in the engine's context, is no default stream, and lives as [`Gpu::on_raw`] requires.
+    /// `stream` must belong to the engine's context, and must not be a default stream. It must live as long
+    /// as [`Gpu::on_raw`] requires.
     #[doc(hidden)]
     #[must_use]
     pub unsafe fn sibling_on_raw(&self, stream: *mut c_void) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the stream belongs to this context, and outlives its uses.
         let stream = unsafe { self.stream.context().wrap_borrowed_stream(stream.cast()) };
         let work_tracker = Arc::new(WorkTracker::new(&stream));
         self.kernel_cache.users.add(&work_tracker);

@@ -1,11 +1,14 @@
-//! The order between the engine's stream and the streams that own a call's buffers:
-//! [`manual::streams`](crate::manual::streams) states the rules, this file keeps them.
+//! Orders the engine's stream with the streams that own a call's buffers. This implements the rules in
+//! [`manual::streams`](crate::manual::streams).
 //!
-//! cudarc frees a buffer in the order of the stream that it was allocated on, its *owner*, and keeps one
-//! event for the last reader and one for the last writer. The events miss all readers but the last, and
-//! cudarc records none while it counts only the default stream. So a call orders the streams itself: before
-//! the kernels the engine's stream waits for the owner, and after them the owner waits for the engine's
-//! stream. Then cudarc's event is recorded on the owner, where it covers all earlier calls.
+//! A cudarc buffer's *owner* is the stream on which it was allocated, and on which cudarc will free it.
+//! cudarc also keeps two *access events* per buffer, for its last reader and its last writer. Those events
+//! are not enough: they miss every reader except the last, and cudarc records none of them as long as it
+//! knows only the default stream. A call therefore orders the streams itself:
+//!
+//! 1. Before the kernels, the engine's stream waits for the owner.
+//! 2. After the kernels, the owner waits for the engine's stream.
+//! 3. The access event is then recorded on the owner, where it covers all earlier calls.
 
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::{self, driver_error};
@@ -14,36 +17,38 @@ use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
 use std::sync::Arc;
 
-/// Buffers that a call can write: three outputs of items, their counts, three of k-th keys, and the
-/// workspace.
+/// The maximum number of buffers that a selection writes: keys, indices or values, raw indices, item counts,
+/// three outputs about the k-th keys, and the workspace.
 pub(crate) const MAX_WRITTEN_BUFFERS: usize = 8;
-/// Buffers that a call can read: keys; `k`; a mask and its row map; values, or offsets of indices, a page
-/// table and its row map; and two that delimit the segments.
+/// The maximum number of buffers that a selection reads: the keys, `k`, a mask and its row map, two buffers
+/// that delimit the segments, and either the values or the index offsets, a page table and its row map.
 pub(crate) const MAX_READ_BUFFERS: usize = 9;
 
-/// Buffers that a call can have: what [`lower`](crate::gpu::lower::lower) checks against each other.
 const MAX_BUFFERS: usize = MAX_READ_BUFFERS + MAX_WRITTEN_BUFFERS;
 
-/// Who keeps the buffers alive until the call's work is done.
+/// Whether a call runs directly or is captured into a graph. This decides what keeps its buffers alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LaunchMode {
-    /// The order of streams, which this file makes.
+    /// The call runs directly, and [`StreamOrder`] keeps its buffers alive until its work has finished.
     Eager,
-    /// The caller, for as long as a graph holds the call. Nothing is waited for, which a capture would not
-    /// allow.
+    /// The call is added to a graph, and the caller keeps its buffers alive for as long as the graph may run.
+    /// The call waits for no other stream, because a capture does not allow that.
     Captured,
 }
 
-/// The streams that a call is ordered with. Dropped once the work is enqueued, which orders what follows on
-/// them after it.
+/// Orders one call with the streams that own its buffers.
+///
+/// Add all buffers, call [`wait_for_owners`](Self::wait_for_owners), enqueue the work, and then drop this
+/// value. The drop makes all later work on the owners wait for the call.
 pub(in crate::gpu) struct StreamOrder<'s> {
     engine_stream: &'s Arc<CudaStream>,
     mode: LaunchMode,
-    /// Streams other than the engine's that own buffers of the call.
+    /// The streams that own buffers of the call, except for the engine's stream.
     owner_streams: ArrayVec<Arc<CudaStream>, MAX_BUFFERS>,
-    /// cudarc's event of each buffer, to be recorded on the buffer's owner.
+    /// cudarc's access event of each buffer, and the owner on which it will be recorded.
     access_events: ArrayVec<(&'s CudaEvent, Arc<CudaStream>), MAX_BUFFERS>,
-    /// To be recorded on the engine's stream: one of each scope that lends buffers to the call.
+    /// The events to record on the engine's stream after the call: one for each cust `Scope` that lends it
+    /// buffers.
     completion_events: ArrayVec<&'s CudaEvent, MAX_BUFFERS>,
 }
 
@@ -58,7 +63,7 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// The stream on which the address of a buffer is to be asked for.
+    /// Returns the engine's stream, which cudarc needs in order to return a buffer's address.
     pub(in crate::gpu) const fn engine_stream(&self) -> &'s Arc<CudaStream> {
         self.engine_stream
     }
@@ -68,7 +73,7 @@ impl<'s> StreamOrder<'s> {
         self.mode
     }
 
-    /// Notes the owner of a buffer, before its address is asked for.
+    /// Registers the stream that owns a buffer. Call this before asking cudarc for the buffer's address.
     pub(in crate::gpu) fn add_owner(
         &mut self,
         owner: &Arc<CudaStream>,
@@ -82,19 +87,21 @@ impl<'s> StreamOrder<'s> {
             return Err(Error::PerThreadStream { buffer: Some(buffer) });
         }
         match self.mode {
-            // cudarc would have the capture wait for events that are none of its own.
+            // cudarc would make the captured stream wait for events from outside the capture.
             LaunchMode::Captured if context.is_managing_stream_synchronization() => {
                 Err(Error::TrackedUnderCapture)
             }
             LaunchMode::Captured => Ok(()),
             LaunchMode::Eager => {
                 super::default_stream::guard_stream(owner)?;
-                // Without event tracking the order among streams is the user's, by cudarc's own rule.
+                // If event tracking is disabled, cudarc leaves it to the user to order the streams, and so do
+                // we.
                 if owner != self.engine_stream
                     && context.is_event_tracking()
                     && !self.owner_streams.contains(owner)
                 {
-                    // Who waits for a stream that is being captured becomes part of the capture.
+                    // Waiting for a stream that is being captured would pull the engine's stream into the
+                    // capture.
                     if driver::is_capturing(owner)? {
                         return Err(Error::Capturing);
                     }
@@ -105,8 +112,8 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// Keeps the event that cudarc returns beside a buffer's address, and would record on the engine's stream
-    /// otherwise.
+    /// Takes over the access event that cudarc returns with a buffer's address, in order to record it on
+    /// `owner`. cudarc would otherwise record the event on the engine's stream.
     pub(in crate::gpu) fn add_access_event(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
         if let SyncOnDrop::Record(event) = &mut access
             && let Some((event, _)) = event.take()
@@ -117,63 +124,63 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// Has an event recorded after the call.
+    /// Registers an event that will be recorded on the engine's stream after the call.
     #[cfg(feature = "cust")]
-    pub(in crate::gpu) fn add_completion_event(&mut self, done: &'s CudaEvent) {
-        if !self.completion_events.iter().any(|known| core::ptr::eq(*known, done)) {
-            self.completion_events.push(done);
+    pub(in crate::gpu) fn add_completion_event(&mut self, event: &'s CudaEvent) {
+        if !self.completion_events.iter().any(|known| core::ptr::eq(*known, event)) {
+            self.completion_events.push(event);
         }
     }
 
-    /// Has the engine's stream wait for the owners. Called when every buffer is known, before the first
-    /// launch.
+    /// Makes the engine's stream wait for the owners. Call this after adding the last buffer, and before the
+    /// first launch.
     pub(in crate::gpu) fn wait_for_owners(&self) -> Result<(), Error> {
         // If cudarc fails to wait for the last writer of a buffer, it only records the error in the context.
         self.engine_stream.context().check_err().map_err(driver_error("cuStreamWaitEvent"))?;
         for owner in &self.owner_streams {
             self.engine_stream.join(owner).map_err(driver_error("cuStreamWaitEvent"))?;
         }
-        // cust may have copied to the lent buffers since their scope began, on the default stream. Blocking
-        // streams, such as cust's own, wait for that in any case.
+        // cust may have copied data into the lent buffers on the default stream since their scope began. A
+        // non-blocking stream has to wait for such copies explicitly.
         #[cfg(feature = "cust")]
         if !self.completion_events.is_empty() && !driver::is_blocking(self.engine_stream)? {
             self.engine_stream
                 .join(&self.engine_stream.context().default_stream())
                 .map_err(driver_error("cuStreamWaitEvent"))?;
         }
-        // The last writer may have been part of a capture, which the engine's stream is part of, too, since
-        // it waited.
+        // If a buffer's last writer was part of a capture, then waiting for it has pulled the engine's stream
+        // into that capture.
         if !self.access_events.is_empty() && driver::is_capturing(self.engine_stream)? {
             return Err(Error::Capturing);
         }
         Ok(())
     }
 
-    /// Has the owners wait for the engine's stream, then records the events.
+    /// Makes the owners wait for the engine's stream, and then records the access and completion events.
     fn record_completion(&self) -> Result<(), DriverError> {
         if !self.owner_streams.is_empty() {
-            let done = self.engine_stream.record_event(None)?;
+            let call_finished = self.engine_stream.record_event(None)?;
             for owner in &self.owner_streams {
-                owner.wait(&done)?;
+                owner.wait(&call_finished)?;
             }
         }
         for (event, owner) in &self.access_events {
-            // The last access may be one of a third stream, which the new record replaces. If it was part of
-            // a capture that has ended, there is nothing to wait for.
+            // Recording the event overwrites the previous access, which may have been on a third stream, so
+            // the owner waits for it first. An access from a capture that has ended needs no wait.
             match owner.wait(event) {
                 Ok(()) | Err(DriverError(CUresult::CUDA_ERROR_CAPTURED_EVENT)) => event.record(owner)?,
                 Err(error) => return Err(error),
             }
         }
-        self.completion_events.iter().try_for_each(|done| done.record(self.engine_stream))
+        self.completion_events.iter().try_for_each(|event| event.record(self.engine_stream))
     }
 }
 
 impl Drop for StreamOrder<'_> {
     fn drop(&mut self) {
         if self.mode == LaunchMode::Eager && self.record_completion().is_err() {
-            // Without events the host has to wait. If that fails, too, the context is lost and its work is
-            // over.
+            // The streams could not be ordered by events, so the host waits instead. If that fails too, the
+            // context is lost and none of its work is still running.
             let _ = driver::synchronize(self.engine_stream);
         }
     }

@@ -1,47 +1,56 @@
-//! Waiting for the launches that may still use a kernel or counters, before these are released.
+//! Waits for the launches that may still use a shared *resource* before it is released. The resources are
+//! loaded kernels and [`Counters`](super::counters::Counters).
 //!
-//! CUDA does not promise that `cuMemFree` or `cuModuleUnload` waits, and `cuCtxSynchronize` would invalidate
-//! any capture in the context. So what launches use knows the engines that have had it, and waits for their
-//! streams. A call pays nothing for that.
+//! CUDA does not guarantee that `cuMemFree` or `cuModuleUnload` waits for running kernels, and
+//! `cuCtxSynchronize` would invalidate any graph capture in the context. Each resource therefore keeps a list
+//! of the engines that have used it, and waits only for their streams. This adds no cost to a call.
 
 use super::{lock_ignoring_poison, with_relaxed_capture};
 use cudarc::driver::sys::{CUevent, CUevent_flags, CUresult, CUstreamCaptureStatus};
 use cudarc::driver::{CudaContext, CudaStream, DriverError, result};
 use std::sync::{Arc, Mutex};
 
-/// Stands for an engine and all its clones, which share it.
+/// Tracks the work that an engine and its clones have enqueued. They all share one tracker, so it is dropped
+/// with the last clone.
 #[derive(Debug)]
 pub(in crate::gpu) struct WorkTracker(Arc<Mutex<PendingWork>>);
 
-/// The launchers that have had some kernels or counters.
+/// The pending work of every engine that has used a resource.
 #[derive(Debug)]
 pub(in crate::gpu) struct ResourceUsers {
     pending_work: Mutex<Vec<Arc<Mutex<PendingWork>>>>,
-    /// It outlives their events, which are dropped first.
+    /// Keeps the context alive for the events in `pending_work`. It is the last field, so it is dropped after
+    /// them.
     _context: Arc<CudaContext>,
 }
 
-/// Where the launches of a [`WorkTracker`] are.
+/// How to wait for the work of one engine.
 #[derive(Debug)]
 enum PendingWork {
-    /// It is alive, and so is its stream.
+    /// The engine is alive, so its stream is too, and may get more work.
     OnStream(Arc<CudaStream>),
-    /// It is gone, and the owner of a raw stream may have destroyed that.
+    /// The engine has been dropped, and all of its work precedes this event. The stream is no longer used,
+    /// because the owner of a raw stream may have destroyed it.
     BeforeEvent(Event),
+    /// The work has finished.
     Done,
-    /// Its stream was being captured, which allows no wait for the work in front of the capture.
+    /// The work cannot be waited for, because the stream was being captured when the engine was dropped.
     Unwaitable,
 }
 
-/// Not cudarc's, whose methods take the older errors that a context keeps for its user. That one would also
-/// hold the handle of an engine's context after the engine is gone. Here the [`ResourceUsers`] keep the context
-/// alive, and an engine drops its launcher before its modules, which have such a list.
+/// An owned CUDA event.
+///
+/// cudarc's event type is unsuitable for two reasons. Its methods consume earlier errors that the context has
+/// stored for the user, and it would hold on to the engine's `CudaContext` after the engine is dropped.
+///
+/// This type relies on [`ResourceUsers`] to keep the context alive. An engine drops its [`WorkTracker`]
+/// before its kernel cache, so the cache's `ResourceUsers` always exists when the event is created.
 #[derive(Debug)]
 struct Event {
     raw: CUevent,
 }
 
-// SAFETY: the handle of an event may be used from any thread; the driver locks.
+// SAFETY: the driver is thread-safe, so an event handle may be used from any thread.
 unsafe impl Send for Event {}
 
 impl WorkTracker {
@@ -52,78 +61,81 @@ impl WorkTracker {
 
 impl Drop for WorkTracker {
     fn drop(&mut self) {
-        let mut launches = lock_ignoring_poison(&self.0);
-        if let PendingWork::OnStream(stream) = &*launches {
-            *launches = PendingWork::snapshot(stream);
+        let mut work = lock_ignoring_poison(&self.0);
+        if let PendingWork::OnStream(stream) = &*work {
+            *work = PendingWork::snapshot(stream);
         }
     }
 }
 
 impl ResourceUsers {
-    /// For launchers in this context.
+    /// Returns an empty list for a resource in `context`.
     pub(in crate::gpu) fn new(context: &Arc<CudaContext>) -> Self {
         Self { pending_work: Mutex::default(), _context: context.clone() }
     }
 
-    pub(in crate::gpu) fn add(&self, launcher: &WorkTracker) {
-        let mut all = lock_ignoring_poison(&self.pending_work);
-        if !all.iter().any(|known| Arc::ptr_eq(known, &launcher.0)) {
-            // A program may make engines for as long as it runs.
-            all.retain(|launches| !lock_ignoring_poison(launches).is_known_complete());
-            all.push(launcher.0.clone());
+    /// Adds an engine to the list, unless it is already there.
+    pub(in crate::gpu) fn add(&self, tracker: &WorkTracker) {
+        let mut pending_work = lock_ignoring_poison(&self.pending_work);
+        if !pending_work.iter().any(|known| Arc::ptr_eq(known, &tracker.0)) {
+            // Remove finished entries, so that the list stays short in a program that keeps creating engines.
+            pending_work.retain(|work| !lock_ignoring_poison(work).is_known_complete());
+            pending_work.push(tracker.0.clone());
         }
     }
 
-    /// Waits for all that they have launched. False if a capture prevents that: what the launches use must
-    /// then never be released.
+    /// Waits for all work that the engines have enqueued. Returns `false` if a graph capture prevents the
+    /// wait. The resource must then be leaked.
     #[must_use]
     pub(in crate::gpu) fn wait_for_all(&self) -> bool {
-        lock_ignoring_poison(&self.pending_work).iter().all(|launches| lock_ignoring_poison(launches).wait())
+        lock_ignoring_poison(&self.pending_work).iter().all(|work| lock_ignoring_poison(work).wait())
     }
 }
 
 impl PendingWork {
-    /// All that the stream has now, in a form that does not need the stream.
+    /// Returns a way to wait for the work that is now on `stream`, without using the stream again. The
+    /// thread's current context is preserved.
     fn snapshot(stream: &CudaStream) -> Self {
-        let before = result::ctx::get_current();
-        let launches = with_relaxed_capture(|| {
-            // SAFETY: the stream holds its context alive.
-            let marked = unsafe { result::ctx::set_current(stream.context().cu_ctx()) };
-            marked.and_then(|()| Self::record_event(stream)).unwrap_or_else(|_| {
-                // Without an event the host has to wait. If that fails, too, the context is lost and its work
-                // is over.
+        let previous_context = result::ctx::get_current();
+        let work = with_relaxed_capture(|| {
+            // SAFETY: `stream` keeps its context alive.
+            let made_current = unsafe { result::ctx::set_current(stream.context().cu_ctx()) };
+            made_current.and_then(|()| Self::record_event(stream)).unwrap_or_else(|_| {
+                // No event could be recorded, so the host waits now. If that fails too, the context is lost
+                // and none of its work is still running.
                 let _ = super::synchronize(stream);
                 Self::Done
             })
         });
-        if let Ok(context) = before {
-            // SAFETY: that was current on this thread a moment ago, or is null.
+        if let Ok(context) = previous_context {
+            // SAFETY: the context is null, or was current on this thread a moment ago.
             let _ = unsafe { result::ctx::set_current(context.unwrap_or_default()) };
         }
-        launches.unwrap_or(Self::Unwaitable)
+        work.unwrap_or(Self::Unwaitable)
     }
 
-    /// The stream's context is current.
+    /// Records an event on `stream`, unless the stream is being captured. Its context must be current.
     fn record_event(stream: &CudaStream) -> Result<Self, DriverError> {
         if is_capturing_or_implicit(stream)? {
             return Ok(Self::Unwaitable);
         }
         let raw = result::event::create(CUevent_flags::CU_EVENT_DISABLE_TIMING)?;
         let event = Event { raw };
-        // SAFETY: both handles are live, and of one context.
+        // SAFETY: both handles are live, and belong to the same context.
         unsafe { result::event::record(event.raw, stream.cu_stream()) }?;
-        // Another thread may have begun a capture meanwhile. To wait for an event of that would invalidate
-        // it.
+        // Another thread may have just begun a capture, which would then include the event. Waiting for such
+        // an event would invalidate the capture.
         Ok(if is_capturing_or_implicit(stream)? { Self::Unwaitable } else { Self::BeforeEvent(event) })
     }
 
+    /// Waits for the work. Returns `false` if a graph capture prevents the wait.
     fn wait(&self) -> bool {
         match self {
             Self::OnStream(stream) => Self::snapshot(stream).wait(),
             Self::BeforeEvent(event) => {
-                // SAFETY: the handle is the event's own.
+                // SAFETY: `event` keeps its handle valid.
                 let waited = with_relaxed_capture(|| unsafe { result::event::synchronize(event.raw) });
-                // Any other failure means that the context is lost, and its work is over.
+                // Any other error means that the context is lost, so none of its work is still running.
                 !matches!(waited, Err(_) | Ok(Err(DriverError(CUresult::CUDA_ERROR_CAPTURED_EVENT))))
             }
             Self::Done => true,
@@ -131,10 +143,11 @@ impl PendingWork {
         }
     }
 
+    /// Returns whether the engine is gone and its work has finished. This does not wait.
     fn is_known_complete(&self) -> bool {
         match self {
             Self::BeforeEvent(event) => {
-                // SAFETY: the handle is the event's own.
+                // SAFETY: `event` keeps its handle valid.
                 with_relaxed_capture(|| unsafe { result::event::query(event.raw) }) == Ok(Ok(()))
             }
             Self::Done => true,
@@ -145,14 +158,15 @@ impl PendingWork {
 
 impl Drop for Event {
     fn drop(&mut self) {
-        // SAFETY: the handle is this object's own. Errors cannot be returned from here.
+        // SAFETY: this object owns the handle. Errors cannot be returned from here.
         let _ = unsafe { result::event::destroy(self.raw) };
     }
 }
 
-/// The default stream counts as captured while any stream that takes turns with it is.
+/// Returns whether `stream` is being captured. The legacy default stream also counts as captured while any
+/// stream that implicitly synchronises with it is being captured.
 fn is_capturing_or_implicit(stream: &CudaStream) -> Result<bool, DriverError> {
-    // SAFETY: the handle is the stream's own.
+    // SAFETY: `stream` keeps its handle valid.
     match unsafe { result::stream::is_capturing(stream.cu_stream()) } {
         Err(DriverError(CUresult::CUDA_ERROR_STREAM_CAPTURE_IMPLICIT)) => Ok(true),
         status => Ok(status? != CUstreamCaptureStatus::CU_STREAM_CAPTURE_STATUS_NONE),
