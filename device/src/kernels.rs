@@ -7,9 +7,9 @@ use crate::apps::compact::{collect, kth, transpose, write_items};
 use crate::apps::{join_lists, map_indices, pack_mask, route, sampling, scatter_and_pack, shard_candidates};
 #[cfg(feature = "cluster")]
 use crate::select::cluster_radix::{self, DefaultTuning, LargeKTuning, RingTuning};
-use crate::select::{gather, network, warp};
 #[cfg(target_arch = "nvptx64")]
 use crate::select::{columns, prefill, serving};
+use crate::select::{gather, network, warp};
 use crate::sort;
 use cluster_topk_abi::params::*;
 use cluster_topk_abi::policy::tunables::*;

@@ -79,6 +79,7 @@ pub(crate) fn check_mask_size<M: Memory>(
     stated: DeclaredLengths,
 ) -> Result<(), Error> {
     let Some(mask @ Mask { words, rows, row_map, .. }) = mask else { return Ok(()) };
+    mask.check_is_packed()?;
     mask.check_declared_lengths(stated)?;
     let length = if let DeclaredLengths::Exactly(length) = stated { length } else { 0 };
     checked_mask_width((words.len(), rows), segments as u64, length as u64)?;

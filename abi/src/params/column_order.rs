@@ -46,7 +46,10 @@ impl ColumnOrder {
             _ => (step, zero),
         };
         let unused_bits = 32u32.saturating_sub(width.bits());
-        let aligned = |factor: u64, addend: u64| AffineMap { factor: factor << unused_bits, addend: addend << unused_bits };
+        let aligned = |factor: u64, addend: u64| AffineMap {
+            factor: factor << unused_bits,
+            addend: addend << unused_bits,
+        };
         Self { non_negative: aligned(step, zero), negative: aligned(factor, addend) }
     }
 }

@@ -117,7 +117,9 @@ impl SegmentStarts {
     #[inline(always)]
     pub const fn offset(self, segment: u32) -> u64 {
         let (outer, inner) = self.inner_size.div_rem(segment);
-        (outer as u64).wrapping_mul(self.outer_stride).wrapping_add((inner as u64).wrapping_mul(self.inner_stride))
+        (outer as u64)
+            .wrapping_mul(self.outer_stride)
+            .wrapping_add((inner as u64).wrapping_mul(self.inner_stride))
     }
 }
 

@@ -1,15 +1,18 @@
-//! The launches of the column kernel. It is chosen by a rule, not by the cost model, so it is not a
-//! [family](super::Family).
+//! Decides which calls use the column kernel, and plans its launches.
+//!
+//! The kernel is chosen by a rule instead of the cost model, so it is not a [family](super::Family).
 
 use super::launch::{KernelName, LaunchShape};
 use crate::key_order::KeyWidth;
-use crate::params::{AxisStrides, BooleanMask, ColumnBlock, ColumnOrder, ColumnParams, ColumnPass, Divisor, KernelParams, SegmentStarts};
+use crate::params::{
+    AxisStrides, BooleanMask, ColumnBlock, ColumnOrder, ColumnParams, ColumnPass, Divisor, KernelParams,
+    SegmentStarts,
+};
 
 const THREADS: u32 = ColumnParams::THREADS;
 const WARP_SIZE: u32 = 32;
-/// The unit in which memory is read.
+/// The unit in which a GPU reads memory.
 const SECTOR_BYTES: u32 = 32;
-const MAX_SMALL_K: u32 = 4;
 /// A second launch takes about as long as a thread needs for this many keys.
 const MAX_KEYS_WITHOUT_SPLIT: u32 = 64;
 
@@ -20,11 +23,11 @@ pub struct Columns {
     pub key_width: KeyWidth,
     /// The number of segments, at least 1.
     pub count: u32,
-    /// How many consecutive segments start at consecutive elements. It is 1 for rows.
+    /// The number of consecutive segments that start at consecutive elements. It is 1 for ordinary rows.
     pub adjacent: u32,
-    /// The maximum number of keys in a segment.
+    /// The maximum number of keys in a segment, at least 1.
     pub len: u32,
-    /// The maximum number of items that a segment yields, up to [`ColumnParams::MAX_K`].
+    /// The maximum number of items that a segment yields, from 1 to [`ColumnParams::MAX_K`].
     pub items: u32,
 }
 
@@ -44,39 +47,71 @@ pub struct ColumnPlan {
 }
 
 impl Columns {
+    /// The maximum length of ordinary rows for which the column kernel [is faster](Self::is_faster).
+    pub const MAX_ROW_LEN: u32 = 1024;
+
+    /// Returns whether the column kernel is faster than the kernels that the planner would choose.
+    ///
+    /// Its work per key grows with the length of a thread's list. Long lists therefore pay only if there are
+    /// enough segments, so that few lists have to be merged, or enough keys that a copy would cost more.
+    pub const fn is_faster(self, has_mask: bool) -> bool {
+        let key_bytes = self.key_width.bytes();
+        if self.adjacent > 1 {
+            let total_keys = self.count as u64 * self.len as u64;
+            return self.has_short_lists() || key_bytes <= 2 || self.count >= 256 || total_keys >= 1 << 23;
+        }
+        // The sorting network kernel is faster on short rows, but takes neither masks nor 64-bit keys.
+        match (has_mask, key_bytes == 8) {
+            (false, false) => false,
+            _ if !self.has_short_lists() => self.len <= 48 && self.count >= 8192,
+            (true, _) => self.len <= Self::MAX_ROW_LEN,
+            (false, true) => self.len <= 64,
+        }
+    }
+
+    /// Returns whether a thread's list has at most four items. Such lists cost little beside the loads.
+    pub const fn has_short_lists(self) -> bool {
+        self.items <= 4
+    }
+
     /// Plans the launches for a GPU with `sm_count` SMs. Returns `None` if the segments are too long for the
     /// kernel.
     pub fn plan(self, sm_count: u32) -> Option<ColumnPlan> {
-        let threads_per_sm = if self.items <= MAX_SMALL_K { 1024 } else { 512 };
+        let threads_per_sm = if self.has_short_lists() { 1024 } else { 512 };
         let target_threads = threads_per_sm * u64::from(sm_count);
-        let block = self.arrange(target_threads, self.adjacent.min(self.keys_per_sector()));
-        let blocks = self.count.div_ceil(block.segments());
-        let keys_per_thread = self.len.div_ceil(block.slices.get());
-        let mut parts = 1;
-        if keys_per_thread > MAX_KEYS_WITHOUT_SPLIT {
-            let to_fill_gpu = (target_threads / (u64::from(blocks) * u64::from(THREADS))) as u32;
-            parts = to_fill_gpu.min(keys_per_thread / (2 * self.min_keys_per_thread())).max(1);
-        }
-        self.split(block, parts.max(self.len.div_ceil(self.max_keys_per_block())), target_threads)
-    }
+        let block = self.arrange_block(target_threads, self.adjacent.min(self.keys_per_sector()));
+        let blocks_per_part = u64::from(self.count.div_ceil(block.segments()));
 
-    /// Completes a plan in which each segment has up to `parts` parts.
-    pub fn split(self, block: ColumnBlock, parts: u32, target_threads: u64) -> Option<ColumnPlan> {
-        let keys_per_part = self.len.div_ceil(parts).max(1);
-        let parts = self.len.div_ceil(keys_per_part).max(1);
+        let keys_per_thread = self.len.div_ceil(block.slices.get());
+        let mut parts = self.len.div_ceil(self.max_keys_per_block());
+        if keys_per_thread > MAX_KEYS_WITHOUT_SPLIT {
+            let parts_to_fill_gpu = (target_threads / (blocks_per_part * u64::from(THREADS))) as u32;
+            parts = parts.max(parts_to_fill_gpu.min(keys_per_thread / (2 * self.min_keys_per_thread())));
+        }
+        let keys_per_part = self.len.div_ceil(parts);
+        // Rounding the parts up may have left the last ones without keys.
+        let parts = self.len.div_ceil(keys_per_part);
+
         let partial_items = Self { adjacent: self.count, len: parts * self.items, ..self };
-        let merge_block = partial_items.arrange(target_threads, 1);
-        let blocks = u64::from(self.count.div_ceil(block.segments())) * u64::from(parts);
-        let fits = partial_items.len <= self.max_keys_per_block() && blocks <= crate::MAX_GRID_BLOCKS;
+        let merge_block = partial_items.arrange_block(target_threads, 1);
+        // The second launch reads the partial items at a stride of one item per segment.
+        let can_merge = partial_items.len <= self.max_keys_per_block() && self.count < 1 << 28;
+        let fits = (parts == 1 || can_merge) && blocks_per_part * u64::from(parts) <= crate::MAX_GRID_BLOCKS;
         fits.then_some(ColumnPlan { columns: self, parts, keys_per_part, block, merge_block })
     }
 
-    /// The length of a thread's list.
+    /// Returns an upper bound of [`ColumnPlan::workspace_bytes`] for every GPU with up to `sm_count` SMs.
+    pub fn max_workspace_bytes(self, sm_count: u32) -> u64 {
+        let plans = (1..=sm_count).filter_map(|sms| self.plan(sms));
+        plans.map(|plan| plan.workspace_bytes()).max().unwrap_or(0)
+    }
+
+    /// Returns the length of a thread's list.
     const fn list_len(self) -> u32 {
         self.items.next_power_of_two()
     }
 
-    /// With fewer keys, a thread would spend more time on merging lists than on its keys.
+    /// Returns the number of keys below which a thread would spend more time on merging lists than on its keys.
     fn min_keys_per_thread(self) -> u32 {
         ColumnParams::KEYS_PER_BATCH.max(self.list_len())
     }
@@ -89,22 +124,20 @@ impl Columns {
         if self.key_width.bytes() <= 2 { ColumnParams::MAX_NARROW_KEYS } else { u32::MAX }
     }
 
-    /// Chooses how many threads of a block share a segment.
-    fn arrange(self, target_threads: u64, min_width: u32) -> ColumnBlock {
-        let keys_per_sector = self.keys_per_sector();
-        let max_useful = self.len.div_ceil(self.min_keys_per_thread());
-        let to_fill_gpu = (target_threads / u64::from(self.count)).min(THREADS.into()) as u32;
-        // If there are few adjacent segments, it takes several slices to read whole sectors.
-        let to_fill_sectors = (keys_per_sector / self.adjacent).min(self.len.div_ceil(self.min_keys_per_thread().max(4 * self.list_len())));
-        let max_slices = THREADS / min_width;
-        self.block_with(to_fill_gpu.max(to_fill_sectors).min(max_useful).min(max_slices).max(1))
-    }
+    /// Arranges the threads of a block, so that the launch has about `target_threads` threads and each block
+    /// covers at least `min_segments` segments.
+    fn arrange_block(self, target_threads: u64, min_segments: u32) -> ColumnBlock {
+        let slices_to_fill_gpu = (target_threads / u64::from(self.count)).min(THREADS.into()) as u32;
+        // If there are few adjacent segments, it takes several slices to read whole sectors. That pays only
+        // if each slice has several times as many keys as its list has items.
+        let slices_to_fill_sectors =
+            (self.keys_per_sector() / self.adjacent).min(self.len.div_ceil(8.max(4 * self.list_len())));
+        let max_slices = self.len.div_ceil(self.min_keys_per_thread()).min(THREADS / min_segments);
+        let slices = slices_to_fill_gpu.max(slices_to_fill_sectors).clamp(1, max_slices);
 
-    /// Arranges a block with about this many slices.
-    pub fn block_with(self, slices: u32) -> ColumnBlock {
         if slices > 1 && self.adjacent < WARP_SIZE && self.adjacent * slices <= THREADS {
             let strips = THREADS / (self.adjacent * slices);
-            // More slices take up the threads that no further strip can.
+            // Further slices take up the threads that are too few for another strip.
             let slices = Divisor::new(THREADS / (self.adjacent * strips));
             return ColumnBlock { strips, slices, width: Divisor::new(self.adjacent) };
         }
@@ -119,7 +152,7 @@ impl ColumnPlan {
         if self.parts == 1 { &[ColumnPass::Whole] } else { &[ColumnPass::Parts, ColumnPass::Merge] }
     }
 
-    /// Returns the kernel of all launches.
+    /// Returns the kernel, which is the same in all launches.
     pub const fn kernel(&self) -> KernelName {
         let width = self.columns.key_width;
         match self.columns.list_len() {
@@ -138,19 +171,28 @@ impl ColumnPlan {
 
     /// Returns the shape of a launch.
     pub const fn shape(&self, pass: ColumnPass) -> LaunchShape {
+        let Columns { key_width, count, .. } = self.columns;
         let parts = if matches!(pass, ColumnPass::Parts) { self.parts } else { 1 };
-        let blocks = self.columns.count.div_ceil(self.block(pass).segments()) * parts;
-        let shared_bytes = ColumnParams::shared_bytes(self.columns.key_width.bytes(), self.columns.list_len());
+        let blocks = count.div_ceil(self.block(pass).segments()) * parts;
+        let shared_bytes = ColumnParams::shared_bytes(key_width.bytes(), self.columns.list_len());
         LaunchShape::new(blocks, THREADS, shared_bytes)
     }
 
     /// Returns the parameters of a launch. `workspace` is the device address of the workspace.
-    pub fn params(&self, pass: ColumnPass, mut call: KernelParams, axis: AxisStrides, mut booleans: BooleanMask, workspace: u64) -> ColumnParams {
+    pub fn params(
+        &self,
+        pass: ColumnPass,
+        mut call: KernelParams,
+        axis: AxisStrides,
+        mut booleans: BooleanMask,
+        workspace: u64,
+    ) -> ColumnParams {
         let Columns { count, items, .. } = self.columns;
         let (block, partial_indices) = (self.block(pass), workspace + self.partial_indices_offset());
         let mut keys_per_block = self.keys_per_part;
         if pass == ColumnPass::Merge {
-            // The first launch has applied the call's mask. What remains is to skip the unused slots.
+            // The first launch has applied the call's mask. The second one has to skip the unused slots, so
+            // its mask is the highest byte of each partial index.
             call.options.eligibility.mask = 0;
             let starts = SegmentStarts::new(AxisStrides { outer_stride: 4, ..AxisStrides::NONE });
             booleans = BooleanMask { address: partial_indices + 3, starts, stride: 4 * u64::from(count) };
@@ -172,17 +214,18 @@ impl ColumnPlan {
         }
     }
 
-    /// Returns the offset of the partial indices in the workspace. The partial keys come first.
-    const fn partial_indices_offset(&self) -> u64 {
-        (self.partial_items() * self.columns.key_width.bytes() as u64).next_multiple_of(16)
-    }
-
-    /// Returns the size of the workspace in bytes.
+    /// Returns the size of the workspace in bytes. It holds the keys of all partial items, and then their
+    /// indices.
     pub const fn workspace_bytes(&self) -> u64 {
-        self.partial_indices_offset() + 4 * self.partial_items()
+        self.partial_indices_offset() + 4 * self.partial_item_count()
     }
 
-    const fn partial_items(&self) -> u64 {
-        if self.parts == 1 { 0 } else { self.columns.count as u64 * self.parts as u64 * self.columns.items as u64 }
+    const fn partial_indices_offset(&self) -> u64 {
+        (self.partial_item_count() * self.columns.key_width.bytes() as u64).next_multiple_of(16)
+    }
+
+    const fn partial_item_count(&self) -> u64 {
+        let Columns { count, items, .. } = self.columns;
+        if self.parts == 1 { 0 } else { count as u64 * self.parts as u64 * items as u64 }
     }
 }

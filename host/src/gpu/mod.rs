@@ -22,6 +22,8 @@ pub(crate) mod lower;
 mod planner_override;
 pub mod tuning;
 
+#[doc(hidden)]
+pub use crate::table::BooleanRows;
 pub use caps::ClusterCaps;
 pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
 pub use driver::counters::Counters;
@@ -31,8 +33,6 @@ pub(crate) use driver::stream_order::LaunchMode;
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
 pub(crate) use launch::kernel_launch::{KernelLaunch, RawBuffer, WorkspaceAllocator};
-#[doc(hidden)]
-pub use launch::pack_mask::BooleanRows;
 pub(crate) use launch::planned::PlannedCall;
 pub(crate) use launch::shard_candidates::ShardSamples;
 pub(crate) use launch::whole_rows::{BisectedFilters, WholeRowKernels, WholeRowLaunch};

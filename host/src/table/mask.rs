@@ -1,6 +1,6 @@
 //! Which keys of a segment may be selected.
 
-use super::{Spacing, TableLayout, table_row_index};
+use super::{BooleanRows, Spacing, TableLayout, table_row_index};
 use crate::args::{IntView, Integer};
 use crate::error::Error;
 use crate::memory::{HostMemory, Input, Memory};
@@ -34,6 +34,8 @@ pub struct Mask<'a, M: Memory> {
     /// The keys that each of its rows was made for. Empty unless they are known, and borrowed with the
     /// words.
     pub(crate) row_lengths: &'a [usize],
+    /// If this is set, `words` holds one byte per key in this layout, and `rows` has no meaning.
+    pub(crate) booleans: Option<BooleanRows>,
 }
 
 /// The least and the most keys that a row of a mask was made for.
@@ -105,6 +107,7 @@ impl<'a> Mask<'a, HostMemory> {
             row_map: self.row_map.map(|map| map.shorten_lifetime()),
             length_range: self.length_range,
             row_lengths: self.row_lengths,
+            booleans: self.booleans,
         }
     }
 }
@@ -112,7 +115,23 @@ impl<'a> Mask<'a, HostMemory> {
 impl<'a, M: Memory> Mask<'a, M> {
     fn new<W: MaskWord>(words: impl Input<'a, Elem = W, Memory = M>, rows: TableLayout) -> Self {
         let words = W::int_view::<M>(words.into_view());
-        Self { words, rows, row_map: None, length_range: None, row_lengths: &[] }
+        Self { words, rows, row_map: None, length_range: None, row_lengths: &[], booleans: None }
+    }
+
+    /// Creates a mask with one byte per key, which allows the key unless it is 0. This is for the Python
+    /// package, and may change without notice.
+    ///
+    /// Only the GPU's column kernel reads such a mask. Any other call returns [`Error::Unsupported`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn booleans(bytes: impl Input<'a, Elem = u8, Memory = M>, layout: BooleanRows) -> Self {
+        let (words, rows) = (IntView::U8(bytes.into_view()), TableLayout::Shared);
+        Self { words, rows, row_map: None, length_range: None, row_lengths: &[], booleans: Some(layout) }
+    }
+
+    /// Returns an error if the mask consists of [booleans](Self::booleans).
+    pub(crate) fn check_is_packed(&self) -> Result<(), Error> {
+        if self.booleans.is_some() { Err(BooleanRows::unsupported()) } else { Ok(()) }
     }
 
     /// Refuses a mask that was made for other lengths. Every engine can tell that without reading a buffer.

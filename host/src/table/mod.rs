@@ -1,10 +1,12 @@
 //! Tables with a row for each segment: masks and page tables.
 
+mod booleans;
 mod mask;
 mod pages;
 
 use crate::args::IntView;
 use crate::memory::HostMemory;
+pub use booleans::BooleanRows;
 pub(crate) use mask::{DeclaredLengths, MaskLengthMismatch, MaskLengthRange};
 pub use mask::{Mask, MaskWord};
 pub use pages::PageTable;

@@ -49,7 +49,7 @@ const DEVICE: &[&[&str]] = &[
 const PLANNER: &[&[&str]] = &[
     &["variant", "problem", "device", "report"],
     &["launch", "cost", "planner"],
-    &["sort", "exclusion", "rules"],
+    &["sort", "exclusion", "rules", "columns"],
     &["family", "choice", "fused_stages"],
     &["estimate"],
     &["evaluate", "lower_bound"],

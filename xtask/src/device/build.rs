@@ -174,8 +174,9 @@ fn optimisations(target: &Target) -> Vec<String> {
     let unrolls = "-Cllvm-args=-unroll-threshold=20000 -unroll-runtime=false -inline-threshold=100000 \
                    -locally-hot-callsite-threshold=100000 -inline-cold-callsite-threshold=100000";
     // The serving kernel is one loop around many steps. What LLVM computes ahead of that loop takes registers
-    // from all of them.
-    let keeps_in_loops = target.serving.then_some("-Cllvm-args=-opt-disable=licm -disable-machine-licm");
+    // from all of them. The column kernel needs its registers for the list of items.
+    let keeps_in_loops =
+        (target.serving || target.columns).then_some("-Cllvm-args=-opt-disable=licm -disable-machine-licm");
     [unrolls].into_iter().chain(keeps_in_loops).map(str::to_owned).collect()
 }
 

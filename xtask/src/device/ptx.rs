@@ -27,9 +27,10 @@ enum Kind {
 
 /// The directives that state a kernel's launch bounds.
 pub(crate) fn launch_bounds(kernel: &Kernel) -> String {
-    // Most loops of the serving and the prefill kernel have one to four turns. Unrolled, it takes longer to
-    // get into them than through them.
-    let rolled = if kernel.is_serving || kernel.is_prefill { ".pragma \"nounroll\";\n" } else { "" };
+    // Most loops of these kernels have one to four iterations. Unrolled, they would take longer to enter than
+    // to run.
+    let has_short_loops = kernel.is_serving || kernel.is_prefill || kernel.is_columns;
+    let rolled = if has_short_loops { ".pragma \"nounroll\";\n" } else { "" };
     format!(".maxntid {}, 1, 1\n.minnctapersm {}\n{rolled}", kernel.max_threads, kernel.min_blocks_per_sm)
 }
 

@@ -32,7 +32,8 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
         let last = walk.len.wrapping_sub(1);
         if role.slice == 0 {
             list.reorder(segment.output_len(), |item| {
-                let position = if walk.direction < 0 { last.wrapping_sub(item.position()) } else { item.position() };
+                let position =
+                    if walk.direction < 0 { last.wrapping_sub(item.position()) } else { item.position() };
                 if is_by_index { K::Item::BEST } else { item }.with_position(position)
             });
         }
@@ -48,7 +49,8 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
         return;
     }
 
-    let (slices, owner) = (params.block.slices.get(), thread::index() - role.slice * params.block.width.get());
+    let (slices, owner) =
+        (params.block.slices.get(), thread::index() - role.slice * params.block.width.get());
     let item_in_slot = |slot: u32| {
         let item = shared.load_item(owner, slot.min(N as u32 - 1));
         Some(item).filter(|item| (slot < N as u32) & (item.position() != K::Item::NONE.position()))
@@ -62,7 +64,8 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
     }
     let (outer, inner) = params.axis.inner_size.div_rem(role.segment);
     let stride = u64::from(params.axis.inner_size.get());
-    let start = u64::from(outer).wrapping_mul(params.call.output_pitch).wrapping_mul(stride) + u64::from(inner);
+    let start =
+        u64::from(outer).wrapping_mul(params.call.output_pitch).wrapping_mul(stride) + u64::from(inner);
     let is_filled = flags.contains(Flags::FILL);
     let slots = if is_filled { segment.output_len() } else { segment.output_len().min(N as u32) };
     for slot in strided(role.slice, slots, slices) {
@@ -75,7 +78,11 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
                     index = partial_indices(params).load(partial_element(params, &segment, index));
                     index &= !ColumnParams::USED_SLOT;
                 }
-                segment.write_known_at_element(to, index, K::from_item(item, &params.order).filter(|_| !is_by_index));
+                segment.write_known_at_element(
+                    to,
+                    index,
+                    K::from_item(item, &params.order).filter(|_| !is_by_index),
+                );
             }
             None if is_filled => segment.fill_element(to),
             None => {}
@@ -89,7 +96,12 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
 ///
 /// The workspace of `params` is live and has that slot, and `index` is below the length of the segment.
 #[inline(always)]
-unsafe fn write_partial_item<K: Key>(params: &ColumnParams, segment: &Segment<'_, K>, slot: u32, index: Option<u32>) {
+unsafe fn write_partial_item<K: Key>(
+    params: &ColumnParams,
+    segment: &Segment<'_, K>,
+    slot: u32,
+    index: Option<u32>,
+) {
     let element = partial_element(params, segment, slot);
     let key = index.map_or(K::ZERO, |index| segment.keys.load(segment.range.element(index)));
     Global::<K>::new(params.partial_keys, u64::MAX).store(element, key);

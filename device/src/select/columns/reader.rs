@@ -2,9 +2,9 @@
 
 use super::item::{ColumnItem, ColumnKey};
 use super::role::{ThreadRole, Walk};
-use crate::arch::{Scalar, opaque};
 use crate::arch::global::Global;
 use crate::arch::parameter::Parameter;
+use crate::arch::{Scalar, opaque};
 use crate::primitives::options::table_row;
 use cluster_topk_abi::params::{ColumnParams, ColumnPass};
 use core::array::from_fn;
@@ -43,7 +43,8 @@ impl<K: ColumnKey> ColumnReader<K> {
         let mask_address = if booleans.address != 0 {
             booleans.address + booleans.starts.offset(role.segment) + u64::from(walk.first) * booleans.stride
         } else if segment.mask.is_present {
-            params.call.options.eligibility.mask + 4 * table_row(&params.call.options.eligibility.rows, segment.id).0
+            params.call.options.eligibility.mask
+                + 4 * table_row(&params.call.options.eligibility.rows, segment.id).0
         } else {
             0
         };
@@ -86,11 +87,14 @@ impl<K: ColumnKey> ColumnReader<K> {
     /// Returns a bit for each key of a batch, which is set if the mask allows the key.
     #[inline(always)]
     fn load_mask(&self, position: impl Fn(usize) -> u32) -> u32 {
-        let to_bits = |is_allowed: [bool; BATCH]| (0..BATCH).fold(0, |bits, i| bits | u32::from(is_allowed[i]) << i);
+        let to_bits =
+            |is_allowed: [bool; BATCH]| (0..BATCH).fold(0, |bits, i| bits | u32::from(is_allowed[i]) << i);
         let booleans = self.parameter.get().booleans;
         if booleans.address != 0 {
             // SAFETY: the host has checked that the mask has a byte for every key.
-            let bytes = unsafe { StridedArray::<u8>::new(self.mask_address, booleans.stride as i32 * self.walk.direction) };
+            let bytes = unsafe {
+                StridedArray::<u8>::new(self.mask_address, booleans.stride as i32 * self.walk.direction)
+            };
             to_bits(from_fn(|i| bytes.load(position(i)) != 0))
         } else if self.mask_address != 0 {
             // SAFETY: the walk ends where the segment's row of the bitmask does.

@@ -1,8 +1,8 @@
 //! Which keys a thread works on.
 
 use crate::arch::{opaque, thread};
-use crate::primitives::ordered_key::Key;
 use crate::primitives::options::SegmentMask;
+use crate::primitives::ordered_key::Key;
 use crate::primitives::rematerialize;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::{ColumnBlock, ColumnParams, ColumnPass, Flags};
@@ -55,7 +55,8 @@ impl ThreadRole {
     #[inline(always)]
     pub(super) fn walk(self, params: &ColumnParams, segment_len: u32) -> Walk {
         let start = self.part * params.keys_per_block;
-        let available = if params.pass == ColumnPass::Merge { u32::MAX } else { segment_len.saturating_sub(start) };
+        let available =
+            if params.pass == ColumnPass::Merge { u32::MAX } else { segment_len.saturating_sub(start) };
         let len = if self.is_active { available.min(params.keys_per_block) } else { 0 };
         if params.call.flags.contains(Flags::PREFER_LARGER_INDEX) {
             Walk { first: (start + len).wrapping_sub(1), direction: -1, len }

@@ -199,7 +199,7 @@ impl<'o> StagingBuffers<'_, 'o> {
             Some(Mask { words, rows, row_map, .. }) => {
                 let (words, row_map) = (self.stage_integers(words)?, self.stage_optional_integers(row_map)?);
                 // Its lengths were checked on the host.
-                Some(Mask { words, rows, row_map, length_range: None, row_lengths: &[] })
+                Some(Mask { words, rows, row_map, length_range: None, row_lengths: &[], booleans: None })
             }
             None => None,
         };

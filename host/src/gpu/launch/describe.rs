@@ -6,14 +6,14 @@ use super::steps::{LaunchKind, SelectionRole, Steps};
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
-use crate::gpu::lower::compact::{CompactionLayout, KeyCopy};
+use crate::gpu::lower::compact::KeyCopy;
 use crate::gpu::tuning::TableAdvice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::plan::{
     Backend, ClusterPlan, EnginePlan, Estimates, GpuPlan, GridPlan, KernelPath, OrderPlan, Plan, WidthReason,
 };
-use cluster_topk_abi::plan::{Choice, FamilyDescription, LaunchStyle, SortLaunch};
+use cluster_topk_abi::plan::{Choice, ColumnPlan, FamilyDescription, LaunchStyle, SortLaunch};
 
 impl Gpu {
     pub(crate) fn plan<K: Key>(
@@ -33,9 +33,10 @@ impl Gpu {
     /// Returns the public plan of a planned call. `reason` says why the GPU engine was chosen.
     pub(crate) fn describe(&self, planned: &PlannedCall, spec: &EnvSpec, reason: &str) -> Plan {
         let PlannedCall { call, shape, decision, .. } = planned;
-        let engine = match planned.short_columns {
-            Some(columns) => self.describe_short_columns(columns),
-            None => self.describe_selection(planned, spec),
+        let engine = match (planned.columns, planned.short_columns) {
+            (Some(columns), _) => self.describe_columns(&columns),
+            (None, Some(columns)) => self.describe_short_columns(columns),
+            (None, None) => self.describe_selection(planned, spec),
         };
         Plan {
             contract: spec.contract,
@@ -51,6 +52,23 @@ impl Gpu {
                 None => reason.into(),
                 Some(advice) => format!("{reason}; {}", advice.describe()),
             },
+        }
+    }
+
+    fn describe_columns(&self, plan: &ColumnPlan) -> GpuPlan {
+        let (first_pass, is_split) = (plan.passes()[0], plan.parts > 1);
+        let worker = match plan.block(first_pass).slices.get() {
+            _ if is_split => "threads of several blocks",
+            1 => "a thread",
+            _ => "several threads",
+        };
+        let worker_and_reason = [worker, "a small k, and rows that are strided or short"];
+        let (kernel, shape) = (plan.kernel(), plan.shape(first_pass));
+        GpuPlan {
+            further_kernels: Vec::from_iter(is_split.then_some(kernel.entry)),
+            workspace_bytes: plan.workspace_bytes(),
+            path: KernelPath::Other,
+            ..self.describe_single_launch(kernel, shape, worker_and_reason, plan.columns.len.into())
         }
     }
 
@@ -73,7 +91,7 @@ impl Gpu {
         // kernel.
         let launch = choice.short_row_launch.unwrap_or(choice.launch);
         let FamilyDescription { backend, worker, .. } = launch.family.description();
-        let workspace_for_copy = self.workspace_for_copy(planned, spec);
+        let with_more_workspace = self.plan_interleaved_rows_with_workspace(planned, spec);
         let next_best = self.planner.next_best(choice, &planned.selection.problem, spec.backend);
         GpuPlan {
             compute_capability: self.planner.capability,
@@ -95,9 +113,12 @@ impl Gpu {
             order: choice.sort.map(describe_sort),
             further_kernels: auxiliary_kernel_names(&steps, choice),
             workspace_bytes: steps.workspace_bytes(),
-            wanted_workspace: workspace_for_copy.or_else(|| preferred_workspace_bytes(planned, &steps)),
+            wanted_workspace: match &with_more_workspace {
+                Some(faster) => Some(faster.steps().workspace_bytes()),
+                None => preferred_workspace_bytes(planned, &steps),
+            },
             copies_keys: planned.compaction.is_some_and(|layout| layout.key_copy != KeyCopy::None),
-            wants_copy: workspace_for_copy.is_some(),
+            wants_copy: with_more_workspace.is_some_and(|faster| faster.transposes()),
             estimates: Some(Estimates::new(choice, next_best)),
             max_cooperative_blocks: self.planner.limits.max_grid_kernel_blocks,
             widest_cluster: steps.launches().map(|(.., shape)| shape.cluster_width).max().unwrap_or(1),
@@ -106,14 +127,18 @@ impl Gpu {
         }
     }
 
-    /// Returns the workspace size with which the call's interleaved rows would be transposed, if they are
-    /// read in place because the workspace is too small. Returns `None` otherwise.
-    fn workspace_for_copy(&self, planned: &PlannedCall, spec: &EnvSpec) -> Option<u64> {
-        let layout = CompactionLayout::for_interleaved_rows(&planned.call, &planned.shape)?;
-        if planned.compaction == Some(layout) {
+    /// Returns how the call would run with an unlimited workspace, if it has interleaved rows that are read
+    /// one by one only because the workspace is too small. Returns `None` otherwise.
+    fn plan_interleaved_rows_with_workspace(
+        &self,
+        planned: &PlannedCall,
+        spec: &EnvSpec,
+    ) -> Option<PlannedCall> {
+        if !planned.shape.has_interleaved_rows(&planned.call) || planned.transposes() {
             return None;
         }
-        Some(self.plan_kernels(planned.call, spec, u64::MAX).ok()?.steps().workspace_bytes())
+        let unlimited = self.plan_kernels(planned.call, spec, u64::MAX).ok()?;
+        (unlimited.transposes() || unlimited.columns.is_some()).then_some(unlimited)
     }
 
     fn describe_grid(&self, choice: &Choice) -> GridPlan {

@@ -213,7 +213,8 @@ impl<'s> KernelLaunch<'s> {
         mask: &'s Option<Mask<'_, DeviceMemory>>,
         [segments, length]: [usize; 2],
     ) -> Result<Eligibility, Error> {
-        let Some(Mask { words, rows, row_map, .. }) = mask else { return Ok(Eligibility::ALL) };
+        let Some(mask @ Mask { words, rows, row_map, .. }) = mask else { return Ok(Eligibility::ALL) };
+        mask.check_is_packed()?;
         let row_map = match row_map {
             Some(row_map) => self.bind_sequence(BufferName::MaskRowMap, row_map, segments)?,
             None => ScalarSource::immediate(0),

@@ -8,13 +8,14 @@
 //! 3. [`run`] loads the kernels of the steps and enqueues the steps, with the parameters from [`params`].
 //!    [`describe`] reports them as a [`Plan`](crate::plan::Plan) instead.
 //!
-//! [`compact`], [`map_indices`], [`short_columns`] and [`sort`] define particular steps. *Compaction* and its
-//! *inner calls* are explained in [`lower::compact`](super::lower::compact).
+//! [`columns`], [`compact`], [`map_indices`], [`short_columns`] and [`sort`] define particular steps.
+//! *Compaction* and its *inner calls* are explained in [`lower::compact`](super::lower::compact).
 //!
 //! [`kernel_launch`] launches kernels that are not part of a selection, such as those of [`pack_mask`],
 //! [`route`] and [`whole_rows`].
 
 mod choices;
+mod columns;
 mod compact;
 mod describe;
 pub(super) mod kernel_launch;

@@ -8,21 +8,13 @@ use crate::error::{BufferName, Error};
 use crate::gpu::driver::{self, stream_order::LaunchMode};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::memory::{Input, Output};
+use crate::table::BooleanRows;
 use crate::validate::{check_buffer_len, checked_segment_count};
 use cluster_topk_abi::MAX_GRID_BLOCKS;
-use cluster_topk_abi::params::{AxisStrides, PackMaskParams};
+use cluster_topk_abi::params::PackMaskParams;
 use cluster_topk_abi::plan::KernelName;
 
 const KERNEL: KernelName = KernelName { module: "pack_mask_32", entry: "pack_mask_32" };
-
-/// The layout of a three-dimensional array of one-byte booleans. Its rows run along the last dimension.
-#[derive(Clone, Copy, Debug)]
-pub struct BooleanRows {
-    /// The length of each dimension.
-    pub shape: [usize; 3],
-    /// The stride of each dimension, in bytes.
-    pub strides: [usize; 3],
-}
 
 impl Gpu {
     /// Enqueues a kernel that packs each row of `booleans` into 32-bit words, and stores the rows
@@ -41,18 +33,16 @@ impl Gpu {
     pub unsafe fn pack_mask<'a>(
         &self,
         booleans: impl Input<'a, Elem = u8, Memory = DeviceMemory>,
-        BooleanRows { shape, strides }: BooleanRows,
+        layout: BooleanRows,
         words: impl Output<'a, Elem = u32, Memory = DeviceMemory>,
     ) -> Result<(), Error> {
-        if shape.contains(&0) {
+        if layout.shape.contains(&0) {
             return Ok(());
         }
         let (booleans, mut words) = (booleans.into_view(), words.into_view_mut());
-        let [outer, inner, length] = shape.map(|length| length as u128);
+        let [outer, inner, length] = layout.shape.map(|length| length as u128);
         let word_count = (outer * inner).saturating_mul(length.div_ceil(32));
-        let last_offsets =
-            shape.iter().zip(strides).map(|(&length, stride)| (length as u128 - 1) * stride as u128);
-        let required_bytes = last_offsets.fold(1, u128::saturating_add);
+        let required_bytes = layout.required_bytes();
         check_buffer_len(BufferName::Mask, required_bytes, booleans.len)?;
         check_buffer_len(BufferName::Mask, word_count, words.len)?;
         let inner = checked_segment_count(inner as i128, 1)?;
@@ -62,12 +52,11 @@ impl Gpu {
         let is_captured = driver::is_capturing(&self.stream)?;
         let mut launch =
             self.begin_launch(KERNEL, if is_captured { LaunchMode::Captured } else { LaunchMode::Eager })?;
-        let [outer_stride, inner_stride, stride] = strides.map(|stride| stride as u64);
         let params = PackMaskParams {
             booleans: launch.bind_input(BufferName::Mask, &booleans, required_bytes as usize)?,
             readable_bytes: required_bytes as u64,
-            axis: AxisStrides { outer_stride, inner_stride, inner_size: inner as u32, reserved: 0 },
-            stride,
+            axis: layout.row_starts(),
+            stride: layout.strides[2] as u64,
             rows: outer as u64 * inner,
             length: length as u64,
             mask_out: launch.bind_output(BufferName::Mask, &mut words, word_count as usize)?.address,

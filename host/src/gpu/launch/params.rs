@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::gpu::Counters;
 use crate::gpu::lower::{LoweredParams, lower};
 use cluster_topk_abi::params::{
-    CollectParams, GridSortParams, KernelParams, KthParams, LaunchParams, MapIndicesParams, PrefillParams,
-    ServingParams, SortParams, SplitRowExchange, TransposeParams, WriteItemsParams,
+    CollectParams, ColumnParams, GridSortParams, KernelParams, KthParams, LaunchParams, MapIndicesParams,
+    PrefillParams, ServingParams, SortParams, SplitRowExchange, TransposeParams, WriteItemsParams,
 };
 use cluster_topk_abi::plan::{Choice, SelectionLaunch};
 
@@ -18,6 +18,7 @@ pub(super) enum AnyKernelParams {
     Select(KernelParams),
     Serving(ServingParams),
     Prefill(PrefillParams),
+    Columns(ColumnParams),
     Sort(GridSortParams),
     Collect(CollectParams),
     Transpose(TransposeParams),
@@ -96,6 +97,12 @@ impl<'p> LoweredCall<'p> {
             }
             LaunchKind::ShortColumns => {
                 AnyKernelParams::WriteItems(self.planned.short_columns?.params(shape, self.whole_call.params))
+            }
+            LaunchKind::Columns(pass) => {
+                let LoweredParams { params, booleans, .. } = self.whole_call;
+                AnyKernelParams::Columns(
+                    self.planned.columns?.params(pass, params, shape.axis, booleans, address),
+                )
             }
             LaunchKind::MapIndices => {
                 AnyKernelParams::MapIndices(map_indices::params(shape, self.whole_call.params))

@@ -2,6 +2,7 @@
 //! one.
 
 use super::choices::{self, LaunchDecision, VariantOverrides};
+use super::columns::plan_columns;
 use super::short_columns::ShortColumnsLaunch;
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
@@ -11,11 +12,12 @@ use crate::gpu::lower::{DeviceCall, DeviceShape, IndexerOptions, KthRegions, Seg
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
+use crate::table::BooleanRows;
 use crate::validate::HostShape;
 use cluster_topk_abi::key_order::KeyKind;
 use cluster_topk_abi::plan::{
-    AuxiliaryLaunches, CallFlags, Choice, KernelName, LoadMethod, PlanError, Planner, Problem, ProblemSize,
-    Variant,
+    AuxiliaryLaunches, CallFlags, Choice, ColumnPlan, KernelName, LoadMethod, PlanError, Planner, Problem,
+    ProblemSize, Variant,
 };
 use cluster_topk_abi::selector::{BackendOverride, UnsupportedRequest};
 
@@ -33,6 +35,8 @@ pub(crate) struct PlannedCall {
     pub(super) compaction: Option<CompactionLayout>,
     /// The inner call that sorts the selected positions, if the call uses compaction and sorts by index.
     pub(super) index_sort: Option<PlannedSelection>,
+    /// The launches that replace all others if the call uses the column kernel.
+    pub(in crate::gpu) columns: Option<ColumnPlan>,
     /// The launch that replaces all others if the call has only a few short columns.
     pub(super) short_columns: Option<ShortColumnsLaunch>,
     /// The device address of the engine's [`Counters`], if it has any.
@@ -82,6 +86,13 @@ impl Gpu {
         workspace_bytes: u64,
     ) -> Result<PlannedCall, Error> {
         let shape = DeviceShape::from_call(&call)?;
+        let layout = CompactionLayout::for_call(&call, &shape);
+        if let Some(columns) = self.choose_columns(&call, &shape, layout.as_ref(), spec, workspace_bytes) {
+            return self.plan_column_call(call, shape, layout, spec, columns);
+        }
+        if call.eligible.booleans.is_some() {
+            return Err(BooleanRows::unsupported());
+        }
         // Transposing interleaved rows is optional, so it is planned only if the workspace is large enough.
         if let Some(layout) = CompactionLayout::for_interleaved_rows(&call, &shape)
             && layout.inner_workspace_offset <= workspace_bytes
@@ -91,7 +102,77 @@ impl Gpu {
                 return Ok(with_transpose);
             }
         }
-        self.plan_with_layout(call, shape, CompactionLayout::for_call(&call, &shape), spec, workspace_bytes)
+        self.plan_with_layout(call, shape, layout, spec, workspace_bytes)
+    }
+
+    /// Returns whether the library may choose any kernel, because the caller has forced no family or backend
+    /// and has set no cluster caps.
+    fn is_unconstrained(&self, spec: &EnvSpec) -> bool {
+        self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none()
+    }
+
+    /// Returns the launches of the column kernel if the call should use it. `layout` is the compaction that
+    /// the call would need otherwise.
+    fn choose_columns(
+        &self,
+        call: &DeviceCall,
+        shape: &DeviceShape,
+        layout: Option<&CompactionLayout>,
+        spec: &EnvSpec,
+        workspace_bytes: u64,
+    ) -> Option<ColumnPlan> {
+        if self.pinned_variant.is_some() || !self.is_unconstrained(spec) {
+            return None;
+        }
+        let plan = plan_columns(call, shape, self.sm_count())?;
+        // A few short columns are sorted faster than long lists are merged.
+        let short_columns =
+            layout.and_then(|layout| ShortColumnsLaunch::for_call(call, shape, layout, self.sm_count()));
+        let prefers_sorting = !plan.columns.has_short_lists() && short_columns.is_some();
+        // Other kernels can read interleaved rows without a workspace. Along an axis they need a larger one,
+        // so there the call fails with the size that the column kernel needs.
+        let can_do_without_workspace = shape.axis.inner_size == 1 && call.eligible.booleans.is_none();
+        let lacks_workspace = plan.workspace_bytes() > workspace_bytes && can_do_without_workspace;
+        (!prefers_sorting && !lacks_workspace).then_some(plan)
+    }
+
+    /// Completes the plan of a call that uses the column kernel. The tuning table does not apply to it.
+    fn plan_column_call(
+        &self,
+        call: DeviceCall,
+        shape: DeviceShape,
+        layout: Option<CompactionLayout>,
+        spec: &EnvSpec,
+        columns: ColumnPlan,
+    ) -> Result<PlannedCall, Error> {
+        let problem = problem_for_call(&call, &shape, layout.as_ref());
+        // The planner's choice does not run, but it heads the list of the call's variants.
+        let overrides = VariantOverrides { pinned_variant: None, table: None };
+        let decision = choices::choose_cached(&self.planner, overrides, &problem, spec.backend, u64::MAX)
+            .map_err(from_plan_error)?;
+        Ok(PlannedCall { columns: Some(columns), ..self.direct_call(call, shape, problem, decision) })
+    }
+
+    /// Returns the plan of a call that consists of the launches in `decision`.
+    fn direct_call(
+        &self,
+        call: DeviceCall,
+        shape: DeviceShape,
+        problem: Problem,
+        decision: LaunchDecision,
+    ) -> PlannedCall {
+        PlannedCall {
+            call,
+            shape,
+            problem,
+            decision,
+            selection: PlannedSelection { shape, problem, choice: decision.choice },
+            compaction: None,
+            index_sort: None,
+            columns: None,
+            short_columns: None,
+            counters_address: self.counters.as_ref().map(Counters::address),
+        }
     }
 
     /// Chooses the kernels of a validated call. `layout` is the compaction to use if the chosen kernel does
@@ -107,12 +188,8 @@ impl Gpu {
         let problem = problem_for_call(&call, &shape, layout.as_ref());
         let overrides =
             VariantOverrides { pinned_variant: self.pinned_variant, table: self.tuning_table.as_deref() };
-        // The launch for short columns is not used if the caller forces a family or backend, or sets cluster
-        // caps.
-        let is_unconstrained =
-            self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none();
         let short_columns = layout
-            .filter(|_| is_unconstrained)
+            .filter(|_| self.is_unconstrained(spec))
             .and_then(|layout| ShortColumnsLaunch::for_call(&call, &shape, &layout, self.sm_count()));
         // The launch for short columns needs no workspace. If it is certain to run, the planner need not
         // search for a variant that fits the workspace.
@@ -122,17 +199,7 @@ impl Gpu {
         let decision =
             choices::choose_cached(&self.planner, overrides, &problem, spec.backend, workspace_bytes)
                 .map_err(from_plan_error)?;
-        let mut planned = PlannedCall {
-            call,
-            shape,
-            problem,
-            decision,
-            selection: PlannedSelection { shape, problem, choice: decision.choice },
-            compaction: None,
-            index_sort: None,
-            short_columns: None,
-            counters_address: self.counters.as_ref().map(Counters::address),
-        };
+        let mut planned = self.direct_call(call, shape, problem, decision);
         // If the chosen kernel applies the options itself, the planner has removed the auxiliary launches
         // from its problem, and no compaction is needed.
         if let Some(layout) = layout

@@ -215,6 +215,8 @@ impl AnyKernelParams {
             // SAFETY: as above.
             Self::Prefill(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
+            Self::Columns(params) => unsafe { function.launch(stream, shape, params) },
+            // SAFETY: as above.
             Self::Sort(params) => unsafe { function.launch(stream, shape, params) },
             // SAFETY: as above.
             Self::Collect(params) => unsafe { function.launch(stream, shape, params) },

@@ -4,6 +4,7 @@ use super::planned::PlannedCall;
 use super::{compact, map_indices};
 use crate::gpu::lower::compact::CompactionLayout;
 use arrayvec::ArrayVec;
+use cluster_topk_abi::params::ColumnPass;
 use cluster_topk_abi::plan::{
     AuxiliaryLaunches, Choice, KernelName, LaunchShape, SelectionLaunch, SortLaunch, SortTailLaunch,
 };
@@ -47,6 +48,7 @@ pub(super) enum LaunchKind {
     MapIndices,
     /// Selects from short columns and writes their items, without any other launch.
     ShortColumns,
+    Columns(ColumnPass),
 }
 
 /// Which of the two selections of a [`PlannedCall`] a launch belongs to.
@@ -98,6 +100,13 @@ const fn byte_range(start: u64, bytes: u64) -> Range<u64> {
 impl PlannedCall {
     pub(in crate::gpu) fn steps(&self) -> Steps {
         let mut steps = Steps::default();
+        if let Some(plan) = &self.columns {
+            for &pass in plan.passes() {
+                let workspace = 0..plan.workspace_bytes();
+                steps.push_launch(LaunchKind::Columns(pass), plan.kernel(), plan.shape(pass), workspace);
+            }
+            return steps;
+        }
         match (&self.short_columns, &self.compaction) {
             (Some(columns), _) => {
                 steps.push_launch(LaunchKind::ShortColumns, columns.kernel, columns.shape, 0..0)

@@ -161,7 +161,6 @@ impl CompactionLayout {
     /// The transposition is optional. The rows can be read in place, but each key then costs a 32-byte
     /// sector.
     pub(in crate::gpu) fn for_interleaved_rows(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
-        let are_interleaved = shape.row_pitch == 1 && shape.num_segments > 1 && call.element_stride > 1;
         let uses_whole_rows =
             !call.has_device_lengths() && call.indexer.starts.is_none() && call.eligible.is_unfiltered();
         let is_worthwhile = shape.num_segments.saturating_mul(shape.max_segment_size)
@@ -169,7 +168,7 @@ impl CompactionLayout {
             && shape.output_elements > 0;
         let axis =
             AxisStrides { inner_stride: 1, inner_size: shape.num_segments as u32, ..AxisStrides::NONE };
-        (are_interleaved && uses_whole_rows && is_worthwhile)
+        (shape.has_interleaved_rows(call) && uses_whole_rows && is_worthwhile)
             .then(|| Self::new(KeyCopy::Transposed(axis), call, shape))
     }
 

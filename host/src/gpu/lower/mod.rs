@@ -28,7 +28,7 @@ use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::Contract;
-use crate::table::{MaskLengthMismatch, TableLayout};
+use crate::table::{BooleanRows, MaskLengthMismatch, TableLayout};
 use cluster_topk_abi::params::{ScalarType, ValueKind};
 
 /// A contiguous array in device memory.
@@ -189,6 +189,8 @@ impl KthRegions {
 pub(crate) struct EligibleKeys {
     /// The packed bitmask of the keys that may be selected, and the layout of its rows.
     pub(crate) mask: Option<(IntRegion, TableLayout)>,
+    /// The layout of the mask if it has one byte per key instead of one bit.
+    pub(crate) booleans: Option<BooleanRows>,
     /// An error if the mask was built for other segment lengths than the caller declared. It is stored rather
     /// than recomputed, because a call that is derived from this one may have tighter bounds on its lengths.
     pub(crate) mask_check: Result<(), MaskLengthMismatch>,
@@ -207,6 +209,7 @@ impl EligibleKeys {
     /// The defaults: all keys may be selected, and NaNs are the largest keys.
     pub(crate) const ALL: Self = Self {
         mask: None,
+        booleans: None,
         mask_check: Ok(()),
         always_first: 0,
         always_last: 0,
@@ -226,6 +229,7 @@ impl EligibleKeys {
             .map_or(Ok(()), |mask| mask.check_declared_lengths(layout.declared_lengths()));
         Self {
             mask,
+            booleans: eligible.mask.as_ref().and_then(|mask| mask.booleans),
             mask_check,
             always_first,
             always_last,

@@ -10,7 +10,8 @@ use crate::table::TableLayout;
 use crate::validate::{check_buffer_len, check_no_overlap, elements_spanned_by_rows};
 use arrayvec::ArrayVec;
 use cluster_topk_abi::params::{
-    self as abi, Eligibility, Flags, IndexMap, KernelParams, ScalarSource, ScalarType, SegmentForm, ValueKind,
+    self as abi, BooleanMask, Eligibility, Flags, IndexMap, KernelParams, ScalarSource, ScalarType,
+    SegmentForm, SegmentStarts, ValueKind,
 };
 use cluster_topk_abi::policy::SortWorkspace;
 
@@ -21,6 +22,8 @@ pub(crate) struct LoweredParams {
     pub params: KernelParams,
     /// The device address of the workspace; 0 if the call needs none.
     pub workspace_address: u64,
+    /// The call's mask if it consists of booleans, which [`KernelParams`] cannot describe.
+    pub booleans: BooleanMask,
 }
 
 /// Computes the kernel parameters of a call whose buffers have been acquired. `shape` must be the result of
@@ -140,8 +143,16 @@ pub(crate) fn lower(
         workspace_address =
             buffers.add_output(name, workspace, 1, const { SortWorkspace::ALIGN as usize })?;
     }
+    let booleans = match (call.eligible.mask, call.eligible.booleans) {
+        (Some((bytes, _)), Some(layout)) => BooleanMask {
+            address: lower_integers(&mut buffers, BufferName::Mask, &bytes)?,
+            starts: SegmentStarts::new(layout.row_starts()),
+            stride: layout.strides[2] as u64,
+        },
+        _ => BooleanMask::NONE,
+    };
     check_no_overlap(&buffers.outputs, &buffers.inputs)?;
-    Ok(LoweredParams { params, workspace_address })
+    Ok(LoweredParams { params, workspace_address, booleans })
 }
 
 /// Returns whether the call meets the conditions of [`Flags::PADDED_ROWS`].
@@ -185,15 +196,15 @@ fn lower_table_rows(
     })
 }
 
-/// Describes the call's mask, and the keys that are always selected.
+/// Describes the call's packed mask, and the keys that are always selected.
 fn lower_eligibility(
     buffers: &mut BufferRanges,
     call: &DeviceCall,
     shape: &DeviceShape,
 ) -> Result<Eligibility, Error> {
-    let EligibleKeys { mask, always_first, always_last, .. } = call.eligible;
+    let EligibleKeys { mask, booleans, always_first, always_last, .. } = call.eligible;
     let unmasked = Eligibility { forced_first: always_first, forced_last: always_last, ..Eligibility::ALL };
-    let Some((words, rows)) = mask else { return Ok(unmasked) };
+    let Some((words, rows)) = mask.filter(|_| booleans.is_none()) else { return Ok(unmasked) };
     let rows = lower_table_rows(
         buffers,
         BufferName::MaskRowMap,

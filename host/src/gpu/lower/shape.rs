@@ -29,7 +29,7 @@ pub(crate) struct DeviceShape {
     pub keys_pitch: u64,
     /// The strides of the segments if they run along an axis, and [`AxisStrides::NONE`] otherwise.
     pub(crate) axis: AxisStrides,
-    /// The number of words in a row of the mask; 0 without a mask.
+    /// The number of words in a row of the mask; 0 without a packed mask.
     pub(in crate::gpu) mask_words: u64,
     /// The number of elements that the longest output buffer must have; 0 if no slot is written.
     pub output_elements: u128,
@@ -42,6 +42,11 @@ pub(crate) struct DeviceShape {
 }
 
 impl DeviceShape {
+    /// Returns whether consecutive rows start at consecutive elements, like the columns of a row-major matrix.
+    pub(in crate::gpu) const fn has_interleaved_rows(&self, call: &DeviceCall) -> bool {
+        self.row_pitch == 1 && self.num_segments > 1 && call.element_stride > 1
+    }
+
     /// Validates the lengths, strides and bounds of `call`, and returns its dimensions.
     ///
     /// # Errors
@@ -74,9 +79,18 @@ impl DeviceShape {
             None => None,
         };
         call.eligible.mask_check?;
-        let mask_words = match &call.eligible.mask {
-            Some((words, rows)) => checked_mask_width((words.region.len, *rows), num_segments, known_size)?,
-            None => 0,
+        let mask_words = match (call.eligible.mask, call.eligible.booleans) {
+            (Some((bytes, _)), Some(booleans)) => {
+                let [outer, inner, len] = booleans.shape;
+                check_buffer_len(BufferName::Mask, num_segments.into(), outer.saturating_mul(inner))?;
+                check_buffer_len(BufferName::Mask, max_segment_size.into(), len)?;
+                check_buffer_len(BufferName::Mask, booleans.required_bytes(), bytes.region.len)?;
+                0
+            }
+            (Some((words, rows)), None) => {
+                checked_mask_width((words.region.len, rows), num_segments, known_size)?
+            }
+            (None, _) => 0,
         };
         let is_filled = call.fill.is_some();
         if call.indexer.fills_to_pitch && !is_filled {

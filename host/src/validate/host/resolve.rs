@@ -184,6 +184,7 @@ impl<'a> HostShape<'a> {
             }
         }
         if let Some(mask @ Mask { words, rows, row_map, .. }) = &call.eligibility.mask {
+            mask.check_is_packed()?;
             let stated = call.layout.declared_lengths();
             mask.check_declared_lengths(stated)?;
             if mask.length_range.is_some() && !matches!(stated, DeclaredLengths::Exactly(_)) {

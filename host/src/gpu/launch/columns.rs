@@ -1,0 +1,49 @@
+//! Decides whether a call runs on the column kernel, which selects a few items from each of many strided or
+//! short segments in one read.
+
+use crate::gpu::lower::compact::writes_keys_separately;
+use crate::gpu::lower::{DeviceCall, DeviceShape, EligibleKeys, IndexerOptions, KthRegions};
+use cluster_topk_abi::params::ColumnParams;
+use cluster_topk_abi::plan::{ColumnPlan, Columns};
+
+/// Returns the launches of the column kernel, if it supports the call and is faster than the other kernels.
+pub(super) fn plan_columns(call: &DeviceCall, shape: &DeviceShape, sm_count: u32) -> Option<ColumnPlan> {
+    if !is_supported(call, shape) {
+        return None;
+    }
+    let count = shape.num_segments as u32;
+    let columns = Columns {
+        key_width: call.key_type.width(),
+        count,
+        adjacent: if shape.has_interleaved_rows(call) { count } else { shape.axis.inner_size },
+        len: shape.max_segment_size as u32,
+        items: shape.max_k.min(shape.max_segment_size) as u32,
+    };
+    let has_mask = call.eligible.mask.is_some();
+    // If all keys of a row are selected in any order, the other kernels only copy them.
+    let only_copies_rows =
+        columns.adjacent == 1 && columns.items == columns.len && !has_mask && !call.contract.is_sorted();
+    if only_copies_rows || !columns.is_faster(has_mask) {
+        return None;
+    }
+    columns.plan(sm_count)
+}
+
+fn is_supported(call: &DeviceCall, shape: &DeviceShape) -> bool {
+    let EligibleKeys { always_first, always_last, skipped_key, booleans, .. } = call.eligible;
+    let has_other_options = always_first != 0
+        || always_last != 0
+        || skipped_key != 0
+        || call.kth != KthRegions::NONE
+        || call.maps_indices()
+        || IndexerOptions { mask_row_map: None, ..call.indexer } != IndexerOptions::NONE
+        || writes_keys_separately(call, shape);
+    // The kernel multiplies a position by a signed 32-bit stride in bytes.
+    let key_stride_bytes = call.element_stride.saturating_mul(call.key_type.width().bytes() as usize);
+    let mask_stride_bytes = booleans.map_or(0, |rows| rows.strides[2]);
+    !has_other_options
+        && key_stride_bytes.max(mask_stride_bytes) <= i32::MAX as usize
+        && shape.output_elements > 0
+        && (1..=i32::MAX as u64).contains(&shape.max_segment_size)
+        && shape.output_len <= ColumnParams::MAX_K.into()
+}
