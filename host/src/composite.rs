@@ -1,4 +1,5 @@
-//! Jobs in device memory that consist of selections and small kernels of their own, and share one workspace.
+//! Code shared by *composite jobs*: jobs in device memory that run one or more selections and a few auxiliary
+//! kernels, all with one workspace.
 
 use crate::call::{Call, EnvSpec};
 use crate::env::Engine;
@@ -8,36 +9,42 @@ use crate::key::Key;
 use crate::plan::{EnginePlan, Plan};
 use cluster_topk_abi::plan::KernelName;
 
-/// The parts of a checked job, without any memory.
+/// The selections and kernels of a validated job, for planning it and loading its kernels. The selections'
+/// outputs are placeholders, so they must not be run.
 pub(crate) struct JobPlan<'i, K: Key> {
     pub(crate) spec: EnvSpec,
+    /// The selection that the job's public [`Plan`] describes.
     pub(crate) first_selection: Call<'i, 'static, K, DeviceMemory>,
     pub(crate) later_selections: Vec<Call<'i, 'static, K, DeviceMemory>>,
     pub(crate) auxiliary_kernels: [Option<KernelName>; 3],
-    /// The last launch of a job that computes log-probabilities.
+    /// The final launch, if the job computes log-probabilities.
     pub(crate) log_softmax: Option<WholeRowLaunch>,
     pub(crate) workspace_bytes: usize,
 }
 
 impl<K: Key> JobPlan<'_, K> {
+    /// Returns the plan of the first selection, extended with the job's other kernels, its widest cluster and
+    /// its total workspace.
     pub(crate) fn into_plan(self, gpu: &Gpu) -> Result<Plan, Error> {
         let mut plan = Engine::plan(gpu, &self.first_selection, &self.spec)?;
-        if let EnginePlan::Gpu(of_gpu) = &mut plan.engine {
-            of_gpu.further_kernels.extend(self.auxiliary_kernels.iter().flatten().map(|kernel| kernel.entry));
+        if let EnginePlan::Gpu(gpu_plan) = &mut plan.engine {
+            gpu_plan
+                .further_kernels
+                .extend(self.auxiliary_kernels.iter().flatten().map(|kernel| kernel.entry));
             if let Some(log_softmax) = self.log_softmax {
-                log_softmax.add_to_plan(of_gpu);
+                log_softmax.add_to_plan(gpu_plan);
             }
             for call in &self.later_selections {
-                if let EnginePlan::Gpu(later) = Engine::plan(gpu, call, &self.spec)?.engine {
-                    of_gpu.widest_cluster = of_gpu.widest_cluster.max(later.widest_cluster);
+                if let EnginePlan::Gpu(later_plan) = Engine::plan(gpu, call, &self.spec)?.engine {
+                    gpu_plan.widest_cluster = gpu_plan.widest_cluster.max(later_plan.widest_cluster);
                 }
             }
-            of_gpu.workspace_bytes = self.workspace_bytes as u64;
+            gpu_plan.workspace_bytes = self.workspace_bytes as u64;
         }
         Ok(plan)
     }
 
-    /// Loads the kernels, also those that a selection takes if it gets less workspace than it asks for.
+    /// Loads the job's kernels, including those that a selection falls back to with a smaller workspace.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
         for call in [&self.first_selection].into_iter().chain(&self.later_selections) {
             gpu.prepare_with_fallback(call, &self.spec)?;
@@ -48,55 +55,39 @@ impl<K: Key> JobPlan<'_, K> {
     }
 }
 
-/// Gives a type the methods of a [`Job`](crate::Job), from its `outline` and its `enqueue`. The type stands
-/// twice: the trait names the lifetime of the workspace.
+/// Generates the public methods of a composite job, and implements [`Job`](crate::Job) with them.
+///
+/// The arguments are `[generics] Type: workspace lifetime`. The type must have two private methods:
+/// `job_plan`, which returns its [`JobPlan`], and the `enqueue` that
+/// [`impl_device_job!`](crate::job::impl_device_job) requires.
 macro_rules! impl_composite_job {
-    ([$($generics:tt)*] $job:ty; [$($with_workspace:tt)*] $named:ty: $w:lifetime) => {
-        #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
+    ([$($generics:tt)*] $job:ty: $w:lifetime) => {
         impl<$($generics)*> $job {
-            /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
-            pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<$crate::plan::Plan, Error> {
-                self.job_plan(&env.engine, env.contract)?.into_plan(&env.engine)
+            fn plan_on(&self, gpu: &Gpu, contract: Contract) -> Result<$crate::Plan, Error> {
+                self.job_plan(gpu, contract)?.into_plan(gpu)
             }
+
+            fn workspace_bytes_on(&self, gpu: &Gpu, contract: Contract) -> Result<usize, Error> {
+                Ok(self.job_plan(gpu, contract)?.workspace_bytes)
+            }
+
+            fn prepare_on(&self, gpu: &Gpu, contract: Contract) -> Result<(), Error> {
+                self.job_plan(gpu, contract)?.prepare(gpu)
+            }
+        }
+
+        $crate::job::impl_device_job! {
+            [$($generics)*] $job: $w;
+
+            /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
+            fn prepare;
 
             /// Returns the size of the workspace in bytes. See
             /// [`Job::workspace_bytes`](crate::Job::workspace_bytes).
             ///
             /// The workspace holds the job's intermediate results and the scratch memory of its selections.
-            pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-                Ok(self.job_plan(&env.engine, env.contract)?.workspace_bytes)
-            }
-
-            /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
-            pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                self.job_plan(&env.engine, env.contract)?.prepare(&env.engine)
-            }
-
-            /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
-            ///
-            /// It returns the same errors as on host memory, as far as the host can detect them. No output is
-            /// written in that case.
-            pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                // SAFETY: nothing is captured.
-                unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Eager) }
-            }
-
-            /// Records the call into the CUDA graph that is being captured. See
-            /// [`Job::capture`](crate::Job::capture).
-            ///
-            /// # Safety
-            ///
-            /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
-            pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                // SAFETY: the caller's promise.
-                unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Captured) }
-            }
+            fn workspace_bytes;
         }
-
-        $crate::job::impl_job!(
-            [$($with_workspace)*, R, A, D, B] $named: $w, DeviceMemory, Env<Gpu, R, A, D, B>,
-            workspace_bytes, prepare, capture
-        );
     };
 }
 pub(crate) use impl_composite_job;

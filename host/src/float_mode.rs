@@ -1,37 +1,43 @@
 //! Makes the library's arithmetic independent of the thread's floating-point mode.
 //!
-//! Rust code assumes the default mode of IEEE 754, but other libraries change it. Both
-//! `torch.set_flush_denormal` and loading a library that was built with `-ffast-math` flush subnormal numbers to
-//! zero, and new threads inherit that. So every job that computes with floats runs in [`in_default_float_mode`],
-//! and so does all work that the CPU engine gives to another thread. A selection only compares integers.
-#![allow(unsafe_code, reason = "only assembly can reach the control register")]
+//! Rust code assumes the default mode of IEEE 754, but other libraries change the mode. For example,
+//! `torch.set_flush_denormal` flushes subnormal numbers to zero, and so does loading a library that was built
+//! with `-ffast-math`. New threads inherit the changed mode.
+//!
+//! The macros in [`job`](crate::job) therefore wrap a job's public methods in [`in_default_float_mode`], and
+//! the CPU engine wraps all work that it gives to other threads.
+//!
+//! A plain [`Request`](crate::Request) leaves the calling thread's mode alone, because a selection compares
+//! keys as integers. It may also be the first to start torch's worker threads, which must inherit the mode
+//! that the user has set.
+#![allow(unsafe_code, reason = "only assembly can access the control register")]
 
 use core::hint::black_box;
 use core::mem::DropGuard;
 
-/// Runs `work` with rounding to nearest, with subnormal numbers and without traps. Afterwards the thread has
-/// its own mode again, also if `work` panics.
+/// Runs `work` with round-to-nearest, with subnormal numbers enabled, and with floating-point traps disabled.
+/// The thread's previous mode is restored afterwards, even if `work` panics.
 #[inline]
 pub fn in_default_float_mode<T>(work: impl FnOnce() -> T) -> T {
-    let of_caller = control_register::read();
+    let caller_mode = control_register::read();
     let _restore =
-        (of_caller & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
+        (caller_mode & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
             control_register::write(control_register::DEFAULT_MODE);
-            DropGuard::new(of_caller, control_register::write)
+            DropGuard::new(caller_mode, control_register::write)
         });
-    // The compiler does not know that arithmetic depends on the mode. Hiding the inputs and the result from it
-    // keeps the arithmetic between the two writes.
+    // The compiler does not know that arithmetic depends on the mode. `black_box` hides the inputs and the
+    // result, so that the arithmetic cannot be moved before the mode is set or after it is restored.
     black_box(black_box(work)())
 }
 
-/// The register MXCSR.
+/// Access to MXCSR, the SSE control and status register.
 #[cfg(all(any(target_arch = "x86", target_arch = "x86_64"), target_feature = "sse"))]
 mod control_register {
     use core::arch::asm;
 
-    /// All exceptions are masked.
+    /// Round to nearest, no flushing of subnormals, and all exceptions masked.
     pub(super) const DEFAULT_MODE: u32 = 0x1f80;
-    /// These bits record the exceptions that have occurred, and control nothing.
+    /// The bits that record which exceptions have occurred. They do not affect the mode.
     pub(super) const STATUS_FLAGS: u32 = 0x3f;
 
     #[inline]
@@ -44,36 +50,36 @@ mod control_register {
 
     #[inline]
     pub(super) fn write(value: u32) {
-        // SAFETY: the value is the mode that Rust assumes, or the one that the thread had when it called us.
+        // SAFETY: callers pass either the mode that Rust assumes, or the mode that the thread had before.
         unsafe { asm!("ldmxcsr [{}]", in(reg) &raw const value, options(nostack)) };
     }
 }
 
-/// The register FPCR.
+/// Access to FPCR, the floating-point control register.
 #[cfg(target_arch = "aarch64")]
 mod control_register {
     use core::arch::asm;
 
     pub(super) const DEFAULT_MODE: u64 = 0;
-    /// Another register records the exceptions.
+    /// FPCR has no status bits, because exceptions are recorded in a separate register.
     pub(super) const STATUS_FLAGS: u64 = 0;
 
     #[inline]
     pub(super) fn read() -> u64 {
         let value;
-        // SAFETY: the instruction only reads a register, which every program may do.
+        // SAFETY: the instruction only reads FPCR, which needs no privileges.
         unsafe { asm!("mrs {}, fpcr", out(reg) value, options(nostack, preserves_flags)) };
         value
     }
 
     #[inline]
     pub(super) fn write(value: u64) {
-        // SAFETY: the value is the mode that Rust assumes, or the one that the thread had when it called us.
+        // SAFETY: callers pass either the mode that Rust assumes, or the mode that the thread had before.
         unsafe { asm!("msr fpcr, {}", in(reg) value, options(nostack, preserves_flags)) };
     }
 }
 
-/// On other processors the mode is left as it is.
+/// A stub for other processors, on which the mode is left unchanged.
 #[cfg(not(any(
     all(any(target_arch = "x86", target_arch = "x86_64"), target_feature = "sse"),
     target_arch = "aarch64"

@@ -1,5 +1,9 @@
-//! What every kind of call can do.
-#![allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+//! The [`Job`] trait, and the macros that implement it.
+//!
+//! A new job uses `impl_host_job!` for host memory, and `impl_device_job!` or `impl_composite_job!` for
+//! device memory. These macros generate its public methods, and run each of them in the
+//! [default floating-point mode](crate::float_mode).
+#![allow(unsafe_code, reason = "the compiler cannot check how long a captured graph uses its buffers")]
 
 use crate::args::Argument;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
@@ -37,7 +41,7 @@ use crate::requirement::Requirements;
     message = "`{Self}` is no job for the environment `{V}`",
     note = "the CPU engine and `best_available` take slices, vectors and arrays; the GPU engine takes cudarc's slices and views"
 )]
-#[allow(clippy::missing_errors_doc, reason = "those of `Request`")]
+#[allow(clippy::missing_errors_doc, reason = "the errors are documented on `Request`")]
 pub trait Job<'w, V>: Sized + Sealed<V> {
     /// The kind of memory that holds the job's buffers.
     type Memory: Memory;
@@ -84,10 +88,15 @@ mod sealed {
     pub trait Sealed<V> {}
 }
 
-/// Implements [`Job`] by the type's own `plan`, `workspace` and `run`, and by the further methods that are
-/// named.
+/// Implements [`Job`] by forwarding `plan`, `workspace` and `run` to the type's inherent methods.
+///
+/// The arguments are `[generics] Type: workspace lifetime, memory, environment`. They may be followed by the
+/// names of further methods to forward, and by methods written out in braces.
+///
+/// This macro does not set the floating-point mode. Use it directly only for a job whose inherent methods are
+/// generic over the memory, and therefore written by hand.
 macro_rules! impl_job {
-    ([$($generics:tt)*] $job:ty: $w:lifetime, $memory:ty, $env:ty $(, $method:ident)* $({ $($own:tt)* })?) => {
+    ([$($generics:tt)*] $job:ty: $w:lifetime, $memory:ty, $env:ty $(, $method:ident)* $({ $($items:tt)* })?) => {
         impl<$($generics)*> $crate::job::Sealed<$env> for $job {}
 
         impl<$($generics)*> $crate::job::Job<$w, $env> for $job {
@@ -106,7 +115,7 @@ macro_rules! impl_job {
             }
 
             $($crate::job::impl_job!($method $env);)*
-            $($($own)*)?
+            $($($items)*)?
         }
     };
     (workspace_bytes $env:ty) => {
@@ -120,14 +129,126 @@ macro_rules! impl_job {
         }
     };
     (capture $env:ty) => {
-        #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+        #[allow(unsafe_code, reason = "the compiler cannot check how long a captured graph uses its buffers")]
         unsafe fn capture(self, env: &$env) -> Result<(), Error> {
-            // SAFETY: both methods ask for the same.
+            // SAFETY: the trait method and the inherent method have the same conditions.
             unsafe { self.capture(env) }
         }
     };
 }
 pub(crate) use impl_job;
+
+/// Generates the public `plan` and `run` of a job in host memory, and implements [`Job`] with them.
+///
+/// The arguments are `[generics] Type: workspace lifetime;` and the documentation of the two methods. The
+/// type must have the private methods `plan_on` and `run_on`, which take the engine and the contract. They
+/// are called in the default floating-point mode.
+macro_rules! impl_host_job {
+    (
+        [$($generics:tt)*] $job:ty: $w:lifetime;
+        $(#[$plan_doc:meta])+ fn plan;
+        $(#[$run_doc:meta])+ fn run;
+    ) => {
+        impl<$($generics)*> $job {
+            $(#[$plan_doc])+
+            pub fn plan<E: Engine<HostMemory>, R, A, D, B>(
+                &self,
+                env: &$crate::Env<E, R, A, D, B>,
+            ) -> Result<Plan, Error> {
+                $crate::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
+            }
+
+            $(#[$run_doc])+
+            pub fn run<E: Engine<HostMemory>, R, A, D, B>(
+                self,
+                env: &$crate::Env<E, R, A, D, B>,
+            ) -> Result<(), Error> {
+                $crate::in_default_float_mode(|| self.run_on(&env.engine, env.contract))
+            }
+        }
+
+        $crate::job::impl_job!(
+            [$($generics)*, E: Engine<HostMemory>, R, A, D, B]
+            $job: $w, HostMemory, $crate::Env<E, R, A, D, B>
+        );
+    };
+}
+pub(crate) use impl_host_job;
+
+/// Generates the public methods of a job in device memory, and implements [`Job`] with them.
+///
+/// The arguments are `[generics] Type: workspace lifetime;`, the documentation of `prepare`, and the
+/// documentation of `workspace_bytes` if the job uses a workspace.
+///
+/// The type must have the private methods `plan_on`, `prepare_on` and, with a workspace,
+/// `workspace_bytes_on`, which take the engine and the contract. It must also have an unsafe `enqueue`, which
+/// takes the launch mode as well, and requires only that a captured launch meets the conditions of
+/// [`Request::capture`]. All of them are called in the default floating-point mode.
+#[cfg(feature = "gpu")]
+macro_rules! impl_device_job {
+    (
+        [$($generics:tt)*] $job:ty: $w:lifetime;
+        $(#[$prepare_doc:meta])+ fn prepare;
+        $($(#[$workspace_doc:meta])+ fn $workspace_bytes:ident;)?
+    ) => {
+        #[allow(clippy::missing_errors_doc, reason = "each method links to `Job`, which names the errors")]
+        impl<$($generics)*> $job {
+            /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
+            pub fn plan<R, A, D, B>(
+                &self,
+                env: &$crate::Env<Gpu, R, A, D, B>,
+            ) -> Result<$crate::Plan, Error> {
+                $crate::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
+            }
+
+            $(
+                $(#[$workspace_doc])+
+                pub fn $workspace_bytes<R, A, D, B>(
+                    &self,
+                    env: &$crate::Env<Gpu, R, A, D, B>,
+                ) -> Result<usize, Error> {
+                    $crate::in_default_float_mode(|| self.workspace_bytes_on(&env.engine, env.contract))
+                }
+            )?
+
+            $(#[$prepare_doc])+
+            pub fn prepare<R, A, D, B>(&self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                $crate::in_default_float_mode(|| self.prepare_on(&env.engine, env.contract))
+            }
+
+            /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
+            ///
+            /// It returns the same errors as on host memory, as far as the host can detect them. No output is
+            /// written in that case.
+            pub fn run<R, A, D, B>(self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                $crate::in_default_float_mode(|| {
+                    // SAFETY: `enqueue` has no conditions for an eager launch.
+                    unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Eager) }
+                })
+            }
+
+            /// Records the call into the CUDA graph that is being captured. See
+            /// [`Job::capture`](crate::Job::capture).
+            ///
+            /// # Safety
+            ///
+            /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
+            pub unsafe fn capture<R, A, D, B>(self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
+                $crate::in_default_float_mode(|| {
+                    // SAFETY: the caller guarantees the conditions of `Request::capture`.
+                    unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Captured) }
+                })
+            }
+        }
+
+        $crate::job::impl_job!(
+            [$($generics)*, R, A, D, B] $job: $w, DeviceMemory, $crate::Env<Gpu, R, A, D, B>,
+            $($workspace_bytes,)? prepare, capture
+        );
+    };
+}
+#[cfg(feature = "gpu")]
+pub(crate) use impl_device_job;
 
 impl_job!(
     ['i, 'o, K: Key, S: Argument<'i, HostMemory>, O, E: Engine<HostMemory>,

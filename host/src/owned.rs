@@ -1,4 +1,4 @@
-//! Shortcuts that allocate the buffers themselves.
+//! Convenience types that allocate their own buffers.
 
 mod mask_bits;
 mod top;

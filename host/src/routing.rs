@@ -54,6 +54,7 @@ use crate::args::{IntView, Integer};
 use crate::call::RouteCall;
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::{ArgumentName, BufferName, Error};
+use crate::float_mode::in_default_float_mode;
 use crate::job::impl_job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
@@ -201,23 +202,24 @@ impl GroupedRouter {
         }
     }
 
-    /// Checks the numbers.
+    /// Validates the configuration, and converts it to the form that the engines use.
     fn checked_shape(self) -> Result<RouterShape, Error> {
-        let within = |argument, value: usize, lo: u32, hi: u32| match u32::try_from(value) {
-            Ok(number) if (lo..=hi).contains(&number) => Ok(number),
+        let checked_range = |argument, value: usize, lo: u32, hi: u32| match u32::try_from(value) {
+            Ok(value) if (lo..=hi).contains(&value) => Ok(value),
             _ => {
                 let (lo, hi, value) = (lo.into(), hi.into(), value as i128);
                 Err(Error::OutOfBounds { argument, segment: None, lo, hi, value })
             }
         };
-        let experts = within(ArgumentName::Experts, self.experts, 1, RouterShape::MAX_EXPERTS)?;
-        let groups = within(ArgumentName::Groups, self.groups, 1, RouterShape::MAX_GROUPS.min(experts))?;
+        let experts = checked_range(ArgumentName::Experts, self.experts, 1, RouterShape::MAX_EXPERTS)?;
+        let groups =
+            checked_range(ArgumentName::Groups, self.groups, 1, RouterShape::MAX_GROUPS.min(experts))?;
         if !experts.is_multiple_of(groups) {
             return Err(Error::UnequalGroups { experts, groups });
         }
-        let selected_groups = within(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
-        let most = (experts / groups * selected_groups).min(RouterShape::MAX_K);
-        let k = within(ArgumentName::K, self.k, 0, most)?;
+        let selected_groups = checked_range(ArgumentName::BestGroups, self.best_groups, 1, groups)?;
+        let max_k = (experts / groups * selected_groups).min(RouterShape::MAX_K);
+        let k = checked_range(ArgumentName::K, self.k, 0, max_k)?;
         Ok(RouterShape { experts, groups, selected_groups, k }.simplified())
     }
 }
@@ -227,6 +229,7 @@ impl GroupedRouter {
 pub struct Routing<'i, 'o, M: Memory> {
     router: GroupedRouter,
     tokens: usize,
+    /// The bytes of the scores or logits, whose type is `score_type`.
     scores: M::View<'i, u8>,
     score_type: KeyType,
     bias: Option<M::View<'i, f32>>,
@@ -235,14 +238,16 @@ pub struct Routing<'i, 'o, M: Memory> {
     config: RouterConfig,
     unpadded_tokens: Option<IntView<'i, M>>,
     padding_flags: Option<M::View<'i, u8>>,
+    /// The row stride of both outputs, if the caller has set one.
     pitch: Option<usize>,
     softmax_out: Option<&'o mut [f32]>,
 }
 
 impl<'o> Routing<'_, 'o, HostMemory> {
-    /// For the Python package, whose backward pass would compute it again: writes the softmax that the
-    /// experts are selected by. A token whose largest logit is infinite gets zeros, as all do if `k` is 0,
-    /// and so may padding.
+    /// Also writes the softmax by which the experts are selected, so that the Python package does not have to
+    /// recompute it in its backward pass.
+    ///
+    /// A token gets zeros if its largest logit is infinite, or if `k` is 0. A padding token may get zeros.
     #[doc(hidden)]
     pub fn softmax_out(self, out: impl Output<'o, Elem = f32, Memory = HostMemory>) -> Self {
         Self { softmax_out: Some(out.into_view_mut()), ..self }
@@ -350,7 +355,9 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine.route(self.into_call()?)
+        // The methods of this job are generic over the memory, so no macro generates them and sets the mode.
+        // Only the CPU router computes with floats on the host.
+        in_default_float_mode(|| env.engine.route(self.into_call()?))
     }
 
     /// Returns the [plan](crate::Job::plan), in which each token is a segment and each expert is a key.
@@ -383,6 +390,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         self.pitch.unwrap_or(self.router.k)
     }
 
+    /// Checks the configuration and the lengths of all buffers.
     fn validate(&self) -> Result<RouterShape, Error> {
         let &Self {
             router,
@@ -396,13 +404,12 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             ..
         } = self;
         let shape = router.checked_shape()?;
-        let within = i32::try_from(tokens).is_ok();
-        if !within {
+        if i32::try_from(tokens).is_err() {
             let (lo, hi, value) = (0, i32::MAX.into(), tokens as i128);
             return Err(Error::OutOfBounds { argument: ArgumentName::Tokens, segment: None, lo, hi, value });
         }
-        let given = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
-        check_buffer_len(BufferName::Scores, tokens as u128 * u128::from(shape.experts), given)?;
+        let scores_len = M::view_len::<u8>(scores) / score_type.width().bytes() as usize;
+        check_buffer_len(BufferName::Scores, tokens as u128 * u128::from(shape.experts), scores_len)?;
         if let Some(out) = &self.softmax_out {
             check_buffer_len(BufferName::Scores, tokens as u128 * u128::from(shape.experts), out.len())?;
         }
@@ -415,14 +422,16 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         if let Some(flags) = &self.padding_flags {
             check_buffer_len(BufferName::Padding, tokens as u128, M::view_len::<u8>(flags))?;
         }
-        let written = required_output_len(tokens, shape.k as usize, self.effective_pitch())?;
-        check_buffer_len(BufferName::Experts, written, M::view_mut_len::<u32>(experts))?;
-        check_buffer_len(BufferName::Weights, written, M::view_mut_len::<f32>(weights))?;
+        let output_len = required_output_len(tokens, shape.k as usize, self.effective_pitch())?;
+        check_buffer_len(BufferName::Experts, output_len, M::view_mut_len::<u32>(experts))?;
+        check_buffer_len(BufferName::Weights, output_len, M::view_mut_len::<f32>(weights))?;
         Ok(shape)
     }
 
     fn into_call(self) -> Result<RouteCall<'i, 'o, M>, Error> {
-        let (shape, tokens, pitch) = (self.validate()?, self.tokens as u32, self.effective_pitch());
+        let shape = self.validate()?;
+        let tokens = self.tokens as u32;
+        let output_pitch = self.effective_pitch();
         let Self {
             scores,
             score_type,
@@ -432,7 +441,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             config,
             unpadded_tokens,
             padding_flags,
-            softmax_out: softmax,
+            softmax_out,
             ..
         } = self;
         Ok(RouteCall {
@@ -446,8 +455,8 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
             config,
             unpadded_token_count: unpadded_tokens,
             padding_flags,
-            output_pitch: pitch,
-            softmax_out: softmax,
+            output_pitch,
+            softmax_out,
         })
     }
 }
@@ -479,9 +488,9 @@ impl Routing<'_, '_, crate::gpu::DeviceMemory> {
     /// # Safety
     ///
     /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
-    #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+    #[allow(unsafe_code, reason = "the compiler cannot check how long a captured graph uses its buffers")]
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<crate::Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees the conditions of `Request::capture`.
         unsafe { env.engine.enqueue_routing(self.into_call()?, crate::gpu::LaunchMode::Captured) }
     }
 }

@@ -1,5 +1,5 @@
-//! Rows of one length and their `k`, for the calls that size buffers of their own before a selection has
-//! checked anything.
+//! Validation of equal-length rows, their `k` and their mask. Jobs need these checks to size their
+//! intermediate buffers, which they do before any selection has validated the arguments.
 
 use crate::args::{ArgSource, LIMIT, LoweredArg};
 use crate::call::{SegmentLayout, SizeRule};
@@ -13,43 +13,46 @@ use crate::validate::{
     checked_segment_size, elements_spanned_by_rows,
 };
 
-/// The number of rows and their length, which the key buffer holds.
+/// Returns `[rows, length]`, after checking that `segments` are rows of one length that the host knows, and
+/// that the key buffer holds all of them.
 pub(crate) fn checked_dimensions<K: Key, M: Memory>(
     segments: Segments<'_, K, M, WholeBuffer>,
 ) -> Result<[usize; 2], Error> {
-    let (keys, form, stride) = segments.lower();
+    let (keys, layout, stride) = segments.lower();
     let SegmentLayout::Rows {
         count,
         size,
         pitch,
         size_rule: SizeRule { are_ends: false, next_n: 1, .. },
         ..
-    } = form
+    } = layout
     else {
         return Err(Error::NotRows);
     };
     let ArgSource::Immediate(length) = size.source else { return Err(Error::NotRows) };
-    let (rows, length) =
-        (checked_segment_count(count, 1)?, checked_segment_size(None, length, size.lo, size.hi)?);
-    let reached = elements_spanned_by_rows(rows, pitch.unwrap_or(length) as u64, length as u64, stride);
-    check_buffer_len(BufferName::Keys, reached, M::view_len::<K>(&keys))?;
+    let rows = checked_segment_count(count, 1)?;
+    let length = checked_segment_size(None, length, size.lo, size.hi)?;
+    let required_len = elements_spanned_by_rows(rows, pitch.unwrap_or(length) as u64, length as u64, stride);
+    check_buffer_len(BufferName::Keys, required_len, M::view_len::<K>(&keys))?;
     Ok([rows as usize, length])
 }
 
-/// The keys of a call that writes rows of their length.
+/// The input of a job whose output rows have the same length as its input rows.
 #[derive(Clone, Copy)]
 pub(crate) enum InputRows<'i, K: Key, M: Memory> {
     OutOfPlace(Segments<'i, K, M, WholeBuffer>),
-    /// In the output, which has this shape.
+    /// The input is in the output buffer, and has the shape `[rows, length]`.
     InPlace([usize; 2]),
 }
 
 impl<K: Key, M: Memory> InputRows<'_, K, M> {
-    /// Their number and their length.
+    /// Validates the rows, and returns `[rows, length]`.
     pub(crate) fn dimensions(self) -> Result<[usize; 2], Error> {
         match self {
-            Self::OutOfPlace(rows) if rows.lower().2 == 0 => Err(Error::ZeroStride),
-            Self::OutOfPlace(rows) => checked_dimensions(rows),
+            Self::OutOfPlace(rows) => match rows.lower() {
+                (_keys, _layout, 0) => Err(Error::ZeroStride),
+                _ => checked_dimensions(rows),
+            },
             Self::InPlace([rows, length]) => {
                 let rows = checked_segment_count(rows as i128, 1)? as usize;
                 Ok([rows, checked_segment_size(None, length as i128, 0, LIMIT.into())?])
@@ -58,29 +61,30 @@ impl<K: Key, M: Memory> InputRows<'_, K, M> {
     }
 }
 
-/// The upper bound of `k`, which is there for so many `segments`.
+/// Returns `k` if it is an immediate, and otherwise its upper bound. If `k` is in a buffer, this checks the
+/// bounds and the length of the buffer, but not the values.
 pub(crate) fn checked_max_k<M: Memory>(
     LoweredArg { source, lo, hi }: LoweredArg<'_, M>,
-    segments: usize,
+    segment_count: usize,
 ) -> Result<usize, Error> {
-    let (needed, given) = match source {
+    let (required_len, buffer_len) = match source {
         ArgSource::Immediate(k) => return checked_k(None, k, lo, hi),
-        ArgSource::Deferred(k) => (segments.min(1), k.len()),
-        ArgSource::Sequence(ks) => (segments, ks.len()),
+        ArgSource::Deferred(k) => (segment_count.min(1), k.len()),
+        ArgSource::Sequence(ks) => (segment_count, ks.len()),
     };
-    let most = check_bounds(ArgumentName::K, lo, hi)? as usize;
-    check_buffer_len(BufferName::Ks, needed as u128, given).map(|()| most)
+    let max_k = check_bounds(ArgumentName::K, lo, hi)? as usize;
+    check_buffer_len(BufferName::Ks, required_len as u128, buffer_len).map(|()| max_k)
 }
 
-/// Checks the sizes of a mask for so many `segments`.
+/// Checks that `mask` and its row map are large enough for `segment_count` segments of the declared lengths.
 pub(crate) fn check_mask_size<M: Memory>(
     mask: Option<Mask<'_, M>>,
-    segments: usize,
-    stated: DeclaredLengths,
+    segment_count: usize,
+    declared_lengths: DeclaredLengths,
 ) -> Result<(), Error> {
     let Some(mask @ Mask { words, rows, row_map, .. }) = mask else { return Ok(()) };
-    mask.check_declared_lengths(stated)?;
-    let length = if let DeclaredLengths::Exactly(length) = stated { length } else { 0 };
-    checked_mask_width((words.len(), rows), segments as u64, length as u64)?;
-    row_map.map_or(Ok(()), |map| check_buffer_len(BufferName::MaskRowMap, segments as u128, map.len()))
+    mask.check_declared_lengths(declared_lengths)?;
+    let length = if let DeclaredLengths::Exactly(length) = declared_lengths { length } else { 0 };
+    checked_mask_width((words.len(), rows), segment_count as u64, length as u64)?;
+    row_map.map_or(Ok(()), |map| check_buffer_len(BufferName::MaskRowMap, segment_count as u128, map.len()))
 }

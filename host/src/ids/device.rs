@@ -1,5 +1,5 @@
-//! The kernel that writes marks into the workspace.
-#![allow(unsafe_code, reason = "a launch is unsafe")]
+//! Column ids in device memory, and the launch that builds their [`IdMask`] in the workspace.
+#![allow(unsafe_code, reason = "launching a kernel is unsafe")]
 
 use super::{IdMask, IdRows};
 use crate::error::{BufferName, Error};
@@ -10,26 +10,28 @@ use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{Eligibility, IdMaskParams, TableRows};
 use cluster_topk_abi::plan::KernelName;
 
-/// Where a kernel finds ids.
+/// The location of the column ids, as a kernel receives it.
 #[derive(Clone, Copy)]
 pub(crate) struct DeviceIdTable {
     pub(crate) address: u64,
-    /// Elements from those of a row to the next one's.
+    /// The distance between consecutive rows of ids, in elements.
     pub(crate) pitch: u64,
 }
 
 impl DeviceIdTable {
-    /// How a kernel is told that there is none.
+    /// Tells a kernel that the call has no ids.
     pub(crate) const ABSENT: Self = Self { address: 0, pitch: 0 };
 }
 
-/// Each module for lists has it, so a merge of such keys needs no other.
+/// Returns the kernel that builds an [`IdMask`]. It reads no keys, but the `join_lists` module of each key
+/// width has a copy, so that a merge loads no further module for it.
 pub(crate) const fn id_mask_kernel<K: Key>() -> KernelName {
     kernel_for!(K::TYPE.width(), "join_lists", "_mark")
 }
 
 impl IdRows<'_, DeviceMemory> {
-    /// They [cover](Self::covers) these dimensions.
+    /// Registers the ids as an input of `launch`, and returns their location.
+    /// [`check_buffer_len`](Self::check_buffer_len) must have succeeded for these `dimensions`.
     pub(crate) fn lower<'s>(
         &'s self,
         launch: &mut KernelLaunch<'s>,
@@ -46,25 +48,28 @@ impl IdMask<RawBuffer<u32>> {
         self.mask_from_words(self.words.view())
     }
 
-    /// The same for a kernel.
+    /// Returns this mask in the form that a kernel's parameters use.
     pub(crate) const fn to_eligibility(&self) -> Eligibility {
         let words = self.length.div_ceil(32);
         let rows = TableRows { pitch: words as u64, count: self.rows as u64, ..TableRows::SHARED };
         Eligibility { mask: self.words.address, rows, words_per_row: words as u32, ..Eligibility::ALL }
     }
 
-    /// Writes them. The launch has turned to the [kernel](id_mask_kernel).
+    /// Enqueues the kernel that writes the bits of this mask.
     ///
     /// # Safety
     ///
-    /// The launch has begun. The `ids` and the `given` mask cover the rows for which the words were taken.
+    /// * The current kernel of `launch` is [`id_mask_kernel`], and [`KernelLaunch::finish_binding`] has
+    ///   succeeded.
+    /// * `ids` and `input_mask` are bound to `launch`, and cover the rows for which this mask was allocated.
+    /// * If the launch is captured, the conditions of [`Request::capture`](crate::Request::capture) apply.
     pub(crate) unsafe fn enqueue_build(
         &self,
         launch: &KernelLaunch<'_>,
         ids: DeviceIdTable,
         input_mask: Eligibility,
     ) -> Result<(), Error> {
-        let of_threads = |threads_log2| IdMaskParams {
+        let make_params = |threads_log2| IdMaskParams {
             ids: ids.address,
             id_pitch: ids.pitch,
             input_mask,
@@ -74,7 +79,8 @@ impl IdMask<RawBuffer<u32>> {
             threads_log2,
             reserved: 0,
         };
-        // SAFETY: the caller's promise.
-        unsafe { launch.launch_per_item([self.rows, self.length.div_ceil(32)], of_threads) }
+        // SAFETY: the caller guarantees that the launch is ready and that the inputs cover these rows. The
+        // mask was allocated with one word for every 32 columns.
+        unsafe { launch.launch_per_item([self.rows, self.length.div_ceil(32)], make_params) }
     }
 }

@@ -1,5 +1,7 @@
-//! Ids that a caller gives to the columns of rows. The id −1 marks an empty place, so a selection from such
-//! rows gets a mask of the places that hold items: their *marks*.
+//! Ids that the caller assigns to the columns of its rows, for sampling and for merging.
+//!
+//! The id −1 marks an empty column. A selection knows nothing about ids, so it is given an [`IdMask`] that
+//! excludes the empty columns.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -14,22 +16,25 @@ use crate::table::Mask;
 use crate::validate::{check_buffer_len, elements_spanned_by_rows};
 use cluster_topk_abi::params::JoinParams;
 
-/// It has all bits set, as the index with which a selection fills a short row.
+/// The id of an empty column. It is −1, which is also the index with which a selection pads a short row.
 pub(crate) const NO_ID: i64 = JoinParams::NO_ID;
 
+/// The id of each column of each row.
 #[derive(Clone, Copy)]
 pub(crate) struct IdRows<'i, M: Memory> {
     pub(crate) ids: M::View<'i, i64>,
-    /// Elements from those of a row to the next one's.
+    /// The distance between consecutive rows of ids, in elements. It is 0 if all rows share their ids.
     pub(crate) pitch: usize,
 }
 
-/// The places with an id that the caller's mask allows, too.
+/// A packed bitmask of the columns that have an id and that the caller's mask, if any, allows. `W` is the
+/// buffer that holds the bits.
 #[derive(Clone, Copy)]
 pub(crate) struct IdMask<W> {
     pub(crate) words: W,
-    /// It is 1 if all rows share their marks.
+    /// The number of mask rows, which is 1 if all rows share one.
     rows: usize,
+    /// The number of columns in a row.
     length: usize,
 }
 
@@ -38,25 +43,26 @@ impl<M: Memory> IdRows<'_, M> {
         elements_spanned_by_rows(rows as u64, self.pitch as u64, length as u64, 1)
     }
 
-    /// Checks that there are ids for so many rows of such a length.
+    /// Checks that the buffer has enough ids for the `dimensions`, which are `[rows, length]`.
     pub(crate) fn check_buffer_len(&self, dimensions: [usize; 2]) -> Result<(), Error> {
         check_buffer_len(BufferName::Ids, self.required_elements(dimensions), M::view_len::<i64>(&self.ids))
     }
 
-    /// Unwritten marks, for which `words` gives so many words.
+    /// Returns an id mask whose bits are not yet written. `allocate_words` is called with the number of
+    /// 32-bit words that the mask needs.
     pub(crate) fn allocate_id_mask<W>(
         &self,
-        has_mask: bool,
+        has_caller_mask: bool,
         [rows, length]: [usize; 2],
-        words: impl FnOnce(usize) -> W,
+        allocate_words: impl FnOnce(usize) -> W,
     ) -> IdMask<W> {
-        let rows = if self.pitch == 0 && !has_mask { 1 } else { rows };
-        IdMask { words: words(rows * length.div_ceil(32)), rows, length }
+        let rows = if self.pitch == 0 && !has_caller_mask { 1 } else { rows };
+        IdMask { words: allocate_words(rows * length.div_ceil(32)), rows, length }
     }
 }
 
 impl<W> IdMask<W> {
-    /// The mask, given a view of its `words`.
+    /// Returns this mask as a [`Mask`]. `words` must be a view of `self.words`.
     fn mask_from_words<'m, M: Memory>(&self, words: impl Input<'m, Elem = u32, Memory = M>) -> Mask<'m, M> {
         if self.rows == 1 { Mask::shared(words) } else { Mask::rows(words, self.length.div_ceil(32)) }
     }
@@ -69,7 +75,8 @@ impl IdMask<Vec<u32>> {
 }
 
 impl<'i> IdRows<'i, HostMemory> {
-    /// The same for a shorter lifetime.
+    /// Shortens the lifetime. The compiler cannot do this implicitly, because `M::View` makes the type
+    /// invariant.
     pub(crate) const fn shorten_lifetime<'s>(self) -> IdRows<'s, HostMemory>
     where
         'i: 's,
@@ -78,13 +85,13 @@ impl<'i> IdRows<'i, HostMemory> {
     }
 }
 
-/// All of these need ids that [cover](Self::check_buffer_len) the rows.
+/// These methods require that [`check_buffer_len`](Self::check_buffer_len) has succeeded.
 impl<'i> IdRows<'i, HostMemory> {
     pub(crate) fn row(self, row: usize, length: usize) -> &'i [i64] {
         if length == 0 { &[] } else { &self.ids[row * self.pitch..][..length] }
     }
 
-    /// The rows of ids, and only one if all share it.
+    /// Iterates over the rows of ids. If all rows share their ids, it yields only one row.
     pub(crate) fn distinct_rows(self, [rows, length]: [usize; 2]) -> impl Iterator<Item = &'i [i64]> {
         (0..if self.pitch == 0 { rows.min(1) } else { rows }).map(move |row| self.row(row, length))
     }
@@ -93,20 +100,21 @@ impl<'i> IdRows<'i, HostMemory> {
         self.distinct_rows(dimensions).any(|ids| ids.contains(&NO_ID))
     }
 
-    /// The marks of rows that are not empty. The rows of the `given` mask have been checked.
+    /// Builds the id mask. The row length must not be 0, and the rows of `caller_mask` must have been
+    /// validated.
     pub(crate) fn build_id_mask(
         self,
-        given: Option<Mask<'_, HostMemory>>,
+        caller_mask: Option<Mask<'_, HostMemory>>,
         dimensions: [usize; 2],
     ) -> Result<IdMask<Vec<u32>>, Error> {
         let IdMask { words, rows, length } =
-            self.allocate_id_mask(given.is_some(), dimensions, |count| try_filled_vec(0u32, count));
+            self.allocate_id_mask(caller_mask.is_some(), dimensions, |count| try_filled_vec(0u32, count));
         let mut words = words?;
         for (row, words) in words.chunks_mut(length.div_ceil(32)).enumerate() {
-            let given = given.and_then(|mask| mask.words_for_segment(row));
-            for (nth, (word, ids)) in words.iter_mut().zip(self.row(row, length).chunks(32)).enumerate() {
-                let with_ids = ids.iter().rev().fold(0, |bits, &id| bits << 1 | u32::from(id != NO_ID));
-                *word = with_ids & given.map_or(u32::MAX, |given| given[nth]);
+            let allowed = caller_mask.and_then(|mask| mask.words_for_segment(row));
+            for (i, (word, ids)) in words.iter_mut().zip(self.row(row, length).chunks(32)).enumerate() {
+                let id_bits = ids.iter().rev().fold(0, |bits, &id| bits << 1 | u32::from(id != NO_ID));
+                *word = id_bits & allowed.map_or(u32::MAX, |allowed| allowed[i]);
             }
         }
         Ok(IdMask { words, rows, length })

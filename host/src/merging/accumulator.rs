@@ -1,4 +1,4 @@
-//! The best items of all chunks so far.
+//! [`Accumulator`], a running top-k, and the call that adds a chunk to it.
 
 use super::lists::{IdMap, Lists};
 use super::{MergeOutputs, MergeParams, checked_id};
@@ -36,10 +36,11 @@ use crate::table::{DeclaredLengths, Mask};
 pub struct Accumulator<'o, K: Key, M: Memory> {
     pub(super) params: MergeParams,
     pub(super) outputs: MergeOutputs<'o, K, M>,
-    /// Whether the outputs hold results.
+    /// Whether the outputs already hold results, from an earlier chunk or from `resume`.
     has_results: bool,
+    /// The id of the next chunk's first column, unless that chunk has its own ids.
     next_id: u64,
-    /// Whether the chunks have ids, once one with keys has been added.
+    /// Whether the chunks have ids. It is `None` until a non-empty chunk has been added.
     has_ids: Option<bool>,
 }
 
@@ -70,8 +71,9 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         Self { has_results: true, next_id, ..self }
     }
 
-    /// Whether the chunks so far have had ids, unless none has had keys. This is for the Python package,
-    /// which makes an accumulator for each chunk.
+    /// Records whether the earlier chunks had ids. Pass `None` if all of them were empty.
+    ///
+    /// This is for the Python package, which creates a new accumulator for each chunk.
     #[doc(hidden)]
     #[must_use]
     pub fn resume_id_mode(self, has_ids: Option<bool>) -> Self {
@@ -112,17 +114,19 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         Adding { accumulator: self, chunk, workspace: None }
     }
 
-    /// The places of a query that hold earlier results.
+    /// Returns the number of slots per query that hold earlier results: 0 before the first chunk, and then
+    /// `k`.
     pub(super) const fn prior_len(&self) -> usize {
         if self.has_results { self.params.k } else { 0 }
     }
 
-    /// Notes that a chunk of `length` columns has been added.
+    /// Updates the state after a chunk with `length` columns has been added.
     pub(super) const fn record_chunk(&mut self, length: usize, has_ids: bool) {
         if length > 0 {
             self.has_ids = Some(has_ids);
         }
-        (self.has_results, self.next_id) = (true, self.next_id.saturating_add(length as u64));
+        self.has_results = true;
+        self.next_id = self.next_id.saturating_add(length as u64);
     }
 }
 
@@ -146,6 +150,7 @@ pub(super) struct AccumulatorChunk<'i, K: Key, M: Memory> {
     pub(super) keys: Segments<'i, K, M, WholeBuffer>,
     pub(super) mask: Option<Mask<'i, M>>,
     pub(super) ids: Option<IdRows<'i, M>>,
+    /// The id of the first column, if `ids` is `None`.
     pub(super) first_id: u64,
 }
 
@@ -179,7 +184,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Checks what the host knows in any memory, and returns the length of the chunk's rows.
+    /// Runs the checks that read no buffer, and returns the length of the chunk's rows.
     pub(super) fn checked_row_len(&self) -> Result<usize, Error> {
         let Accumulator { params, outputs, has_ids: had_ids, .. } = &*self.accumulator;
         let [rows, length] = checked_dimensions(self.chunk.keys)?;
@@ -187,7 +192,9 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         if length > 0 && *had_ids == Some(!has_ids) {
             return Err(Error::MixedIds { has_ids });
         }
-        params.validate(outputs, params.k as u128 + params.k.min(length) as u128)?;
+        // The final selection reads the `k` earlier results and the chunk's best items.
+        let slots_per_query = params.k as u128 + params.k.min(length) as u128;
+        params.validate(outputs, slots_per_query)?;
         if rows != params.queries {
             let (argument, queries, value) =
                 (ArgumentName::SegmentCount, params.queries as i128, rows as i128);
@@ -203,24 +210,24 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
 }
 
 impl<'i, K: Key, M: Memory> AccumulatorChunk<'i, K, M> {
-    /// The selection of each query's `k` best keys of the chunk, with their columns.
+    /// Returns the selection that writes each query's `k` best keys in this chunk, and their columns.
     pub(super) fn selection_call<'o>(
         self,
-        goal: MergeParams,
+        params: MergeParams,
         k: usize,
         keys: impl Output<'o, Elem = K, Memory = M>,
         columns: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
-        let request = select(goal.direction, self.keys, k).keys_and_indices(keys, columns);
-        goal.apply_key_order(match self.mask {
+        let request = select(params.direction, self.keys, k).keys_and_indices(keys, columns);
+        params.apply_key_order(match self.mask {
             Some(mask) => request.mask(mask).call,
             None => request.call,
         })
     }
 }
 
-/// The outputs of a chunk's selection as the lists of one part. Without `ids`, its columns count from
-/// `first_id`.
+/// Wraps the outputs of a chunk's selection as [`Lists`] with a single part. The id of a column is looked up
+/// in `ids`, or is `first_id` plus the column index if there are no ids.
 pub(super) fn lists_from_chunk<'l, K: Key, M: Memory>(
     ids: Option<IdRows<'l, M>>,
     first_id: u64,
@@ -228,8 +235,8 @@ pub(super) fn lists_from_chunk<'l, K: Key, M: Memory>(
     keys: impl Input<'l, Elem = K, Memory = M>,
     columns: impl Input<'l, Elem = i32, Memory = M>,
 ) -> Lists<'l, K, M> {
-    let counted = IdMap::Offsets(LoweredArg::unbounded(ArgSource::Immediate(first_id.into())));
-    Lists { id_map: ids.map_or(counted, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
+    let consecutive_ids = IdMap::Offsets(LoweredArg::unbounded(ArgSource::Immediate(first_id.into())));
+    Lists { id_map: ids.map_or(consecutive_ids, IdMap::Table), ..Lists::new(keys, columns, [1, queries, k]) }
 }
 
 impl<K: Key, M: Memory> core::fmt::Debug for Accumulator<'_, K, M> {

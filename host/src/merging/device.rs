@@ -1,8 +1,11 @@
-//! Merging in device memory: the kernel `join_lists` copies the items into the workspace, and a selection
-//! writes the outputs.
+//! Merging in device memory. A call has up to four steps, of which only a chunk needs the first two:
 //!
-//! The items of a chunk are selected first. If it has ids, a kernel before that masks its empty places.
-#![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
+//! 1. If the chunk has ids, a kernel builds the mask that excludes its empty columns.
+//! 2. A selection reduces the chunk to one list per query.
+//! 3. The kernel `join_lists` copies each query's earlier results and lists into one *joined row* in the
+//!    workspace, and drops the empty slots.
+//! 4. A selection from the joined rows writes the outputs.
+#![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
 use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
@@ -10,7 +13,6 @@ use super::{Adding, Lists, MergeOutputs, MergeParams, Merging, selection_spec};
 use crate::args::DeferredSequence;
 use crate::call::{Call, EnvSpec};
 use crate::composite::{JobPlan, impl_composite_job};
-use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, DeviceViewMut, Gpu, LaunchMode, RawBuffer, WorkspaceAllocator};
 use crate::ids::{DeviceIdTable, IdMask, id_mask_kernel};
@@ -22,39 +24,44 @@ use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{JoinParams, JoinTeams, ScalarSource};
 use cluster_topk_abi::plan::KernelName;
 
-/// What is joined with the held items.
+/// The new items of a merge.
 #[derive(Clone, Copy)]
-#[allow(clippy::large_enum_variant, reason = "a call has one, on its stack; a box would allocate")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "each call has only one, on the stack, and boxing it would allocate"
+)]
 enum MergeInput<'i, K: Key> {
     Lists(Lists<'i, K, DeviceMemory>),
-    /// With the length of its rows.
+    /// A chunk, and the length of its rows.
     Chunk(AccumulatorChunk<'i, K, DeviceMemory>, usize),
 }
 
-/// A checked call of either kind.
+/// A validated [`Merging`] or [`Adding`] call.
 #[derive(Clone, Copy)]
 struct DeviceMerge<'g, 'i, K: Key> {
     gpu: &'g Gpu,
     spec: EnvSpec,
     params: MergeParams,
-    /// The places of a query in the outputs that hold earlier results.
+    /// The number of slots per query that hold earlier results in the outputs: either 0 or `k`.
     prior_len: usize,
     input: MergeInput<'i, K>,
 }
 
-/// The addresses of the rows into which the items are joined.
+/// The addresses of the joined rows in the workspace.
 #[derive(Clone, Copy)]
 struct JoinedRows {
     keys: u64,
     ids: u64,
+    /// The number of items in each joined row.
     lengths: u64,
+    /// The number of items in each [span](JoinTeams::spans), or the address 0 if each query is a single span.
     span_lengths: u64,
 }
 
-/// Its steps, on parts of the workspace.
+/// The steps of a merge, with their buffers allocated in the workspace.
 struct MergeSteps<'i, K: Key> {
     id_mask: Option<IdMask<RawBuffer<u32>>>,
-    /// The selection that makes the lists of a chunk.
+    /// The selection that writes `lists`, if the input is a chunk.
     chunk_selection: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
     joined_rows: JoinedRows,
@@ -65,80 +72,88 @@ struct MergeSteps<'i, K: Key> {
 impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
     const JOIN_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
 
+    /// Allocates the intermediate buffers from `scratch`, and returns the steps.
     fn plan_steps(
         self,
         scratch: &mut WorkspaceAllocator,
-        out: (RawBuffer<K>, RawBuffer<i64>),
+        keys_out: RawBuffer<K>,
+        ids_out: RawBuffer<i64>,
     ) -> Result<MergeSteps<'i, K>, Error> {
-        let Self { gpu, spec, params: goal, prior_len, input } = self;
+        let Self { gpu, spec, params, prior_len, input } = self;
+        let queries = params.queries;
         let mut id_mask = None;
-        let (first, lists) = match input {
+        let (chunk_selection, lists) = match input {
             MergeInput::Lists(lists) => (None, lists),
             MergeInput::Chunk(mut chunk, length) => {
-                let k = goal.k.min(length);
+                let k = params.k.min(length);
                 id_mask = chunk.ids.filter(|_| k > 0).map(|ids| {
-                    ids.allocate_id_mask(chunk.mask.is_some(), [goal.queries, length], |count| {
+                    ids.allocate_id_mask(chunk.mask.is_some(), [queries, length], |count| {
                         scratch.allocate(count)
                     })
                 });
-                chunk.mask = id_mask.map(|marks| marks.as_mask()).or(chunk.mask);
-                let (keys, columns) =
-                    (scratch.allocate(goal.queries * k), scratch.allocate(goal.queries * k));
-                let first = chunk.selection_call(goal, k, keys.view_mut(), columns.view_mut());
-                let lists = lists_from_chunk(
-                    chunk.ids,
-                    chunk.first_id,
-                    [goal.queries, k],
-                    keys.view(),
-                    columns.view(),
-                );
-                (Some(first), lists)
+                chunk.mask = id_mask.map(|id_mask| id_mask.as_mask()).or(chunk.mask);
+                let keys = scratch.allocate(queries * k);
+                let columns = scratch.allocate(queries * k);
+                let selection = chunk.selection_call(params, k, keys.view_mut(), columns.view_mut());
+                let lists =
+                    lists_from_chunk(chunk.ids, chunk.first_id, [queries, k], keys.view(), columns.view());
+                (Some(selection), lists)
             }
         };
-        let places = prior_len + lists.slots_per_query() as usize;
-        let all = goal.queries.saturating_mul(places);
-        let (keys, ids, lengths) =
-            (scratch.allocate(all), scratch.allocate(all), scratch.allocate::<u32>(goal.queries));
-        let rows = Segments::rows(
-            keys.view(),
-            goal.queries,
-            DeferredSequence::new(lengths.view()).bounds(0..=places),
-        )
-        .pitch(places);
-        let last = select(goal.direction, rows, goal.k).pairs(ids.view(), out.0.view_mut(), out.1.view_mut());
-        let last = goal.apply_key_order(last.call);
-        // The selections and the copy between them use the rest of the workspace one after the other.
-        let (mut of_first, mut of_copy) = (*scratch, *scratch);
-        let chunk_selection = first.map(|first| of_first.attach_workspace(gpu, first, &spec)).transpose()?;
-        let (teams, span_lengths) = self.plan_teams(places as u32, &mut of_copy);
-        let final_selection = scratch.attach_workspace(gpu, last, &spec)?;
-        scratch.used_bytes = scratch.used_bytes.max(of_first.used_bytes).max(of_copy.used_bytes);
+
+        let slots_per_row = prior_len + lists.slots_per_query() as usize;
+        let total_slots = queries.saturating_mul(slots_per_row);
+        let keys = scratch.allocate(total_slots);
+        let ids = scratch.allocate(total_slots);
+        let lengths = scratch.allocate::<u32>(queries);
+        let row_lengths = DeferredSequence::new(lengths.view()).bounds(0..=slots_per_row);
+        let rows = Segments::rows(keys.view(), queries, row_lengths).pitch(slots_per_row);
+        let request = select(params.direction, rows, params.k).pairs(
+            ids.view(),
+            keys_out.view_mut(),
+            ids_out.view_mut(),
+        );
+        let final_selection = params.apply_key_order(request.call);
+
+        // The two selections and the join run one after the other, so they can all use the rest of the
+        // workspace. Each allocates from its own copy of the allocator.
+        let (mut chunk_scratch, mut join_scratch) = (*scratch, *scratch);
+        let chunk_selection =
+            chunk_selection.map(|call| chunk_scratch.attach_workspace(gpu, call, &spec)).transpose()?;
+        let (teams, span_lengths) = self.plan_teams(slots_per_row as u32, &mut join_scratch);
+        let final_selection = scratch.attach_workspace(gpu, final_selection, &spec)?;
+        scratch.used_bytes = scratch.used_bytes.max(chunk_scratch.used_bytes).max(join_scratch.used_bytes);
         let joined_rows =
             JoinedRows { keys: keys.address, ids: ids.address, lengths: lengths.address, span_lengths };
         Ok(MergeSteps { id_mask, chunk_selection, lists, joined_rows, teams, final_selection })
     }
 
-    /// The teams that copy so many `places` of each query, and the address for the lengths of their spans.
-    /// Without room for these, one team copies a whole query.
-    fn plan_teams(self, places: u32, scratch: &mut WorkspaceAllocator) -> (JoinTeams, u64) {
+    /// Chooses the teams of threads for the join, and returns them with the address of the span lengths.
+    ///
+    /// A long query is divided into *spans*, which separate teams copy. If the workspace has no space for the
+    /// span lengths, a single team copies each query instead.
+    fn plan_teams(self, slots_per_row: u32, scratch: &mut WorkspaceAllocator) -> (JoinTeams, u64) {
         let queries = self.params.queries;
-        let teams = JoinTeams::new(queries as u32, places, self.gpu.sm_count());
+        let teams = JoinTeams::new(queries as u32, slots_per_row, self.gpu.sm_count());
         let spans = queries * teams.spans as usize;
         if teams.spans > 1 && scratch.can_allocate::<u32>(spans) {
             (teams, scratch.allocate::<u32>(spans).address)
         } else {
-            (JoinTeams { spans: 1, slots_per_span: places, ..teams }, 0)
+            (JoinTeams { spans: 1, slots_per_span: slots_per_row, ..teams }, 0)
         }
     }
 
     fn job_plan(self) -> Result<JobPlan<'i, K>, Error> {
-        let all = self.params.queries * self.params.k;
-        let mut outputs = WorkspaceAllocator::NONE;
+        let output_len = self.params.queries * self.params.k;
+        // The placeholders for the outputs have their own allocator, so that they do not count towards the
+        // workspace.
+        let mut placeholders = WorkspaceAllocator::NONE;
+        let (keys_out, ids_out) = (placeholders.allocate(output_len), placeholders.allocate(output_len));
         let mut scratch = WorkspaceAllocator::NONE;
         let MergeSteps { id_mask, chunk_selection, final_selection, .. } =
-            self.plan_steps(&mut scratch, (outputs.allocate(all), outputs.allocate(all)))?;
+            self.plan_steps(&mut scratch, keys_out, ids_out)?;
         let (first_selection, later_selections) = match chunk_selection {
-            Some(first) => (first, vec![final_selection]),
+            Some(chunk_selection) => (chunk_selection, vec![final_selection]),
             None => (final_selection, Vec::new()),
         };
         Ok(JobPlan {
@@ -151,55 +166,65 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         })
     }
 
+    /// Enqueues all steps of the merge.
+    ///
     /// # Safety
     ///
-    /// That of [`Request::capture`](crate::Request::capture), where the lifetimes say so.
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of
+    /// [`Request::capture`](crate::Request::capture) apply.
     unsafe fn enqueue(
         self,
-        best: &mut MergeOutputs<'_, K, DeviceMemory>,
+        outputs: &mut MergeOutputs<'_, K, DeviceMemory>,
         mut workspace: Option<DeviceViewMut<'_, u8>>,
-        lifetimes: LaunchMode,
+        launch_mode: LaunchMode,
     ) -> Result<(), Error> {
-        let Self { gpu, spec, params: goal, prior_len, input } = self;
-        if goal.is_empty() {
-            return gpu.check_capture_state(lifetimes);
+        let Self { gpu, spec, params, prior_len, input } = self;
+        if params.is_empty() {
+            return gpu.check_capture_state(launch_mode);
         }
-        #[allow(clippy::needless_late_init, reason = "it must outlive the launch, which borrows it")]
+        #[allow(clippy::needless_late_init, reason = "`lists` must outlive `launch`, which borrows it")]
         let lists;
-        let mut launch = gpu.begin_launch(Self::JOIN_KERNEL, lifetimes)?;
+        let mut launch = gpu.begin_launch(Self::JOIN_KERNEL, launch_mode)?;
         let mut scratch = launch.bind_workspace(&mut workspace)?;
-        let keys_out = launch.bind_output(BufferName::KeysOut, &mut best.keys, goal.queries * goal.k)?;
-        let ids_out = launch.bind_output(BufferName::IdsOut, &mut best.ids, goal.queries * goal.k)?;
-        let MergeSteps { id_mask, chunk_selection, lists: planned, joined_rows, teams, final_selection } =
-            self.plan_steps(&mut scratch, (keys_out, ids_out))?;
-        lists = planned;
+        let keys_out =
+            launch.bind_output(BufferName::KeysOut, &mut outputs.keys, params.queries * params.k)?;
+        let ids_out = launch.bind_output(BufferName::IdsOut, &mut outputs.ids, params.queries * params.k)?;
+        let MergeSteps {
+            id_mask,
+            chunk_selection,
+            lists: planned_lists,
+            joined_rows,
+            teams,
+            final_selection,
+        } = self.plan_steps(&mut scratch, keys_out, ids_out)?;
+        lists = planned_lists;
         let [parts, queries, length] = lists.shape;
-        // The launch checks only the elements that the caller has given. The lists of a chunk lie in the
-        // workspace, and must not count as an input that overlaps it.
-        let given_items = match input {
+        // `launch` rejects an input that overlaps the workspace. The lists of a chunk are stored in the
+        // workspace, so they are bound with a length of 0.
+        let caller_item_count = match input {
             MergeInput::Lists(_) => parts * length * queries,
             MergeInput::Chunk(..) => 0,
         };
-        let (ids, id_type) = launch.bind_integers(BufferName::Ids, &lists.ids, given_items)?;
+        let (ids, id_type) = launch.bind_integers(BufferName::Ids, &lists.ids, caller_item_count)?;
         let offsets = match &lists.id_map {
             IdMap::Offsets(offsets) => Some(launch.bind_scalar(BufferName::IdOffsets, offsets, parts)?),
             IdMap::Table(_) => None,
         };
-        // Only a chunk has a table.
-        let (table, columns) = match (&lists.id_map, input) {
-            (IdMap::Table(ids), MergeInput::Chunk(_, columns)) => {
-                (ids.lower(&mut launch, [queries, columns])?, columns)
+        // Only a chunk can have an id table.
+        let (table, chunk_len) = match (&lists.id_map, input) {
+            (IdMap::Table(ids), MergeInput::Chunk(_, chunk_len)) => {
+                (ids.lower(&mut launch, [queries, chunk_len])?, chunk_len)
             }
             _ => (DeviceIdTable::ABSENT, 0),
         };
-        let params = JoinParams {
+        let join_params = JoinParams {
             prior_keys: keys_out.address,
             prior_ids: ids_out.address,
-            keys: launch.bind_input(BufferName::Keys, &lists.keys, given_items)?,
+            keys: launch.bind_input(BufferName::Keys, &lists.keys, caller_item_count)?,
             ids,
             empty_id: lists.empty_id as i64,
             table: table.address,
-            table_len: columns as u64,
+            table_len: chunk_len as u64,
             table_pitch: table.pitch,
             offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
             row_keys: joined_rows.keys,
@@ -215,37 +240,42 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
             closes_gaps: 0,
             reserved: [0; 6],
         };
-        let marking = match (&input, id_mask) {
-            (MergeInput::Chunk(chunk, _), Some(marks)) => {
-                Some((marks, launch.bind_mask(&chunk.mask, [queries, columns])?))
+        let id_mask_step = match (&input, id_mask) {
+            (MergeInput::Chunk(chunk, _), Some(id_mask)) => {
+                Some((id_mask, launch.bind_mask(&chunk.mask, [queries, chunk_len])?))
             }
             _ => None,
         };
         launch.finish_binding(&scratch)?;
-        if let Some((marks, given)) = marking {
+        if let Some((id_mask, caller_mask)) = id_mask_step {
             launch.set_kernel(id_mask_kernel::<K>())?;
-            // SAFETY: `checked_row_len` has found the ids and the given mask long enough.
-            unsafe { marks.enqueue_build(&launch, table, given) }?;
+            // SAFETY: the buffers are bound, and the kernel has been set. `checked_row_len` has checked the
+            // lengths of the ids and of the caller's mask.
+            unsafe { id_mask.enqueue_build(&launch, table, caller_mask) }?;
             launch.set_kernel(Self::JOIN_KERNEL)?;
         }
-        if let Some(first) = chunk_selection {
-            // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
-            unsafe { gpu.enqueue_selection(first, &spec, lifetimes) }?;
+        if let Some(selection) = chunk_selection {
+            // SAFETY: the caller guarantees the conditions for a capture. `launch` has finished binding the
+            // buffers that the selection uses, and is still alive.
+            unsafe { gpu.enqueue_selection(selection, &spec, launch_mode) }?;
         }
-        let (blocks, block) = (teams.blocks(params.queries), [JoinParams::THREADS, JoinParams::SHARED_BYTES]);
-        // SAFETY: the blocks of the teams. The lists and outputs were found long enough, the rows were taken
-        // for all their places, and a length for each span.
-        unsafe { launch.launch(blocks, block, &params) }?;
+        let blocks = teams.blocks(join_params.queries);
+        let block_shape = [JoinParams::THREADS, JoinParams::SHARED_BYTES];
+        // SAFETY: the launch has the shape that `teams` requires. The lengths of the lists and outputs have
+        // been validated. `plan_steps` has allocated every slot of the joined rows, and the span lengths.
+        unsafe { launch.launch(blocks, block_shape, &join_params) }?;
         if teams.spans > 1 {
-            // SAFETY: the same, and that launch has written the lengths of the spans.
-            unsafe { launch.launch(blocks, block, &JoinParams { closes_gaps: 1, ..params }) }?;
+            // SAFETY: the shape and the buffers are those of the previous launch, which writes the span
+            // lengths.
+            unsafe { launch.launch(blocks, block_shape, &JoinParams { closes_gaps: 1, ..join_params }) }?;
         }
-        // SAFETY: as for the first selection. The held items have been copied before it overwrites them.
-        unsafe { gpu.enqueue_selection(final_selection, &spec, lifetimes) }
+        // SAFETY: the caller guarantees the conditions for a capture, and `launch` is still alive. The join
+        // copies the earlier results before this selection overwrites them.
+        unsafe { gpu.enqueue_selection(final_selection, &spec, launch_mode) }
     }
 }
 
-impl_composite_job!(['i, K: Key] Merging<'i, '_, K, DeviceMemory>; ['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
+impl_composite_job!(['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
     fn device_merge<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<DeviceMerge<'g, 'i, K>, Error> {
@@ -263,53 +293,61 @@ impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
         self.device_merge(gpu, contract)?.job_plan()
     }
 
+    /// Validates the call, and enqueues its kernels.
+    ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { self.device_merge(gpu, contract)?.enqueue(&mut self.outputs, self.workspace, lifetimes) }
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
+        // SAFETY: the caller guarantees the conditions for a capture.
+        unsafe { self.device_merge(gpu, contract)?.enqueue(&mut self.outputs, self.workspace, launch_mode) }
     }
 }
 
-impl_composite_job!(['i, K: Key] Adding<'_, 'i, '_, K, DeviceMemory>; ['a, K: Key] Adding<'a, '_, '_, K, DeviceMemory>: 'a);
+impl_composite_job!(['a, K: Key] Adding<'a, '_, '_, K, DeviceMemory>: 'a);
 
 impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
-    /// The call with `held` earlier places of a query, and the length of the chunk's rows.
+    /// Validates the call. Returns the merge for `prior_len` earlier results per query, and the length of the
+    /// chunk's rows.
     fn device_merge<'g>(
         &self,
         gpu: &'g Gpu,
         contract: Contract,
         prior_len: usize,
     ) -> Result<(DeviceMerge<'g, 'i, K>, usize), Error> {
-        let (length, goal) = (self.checked_row_len()?, self.accumulator.params);
-        Ok((
-            DeviceMerge {
-                gpu,
-                spec: selection_spec(contract),
-                params: goal,
-                prior_len,
-                input: MergeInput::Chunk(self.chunk, length),
-            },
-            length,
-        ))
+        let length = self.checked_row_len()?;
+        let merge = DeviceMerge {
+            gpu,
+            spec: selection_spec(contract),
+            params: self.accumulator.params,
+            prior_len,
+            input: MergeInput::Chunk(self.chunk, length),
+        };
+        Ok((merge, length))
     }
 
-    /// It covers a first chunk and a later one.
+    /// Returns a plan whose kernels and workspace suffice whether or not this chunk is the first.
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
-        let of = |held| self.device_merge(gpu, contract, held)?.0.job_plan();
-        let (of_first, mut both) = (of(0)?, of(self.accumulator.params.k)?);
-        both.later_selections.extend(of_first.later_selections);
-        Ok(JobPlan { workspace_bytes: both.workspace_bytes.max(of_first.workspace_bytes), ..both })
+        let plan_for = |prior_len| {
+            let (merge, _) = self.device_merge(gpu, contract, prior_len)?;
+            merge.job_plan()
+        };
+        let first_chunk_plan = plan_for(0)?;
+        let mut plan = plan_for(self.accumulator.params.k)?;
+        plan.later_selections.extend(first_chunk_plan.later_selections);
+        plan.workspace_bytes = plan.workspace_bytes.max(first_chunk_plan.workspace_bytes);
+        Ok(plan)
     }
 
+    /// Validates the call, enqueues its kernels, and records the chunk in the accumulator.
+    ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
-        let (join, length) = self.device_merge(gpu, contract, self.accumulator.prior_len())?;
-        // SAFETY: the caller's promise.
-        unsafe { join.enqueue(&mut self.accumulator.outputs, self.workspace, lifetimes) }?;
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    unsafe fn enqueue(self, gpu: &Gpu, contract: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
+        let (merge, length) = self.device_merge(gpu, contract, self.accumulator.prior_len())?;
+        // SAFETY: the caller guarantees the conditions for a capture.
+        unsafe { merge.enqueue(&mut self.accumulator.outputs, self.workspace, launch_mode) }?;
         self.accumulator.record_chunk(length, self.chunk.ids.is_some());
         Ok(())
     }

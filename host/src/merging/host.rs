@@ -1,4 +1,7 @@
 //! Merging in host memory.
+//!
+//! For each query, the earlier results (if any) and the lists are concatenated into a *joined row*. A
+//! selection then picks the best `k` slots of each joined row.
 
 use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
@@ -6,10 +9,10 @@ use super::two_way_merge::try_merge_sorted;
 use super::{Adding, Lists, MergeOutputs, MergeParams, Merging, NO_ID, checked_id, selection_spec};
 use crate::call::{Call, EnvSpec};
 use crate::cpu::{try_collect_vec, try_filled_vec};
-use crate::env::{Engine, Env};
+use crate::env::Engine;
 use crate::error::Error;
 use crate::ids::IdRows;
-use crate::job::impl_job;
+use crate::job::impl_host_job;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
@@ -20,26 +23,16 @@ use crate::table::Mask;
 use crate::validate::HostShape;
 use core::hint::select_unpredictable;
 
-impl_job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Merging<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
-impl_job!(['a, K: Key, E: Engine<HostMemory>, R, A, D, B] Adding<'a, '_, '_, K, HostMemory>: 'a, HostMemory, Env<E, R, A, D, B>);
+impl_host_job! {
+    ['o, K: Key] Merging<'_, 'o, K, HostMemory>: 'o;
 
-impl<K: Key> Merging<'_, '_, K, HostMemory> {
     /// Returns the [plan](crate::Job::plan) for selecting from the concatenated lists, assuming no empty
     /// slots.
     ///
     /// # Errors
     ///
     /// Returns the same errors as `run`, except for errors about ids.
-    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        self.validate()?;
-        let (MergeParams { queries, k, .. }, places) = (self.params, self.lists.slots_per_query() as usize);
-        let (mut keys, mut ids) =
-            (try_filled_vec(K::zeroed(), queries * k)?, try_filled_vec(0, queries * k)?);
-        env.engine.plan(
-            &joined_selection_call(self.params, (self.lists.keys, places), None, &mut keys, &mut ids),
-            &selection_spec(env.contract),
-        )
-    }
+    fn plan;
 
     /// Merges the lists, using the engine of `env` for the selection.
     ///
@@ -47,35 +40,46 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     ///
     /// Returns [`Error::OutOfBounds`] for an invalid id, or an error of
     /// [`Request::run`](crate::Request::run). No output is written in that case.
-    pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+    fn run;
+}
+
+impl<K: Key> Merging<'_, '_, K, HostMemory> {
+    fn plan_on(&self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<Plan, Error> {
         self.validate()?;
+        let MergeParams { queries, k, .. } = self.params;
+        let row_len = self.lists.slots_per_query() as usize;
+        let mut keys = try_filled_vec(K::zeroed(), queries * k)?;
+        let mut slots = try_filled_vec(0, queries * k)?;
+        // Planning reads no keys, so the lists can stand in for the joined rows, which have the same size.
+        let call = joined_selection_call(self.params, self.lists.keys, row_len, None, &mut keys, &mut slots);
+        engine.plan(&call, &selection_spec(contract))
+    }
+
+    fn run_on(mut self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<(), Error> {
+        self.validate()?;
+        let spec = selection_spec(contract);
+        let (prior_len, is_in_output_order) = (0, false);
         join_and_select(
-            &env.engine,
-            &selection_spec(env.contract),
+            engine,
+            &spec,
             self.params,
             &mut self.outputs,
-            0,
-            (self.lists, false),
+            prior_len,
+            self.lists,
+            is_in_output_order,
         )
     }
 }
 
-impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
+impl_host_job! {
+    ['a, K: Key] Adding<'a, '_, '_, K, HostMemory>: 'a;
+
     /// Returns the [plan](crate::Job::plan) for selecting from the chunk.
     ///
     /// # Errors
     ///
     /// Returns the same errors as `run`.
-    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let goal = self.accumulator.params;
-        let length = self.checked_row_len()?;
-        let k = goal.k.min(length);
-        let (mut keys, mut columns) =
-            (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
-        self.chunk.with_selection_call(goal, length, &mut keys, &mut columns, |call| {
-            env.engine.plan(&call, &selection_spec(env.contract))
-        })
-    }
+    fn plan;
 
     /// Selects from the chunk on the engine of `env`, and merges the result into the accumulator.
     ///
@@ -83,205 +87,258 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
     ///
     /// Returns [`Error::NotRows`], [`Error::OutOfBounds`] for an invalid id or a wrong number of rows, or an
     /// error of [`Request::run`](crate::Request::run). No output is written in that case.
-    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
+    fn run;
+}
+
+impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
+    fn plan_on(&self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<Plan, Error> {
+        let params = self.accumulator.params;
+        let length = self.checked_row_len()?;
+        let k = params.k.min(length);
+        let mut keys = try_filled_vec(K::zeroed(), params.queries * k)?;
+        let mut columns = try_filled_vec(0, params.queries * k)?;
+        self.chunk.with_selection_call(params, length, &mut keys, &mut columns, |call| {
+            engine.plan(&call, &selection_spec(contract))
+        })
+    }
+
+    fn run_on(self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<(), Error> {
         let length = self.checked_row_len()?;
         let Self { accumulator, chunk, .. } = self;
-        let (goal, held, spec) = (accumulator.params, accumulator.prior_len(), selection_spec(env.contract));
-        let k = goal.k.min(length);
-        let (mut keys, mut columns) =
-            (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
-        chunk
-            .with_selection_call(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
-        let best = &mut accumulator.outputs;
-        let has_two_lists =
-            held > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !goal.by_magnitude;
+        let params = accumulator.params;
+        let prior_len = accumulator.prior_len();
+        let spec = selection_spec(contract);
+
+        // Select the best items of the chunk.
+        let k = params.k.min(length);
+        let mut keys = try_filled_vec(K::zeroed(), params.queries * k)?;
+        let mut columns = try_filled_vec(0, params.queries * k)?;
+        chunk.with_selection_call(params, length, &mut keys, &mut columns, |call| engine.run(call, &spec))?;
+
+        // Combine them with the earlier results, by a two-way merge if possible.
+        let outputs = &mut accumulator.outputs;
+        let can_try_two_way_merge =
+            prior_len > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !params.by_magnitude;
         let ids = chunk.ids.map(IdRows::shorten_lifetime);
-        let lists = lists_from_chunk(ids, chunk.first_id, [goal.queries, k], &keys, &columns);
-        let is_merged = has_two_lists
+        let lists = lists_from_chunk(ids, chunk.first_id, [params.queries, k], &keys, &columns);
+        let is_merged = can_try_two_way_merge
             && try_merge_sorted(
-                goal,
-                (best.keys, best.ids),
+                params,
+                (outputs.keys, outputs.ids),
                 (&keys, &columns_to_ids(&lists.id_map, &columns, k)?),
             )?;
         if !is_merged {
-            join_and_select(&env.engine, &spec, goal, best, held, (lists, true))?;
+            let is_in_output_order = true;
+            join_and_select(engine, &spec, params, outputs, prior_len, lists, is_in_output_order)?;
         }
         accumulator.record_chunk(length, chunk.ids.is_some());
         Ok(())
     }
 }
 
-/// The ids of `k` columns for each query of a checked chunk, so none is too large.
-fn columns_to_ids(map: &IdMap<'_, HostMemory>, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
-    let offset = map.offset(0);
-    let id =
-        |query, column: i32| if column < 0 { NO_ID } else { map.map_id(offset, query, column.into()) as i64 };
-    // Rows may have a single item, so one loop over all is much faster.
-    if matches!(map, IdMap::Offsets(_)) {
-        return try_collect_vec(columns.iter().map(|&column| id(0, column)));
+/// Translates the `k` selected columns of each query to ids. Padding becomes [`NO_ID`]. The chunk must have
+/// been validated, which ensures that no id overflows.
+fn columns_to_ids(id_map: &IdMap<'_, HostMemory>, columns: &[i32], k: usize) -> Result<Vec<i64>, Error> {
+    let offset = id_map.offset(0);
+    let column_id = |query, column: i32| {
+        if column < 0 { NO_ID } else { id_map.map_id(offset, query, column.into()) as i64 }
+    };
+    // An offset is the same for all queries. One flat loop is much faster, since `k` may be as small as 1.
+    if matches!(id_map, IdMap::Offsets(_)) {
+        return try_collect_vec(columns.iter().map(|&column| column_id(0, column)));
     }
     let mut ids = try_filled_vec(NO_ID, columns.len())?;
     for (query, (ids, columns)) in ids.chunks_mut(k).zip(columns.chunks(k)).enumerate() {
-        ids.iter_mut().zip(columns).for_each(|(to, &column)| *to = id(query, column));
+        ids.iter_mut().zip(columns).for_each(|(id, &column)| *id = column_id(query, column));
     }
     Ok(ids)
 }
 
 impl<K: Key> AccumulatorChunk<'_, K, HostMemory> {
-    /// Calls `then` with the [selection](Self::selection) from the places that hold items. The chunk is
-    /// checked, and has rows of `length` keys.
+    /// Calls `use_call` with the chunk's [selection](Self::selection_call), masked so that it skips the empty
+    /// columns. The chunk must have been validated, and has rows of `length` keys.
     fn with_selection_call<T>(
         self,
-        goal: MergeParams,
+        params: MergeParams,
         length: usize,
         keys_out: &mut [K],
         columns_out: &mut [i32],
-        then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
+        use_call: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let k = goal.k.min(length);
-        let call = self.selection_call(goal, k, &mut *keys_out, &mut *columns_out);
-        let dimensions = [goal.queries, length];
+        let k = params.k.min(length);
+        let call = self.selection_call(params, k, &mut *keys_out, &mut *columns_out);
+        let dimensions = [params.queries, length];
         let Some(ids) = self.ids.filter(|ids| k > 0 && ids.has_empty_slots(dimensions)) else {
-            return then(call);
+            return use_call(call);
         };
-        // The rows of the given mask must be checked before they are read.
+        // Validate the rows of the caller's mask before `build_id_mask` reads them.
         HostShape::resolve(&call)?;
-        let marks = ids.build_id_mask(self.mask, dimensions)?;
+        let id_mask = ids.build_id_mask(self.mask, dimensions)?;
         let masked = AccumulatorChunk {
             keys: self.keys.shorten_lifetime(),
-            mask: Some(marks.as_mask()),
+            mask: Some(id_mask.as_mask()),
             ids: None,
             first_id: 0,
         };
-        then(masked.selection_call(goal, k, keys_out, columns_out))
+        use_call(masked.selection_call(params, k, keys_out, columns_out))
     }
 }
 
-/// The selection from joined rows of so many `places`, as far as the rows of `items` have their bits set. It
-/// writes places for ids.
+/// Returns the selection from the joined rows, which have `row_len` slots each. It skips the slots whose bit
+/// in `slot_mask` is clear, and writes the selected keys and their slot indices.
 fn joined_selection_call<'i, 'o, K: Key>(
-    goal: MergeParams,
-    (keys, places): (&'i [K], usize),
-    items: Option<&'i [u32]>,
+    params: MergeParams,
+    joined_keys: &'i [K],
+    row_len: usize,
+    slot_mask: Option<&'i [u32]>,
     keys_out: &'o mut [K],
-    places_out: &'o mut [i64],
+    slots_out: &'o mut [i64],
 ) -> Call<'i, 'o, K, HostMemory> {
-    let request = select(goal.direction, Segments::rows(keys, goal.queries, places), goal.k);
-    let mut call = goal.apply_key_order(request.keys_and_indices(keys_out, places_out).call);
-    call.eligibility.mask = items.map(|words| Mask::rows(words, places.div_ceil(32)));
+    let request = select(params.direction, Segments::rows(joined_keys, params.queries, row_len), params.k);
+    let mut call = params.apply_key_order(request.keys_and_indices(keys_out, slots_out).call);
+    call.eligibility.mask = slot_mask.map(|words| Mask::rows(words, row_len.div_ceil(32)));
     call
 }
 
-/// Selects from the first `held` places of each row of `best` and from the lists, into `best`. Only the keys
-/// are joined: few ids are needed. A single list that `is_selected` under this `spec` is in order already.
+/// Selects each query's best `k` items from its `prior_len` earlier results and its lists, and writes them to
+/// `outputs`. The earlier results are read from `outputs`, and `prior_len` is either 0 or `k`.
+///
+/// Only the keys are joined. The ids are looked up afterwards, because few of them are needed.
+///
+/// `is_in_output_order` means that `lists` has a single part, which a selection with this `spec` has written.
 fn join_and_select<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &EnvSpec,
-    goal: MergeParams,
-    best: &mut MergeOutputs<'_, K, HostMemory>,
-    held: usize,
-    (lists, is_selected): (Lists<'_, K, HostMemory>, bool),
+    params: MergeParams,
+    outputs: &mut MergeOutputs<'_, K, HostMemory>,
+    prior_len: usize,
+    lists: Lists<'_, K, HostMemory>,
+    is_in_output_order: bool,
 ) -> Result<(), Error> {
-    if goal.is_empty() {
+    if params.is_empty() {
         return Ok(());
     }
     let [parts, queries, length] = lists.shape;
-    // Parts without places may be billions.
-    let (parts, places) = (if length > 0 { parts } else { 0 }, held + parts * length);
-    let map = &lists.id_map;
-    let held_ids = try_collect_vec(best.ids[..queries * held].iter().copied())?;
-    let (words, mut has_gaps) = (places.div_ceil(32), false);
-    let mut items = try_filled_vec(u32::MAX, queries * words)?;
-    let mut leave_out = |query: usize, place: usize| {
-        items[query * words + place / 32] ^= 1 << (place % 32);
-        has_gaps = true;
+    let row_len = prior_len + parts * length;
+    // If the lists have length 0, nothing limits the number of parts, so avoid looping over them.
+    let parts = if length > 0 { parts } else { 0 };
+    let id_map = &lists.id_map;
+    let prior_ids = try_collect_vec(outputs.ids[..queries * prior_len].iter().copied())?;
+
+    // Validate the ids, and build a bitmask of the slots that are not empty.
+    let words_per_row = row_len.div_ceil(32);
+    let mut slot_mask = try_filled_vec(u32::MAX, queries * words_per_row)?;
+    let mut has_empty_slots = false;
+    let mut mark_empty = |query: usize, slot: usize| {
+        slot_mask[query * words_per_row + slot / 32] ^= 1 << (slot % 32);
+        has_empty_slots = true;
     };
-    if held_ids.contains(&NO_ID) {
-        (0..held_ids.len())
-            .filter(|&at| held_ids[at] == NO_ID)
-            .for_each(|at| leave_out(at / held, at % held));
+    if prior_ids.contains(&NO_ID) {
+        (0..prior_ids.len())
+            .filter(|&i| prior_ids[i] == NO_ID)
+            .for_each(|i| mark_empty(i / prior_len, i % prior_len));
     }
     for part in 0..parts {
-        let (first, offset) = (part * queries * length, map.offset(part));
-        let most = lists.ids.union(first..first + queries * length);
-        let is_plain = matches!(map, IdMap::Offsets(_)) && most >= 0 && most != lists.empty_id;
-        if is_plain && offset >= 0 && checked_id(most + offset).is_ok() {
+        let (part_start, offset) = (part * queries * length, id_map.offset(part));
+        // The bitwise OR of a part's ids is fast to compute. It usually proves that no slot is empty and that
+        // no id overflows, so that the ids need not be checked one by one.
+        let id_bits = lists.ids.bitwise_or(part_start..part_start + queries * length);
+        let is_full = id_bits >= 0 && id_bits != lists.empty_id;
+        if matches!(id_map, IdMap::Offsets(_))
+            && is_full
+            && offset >= 0
+            && checked_id(id_bits + offset).is_ok()
+        {
             continue;
         }
-        for (query, first) in (first..).step_by(length).take(queries).enumerate() {
-            lists.ids.try_for_each(first..first + length, |at, listed| {
-                if listed == lists.empty_id {
-                    leave_out(query, held + part * length + at - first);
+        for (query, list_start) in (part_start..).step_by(length).take(queries).enumerate() {
+            lists.ids.try_for_each(list_start..list_start + length, |position, list_id| {
+                if list_id == lists.empty_id {
+                    mark_empty(query, prior_len + part * length + position - list_start);
                     return Ok(());
                 }
-                checked_id(map.map_id(offset, query, listed)).map(drop)
+                checked_id(id_map.map_id(offset, query, list_id)).map(drop)
             })?;
         }
     }
-    if is_selected && held == 0 && places == goal.k && !has_gaps {
-        best.keys[..queries * places].copy_from_slice(&lists.keys[..queries * places]);
-        for (query, row) in best.ids.chunks_mut(places).take(queries).enumerate() {
-            let listed = |at| lists.ids.get(query * places + at).unwrap_or(0);
-            (0..).zip(row).for_each(|(at, to)| *to = map.map_id(map.offset(0), query, listed(at)) as i64);
+
+    // If the first chunk has produced `k` items for every query, these already are the result.
+    if is_in_output_order && prior_len == 0 && row_len == params.k && !has_empty_slots {
+        outputs.keys[..queries * row_len].copy_from_slice(&lists.keys[..queries * row_len]);
+        for (query, row) in outputs.ids.chunks_mut(row_len).take(queries).enumerate() {
+            let list_id = |slot| lists.ids.get(query * row_len + slot).unwrap_or(0);
+            (0..)
+                .zip(row)
+                .for_each(|(slot, id)| *id = id_map.map_id(id_map.offset(0), query, list_id(slot)) as i64);
         }
         return Ok(());
     }
-    // For each place of the lists, where the first query has its id, and the offset of that.
-    let (mut keys, mut origins) =
-        (try_filled_vec(K::zeroed(), queries * places)?, try_filled_vec((0, 0), places - held)?);
+
+    let mut joined_keys = try_filled_vec(K::zeroed(), queries * row_len)?;
+    // For each slot of a joined row after the earlier results, `origins` holds the position of the first
+    // query's id in `lists.ids`, and the id offset of the slot's part.
+    let mut origins = try_filled_vec((0, 0), row_len - prior_len)?;
     for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
-        let offset = map.offset(part) as i64;
-        (part * queries * length..).zip(origins).for_each(|(at, origin)| *origin = (at, offset));
+        let offset = id_map.offset(part) as i64;
+        (part * queries * length..).zip(origins).for_each(|(position, origin)| *origin = (position, offset));
     }
-    join_keys(best.keys, lists.keys, [parts, queries, length], (&mut keys, held));
+    join_keys(outputs.keys, prior_len, lists.keys, [parts, queries, length], &mut joined_keys);
+    let slot_mask = has_empty_slots.then_some(&slot_mask[..]);
     engine.run(
-        joined_selection_call(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids),
+        joined_selection_call(params, &joined_keys, row_len, slot_mask, outputs.keys, outputs.ids),
         spec,
     )?;
-    for (query, row) in best.ids.chunks_mut(goal.k).take(queries).enumerate() {
-        let held_ids = &held_ids[query * held..][..held];
-        for place in row.iter_mut().take_while(|place| **place != NO_ID) {
-            // Both are read, since a branch on where an item comes from would often be mispredicted.
-            let at = *place as usize;
-            let listed = origins.get(at.saturating_sub(held)).map_or(0, |&(first, offset)| {
-                map.map_id(offset.into(), query, lists.ids.get(first + query * length).unwrap_or(0)) as i64
+
+    // The selection has written slot indices to the id output. Replace each of them with the slot's id.
+    for (query, row) in outputs.ids.chunks_mut(params.k).take(queries).enumerate() {
+        let prior_ids = &prior_ids[query * prior_len..][..prior_len];
+        for entry in row.iter_mut().take_while(|entry| **entry != NO_ID) {
+            // Look up both ids, because a branch on the source of each item would often be mispredicted.
+            let slot = *entry as usize;
+            let new_id = origins.get(slot.saturating_sub(prior_len)).map_or(0, |&(position, offset)| {
+                id_map.map_id(offset.into(), query, lists.ids.get(position + query * length).unwrap_or(0))
+                    as i64
             });
-            let own = held_ids.get(at.min(held.wrapping_sub(1))).copied().unwrap_or(0);
-            *place = select_unpredictable(at < held, own, listed);
+            let prior_id = prior_ids.get(slot.min(prior_len.wrapping_sub(1))).copied().unwrap_or(0);
+            *entry = select_unpredictable(slot < prior_len, prior_id, new_id);
         }
     }
     Ok(())
 }
 
-/// Fills a row for each query with `held` of the `best` keys, and then with its list of each part.
+/// Writes the keys of each query's joined row: its `prior_len` earlier results, followed by its list from
+/// each part.
 fn join_keys<K: Key>(
-    best: &[K],
-    lists: &[K],
+    prior_keys: &[K],
+    prior_len: usize,
+    list_keys: &[K],
     [parts, queries, length]: [usize; 3],
-    (rows, held): (&mut [K], usize),
+    joined_keys: &mut [K],
 ) {
-    /// The short lists of neighbouring queries share a cache line, so a part copies so many together.
+    /// The number of consecutive queries whose lists are copied together, because short lists share cache
+    /// lines.
     const QUERIES_PER_TILE: usize = 16;
-    let places = held + parts * length;
-    if places == 0 {
+    let row_len = prior_len + parts * length;
+    if row_len == 0 {
         return;
     }
-    for (first, rows) in (0..).step_by(QUERIES_PER_TILE).zip(rows.chunks_mut(QUERIES_PER_TILE * places)) {
-        let count = QUERIES_PER_TILE.min(queries - first);
-        let mut copy = |from: &[K], length: usize, place: usize| {
-            let from = &from[first * length..][..count * length];
+    let tiles = joined_keys.chunks_mut(QUERIES_PER_TILE * row_len);
+    for (first_query, rows) in (0..).step_by(QUERIES_PER_TILE).zip(tiles) {
+        let query_count = QUERIES_PER_TILE.min(queries - first_query);
+        let mut copy_lists = |source: &[K], length: usize, first_slot: usize| {
+            let source = &source[first_query * length..][..query_count * length];
             match length {
                 0 => {}
-                // A copy of unknown length is a call.
-                1 => (0..).zip(from).for_each(|(query, &key)| rows[query * places + place] = key),
-                _ => (0..).zip(from.chunks_exact(length)).for_each(|(query, list)| {
-                    rows[query * places + place..][..length].copy_from_slice(list);
+                // Avoid a call to `memcpy` for each key.
+                1 => (0..).zip(source).for_each(|(query, &key)| rows[query * row_len + first_slot] = key),
+                _ => (0..).zip(source.chunks_exact(length)).for_each(|(query, list)| {
+                    rows[query * row_len + first_slot..][..length].copy_from_slice(list);
                 }),
             }
         };
-        copy(best, held, 0);
+        copy_lists(prior_keys, prior_len, 0);
         for part in 0..parts {
-            copy(&lists[part * queries * length..], length, held + part * length);
+            copy_lists(&list_keys[part * queries * length..], length, prior_len + part * length);
         }
     }
 }

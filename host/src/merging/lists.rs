@@ -1,4 +1,4 @@
-//! The results of several searches, and the call that merges them.
+//! [`Lists`], which holds the top-k results of several parts, and the call that merges them.
 
 use super::{MergeOutputs, MergeParams, checked_id};
 use crate::args::{ArgSource, IntView, Integer, LoweredArg, OffsetArg};
@@ -13,33 +13,38 @@ use crate::validate::check_buffer_len;
 pub struct Lists<'i, K: Key, M: Memory> {
     pub(super) keys: M::View<'i, K>,
     pub(super) ids: IntView<'i, M>,
-    /// The id of an empty place.
+    /// The id that marks an empty slot: −1 for a signed id type, and the maximum for an unsigned one.
     pub(super) empty_id: i128,
+    /// `[parts, queries, length]`.
     pub(super) shape: [usize; 3],
     pub(super) id_map: IdMap<'i, M>,
 }
 
-/// What becomes of the ids in the lists.
+/// How the ids in the lists are translated to output ids.
 #[derive(Clone, Copy)]
 pub(super) enum IdMap<'i, M: Memory> {
-    /// A number for each part is added.
+    /// Each part has an offset, which is added to its ids.
     Offsets(LoweredArg<'i, M>),
-    /// They are looked up in a row for each query.
+    /// The ids are column indices into a table, which has a row of output ids for each query.
     Table(IdRows<'i, M>),
 }
 
 impl IdMap<'_, HostMemory> {
-    /// What is added to the ids of a part.
+    /// Returns the offset that is added to the ids of `part`, or 0 for a table.
     pub(super) fn offset(&self, part: usize) -> i128 {
         if let Self::Offsets(offsets) = self { offsets.source.get(part).unwrap_or(0) } else { 0 }
     }
 
-    /// The id of an item that a query has `listed` in a part with this [`offset`](Self::offset).
+    /// Translates `list_id`, which is in a list of `query`, to an output id. `offset` is the
+    /// [`offset`](Self::offset) of the list's part.
+    ///
+    /// A negative `list_id` reads the first column of a table. Branch-free callers may therefore pass the id
+    /// of an empty slot, and discard the result.
     #[inline(always)]
-    pub(super) fn map_id(&self, offset: i128, query: usize, listed: i128) -> i128 {
+    pub(super) fn map_id(&self, offset: i128, query: usize, list_id: i128) -> i128 {
         match *self {
-            Self::Offsets(_) => listed + offset,
-            Self::Table(IdRows { ids, pitch }) => ids[query * pitch + listed.max(0) as usize].into(),
+            Self::Offsets(_) => list_id + offset,
+            Self::Table(IdRows { ids, pitch }) => ids[query * pitch + list_id.max(0) as usize].into(),
         }
     }
 }
@@ -75,7 +80,7 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
         Self { id_map: IdMap::Offsets(offsets.lower_offset()), ..self }
     }
 
-    /// The places that all parts together have for a query.
+    /// Returns the total length of one query's lists, over all parts.
     pub(super) const fn slots_per_query(&self) -> u128 {
         self.shape[0] as u128 * self.shape[2] as u128
     }
@@ -148,20 +153,22 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Checks what the host knows in any memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     pub(super) fn validate(&self) -> Result<(), Error> {
         let Lists { keys, ids, shape: [parts, queries, _], id_map, .. } = &self.lists;
         self.params.validate(&self.outputs, self.lists.slots_per_query())?;
-        let all = self.lists.slots_per_query() * *queries as u128;
-        check_buffer_len(BufferName::Keys, all, M::view_len::<K>(keys))?;
-        check_buffer_len(BufferName::Ids, all, ids.len())?;
+        let total_slots = self.lists.slots_per_query() * *queries as u128;
+        check_buffer_len(BufferName::Keys, total_slots, M::view_len::<K>(keys))?;
+        check_buffer_len(BufferName::Ids, total_slots, ids.len())?;
         let IdMap::Offsets(offsets) = id_map else { return Ok(()) };
         match offsets.source {
             ArgSource::Immediate(offset) => checked_id(offset.max(0)).map(drop),
-            ArgSource::Deferred(one) => {
-                check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), one.len())
+            ArgSource::Deferred(offset) => {
+                check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), offset.len())
             }
-            ArgSource::Sequence(each) => check_buffer_len(BufferName::IdOffsets, *parts as u128, each.len()),
+            ArgSource::Sequence(offsets) => {
+                check_buffer_len(BufferName::IdOffsets, *parts as u128, offsets.len())
+            }
         }
     }
 }

@@ -71,21 +71,23 @@ use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::validate::{check_buffer_len, checked_k, checked_segment_count, checked_segment_size};
 
-/// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
-/// merge breaks its ties by that order.
+/// Returns the contract and backend for a merge's selections.
+///
+/// The contract satisfies the `requested` one, and also keeps equal keys in their input order, because a
+/// later merge breaks its ties by that order.
 #[inline]
-fn selection_spec(asked: Contract) -> EnvSpec {
+fn selection_spec(requested: Contract) -> EnvSpec {
     let mut contract = Contract::DEFAULT;
-    if asked.tie_break == TieBreak::PreferLargerIndex {
-        contract.tie_break = asked.tie_break;
+    if requested.tie_break == TieBreak::PreferLargerIndex {
+        contract.tie_break = requested.tie_break;
     }
-    if asked.ordering == OutputOrdering::SortedByIndex {
-        contract.ordering = asked.ordering;
+    if requested.ordering == OutputOrdering::SortedByIndex {
+        contract.ordering = requested.ordering;
     }
     EnvSpec { contract, backend: BackendOverride::Automatic }
 }
 
-/// What is selected for each query.
+/// The number of queries, their `k`, and how their keys are compared.
 #[derive(Clone, Copy, Debug)]
 struct MergeParams {
     direction: Direction,
@@ -95,50 +97,56 @@ struct MergeParams {
     k: usize,
 }
 
-/// The outputs: a row of `k` for each query.
+/// The output buffers, which both have the shape `[queries, k]`.
 struct MergeOutputs<'o, K: Key, M: Memory> {
     keys: M::ViewMut<'o, K>,
     ids: M::ViewMut<'o, i64>,
 }
 
 impl MergeParams {
-    /// That of keys in their usual order.
+    /// Creates parameters that use the default NaN order, and do not compare by magnitude.
     fn new(direction: Direction, [queries, k]: [usize; 2]) -> Self {
         Self { direction, nan_order: NanOrder::default(), by_magnitude: false, queries, k }
     }
 
-    /// Has a selection compare its keys as this goal does.
+    /// Gives `call` the NaN order and the `by_magnitude` setting of this merge.
     fn apply_key_order<'i, 'o, K: Key, M: Memory>(self, mut call: Call<'i, 'o, K, M>) -> Call<'i, 'o, K, M> {
         call.eligibility.nan_order = self.nan_order;
         call.eligibility.by_magnitude = self.by_magnitude;
         call
     }
 
-    /// Checks the outputs, and that a selection takes rows of `places` items.
-    fn validate<K: Key, M: Memory>(self, best: &MergeOutputs<'_, K, M>, places: u128) -> Result<(), Error> {
+    /// Checks the lengths of the outputs, and that the number of queries, `k` and `slots_per_query` are
+    /// within the limits of a selection.
+    fn validate<K: Key, M: Memory>(
+        self,
+        outputs: &MergeOutputs<'_, K, M>,
+        slots_per_query: u128,
+    ) -> Result<(), Error> {
         checked_segment_count(self.queries as i128, 1)?;
         checked_k(None, self.k as i128, 0, LIMIT.into())?;
-        checked_segment_size(None, places.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
-        let all = self.queries as u128 * self.k as u128;
-        check_buffer_len(BufferName::KeysOut, all, M::view_mut_len::<K>(&best.keys))?;
-        check_buffer_len(BufferName::IdsOut, all, M::view_mut_len::<i64>(&best.ids))
+        checked_segment_size(None, slots_per_query.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
+        let output_len = self.queries as u128 * self.k as u128;
+        check_buffer_len(BufferName::KeysOut, output_len, M::view_mut_len::<K>(&outputs.keys))?;
+        check_buffer_len(BufferName::IdsOut, output_len, M::view_mut_len::<i64>(&outputs.ids))
     }
 
+    /// Returns whether the outputs have no elements.
     #[inline]
     const fn is_empty(self) -> bool {
         self.queries == 0 || self.k == 0
     }
 }
 
-/// An id as it is written.
+/// Converts an id for the output. It is an error if the id does not fit in an `i64`, or equals [`NO_ID`].
 #[inline]
 fn checked_id(id: i128) -> Result<i64, Error> {
-    let refused = Error::OutOfBounds {
+    let error = Error::OutOfBounds {
         argument: ArgumentName::Id,
         segment: None,
         lo: 0,
         hi: i64::MAX.into(),
         value: id,
     };
-    i64::try_from(id).ok().filter(|&id| id != NO_ID).ok_or(refused)
+    i64::try_from(id).ok().filter(|&id| id != NO_ID).ok_or(error)
 }

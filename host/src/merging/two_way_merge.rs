@@ -1,5 +1,5 @@
-//! The merge of an accumulator's items with those of a chunk, if both are sorted. A selection from the joined
-//! lists would take twice as long.
+//! The fast path for adding a chunk in host memory: a two-way merge of the accumulator's sorted results with
+//! the chunk's sorted items. A selection from their concatenation would take twice as long.
 
 use super::MergeParams;
 use crate::cpu::{RankOrder, try_filled_vec};
@@ -8,45 +8,46 @@ use crate::key::Key;
 use bytemuck::{Zeroable, cast, cast_slice, cast_slice_mut};
 use core::hint::select_unpredictable;
 
-/// Merges a sorted list for each query into the full rows of `keys` and `ids`, whose items come first among
-/// equal keys. The lists are not empty.
+/// Merges each query's sorted list of new items into its row of `keys` and `ids`, and keeps the best `k`.
+/// Among equal keys, the earlier results come first. The new lists must not be empty.
 ///
-/// Returns `false`, and writes nothing, if an id is negative, as that of an empty place is, or if a row is
-/// not sorted: a caller may have resumed from any.
+/// Returns `false` and writes nothing if any id is negative, which includes empty slots, or if a row of
+/// `keys` is not sorted. A row can be unsorted because the caller may resume from arbitrary results.
 pub(super) fn try_merge_sorted<K: Key>(
-    goal: MergeParams,
+    params: MergeParams,
     (keys, ids): (&mut [K], &mut [i64]),
-    (listed, listed_ids): (&[K], &[i64]),
+    (new_keys, new_ids): (&[K], &[i64]),
 ) -> Result<bool, Error> {
-    let (order, MergeParams { queries, k, .. }) =
-        (RankOrder::new::<K>(K::TYPE, goal.direction, goal.nan_order), goal);
-    // A choice between two floats would be a branch.
-    let (keys, listed): (&mut [K::Ordered], &[K::Ordered]) =
-        (cast_slice_mut(&mut keys[..queries * k]), cast_slice(listed));
+    let MergeParams { queries, k, direction, nan_order, .. } = params;
+    let order = RankOrder::new::<K>(K::TYPE, direction, nan_order);
+    // Handle the keys as integers, because selecting one of two floats would compile to a branch.
+    let keys: &mut [K::Ordered] = cast_slice_mut(&mut keys[..queries * k]);
+    let new_keys: &[K::Ordered] = cast_slice(new_keys);
+    // A better key has a larger rank.
     let rank = |bits: K::Ordered| order.rank(cast::<_, K>(bits));
-    let (ids, length) = (&mut ids[..queries * k], listed.len() / queries);
-    let has_negative = |ids: &[i64]| ids.iter().fold(0, |all, id| all | id) < 0;
+    let (ids, length) = (&mut ids[..queries * k], new_keys.len() / queries);
+    let has_negative = |ids: &[i64]| ids.iter().fold(0, |bits, id| bits | id) < 0;
     let is_sorted = |row: &[K::Ordered]| {
-        row.array_windows().fold(true, |all, &[one, next]| all & (rank(one) >= rank(next)))
+        row.array_windows().fold(true, |is_sorted, &[key, next]| is_sorted & (rank(key) >= rank(next)))
     };
-    if has_negative(ids) || has_negative(listed_ids) || k > 1 && !keys.chunks_exact(k).all(is_sorted) {
+    if has_negative(ids) || has_negative(new_ids) || k > 1 && !keys.chunks_exact(k).all(is_sorted) {
         return Ok(false);
     }
     let mut merged = try_filled_vec((K::Ordered::zeroed(), 0), k)?;
     let rows = keys.chunks_exact_mut(k).zip(ids.chunks_exact_mut(k));
-    for ((keys, ids), (listed, listed_ids)) in
-        rows.zip(listed.chunks_exact(length).zip(listed_ids.chunks_exact(length)))
+    for ((keys, ids), (new_keys, new_ids)) in
+        rows.zip(new_keys.chunks_exact(length).zip(new_ids.chunks_exact(length)))
     {
-        let (mut held, mut taken) = (0, 0);
-        for to in &mut merged {
-            // Both are read, since a branch on where an item comes from would often be mispredicted.
-            let at = taken.min(length - 1);
-            let is_new = (taken < length) & (rank(listed[at]) > rank(keys[held]));
-            *to = (
-                select_unpredictable(is_new, listed[at], keys[held]),
-                select_unpredictable(is_new, listed_ids[at], ids[held]),
+        let (mut prior_index, mut new_index) = (0, 0);
+        for item in &mut merged {
+            // Read from both lists, because a branch on the source of each item would often be mispredicted.
+            let clamped_index = new_index.min(length - 1);
+            let is_new = (new_index < length) & (rank(new_keys[clamped_index]) > rank(keys[prior_index]));
+            *item = (
+                select_unpredictable(is_new, new_keys[clamped_index], keys[prior_index]),
+                select_unpredictable(is_new, new_ids[clamped_index], ids[prior_index]),
             );
-            (held, taken) = (held + usize::from(!is_new), taken + usize::from(is_new));
+            (prior_index, new_index) = (prior_index + usize::from(!is_new), new_index + usize::from(is_new));
         }
         for ((key, id), &item) in keys.iter_mut().zip(ids).zip(&merged) {
             (*key, *id) = item;

@@ -1,4 +1,4 @@
-//! The words of a mask, made from booleans or from indices.
+//! Builds a packed bitmask from booleans or from indices.
 
 use crate::args::{Integer, LIMIT};
 use crate::cpu::try_filled_vec;
@@ -19,8 +19,8 @@ use crate::validate::checked_segment_size;
 /// let shared = MaskBits::except(3, [0])?;
 /// max_indices(Segments::rows(&scores, 2, 3), 1, &mut best).mask(shared.mask()).run(&Env::cpu())?;
 /// assert_eq!(best, [1, 1]);
-/// let each = MaskBits::from_iter([MaskBits::only(3, [2])?, MaskBits::from_bools([true, false, true])]);
-/// max_indices(Segments::rows(&scores, 2, 3), 1, &mut best).mask(each.mask()).run(&Env::cpu())?;
+/// let per_row = MaskBits::from_iter([MaskBits::only(3, [2])?, MaskBits::from_bools([true, false, true])]);
+/// max_indices(Segments::rows(&scores, 2, 3), 1, &mut best).mask(per_row.mask()).run(&Env::cpu())?;
 /// assert_eq!(best, [2, 0]);
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
@@ -38,7 +38,7 @@ use crate::validate::checked_segment_size;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaskBits {
     words: Vec<u32>,
-    /// The keys of each row.
+    /// For each row, the number of keys that it was built for.
     lengths: Vec<usize>,
     /// Whether all segments share one row.
     is_shared: bool,
@@ -50,10 +50,10 @@ impl MaskBits {
     pub fn from_bools(allowed: impl IntoIterator<Item: core::borrow::Borrow<bool>>) -> Self {
         use core::borrow::Borrow;
         let (mut words, mut length) = (Vec::new(), 0);
-        for (key, is_allowed) in allowed.into_iter().enumerate() {
-            length = key + 1;
-            words.resize(key / 32 + 1, 0);
-            words[key / 32] |= u32::from(*is_allowed.borrow()) << (key % 32);
+        for (index, is_allowed) in allowed.into_iter().enumerate() {
+            length = index + 1;
+            words.resize(index / 32 + 1, 0);
+            words[index / 32] |= u32::from(*is_allowed.borrow()) << (index % 32);
         }
         Self { words, lengths: vec![length], is_shared: true }
     }
@@ -65,11 +65,13 @@ impl MaskBits {
     /// Returns [`Error::OutOfBounds`] if an index is outside `0..length` or `length` exceeds 2^31 − 1, and
     /// [`Error::OutOfMemory`] if the mask cannot be allocated.
     pub fn only(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
-        let mut words =
-            try_filled_vec(0, checked_segment_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
+        checked_segment_size(None, length as i128, 0, LIMIT.into())?;
+        let mut words = try_filled_vec(0, length.div_ceil(32))?;
         for index in indices {
-            let (argument, value, hi) = (ArgumentName::MaskedIndex, index.widen(), length as i128 - 1);
+            let value = index.widen();
+            let hi = length as i128 - 1;
             if !(0..=hi).contains(&value) {
+                let argument = ArgumentName::MaskedIndex;
                 return Err(Error::OutOfBounds { argument, segment: None, lo: 0, hi, value });
             }
             words[value as usize / 32] |= 1 << (value % 32);
@@ -84,8 +86,10 @@ impl MaskBits {
     /// Returns the same errors as [`only`](Self::only).
     pub fn except(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
         let mut bits = Self::only(length, indices)?;
-        for (word, first) in bits.words.iter_mut().zip((0..length).step_by(32)) {
-            *word ^= u32::MAX >> (32 - (length - first).min(32));
+        // Invert the first `length` bits. The unused bits of the last word stay clear.
+        for (word, first_key) in bits.words.iter_mut().zip((0..length).step_by(32)) {
+            let keys_in_word = (length - first_key).min(32);
+            *word ^= u32::MAX >> (32 - keys_in_word);
         }
         Ok(bits)
     }
@@ -108,11 +112,12 @@ impl MaskBits {
     #[must_use]
     pub fn mask_in<'a, M: Memory>(&'a self, copy: impl Input<'a, Elem = u32, Memory = M>) -> Mask<'a, M> {
         let mask = if self.is_shared { Mask::shared(copy) } else { Mask::rows(copy, self.pitch()) };
-        let ends = self.lengths.iter().min().zip(self.lengths.iter().max());
-        let length_range = ends.map(|(&min_len, &max_len)| MaskLengthRange { min_len, max_len });
+        let min_and_max = self.lengths.iter().min().zip(self.lengths.iter().max());
+        let length_range = min_and_max.map(|(&min_len, &max_len)| MaskLengthRange { min_len, max_len });
         Mask { length_range, row_lengths: if self.is_shared { &[] } else { &self.lengths }, ..mask }
     }
 
+    /// Returns the number of words per row.
     fn pitch(&self) -> usize {
         self.words.len() / self.lengths.len().max(1)
     }

@@ -1,4 +1,4 @@
-//! The best keys along an axis, in one call.
+//! [`Top`], which selects along one axis of an array and allocates its results.
 
 use crate::cpu::try_filled_vec;
 use crate::env::Env;
@@ -78,18 +78,19 @@ impl Top {
     /// dimensions, exceeds 2^31 − 1.
     pub fn of<K: Key>(self, keys: &[K], shape: &[usize]) -> Result<(Vec<K>, Vec<usize>), Error> {
         let axis = self.resolve_axis(shape)?;
-        let product = |dims: &[usize]| dims.iter().fold(1, |all: u128, &dim| all.saturating_mul(dim as u128));
-        // Before anything is allocated by these numbers.
+        let product =
+            |dims: &[usize]| dims.iter().fold(1, |total: u128, &dim| total.saturating_mul(dim as u128));
+        // Check the shape first, because it determines the size of the allocations.
         check_buffer_len(BufferName::Keys, product(shape), keys.len())?;
         if shape.contains(&0) {
             return Ok((Vec::new(), Vec::new()));
         }
         let [outer, inner] = [&shape[..axis], &shape[axis + 1..]].map(|dims| product(dims) as usize);
         let k = self.k.min(shape[axis]);
-        let (mut best, mut indices) =
-            (try_filled_vec(K::zeroed(), outer * k * inner)?, try_filled_vec(0, outer * k * inner)?);
-        let lines = Segments::axis(keys, [outer, shape[axis], inner]);
-        let request = select(self.direction, lines, k).keys_and_indices(&mut best, &mut indices);
+        let mut best = try_filled_vec(K::zeroed(), outer * k * inner)?;
+        let mut indices = try_filled_vec(0, outer * k * inner)?;
+        let segments = Segments::axis(keys, [outer, shape[axis], inner]);
+        let request = select(self.direction, segments, k).keys_and_indices(&mut best, &mut indices);
         let request = if self.by_magnitude { request.by_magnitude() } else { request };
         request.nan_order(self.nan_order).run(&Env::cpu())?;
         Ok((best, indices))
@@ -110,7 +111,7 @@ impl Top {
     ///
     /// Returns the same errors as [`of`](Self::of).
     #[cfg(feature = "ndarray")]
-    #[allow(clippy::type_complexity, reason = "a pair of arrays")]
+    #[allow(clippy::type_complexity, reason = "the type is only a pair of arrays")]
     pub fn of_array<K: Key, D: ndarray::Dimension>(
         self,
         array: &ndarray::ArrayRef<K, D>,
@@ -119,11 +120,12 @@ impl Top {
         shape[axis] = shape[axis].min(self.k);
         let (best, indices) =
             self.of(array.as_standard_layout().as_slice().unwrap_or_default(), array.shape())?;
-        let fits = "the results have an element for each place of this shape";
-        let best = ndarray::Array::from_shape_vec(shape.clone(), best).expect(fits);
-        Ok((best, ndarray::Array::from_shape_vec(shape, indices).expect(fits)))
+        let message = "the length of the results matches this shape";
+        let best = ndarray::Array::from_shape_vec(shape.clone(), best).expect(message);
+        Ok((best, ndarray::Array::from_shape_vec(shape, indices).expect(message)))
     }
 
+    /// Returns the axis to select along, which is the last one by default, and checks that it exists.
     #[inline]
     fn resolve_axis(self, shape: &[usize]) -> Result<usize, Error> {
         let (axis, axes) = (self.axis.unwrap_or(shape.len().saturating_sub(1)), shape.len());

@@ -74,7 +74,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
 /// A selection with packed output that is ready to `run`. Returned by [`Selecting::packed`].
 #[must_use = "nothing is written before `run`"]
 pub struct Packing<'i, 'o, K: Key, M: Memory> {
-    /// The selection from all segments, without outputs.
+    /// The caller's selection over all segments, with no outputs attached.
     whole_call: Call<'i, 'o, K, M>,
     keys_out: M::ViewMut<'o, K>,
     indices_out: M::ViewMut<'o, i64>,
@@ -82,12 +82,13 @@ pub struct Packing<'i, 'o, K: Key, M: Memory> {
     has_global_indices: bool,
 }
 
-/// The numbers of a valid call. All but the first are upper bounds.
+/// The dimensions of a validated call. All fields except `segment_count` are upper bounds.
 #[derive(Clone, Copy)]
 struct PackingShape {
     segment_count: usize,
-    /// Of all segments together.
+    /// The number of keys in all segments together.
     total_keys: usize,
+    /// The length of the longest segment.
     max_len: usize,
     max_k: usize,
 }
@@ -138,7 +139,7 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         self
     }
 
-    /// Checks what the host knows in any memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     fn validate(&self) -> Result<PackingShape, Error> {
         let SegmentLayout::Ragged { offsets, max_length } = &self.whole_call.layout else {
             return Err(Error::NotRagged);
@@ -146,58 +147,60 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         if self.whole_call.element_stride == 0 {
             return Err(Error::ZeroStride);
         }
-        let segments = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
+        let segment_count = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
         let total_keys = M::view_len::<K>(&self.whole_call.keys).div_ceil(self.whole_call.element_stride);
         check_buffer_len(
             BufferName::OffsetsOut,
-            segments as u128 + 1,
+            segment_count as u128 + 1,
             M::view_mut_len::<i64>(&self.offsets_out),
         )?;
         let max_len = total_keys.min(checked_max_length(*max_length)? as usize);
-        // In host memory the selection checks the mask against the lengths.
+        // In host memory, the selection also checks the mask against the actual segment lengths.
         check_mask_size(
             self.whole_call.eligibility.mask,
-            segments,
+            segment_count,
             self.whole_call.layout.declared_lengths(),
         )?;
         Ok(PackingShape {
-            segment_count: segments,
+            segment_count,
             total_keys,
             max_len,
-            max_k: checked_max_k(self.whole_call.k, segments)?,
+            max_k: checked_max_k(self.whole_call.k, segment_count)?,
         })
     }
 }
 
 impl PackingShape {
-    /// The lengths of each class. There is at least one.
+    /// Returns the range of segment lengths of each class, shortest first. There is always at least one
+    /// class.
+    ///
+    /// The first class ends at eight times the mean length, and each later class ends at eight times the end
+    /// of the previous one. No class extends beyond `max_len`.
     fn length_classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
-        let after = move |length: usize, base: usize| length + 1..=base.saturating_mul(8).min(self.max_len);
-        let first = after(0, self.total_keys.div_ceil(self.segment_count.max(1)));
-        core::iter::successors(Some(first), move |class| {
-            (*class.end() < self.max_len).then(|| after(*class.end(), *class.end()))
+        let class_after = move |previous_end: usize, base_len: usize| {
+            previous_end + 1..=base_len.saturating_mul(8).min(self.max_len)
+        };
+        let mean_len = self.total_keys.div_ceil(self.segment_count.max(1));
+        core::iter::successors(Some(class_after(0, mean_len)), move |class| {
+            (*class.end() < self.max_len).then(|| class_after(*class.end(), *class.end()))
         })
     }
 }
 
-/// The selection of a class as the `whole` call asks for it.
+/// Returns the selection for the `segments` of one length class, with the direction, key order and stride of
+/// `whole_call`. It writes only indices, and does not pad its rows.
 fn class_selection_call<'i, 'o, K: Key, M: Memory>(
-    whole: &Call<'_, '_, K, M>,
-    class: Segments<'i, K, M, WholeBuffer>,
+    whole_call: &Call<'_, '_, K, M>,
+    segments: Segments<'i, K, M, WholeBuffer>,
     ks: LoweredArg<'i, M>,
     mask: Option<Mask<'i, M>>,
     indices: impl Output<'o, Elem = u32, Memory = M>,
 ) -> Call<'i, 'o, K, M> {
-    let (EligibilityOptions { nan_order: nans, by_magnitude, .. }, class) =
-        (whole.eligibility, class.element_stride(whole.element_stride));
+    let EligibilityOptions { nan_order, by_magnitude, .. } = whole_call.eligibility;
+    let segments = segments.element_stride(whole_call.element_stride);
     Call {
-        eligibility: EligibilityOptions {
-            mask,
-            nan_order: nans,
-            by_magnitude,
-            ..EligibilityOptions::ALL_KEYS
-        },
-        ..select(whole.direction, class, ks).indices(indices).without_fill().call
+        eligibility: EligibilityOptions { mask, nan_order, by_magnitude, ..EligibilityOptions::ALL_KEYS },
+        ..select(whole_call.direction, segments, ks).indices(indices).without_fill().call
     }
 }
 

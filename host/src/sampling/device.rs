@@ -1,6 +1,10 @@
-//! Sampling from logits in device memory: a selection into the workspace and a kernel that draws, or one
-//! kernel that searches whole rows.
-#![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
+//! Sampling from logits in device memory. A call takes one of two paths:
+//!
+//! * The *sorted path* selects the candidates into the workspace, and a second kernel samples from them.
+//! * The *search* is a single kernel that reads whole rows, and needs no workspace.
+//!
+//! In kernel names, `draw` stands for sampling.
+#![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
 use super::log_softmax::log_softmax_launch;
 use super::parameter::ParameterSource;
@@ -11,18 +15,18 @@ use super::{
 use crate::args::ArgSource;
 use crate::call::{Call, SegmentLayout};
 use crate::composite::JobPlan;
-use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{
     BisectedFilters, DeviceMemory, DeviceView, Gpu, KernelLaunch, LaunchMode, RawBuffer, WholeRowKernels,
     WholeRowLaunch, WorkspaceAllocator,
 };
 use crate::ids::{DeviceIdTable, IdMask, id_mask_kernel};
-use crate::job::impl_job;
+use crate::job::impl_device_job;
 use crate::key::{Direction, KeyType};
 use crate::logit::Logit;
 use crate::memory::Memory;
 use crate::plan::{EnginePlan, GpuPlan, Plan};
+use crate::requirement::Contract;
 use crate::rows::{InputRows, check_mask_size};
 use crate::table::DeclaredLengths;
 use crate::validate::elements_spanned_by_rows;
@@ -33,22 +37,26 @@ use cluster_topk_abi::params::{
 };
 use cluster_topk_abi::plan::KernelName;
 
-/// What comes before a draw from sorted candidates, on parts of the workspace.
+/// The steps that precede the sampling kernel on the sorted path. They write to the workspace.
 struct SortedPathSteps<'i, K: Logit> {
     id_mask: Option<IdMask<RawBuffer<u32>>>,
     selection: Call<'i, 'static, K, DeviceMemory>,
-    /// The addresses of its logits and columns.
-    output_addresses: [u64; 2],
+    /// The address of the logits that the selection writes.
+    candidate_logits: u64,
+    /// The address of the column indices that the selection writes.
+    candidate_columns: u64,
 }
 
-/// Where a kernel finds rows that [`dimensions`](crate::rows::dimensions) has checked, without a mask.
+/// Registers the logits as an input of `launch`, and returns their description for a kernel, without a mask.
+/// [`checked_dimensions`](crate::rows::checked_dimensions) must have accepted the rows.
 pub(super) fn lower_logit_rows<'s, K: Logit>(
-    (logits, form, stride): &'s (DeviceView<'_, K>, SegmentLayout<'_, DeviceMemory>, usize),
+    (logits, layout, stride): &'s (DeviceView<'_, K>, SegmentLayout<'_, DeviceMemory>, usize),
     [rows, length]: [usize; 2],
     launch: &mut KernelLaunch<'s>,
 ) -> Result<LogitRows, Error> {
-    let SegmentLayout::Rows { pitch, starts, .. } = form else { return Err(Error::NotRows) };
+    let SegmentLayout::Rows { pitch, starts, .. } = layout else { return Err(Error::NotRows) };
     let (pitch, row_length) = (pitch.unwrap_or(length) as u64, length as u64);
+    // The host cannot read the starts, so a row with a start may be anywhere in the buffer.
     let elements = match starts {
         Some(_) => DeviceMemory::view_len(logits),
         None => elements_spanned_by_rows(rows as u64, pitch, row_length, *stride) as usize,
@@ -69,16 +77,19 @@ pub(super) fn lower_logit_rows<'s, K: Logit>(
     })
 }
 
-/// The same rows under a mask. One without a row is not read: no token is left where a map names one.
-pub(super) const fn with_mask(vocabulary: LogitRows, eligible: Eligibility) -> LogitRows {
-    let mask = if eligible.rows.count > 0 { eligible.mask } else { 0 };
-    LogitRows { mask, mask_rows: eligible.rows, ..vocabulary }
+/// Adds a mask to `logit_rows`.
+///
+/// A mask that has no rows gets the address 0, so that it is not read. If a row map refers to a row of such a
+/// mask, all tokens are removed.
+pub(super) const fn with_mask(logit_rows: LogitRows, eligibility: Eligibility) -> LogitRows {
+    let mask = if eligibility.rows.count > 0 { eligibility.mask } else { 0 };
+    LogitRows { mask, mask_rows: eligibility.rows, ..logit_rows }
 }
 
-/// The plan of a job that searches whole rows, with the bound of `k` and the pitch of its output.
+/// Returns the public plan of a job whose main kernel searches whole rows.
 pub(super) fn cutoff_search_plan<K: Logit>(
-    of_gpu: GpuPlan,
-    [rows, length, max_k, pitch]: [usize; 4],
+    gpu_plan: GpuPlan,
+    [rows, length, max_k, output_pitch]: [usize; 4],
     reason: &'static str,
 ) -> Plan {
     Plan {
@@ -89,43 +100,52 @@ pub(super) fn cutoff_search_plan<K: Logit>(
         max_segment_size: length as u64,
         max_length_assumed: false,
         max_k: max_k as u64,
-        output_pitch: pitch as u64,
-        engine: EnginePlan::Gpu(of_gpu),
+        output_pitch: output_pitch as u64,
+        engine: EnginePlan::Gpu(gpu_plan),
         reason: reason.into(),
     }
 }
 
-/// Whether a search takes less time than it takes to sort `max_k` candidates and give them a block. The limits
-/// come from timings of both ways on an H200.
+/// Returns whether a search is faster than the sorted path. The thresholds come from timing both on an H200.
 fn is_search_faster_than_sort(
     gpu: &Gpu,
     SamplingShape { rows, length, max_k }: SamplingShape,
-    bisects: BisectedFilters,
+    filters: BisectedFilters,
 ) -> bool {
-    /// Sorting more candidates of a row takes longer than a bisection, however few the rows are.
+    /// Sorting more candidates per row takes longer than a bisection, even if there are few rows.
     const MAX_K_FOR_FAST_SORT: usize = 768;
-    // The steps of a bisection wait for each other, so it takes several microseconds even on an idle GPU. In that
-    // time a multiprocessor sorts and draws from so many candidates, of which each row counts for a warp at least.
-    let as_long = match bisects {
+    // Short rows are searched by bisection. Its steps depend on each other, so it takes several microseconds
+    // even on an idle GPU. In that time, an SM can sort and sample from the following number of candidates.
+    let break_even_candidates_per_sm = match filters {
         BisectedFilters { has_top_k: true, has_top_p: true, .. } => 1024,
         BisectedFilters { has_top_k: true, .. } => 512,
         BisectedFilters { has_top_p: true, .. } => 320,
         _ => 0,
     };
-    let is_quickly_sorted =
-        max_k <= MAX_K_FOR_FAST_SORT && rows.max(1) * max_k.max(32) <= as_long * gpu.sm_count() as usize;
+    // Each row occupies at least a warp, so it counts as at least 32 candidates.
+    let is_quickly_sorted = max_k <= MAX_K_FOR_FAST_SORT
+        && rows.max(1) * max_k.max(32) <= break_even_candidates_per_sm * gpu.sm_count() as usize;
     (length <= 64 || length <= (5 * max_k).min(MAX_SORTED_CANDIDATES)) && !is_quickly_sorted
 }
 
-impl_job!(
-    ['o, K: Logit, R, A, D, B] Sampling<'_, 'o, K, DeviceMemory>: 'o, DeviceMemory, Env<Gpu, R, A, D, B>,
-    workspace_bytes, prepare, capture
-);
+impl_device_job! {
+    ['o, K: Logit] Sampling<'_, 'o, K, DeviceMemory>: 'o;
 
-#[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
+    /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
+    fn prepare;
+
+    /// Returns the size of the workspace in bytes. See [`Job::workspace_bytes`](crate::Job::workspace_bytes).
+    ///
+    /// A call that sorts its candidates uses one logit plus 4 bytes per candidate, the workspace of the
+    /// selection, and room for a mask if it has ids. A call that does not sort uses none.
+    fn workspace_bytes;
+}
+
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
+    /// The kernel that samples from sorted candidates.
     const SORTED_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
 
+    /// Allocates the sorted path's buffers from `scratch`, and returns its steps.
     fn sorted_path_steps(
         &self,
         gpu: &Gpu,
@@ -137,17 +157,23 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let ids = self.ids.column_ids.filter(|_| rows > 0 && length > 0);
         let id_mask =
             ids.map(|ids| ids.allocate_id_mask(has_mask, [rows, length], |count| scratch.allocate(count)));
-        let mask = id_mask.map(|marks| marks.as_mask()).or(self.input.mask);
-        let all = rows.saturating_mul(max_k);
-        let (logits, columns) = (scratch.allocate::<K>(all), scratch.allocate::<i32>(all));
+        let mask = id_mask.map(|id_mask| id_mask.as_mask()).or(self.input.mask);
+        let candidate_count = rows.saturating_mul(max_k);
+        let logits = scratch.allocate::<K>(candidate_count);
+        let columns = scratch.allocate::<i32>(candidate_count);
         let selection =
             MaskedLogits { mask, ..self.input }.selection_call(max_k, logits.view_mut(), columns.view_mut());
         let selection = scratch.attach_workspace(gpu, selection, &SELECTION_SPEC)?;
-        Ok(SortedPathSteps { id_mask, selection, output_addresses: [logits.address, columns.address] })
+        Ok(SortedPathSteps {
+            id_mask,
+            selection,
+            candidate_logits: logits.address,
+            candidate_columns: columns.address,
+        })
     }
 
-    /// The parts of a call that sorts its candidates.
-    fn job_plan(&self, gpu: &Gpu, shape: SamplingShape) -> Result<JobPlan<'i, K>, Error> {
+    /// Returns the selection, kernels and workspace size of the sorted path.
+    fn sorted_path_plan(&self, gpu: &Gpu, shape: SamplingShape) -> Result<JobPlan<'i, K>, Error> {
         let mut scratch = WorkspaceAllocator::NONE;
         let SortedPathSteps { id_mask, selection: first_selection, .. } =
             self.sorted_path_steps(gpu, shape, &mut scratch)?;
@@ -163,69 +189,46 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         })
     }
 
-    /// Describes what `run` would do, and why. See [`Job::plan`](crate::Job::plan).
-    pub fn plan<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Plan, Error> {
-        let (gpu, shape) = (&env.engine, self.validate()?);
+    fn plan_on(&self, gpu: &Gpu, _: Contract) -> Result<Plan, Error> {
+        let shape = self.validate()?;
         let Some(search) = self.chosen_search_launch(gpu, shape)? else {
-            return self.job_plan(gpu, shape)?.into_plan(gpu);
+            return self.sorted_path_plan(gpu, shape)?.into_plan(gpu);
         };
-        let mut of_gpu = search.describe(gpu);
+        let mut gpu_plan = search.describe(gpu);
         if let Some(log_softmax) = self.optional_log_softmax_launch(gpu, shape) {
-            log_softmax.add_to_plan(&mut of_gpu);
+            log_softmax.add_to_plan(&mut gpu_plan);
         }
+        // If the call searches only for lack of workspace, report how much the sorted path needs.
         if self.preferred_search_launch(gpu, shape)?.is_none() {
-            of_gpu.wanted_workspace = Some(self.job_plan(gpu, shape)?.workspace_bytes as u64);
+            gpu_plan.wanted_workspace = Some(self.sorted_path_plan(gpu, shape)?.workspace_bytes as u64);
         }
         let reason = "tokens are drawn where their buffers are";
-        Ok(cutoff_search_plan::<K>(of_gpu, [shape.rows, shape.length, shape.max_k, 1], reason))
+        let output_pitch = 1;
+        Ok(cutoff_search_plan::<K>(gpu_plan, [shape.rows, shape.length, shape.max_k, output_pitch], reason))
     }
 
-    /// Returns the size of the workspace in bytes. See [`Job::workspace_bytes`](crate::Job::workspace_bytes).
-    ///
-    /// A call that sorts its candidates uses one logit plus 4 bytes per candidate, the workspace of the
-    /// selection, and room for a mask if it has ids. A call that does not sort uses none.
-    pub fn workspace_bytes<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<usize, Error> {
-        let (gpu, shape) = (&env.engine, self.validate()?);
+    fn workspace_bytes_on(&self, gpu: &Gpu, _: Contract) -> Result<usize, Error> {
+        let shape = self.validate()?;
         match self.preferred_search_launch(gpu, shape)? {
             Some(_) => Ok(0),
-            None => Ok(self.job_plan(gpu, shape)?.workspace_bytes),
+            None => Ok(self.sorted_path_plan(gpu, shape)?.workspace_bytes),
         }
     }
 
-    /// Loads the kernels in advance. See [`Job::prepare`](crate::Job::prepare).
-    pub fn prepare<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        let (gpu, shape) = (&env.engine, self.validate()?);
-        let sorts = self.preferred_search_launch(gpu, shape)?.is_none();
-        // Short rows get both ways, since the `k` of a capture may be given later. So may the workspace.
-        let may_do_either = self.may_sort_or_search(shape);
-        if sorts || may_do_either {
-            self.job_plan(gpu, shape)?.prepare(gpu)?;
+    fn prepare_on(&self, gpu: &Gpu, _: Contract) -> Result<(), Error> {
+        let shape = self.validate()?;
+        let prefers_sort = self.preferred_search_launch(gpu, shape)?.is_none();
+        // For short rows, load both paths, because the call that is captured later may have a different `k`.
+        // Load the sorted path even if the workspace is too small, because the caller may provide it later.
+        let may_take_either_path = self.may_sort_or_search(shape);
+        if prefers_sort || may_take_either_path {
+            self.sorted_path_plan(gpu, shape)?.prepare(gpu)?;
         }
-        if may_do_either || self.chosen_search_launch(gpu, shape)?.is_some() {
+        if may_take_either_path || self.chosen_search_launch(gpu, shape)?.is_some() {
             self.search_launch(gpu, shape)?.prepare(gpu)?;
         }
         gpu.prepare_kernel(Self::SORTED_KERNEL)?;
-        self.optional_log_softmax_launch(gpu, shape).map_or(Ok(()), |sum| sum.prepare(gpu))
-    }
-
-    /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
-    ///
-    /// It returns the same errors as on host memory, as far as the host can detect them. No output is written
-    /// in that case.
-    pub fn run<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
-        unsafe { self.enqueue(&env.engine, LaunchMode::Eager) }
-    }
-
-    /// Records the call into the CUDA graph that is being captured. See
-    /// [`Job::capture`](crate::Job::capture).
-    ///
-    /// # Safety
-    ///
-    /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
-    pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { self.enqueue(&env.engine, LaunchMode::Captured) }
+        self.optional_log_softmax_launch(gpu, shape).map_or(Ok(()), |log_softmax| log_softmax.prepare(gpu))
     }
 
     fn optional_log_softmax_launch(
@@ -236,37 +239,39 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.needs_log_softmax().then(|| log_softmax_launch::<K>(gpu, [rows, length]))
     }
 
-    /// Whether the rows are so short that their number and `k` decide between a sort and a search.
+    /// Returns whether the rows are so short that the choice of path depends on the number of rows and on
+    /// `k`.
     fn may_sort_or_search(&self, shape: SamplingShape) -> bool {
         !self.must_sort() && shape.length <= MAX_SORTED_CANDIDATES && !self.filters.needs_vocabulary_weight()
     }
 
-    /// The search of whole rows, unless a call with enough workspace sorts its candidates.
+    /// Returns the search's launch, or `None` if the call would take the sorted path given enough workspace.
     fn preferred_search_launch(
         &self,
         gpu: &Gpu,
         shape: SamplingShape,
     ) -> Result<Option<WholeRowLaunch>, Error> {
-        // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
+        // Top-p over the vocabulary needs the weight of every logit. Computing these is most of a search's
+        // work, so sorting would save nothing.
         let prefers_search = self.filters.needs_vocabulary_weight()
             || is_search_faster_than_sort(gpu, shape, self.bisected_filters(shape));
         let sorts = self.must_sort() || shape.max_k <= MAX_SORTED_CANDIDATES && !prefers_search;
         (!sorts).then(|| self.search_launch(gpu, shape)).transpose()
     }
 
-    /// The search that the call runs with the workspace that it was given, unless it sorts.
+    /// Returns the search's launch, or `None` if the call takes the sorted path with its actual workspace.
     fn chosen_search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<Option<WholeRowLaunch>, Error> {
         let preferred = self.preferred_search_launch(gpu, shape)?;
         if preferred.is_some() || self.must_sort() {
             return Ok(preferred);
         }
-        let given = self.workspace.as_ref().map_or(0, DeviceMemory::view_mut_len);
-        let mut scratch = WorkspaceAllocator::for_planning(Some(given));
+        let workspace_len = self.workspace.as_ref().map_or(0, DeviceMemory::view_mut_len);
+        let mut scratch = WorkspaceAllocator::for_planning(Some(workspace_len));
         self.sorted_path_steps(gpu, shape, &mut scratch)?;
         scratch.is_too_small().then(|| self.search_launch(gpu, shape)).transpose()
     }
 
-    /// The search of whole rows. It checks what a selection of the candidates would.
+    /// Plans the search. No selection runs on this path, so this also validates the stride and the mask.
     fn search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<WholeRowLaunch, Error> {
         let dimensions @ [rows, length] = InputRows::OutOfPlace(self.input.logits).dimensions()?;
         check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
@@ -290,7 +295,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.filters.bisected_filters::<K>(length, max_k)
     }
 
-    /// What the draw leaves for the log-softmax behind it.
+    /// Returns which logit the sampling kernel passes to the log-softmax kernel that follows it.
     const fn passed_logit(&self) -> PassedLogit {
         if !self.needs_log_softmax() {
             PassedLogit::None
@@ -301,39 +306,46 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
     }
 
+    /// Validates the call, and enqueues its kernels.
+    ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, lifetimes: LaunchMode) -> Result<(), Error> {
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
         let shape @ SamplingShape { rows, length, max_k, .. } = self.validate()?;
         if rows == 0 {
-            return gpu.check_capture_state(lifetimes);
+            return gpu.check_capture_state(launch_mode);
         }
-        let whole_rows = self.input.logits.lower();
+        let lowered_logits = self.input.logits.lower();
         let log_softmax = self.optional_log_softmax_launch(gpu, shape);
         let mut search = self.chosen_search_launch(gpu, shape)?;
-        // After any first call on short rows, a graph can capture a batch of any size.
-        let substitute =
+        // Kernels cannot be loaded during a capture. If the sorted path's selection turns out not to be
+        // loaded, short rows fall back to the search. After any one call on short rows, a graph can therefore
+        // capture a batch of any size.
+        let fallback_search =
             self.may_sort_or_search(shape).then(|| self.search_launch(gpu, shape)).transpose()?;
-        let (mut workspace, passed_logit) = (self.workspace.take(), self.passed_logit());
+        let mut workspace = self.workspace.take();
+        let passed_logit = self.passed_logit();
         let mut launch =
-            gpu.begin_launch(search.map_or(Self::SORTED_KERNEL, |search| search.kernel), lifetimes)?;
-        // A kernel that cannot be loaded must fail the call before anything is written.
-        [search.or(substitute), log_softmax]
+            gpu.begin_launch(search.map_or(Self::SORTED_KERNEL, |search| search.kernel), launch_mode)?;
+        // Load the kernels first, so that a failure to load one is reported before anything is written.
+        [search.or(fallback_search), log_softmax]
             .into_iter()
             .flatten()
             .try_for_each(|step| step.load_kernels(gpu))?;
         gpu.prepare_kernel(Self::SORTED_KERNEL)?;
         let mut scratch = launch.bind_workspace(&mut workspace)?;
-        let sorting =
+        let sorted_steps =
             search.is_none().then(|| self.sorted_path_steps(gpu, shape, &mut scratch)).transpose()?;
-        let (marks, [candidate_logits, candidate_columns]) =
-            sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.id_mask, sorting.output_addresses));
+        let (id_mask, candidate_logits, candidate_columns) = match &sorted_steps {
+            Some(steps) => (steps.id_mask, steps.candidate_logits, steps.candidate_columns),
+            None => (None, 0, 0),
+        };
         let ids = match &self.ids.column_ids {
             Some(ids) => ids.lower(&mut launch, [rows, length])?,
             None => DeviceIdTable::ABSENT,
         };
-        let given = launch.bind_mask(&self.input.mask, [rows, length])?;
+        let caller_mask = launch.bind_mask(&self.input.mask, [rows, length])?;
         let [survivors, probabilities] = match &mut self.survivors {
             Some(SurvivorOutputs { tokens, probabilities }) => [
                 launch.bind_output(BufferName::Survivors, tokens, rows * max_k)?.address,
@@ -342,9 +354,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             None => [0; 2],
         };
         let (k, [temperature, min_p, top_p]) = self.filters.lower(&mut launch, rows)?;
-        let unmasked = lower_logit_rows(&whole_rows, [rows, length], &mut launch)?;
-        let needs_vocabulary = self.filters.needs_vocabulary_weight();
-        let for_candidates = (max_k as u32).next_multiple_of(32).clamp(32, SamplingParams::MAX_THREADS);
+        let unmasked_rows = lower_logit_rows(&lowered_logits, [rows, length], &mut launch)?;
+        let needs_vocabulary_weight = self.filters.needs_vocabulary_weight();
+        let threads_for_candidates =
+            (max_k as u32).next_multiple_of(32).clamp(32, SamplingParams::MAX_THREADS);
         let params = SamplingParams {
             candidate_logits,
             candidate_columns,
@@ -357,7 +370,10 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 Some((_, out)) => launch.bind_output(BufferName::LogProbabilities, out, rows)?.address,
                 None => 0,
             },
-            logit_rows: with_mask(unmasked, marks.map_or(given, |marks| marks.to_eligibility())),
+            logit_rows: with_mask(
+                unmasked_rows,
+                id_mask.map_or(caller_mask, |id_mask| id_mask.to_eligibility()),
+            ),
             k,
             seed: self.seed.lower(&mut launch, BufferName::Seeds, rows, u64::from)?,
             position: self.position.lower(&mut launch, BufferName::Positions, rows, u64::from)?,
@@ -366,44 +382,52 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             top_p,
             max_k: max_k as u32,
             pitch: max_k as u32,
-            threads: if needs_vocabulary { SamplingParams::MAX_THREADS } else { for_candidates },
+            threads: if needs_vocabulary_weight {
+                SamplingParams::MAX_THREADS
+            } else {
+                threads_for_candidates
+            },
             is_bf16: (K::TYPE == KeyType::BF16).into(),
-            is_top_p_over_vocabulary: needs_vocabulary.into(),
+            is_top_p_over_vocabulary: needs_vocabulary_weight.into(),
             first_id: self.ids.offset as u32,
             passed_logit,
         };
         launch.finish_binding(&scratch)?;
-        if let Some(marks) = marks {
+        if let Some(id_mask) = id_mask {
             launch.set_kernel(id_mask_kernel::<K>())?;
-            // SAFETY: `validate` has found the ids and the mask long enough.
-            unsafe { marks.enqueue_build(&launch, ids, given) }?;
+            // SAFETY: the buffers are bound, and the kernel has been set. `validate` has checked the lengths
+            // of the ids and the mask.
+            unsafe { id_mask.enqueue_build(&launch, ids, caller_mask) }?;
             launch.set_kernel(Self::SORTED_KERNEL)?;
         }
-        if let Some(SortedPathSteps { selection, .. }) = sorting {
-            // SAFETY: the caller's promise. The launch whose workspace the selection uses has begun.
-            match unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, lifetimes) } {
-                Err(Error::NotPrepared) if let Some(substitute) = substitute => {
-                    launch.set_kernel(substitute.kernel)?;
-                    search = Some(substitute);
+        if let Some(SortedPathSteps { selection, .. }) = sorted_steps {
+            // SAFETY: the caller guarantees the conditions for a capture. `launch` has finished binding the
+            // workspace that the selection uses, and is still alive.
+            match unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, launch_mode) } {
+                Err(Error::NotPrepared) if let Some(fallback_search) = fallback_search => {
+                    launch.set_kernel(fallback_search.kernel)?;
+                    search = Some(fallback_search);
                 }
-                selected => selected?,
+                result => result?,
             }
         }
         match search {
-            // SAFETY: `validate` has found all buffers long enough, and `search` the mask.
+            // SAFETY: the search is the current kernel of `launch`. `search_launch` has checked the size of
+            // the mask, and `validate` has checked the lengths of the other buffers.
             Some(search) => unsafe { search.launch(&launch, params) }?,
             None => {
-                // SAFETY: a block for each row, behind the selection of its candidates. `validate` has found
-                // all buffers long enough, and the selection the mask.
+                // SAFETY: the kernel takes one block per row, and runs after the selection has written the
+                // candidates. The selection has checked the size of the mask, and `validate` has checked the
+                // lengths of the other buffers.
                 unsafe {
                     launch.launch(rows as u32, [params.threads, SamplingParams::REDUCTION_BYTES], &params)
                 }?
             }
         }
-        if let Some(sum) = log_softmax {
-            launch.set_kernel(sum.kernel)?;
+        if let Some(log_softmax) = log_softmax {
+            launch.set_kernel(log_softmax.kernel)?;
             let params = LogSoftmaxParams {
-                logit_rows: unmasked,
+                logit_rows: unmasked_rows,
                 ids: ids.address,
                 id_pitch: ids.pitch,
                 temperature: RowParameter {
@@ -417,31 +441,34 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
                 k: 1,
                 words_per_token: 1,
                 first_id: params.first_id,
-                passed_logit: passed_logit,
+                passed_logit,
                 is_bf16: params.is_bf16,
                 reserved: 0,
             };
-            // SAFETY: as above, behind the draw.
-            unsafe { sum.launch(&launch, params) }?;
+            // SAFETY: the kernel has been set, and uses the same validated buffers as the sampling kernel,
+            // which has been enqueued before it.
+            unsafe { log_softmax.launch(&launch, params) }?;
         }
         Ok(())
     }
 }
 
 impl FilterSettings<'_, DeviceMemory> {
-    /// The filters for which a team might bisect a row of `K` with this `length`, and up to `max_k` candidates.
+    /// Returns the filters for which the short-row kernel may have to bisect a row of `length` logits with up
+    /// to `max_k` candidates.
     pub(super) fn bisected_filters<K: Logit>(&self, length: usize, max_k: usize) -> BisectedFilters {
         let may_have_top_k = max_k < length || !matches!(self.k.source, ArgSource::Immediate(_));
-        // The only candidate is the best, which takes no bisection.
-        let has_choice = max_k > 1;
+        // A single candidate is simply the best token, which is found without bisection.
+        let has_several_candidates = max_k > 1;
         BisectedFilters {
-            has_top_k: has_choice && may_have_top_k,
-            has_top_p: has_choice && self.may_have_top_p(),
+            has_top_k: has_several_candidates && may_have_top_k,
+            has_top_p: has_several_candidates && self.may_have_top_p(),
             has_many_ties: size_of::<K>() < size_of::<f32>(),
         }
     }
 
-    /// `k`, and temperature, min-p and top-p.
+    /// Registers the filters' buffers as inputs of `launch`. Returns the kernel parameters for `k`, and for
+    /// temperature, min-p and top-p, in that order.
     pub(super) fn lower<'s>(
         &'s self,
         launch: &mut KernelLaunch<'s>,
@@ -468,16 +495,18 @@ impl Parameter<'_, f32, DeviceMemory> {
 }
 
 impl<T: Copy> Parameter<'_, T, DeviceMemory> {
+    /// Registers the parameter's buffer, if any, as an input of `launch`, and returns the kernel parameter.
+    /// `to_bits` encodes an immediate.
     fn lower<'s>(
         &'s self,
         launch: &mut KernelLaunch<'s>,
         name: BufferName,
         rows: usize,
-        bits: fn(T) -> u64,
+        to_bits: fn(T) -> u64,
     ) -> Result<RowParameter, Error> {
         let (view, count, stride_bytes) = match &self.0 {
             ParameterSource::Immediate(value) => {
-                return Ok(RowParameter { address: 0, stride_bytes: 0, immediate_bits: bits(*value) });
+                return Ok(RowParameter { address: 0, stride_bytes: 0, immediate_bits: to_bits(*value) });
             }
             ParameterSource::Shared(view) => (view, 1, 0),
             ParameterSource::PerRow(view) => (view, rows, size_of::<T>() as u64),

@@ -1,4 +1,4 @@
-//! The parameters that say which tokens of a row survive.
+//! The settings that decide which tokens of a row survive: top-k, temperature, min-p and top-p.
 
 use super::Among;
 use super::parameter::{IntoParameter, Parameter};
@@ -21,7 +21,7 @@ pub(super) struct FilterSettings<'i, M: Memory> {
 }
 
 impl<'i, M: Memory> FilterSettings<'i, M> {
-    /// Top-k alone.
+    /// Creates settings with the given top-k, and the defaults for everything else.
     pub(super) fn from_top_k(k: LoweredArg<'i, M>) -> Self {
         Self {
             k,
@@ -32,20 +32,24 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
         }
     }
 
-    /// Whether a row may have a top-p that is a share of its whole vocabulary.
+    /// Returns whether any row may apply top-p to its whole vocabulary, which needs the total weight of the
+    /// row.
     pub(super) fn needs_vocabulary_weight(&self) -> bool {
         self.top_p_among == Among::Vocabulary && self.may_have_top_p()
     }
 
+    /// Returns `false` only if top-p is an immediate that removes no token.
     pub(super) fn may_have_top_p(&self) -> bool {
         self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
     }
 
-    /// Whether the bounds of a `k` in a buffer let a row turn top-k off.
+    /// Returns whether the bounds of `k` allow a row to disable top-k. This only applies if `k` is in a
+    /// buffer.
     const fn may_disable_top_k(&self) -> bool {
         self.k.lo <= 0
     }
 
+    /// Returns temperature, min-p and top-p, each with its buffer's name for errors and its valid range.
     fn float_parameters(&self) -> [(Parameter<'i, f32, M>, BufferName, ParameterRange); 3] {
         let [temperature, min_p, top_p] = FILTER_RANGES;
         [
@@ -55,12 +59,15 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
         ]
     }
 
-    /// Checks what the host knows in any memory, and returns the most candidates of a row.
+    /// Runs the checks that read no buffer, and returns the largest number of candidates that a row can have.
     pub(super) fn checked_max_k(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
         let bound = match self.k.source {
             ArgSource::Immediate(k) => k,
-            _ => checked_max_k(self.k, rows).map(|most| if self.may_disable_top_k() { 0 } else { most })?
-                as i128,
+            _ => {
+                let upper_bound = checked_max_k(self.k, rows)?;
+                // `effective_top_k` turns 0 into the row length.
+                if self.may_disable_top_k() { 0 } else { upper_bound as i128 }
+            }
         };
         let max_k = effective_top_k(bound, length);
         for (parameter, buffer, range) in self.float_parameters() {
@@ -75,46 +82,48 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
     }
 }
 
-/// The filters of a row in host memory.
+/// The filter settings of one row, read from host memory.
 #[derive(Clone, Copy)]
 pub(super) struct RowFilterSettings {
-    /// Its best logit is not yet known.
+    /// The row's temperature, min-p and top-p. The rule's `best_logit` is not set yet.
     pub(super) sampling_rule: SamplingRule,
-    /// The most candidates.
+    /// The maximum number of candidates, which is the row length if top-k is disabled.
     pub(super) k: u32,
 }
 
 impl FilterSettings<'_, HostMemory> {
-    /// Checks the numbers in the buffers of a checked rule.
+    /// Checks the values of the parameters that are in buffers. [`checked_max_k`](Self::checked_max_k) must
+    /// have succeeded.
     pub(super) fn check_buffer_values(&self, rows: usize) -> Result<(), Error> {
         for (parameter, _, range) in self.float_parameters() {
             parameter.check_buffer_values(range, rows)?;
         }
         let LoweredArg { source, lo, hi } = self.k;
-        let is_each = matches!(source, ArgSource::Sequence(_));
+        let is_per_row = matches!(source, ArgSource::Sequence(_));
         if matches!(source, ArgSource::Immediate(_)) || self.may_disable_top_k() {
             return Ok(());
         }
-        (0..if is_each { rows } else { rows.min(1) }).try_for_each(|row| {
-            checked_k(is_each.then_some(row), source.get(row).unwrap_or(0), lo, hi).map(drop)
+        (0..if is_per_row { rows } else { rows.min(1) }).try_for_each(|row| {
+            checked_k(is_per_row.then_some(row), source.get(row).unwrap_or(0), lo, hi).map(drop)
         })
     }
 
-    /// Checks them, and returns the filters of each row.
+    /// Checks the values in the buffers, and returns the settings of each row.
     pub(super) fn per_row_settings(
         &self,
         rows: usize,
         max_k: usize,
     ) -> Result<Vec<RowFilterSettings>, Error> {
         self.check_buffer_values(rows)?;
-        // Rows mostly share their numbers, and a min-p takes as long as the draw from a short row.
-        let mut before = None;
+        // Reuse the previous row's rule if the parameters are equal, as they usually are. Building a rule
+        // with a min-p takes as long as sampling from a short row.
+        let mut previous = None;
         try_collect_vec((0..rows).map(|row| {
             let floats =
                 [self.temperature, self.min_p, self.top_p].map(|parameter| parameter.value_for_row(row));
-            let sampling_rule = match before {
-                Some((same, draw)) if same == floats => draw,
-                _ => before.insert((floats, SamplingRule::new(floats))).1,
+            let sampling_rule = match previous {
+                Some((previous_floats, rule)) if previous_floats == floats => rule,
+                _ => previous.insert((floats, SamplingRule::new(floats))).1,
             };
             RowFilterSettings {
                 sampling_rule,
@@ -124,7 +133,10 @@ impl FilterSettings<'_, HostMemory> {
     }
 }
 
-/// A `k` of `u64` keeps its bits, as in a kernel. No row has more than 2^31 − 1 logits.
-const fn effective_top_k(k: i128, most: usize) -> usize {
-    SamplingRule::effective_top_k(k as i64, most as u32) as usize
+/// Returns `k` if it is between 1 and `max_k`, and otherwise `max_k`.
+///
+/// A `u64` above `i64::MAX` wraps to a negative number, as it does in the kernels. `max_k` fits in a `u32`,
+/// because no row has more than 2^31 − 1 logits.
+const fn effective_top_k(k: i128, max_k: usize) -> usize {
+    SamplingRule::effective_top_k(k as i64, max_k as u32) as usize
 }

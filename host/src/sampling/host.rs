@@ -4,27 +4,28 @@ use super::filter_settings::RowFilterSettings;
 use super::top_tokens::TopTokens;
 use super::{Among, MaskedLogits, Sampling, SamplingShape, SurvivorOutputs};
 use crate::cpu::{RaceWinner, RowRace, RowSampler, SamplingScratch, SortedCandidates, try_filled_vec};
-use crate::env::{Engine, Env};
+use crate::env::Engine;
 use crate::error::Error;
-use crate::float_mode::in_default_float_mode;
 use crate::ids::IdMask;
-use crate::job::impl_job;
+use crate::job::impl_host_job;
 use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::requirement::Contract;
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 use std::sync::OnceLock;
 
-/// What a row has drawn.
+/// The result of sampling one row.
 #[derive(Clone, Copy)]
 struct SampledToken {
     token: i32,
     log_probability: f32,
-    /// The number of survivors and their units, if the candidates are sorted.
+    /// The number of survivors and their total fixed-point weight. Only used if the candidates are sorted.
     survivor_count_and_weight: (usize, WideSum),
 }
 
 impl SampledToken {
+    /// The result for a row that has no token to sample.
     const NONE: Self = Self {
         token: -1,
         log_probability: f32::NEG_INFINITY,
@@ -32,17 +33,26 @@ impl SampledToken {
     };
 }
 
-/// The marks of a draw whose ids leave some places empty.
+/// The masks that exclude the empty columns, for a call in which some id is −1.
 struct SamplingIdMasks {
-    /// Those of the selection and the draw.
+    /// Excludes the empty columns and the tokens that the caller has masked.
     with_caller_mask: IdMask<Vec<u32>>,
-    /// Those of a log-softmax that must ignore the caller's mask.
+    /// Excludes only the empty columns. It is built only if the caller has a mask and the call needs a
+    /// log-softmax, which must ignore that mask.
     without_caller_mask: Option<IdMask<Vec<u32>>>,
 }
 
-impl_job!(['o, K: Logit, E: Engine<HostMemory>, R, A, D, B] Sampling<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+/// The logits of a call, with the mask that each step must use.
+#[derive(Clone, Copy)]
+struct SamplingInputs<'i, K: Logit> {
+    for_sampling: MaskedLogits<'i, K, HostMemory>,
+    /// Ignores the caller's mask, but still excludes the empty columns.
+    for_log_softmax: MaskedLogits<'i, K, HostMemory>,
+}
 
-impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
+impl_host_job! {
+    ['o, K: Logit] Sampling<'_, 'o, K, HostMemory>: 'o;
+
     /// Returns the [plan](crate::Request::plan) for selecting the candidates.
     ///
     /// If the call does not sort its candidates, this is the plan for selecting the most likely token.
@@ -50,13 +60,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     /// # Errors
     ///
     /// Returns the same errors as `run`.
-    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.validate()?;
-        let best = in_default_float_mode(|| {
-            self.allocate_top_tokens(shape, &self.filters.per_row_settings(shape.rows, shape.max_k)?)
-        })?;
-        best.plan(&env.engine, self.inputs_with_id_masks(self.build_id_masks(shape)?.as_ref())[0])
-    }
+    fn plan;
 
     /// Selects the candidates on the engine of `env`, and samples from them on the CPU.
     ///
@@ -66,52 +70,70 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     ///
     /// Returns [`Error::NotRows`], [`Error::BadParameter`], [`Error::OutOfBounds`] for an invalid `k` or id,
     /// or an error of [`Request::run`](crate::Request::run). No output is written in that case.
-    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
-        in_default_float_mode(|| self.run_on(&env.engine))
+    fn run;
+}
+
+impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
+    fn plan_on(&self, engine: &impl Engine<HostMemory>, _: Contract) -> Result<Plan, Error> {
+        let shape @ SamplingShape { rows, length, max_k } = self.validate()?;
+        let settings = self.filters.per_row_settings(rows, max_k)?;
+        let top_tokens = TopTokens::new(&settings, length, self.must_sort())?;
+        let id_masks = self.build_id_masks(shape)?;
+        top_tokens.plan(engine, self.inputs_with_id_masks(id_masks.as_ref()).for_sampling)
     }
 
-    fn run_on(mut self, engine: &impl Engine<HostMemory>) -> Result<(), Error> {
-        let shape @ SamplingShape { rows, length, max_k, .. } = self.validate()?;
-        let rules = self.filters.per_row_settings(rows, max_k)?;
-        let marks = self.build_id_masks(shape)?;
-        let [allowed, all] = self.inputs_with_id_masks(marks.as_ref());
-        let best = self.allocate_top_tokens(shape, &rules)?.run_selection(engine, allowed, length)?;
-        // The log-softmax also reads the rows that the selection has skipped.
-        if self.needs_log_softmax() && rules.iter().any(|rule| rule.k == 0) {
-            all.check_every_row(rows)?;
+    fn run_on(mut self, engine: &impl Engine<HostMemory>, _: Contract) -> Result<(), Error> {
+        let shape @ SamplingShape { rows, length, max_k } = self.validate()?;
+        let settings = self.filters.per_row_settings(rows, max_k)?;
+        let id_masks = self.build_id_masks(shape)?;
+        let inputs = self.inputs_with_id_masks(id_masks.as_ref());
+        let top_tokens = TopTokens::new(&settings, length, self.must_sort())?;
+        let top_tokens = top_tokens.run_selection(engine, inputs.for_sampling, length)?;
+        // The selection has not validated the rows whose `k` is 0, but the log-softmax reads them.
+        if self.needs_log_softmax() && settings.iter().any(|row| row.k == 0) {
+            inputs.for_log_softmax.check_every_row(rows)?;
         }
 
-        let reads_all = self.needs_log_softmax() || self.filters.needs_vocabulary_weight();
-        let work = if reads_all { (rows * length) as u64 } else { best.estimate_logits_read(&rules, length) };
-        let (cpu, mut drawn, refused) =
-            (engine.cpu_engine(), try_filled_vec(SampledToken::NONE, rows)?, OnceLock::new());
-        cpu.for_each_part(&mut drawn, work, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
+        // Sample into a temporary buffer, so that no output is written if a row fails.
+        let reads_whole_rows = self.needs_log_softmax() || self.filters.needs_vocabulary_weight();
+        let logits_read = if reads_whole_rows {
+            (rows * length) as u64
+        } else {
+            top_tokens.estimate_logits_read(&settings, length)
+        };
+        let cpu = engine.cpu_engine();
+        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        let mut results = try_filled_vec(SampledToken::NONE, rows)?;
+        let first_error = OnceLock::new();
+        cpu.for_each_part(&mut results, logits_read, rows_per_task, |first_row, results| {
             let mut scratch = SamplingScratch::default();
-            for (row, drawn) in (first..).zip(drawn) {
-                match self.sample_row((row, rules[row]), shape, ([allowed, all], &best), &mut scratch) {
-                    Ok(own) => *drawn = own,
-                    Err(error) => return drop(refused.set(error)),
+            for (row, result) in (first_row..).zip(results) {
+                match self.sample_row(row, settings[row], shape, inputs, &top_tokens, &mut scratch) {
+                    Ok(sampled) => *result = sampled,
+                    Err(error) => return drop(first_error.set(error)),
                 }
             }
         });
-        refused.into_inner().map_or(Ok(()), Err)?;
+        first_error.into_inner().map_or(Ok(()), Err)?;
 
-        for (row, &SampledToken { token, log_probability, survivor_count_and_weight: (count, total) }) in
-            drawn.iter().enumerate()
-        {
-            self.tokens[row] = token;
+        for (row, result) in results.iter().enumerate() {
+            self.tokens[row] = result.token;
             if let Some((_, out)) = &mut self.log_probabilities {
-                out[row] = log_probability;
+                out[row] = result.log_probability;
             }
             if let Some(SurvivorOutputs { tokens, probabilities }) = &mut self.survivors {
-                let rule = SamplingRule { best_logit: best.best_logit(row), ..rules[row].sampling_rule };
-                let SortedCandidates { logits, tokens: candidates } =
-                    best.sorted_candidates(row, count as u32).expect("survivors are sorted");
+                let (survivor_count, total_weight) = result.survivor_count_and_weight;
+                let rule =
+                    SamplingRule { best_logit: top_tokens.best_logit(row), ..settings[row].sampling_rule };
+                let SortedCandidates { logits, tokens: columns } = top_tokens
+                    .sorted_candidates(row, survivor_count as u32)
+                    .expect("a call that lists its survivors sorts all candidates");
                 for rank in 0..max_k {
-                    (tokens[row * max_k + rank], probabilities[row * max_k + rank]) = match rank < count {
+                    let slot = row * max_k + rank;
+                    (tokens[slot], probabilities[slot]) = match rank < survivor_count {
                         true => (
-                            self.ids.token_id(row, candidates[rank] as u32),
-                            rule.probability(logits[rank].into(), total),
+                            self.ids.token_id(row, columns[rank] as u32),
+                            rule.probability(logits[rank].into(), total_weight),
                         ),
                         false => (-1, 0.0),
                     };
@@ -121,22 +143,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Ok(())
     }
 
-    fn allocate_top_tokens(
-        &self,
-        SamplingShape { length, .. }: SamplingShape,
-        rules: &[RowFilterSettings],
-    ) -> Result<TopTokens<K>, Error> {
-        TopTokens::new(rules, length, self.must_sort())
-    }
-
-    /// Checks the ids, and gives their marks if some places are empty.
+    /// Checks the ids, and builds their masks. Returns `None` if no column is empty.
     fn build_id_masks(
         &self,
         SamplingShape { rows, length, .. }: SamplingShape,
     ) -> Result<Option<SamplingIdMasks>, Error> {
         let dimensions = [rows, length];
-        let has_empty_places = self.ids.check_ids_and_detect_empty(dimensions)?;
-        let Some(ids) = self.ids.column_ids.filter(|_| has_empty_places) else {
+        let has_empty_columns = self.ids.check_ids_and_detect_empty(dimensions)?;
+        let Some(ids) = self.ids.column_ids.filter(|_| has_empty_columns) else {
             return Ok(None);
         };
         self.input.check_every_row(rows)?;
@@ -147,84 +161,83 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Ok(Some(SamplingIdMasks { with_caller_mask, without_caller_mask }))
     }
 
-    /// The rows that are drawn from, and those of a log-softmax.
-    fn inputs_with_id_masks<'s>(
-        &self,
-        marks: Option<&'s SamplingIdMasks>,
-    ) -> [MaskedLogits<'s, K, HostMemory>; 2]
+    fn inputs_with_id_masks<'s>(&self, id_masks: Option<&'s SamplingIdMasks>) -> SamplingInputs<'s, K>
     where
         'i: 's,
     {
         let MaskedLogits { logits, mask } = self.input.shorten_lifetime();
-        let allowed = marks.map(|marks| marks.with_caller_mask.as_mask()).or(mask);
-        let all = marks
-            .map(|marks| marks.without_caller_mask.as_ref().unwrap_or(&marks.with_caller_mask).as_mask());
-        [allowed, all].map(|mask| MaskedLogits { logits, mask })
+        let sampling_mask = id_masks.map(|masks| masks.with_caller_mask.as_mask()).or(mask);
+        let log_softmax_mask = id_masks
+            .map(|masks| masks.without_caller_mask.as_ref().unwrap_or(&masks.with_caller_mask).as_mask());
+        SamplingInputs {
+            for_sampling: MaskedLogits { logits, mask: sampling_mask },
+            for_log_softmax: MaskedLogits { logits, mask: log_softmax_mask },
+        }
     }
 
+    /// Samples the token of one row: from its sorted candidates if they suffice, and otherwise from the whole
+    /// row.
     fn sample_row(
         &self,
-        (number, RowFilterSettings { sampling_rule, k }): (usize, RowFilterSettings),
+        row: usize,
+        RowFilterSettings { sampling_rule, k }: RowFilterSettings,
         SamplingShape { length, max_k, .. }: SamplingShape,
-        ([allowed, all], best): ([MaskedLogits<'_, K, HostMemory>; 2], &TopTokens<K>),
+        inputs: SamplingInputs<'_, K>,
+        top_tokens: &TopTokens<K>,
         scratch: &mut SamplingScratch,
     ) -> Result<SampledToken, Error> {
-        let rule = SamplingRule { best_logit: best.best_logit(number), ..sampling_rule };
+        let rule = SamplingRule { best_logit: top_tokens.best_logit(row), ..sampling_rule };
         let k = rule.candidate_count(k.into(), max_k as u32);
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
-        let race = || {
-            let (seed, position) = (self.seed.value_for_row(number), self.position.value_for_row(number));
-            let race = ExponentialRace::new(seed, position, number as u32, !self.seed.is_per_row());
-            let ids = self.ids.column_ids.map(|ids| ids.row(number, length));
+        let make_race = || {
+            let (seed, position) = (self.seed.value_for_row(row), self.position.value_for_row(row));
+            let is_seed_shared = !self.seed.is_per_row();
+            let race = ExponentialRace::new(seed, position, row as u32, is_seed_shared);
+            let ids = self.ids.column_ids.map(|ids| ids.row(row, length));
             RowRace { race: ExponentialRace { first_id: self.ids.offset as u32, ..race }, ids }
         };
         let needs_vocabulary_weight = self.filters.needs_vocabulary_weight() && rule.top_p < 1.0;
-        let in_vocabulary = |logit: f32| {
-            let best = self.input.mask.is_none().then_some(rule.best_logit);
+        let vocabulary_log_probability = |logit: f32| {
+            // A mask may have hidden the row's largest logit from the selection.
+            let max_logit = self.input.mask.is_none().then_some(rule.best_logit);
+            let temperature = 1.0;
             let mut log_probability = [logit];
-            all.row(number, length).log_softmax(best, 1.0, &mut log_probability);
+            inputs.for_log_softmax.row(row, length).log_softmax(max_logit, temperature, &mut log_probability);
             log_probability[0]
         };
         let RaceWinner { token, logit, survivor_count_and_weight } =
-            match (k, best.sorted_candidates(number, k)) {
-                // A row without a token can still have NaNs, which its log-probability must show.
+            match (k, top_tokens.sorted_candidates(row, k)) {
+                // A row without a token may still contain NaNs, which make its log-probability NaN.
                 (0, _) if among == Some(Among::Vocabulary) => {
                     return Ok(SampledToken {
-                        log_probability: in_vocabulary(f32::NEG_INFINITY),
+                        log_probability: vocabulary_log_probability(f32::NEG_INFINITY),
                         ..SampledToken::NONE
                     });
                 }
                 (0, _) => return Ok(SampledToken::NONE),
-                (1, _) => RaceWinner::from_only_survivor(best.best_sort_key(number)),
+                (1, _) => RaceWinner::from_only_survivor(top_tokens.best_sort_key(row)),
                 (_, Some(sorted)) if !needs_vocabulary_weight => {
-                    RaceWinner::sample_from_sorted(sorted, (rule, None), race(), scratch)?
+                    let vocabulary_weight = None;
+                    RaceWinner::sample_from_sorted(sorted, (rule, vocabulary_weight), make_race(), scratch)?
                 }
-                (_, sorted) => {
-                    let needs_survivor_weight = self.must_sort() || among == Some(Among::Survivors);
-                    let (whole, best_sort_key, race) =
-                        (allowed.row(number, length), best.best_sort_key(number), race());
-                    RowSampler {
-                        logits: whole,
-                        sorted,
-                        best_sort_key,
-                        rule,
-                        k,
-                        needs_vocabulary_weight,
-                        needs_survivor_weight,
-                        race,
-                    }
-                    .sample(scratch)?
+                (_, sorted) => RowSampler {
+                    logits: inputs.for_sampling.row(row, length),
+                    sorted,
+                    best_sort_key: top_tokens.best_sort_key(row),
+                    rule,
+                    k,
+                    needs_vocabulary_weight,
+                    needs_survivor_weight: self.must_sort() || among == Some(Among::Survivors),
+                    race: make_race(),
                 }
+                .sample(scratch)?,
             };
+        let (_, survivor_weight) = survivor_count_and_weight;
         let log_probability = match among {
-            Some(Among::Survivors) => rule.log_probability(logit, survivor_count_and_weight.1),
-            Some(Among::Vocabulary) => in_vocabulary(logit),
+            Some(Among::Survivors) => rule.log_probability(logit, survivor_weight),
+            Some(Among::Vocabulary) => vocabulary_log_probability(logit),
             None => 0.0,
         };
-        Ok(SampledToken {
-            token: self.ids.token_id(number, token),
-            log_probability,
-            survivor_count_and_weight,
-        })
+        Ok(SampledToken { token: self.ids.token_id(row, token), log_probability, survivor_count_and_weight })
     }
 }

@@ -1,33 +1,34 @@
-//! The ids of tokens, where they are not the numbers of their columns.
+//! The mapping from a column of logits to its token id.
 
 use crate::cpu::{Simd, SimdOp, dispatch};
 use crate::error::{ArgumentName, Error};
 use crate::ids::{IdRows, NO_ID};
 use crate::memory::{HostMemory, Memory};
 
-/// The last column of the longest row has it.
+/// The largest token id, which is the last column index of the longest possible row.
 const MAX_TOKEN_ID: i64 = i32::MAX as i64 - 1;
 
 #[derive(Clone, Copy)]
 pub(super) struct TokenIds<'i, M: Memory> {
+    /// The ids that the caller has provided. Without them, a token's id is its column index.
     pub(super) column_ids: Option<IdRows<'i, M>>,
-    /// What is added to these, or to the numbers of the columns.
+    /// The offset that is added to every id.
     pub(super) offset: usize,
 }
 
 fn check_token_id(id: i128) -> Result<(), Error> {
-    let refused = Error::OutOfBounds {
+    let error = Error::OutOfBounds {
         argument: ArgumentName::Id,
         segment: None,
         lo: 0,
         hi: MAX_TOKEN_ID.into(),
         value: id,
     };
-    (0..=MAX_TOKEN_ID.into()).contains(&id).then_some(()).ok_or(refused)
+    (0..=MAX_TOKEN_ID.into()).contains(&id).then_some(()).ok_or(error)
 }
 
 impl<M: Memory> TokenIds<'_, M> {
-    /// Checks what the host knows in any memory.
+    /// Checks the offset and the length of the id buffer. The ids themselves are not read.
     pub(super) fn validate(&self, dimensions @ [_, length]: [usize; 2]) -> Result<(), Error> {
         let last_column = if self.column_ids.is_some() { 0 } else { length.saturating_sub(1) };
         check_token_id(self.offset as i128 + last_column as i128)?;
@@ -36,29 +37,32 @@ impl<M: Memory> TokenIds<'_, M> {
 }
 
 impl TokenIds<'_, HostMemory> {
-    /// Checks each id, after [`validate`](Self::validate). Returns whether any place is empty.
+    /// Checks the range of each id, and returns whether any column is empty. [`validate`](Self::validate)
+    /// must have succeeded.
     pub(super) fn check_ids_and_detect_empty(&self, dimensions: [usize; 2]) -> Result<bool, Error> {
-        let valid = NO_ID..=MAX_TOKEN_ID - self.offset as i64;
-        let mut has_empty_places = false;
+        let valid_ids = NO_ID..=MAX_TOKEN_ID - self.offset as i64;
+        let mut has_empty_columns = false;
         for ids in self.column_ids.into_iter().flat_map(|ids| ids.distinct_rows(dimensions)) {
-            let [least, most] = dispatch(MinMaxIdOp(ids));
-            let is_valid = valid.contains(&least) && valid.contains(&most);
-            if !is_valid && let Some(&id) = ids.iter().find(|id| !valid.contains(id)) {
+            let [min_id, max_id] = dispatch(MinMaxIdOp(ids));
+            let is_valid = valid_ids.contains(&min_id) && valid_ids.contains(&max_id);
+            if !is_valid && let Some(&id) = ids.iter().find(|id| !valid_ids.contains(id)) {
+                // Report the first invalid id.
                 check_token_id(i128::from(id) + if id < 0 { 0 } else { self.offset as i128 })?;
             }
-            has_empty_places |= least == NO_ID;
+            has_empty_columns |= min_id == NO_ID;
         }
-        Ok(has_empty_places)
+        Ok(has_empty_columns)
     }
 
-    /// The id of a token of a row, with the offset.
-    pub(super) fn token_id(&self, row: usize, token: u32) -> i32 {
-        let id = self.column_ids.map_or(token.into(), |ids| ids.ids[row * ids.pitch + token as usize]);
+    /// Returns the id of a column of `row`, including the offset.
+    pub(super) fn token_id(&self, row: usize, column: u32) -> i32 {
+        let id = self.column_ids.map_or(column.into(), |ids| ids.ids[row * ids.pitch + column as usize]);
         (id + self.offset as i64) as i32
     }
 }
 
-/// Finds the least and the largest of some ids and 0. A scalar loop would take longer than the draw.
+/// Computes the minimum and maximum of the ids, both starting from 0. It uses SIMD because a scalar loop
+/// would take longer than the sampling itself.
 struct MinMaxIdOp<'a>(&'a [i64]);
 
 impl SimdOp for MinMaxIdOp<'_> {
@@ -66,10 +70,10 @@ impl SimdOp for MinMaxIdOp<'_> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> [i64; 2] {
-        let (mut least, mut most) = (0, 0);
+        let (mut min_id, mut max_id) = (0, 0);
         for &id in self.0 {
-            (least, most) = (least.min(id), most.max(id));
+            (min_id, max_id) = (min_id.min(id), max_id.max(id));
         }
-        [least, most]
+        [min_id, max_id]
     }
 }

@@ -100,11 +100,12 @@ use crate::validate::check_buffer_len;
 use filter_settings::FilterSettings;
 use ids::TokenIds;
 
-/// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
-/// batch.
+/// The contract and backend of every selection in this module. Under a weaker contract, the order of equal
+/// logits would depend on the engine and the batch, and so would the sampled token.
 const SELECTION_SPEC: EnvSpec = EnvSpec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
 
-/// The most candidates that are sorted without need. One block sorts so many.
+/// The largest number of candidates that the engine sorts when it could search instead. A single thread
+/// block can sort this many.
 const MAX_SORTED_CANDIDATES: usize = 4096;
 
 /// The seed and position that determine the random numbers of a row.
@@ -255,21 +256,23 @@ pub struct Sampling<'i, 'o, K: Logit, M: Memory> {
     workspace: Option<M::ViewMut<'o, u8>>,
 }
 
-/// The numbers of a valid call.
+/// The dimensions of a validated sampling call.
 #[derive(Clone, Copy)]
 struct SamplingShape {
     rows: usize,
     length: usize,
+    /// The largest number of candidates that a row can have.
     max_k: usize,
 }
 
-/// What the selection gets.
+/// The logits and their optional mask, which together are the input of the selection.
 #[derive(Clone, Copy)]
 struct MaskedLogits<'i, K: Logit, M: Memory> {
     logits: Segments<'i, K, M, WholeBuffer>,
     mask: Option<Mask<'i, M>>,
 }
 
+/// The buffers that [`Sampling::survivors`] provides.
 struct SurvivorOutputs<'o, M: Memory> {
     tokens: M::ViewMut<'o, i32>,
     probabilities: M::ViewMut<'o, f32>,
@@ -426,31 +429,36 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Only sorted candidates give the survivors.
+    /// Returns whether the candidates must be sorted, because a search cannot list the survivors.
     const fn must_sort(&self) -> bool {
         self.survivors.is_some()
     }
 
+    /// Returns whether the call writes log-probabilities over the whole vocabulary.
     const fn needs_log_softmax(&self) -> bool {
         matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
     }
 
-    /// Checks what the host knows in any memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     fn validate(&self) -> Result<SamplingShape, Error> {
         let [rows, length] = checked_dimensions(self.input.logits)?;
         let max_k = self.filters.checked_max_k([rows, length])?;
         self.ids.validate([rows, length])?;
         if self.ids.column_ids.is_some() {
-            // The selection gets their marks, and so never sees this mask.
+            // With ids, the selection may receive an `IdMask` instead, and never check the caller's mask.
             check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         }
         self.seed.check_buffer_len(BufferName::Seeds, rows)?;
         self.position.check_buffer_len(BufferName::Positions, rows)?;
         check_buffer_len(BufferName::Tokens, rows as u128, M::view_mut_len::<i32>(&self.tokens))?;
         if let Some(SurvivorOutputs { tokens, probabilities }) = &self.survivors {
-            let all = rows as u128 * max_k as u128;
-            check_buffer_len(BufferName::Survivors, all, M::view_mut_len::<i32>(tokens))?;
-            check_buffer_len(BufferName::Probabilities, all, M::view_mut_len::<f32>(probabilities))?;
+            let survivors_len = rows as u128 * max_k as u128;
+            check_buffer_len(BufferName::Survivors, survivors_len, M::view_mut_len::<i32>(tokens))?;
+            check_buffer_len(
+                BufferName::Probabilities,
+                survivors_len,
+                M::view_mut_len::<f32>(probabilities),
+            )?;
         }
         if let Some((_, out)) = &self.log_probabilities {
             check_buffer_len(BufferName::LogProbabilities, rows as u128, M::view_mut_len::<f32>(out))?;
@@ -460,7 +468,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 }
 
 impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
-    /// The selection of `k` items from each row. Whatever cannot be drawn comes behind all that can.
+    /// Returns the selection of the `k` best logits and tokens of each row. NaNs rank last, so every token
+    /// that can be sampled comes before those that cannot.
     fn selection_call<'o>(
         self,
         k: usize,
@@ -471,7 +480,7 @@ impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
         self.masked_call(request.nan_order(NanOrder::Last).fill_with(K::NEG_INFINITY_LOGIT, -1))
     }
 
-    /// The call of a request under the mask.
+    /// Applies the mask, if there is one, to `request`, and returns its call.
     fn masked_call<'o, S: Argument<'i, M>, O>(
         self,
         request: Request<'i, 'o, K, M, S, O>,

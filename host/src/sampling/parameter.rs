@@ -1,8 +1,7 @@
-//! A number for all rows, or one for each.
+//! Sampling parameters, such as a temperature or a seed, which have one value for all rows or one per row.
 
 use crate::args::{Deferred, DeferredSequence, Number};
 use crate::error::{BufferName, Error};
-use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
 use crate::validate::check_buffer_len;
 use crate::validate::filters::{ParameterRange, check_parameter_range};
@@ -13,7 +12,9 @@ pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) ParameterSource<'a,
 
 #[derive(Clone, Copy)]
 pub(super) enum ParameterSource<'a, T: Copy + 'a, M: Memory> {
+    /// One value for all rows, which the host knows.
     Immediate(T),
+    /// One value for all rows, in the first element of a buffer.
     Shared(M::View<'a, T>),
     PerRow(M::View<'a, T>),
 }
@@ -27,7 +28,7 @@ impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
         if let ParameterSource::Immediate(value) = self.0 { Some(value) } else { None }
     }
 
-    /// Refuses a buffer that is too short for `rows` rows.
+    /// Checks that the parameter's buffer, if it has one, is long enough for `rows` rows.
     pub(super) fn check_buffer_len(&self, buffer: BufferName, rows: usize) -> Result<(), Error> {
         match &self.0 {
             ParameterSource::Immediate(_) => Ok(()),
@@ -40,7 +41,7 @@ impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
 }
 
 impl<T: Copy> Parameter<'_, T, HostMemory> {
-    /// The number of a row that it [covers](Self::check_buffer_len).
+    /// Returns the value for `row`. [`check_buffer_len`](Self::check_buffer_len) must have succeeded.
     pub(super) fn value_for_row(&self, row: usize) -> T {
         match self.0 {
             ParameterSource::Immediate(value) => value,
@@ -51,7 +52,7 @@ impl<T: Copy> Parameter<'_, T, HostMemory> {
 }
 
 impl<M: Memory> Parameter<'_, f32, M> {
-    /// Checks what the host knows in any memory: that it covers the rows, and the range of an immediate.
+    /// Checks the length of a buffer, or the range of an immediate. The values in a buffer are not read.
     pub(super) fn validate(
         &self,
         buffer: BufferName,
@@ -59,18 +60,18 @@ impl<M: Memory> Parameter<'_, f32, M> {
         rows: usize,
     ) -> Result<(), Error> {
         self.check_buffer_len(buffer, rows)?;
-        self.immediate()
-            .map_or(Ok(()), |value| in_default_float_mode(|| check_parameter_range(range, None, value)))
+        self.immediate().map_or(Ok(()), |value| check_parameter_range(range, None, value))
     }
 }
 
 impl Parameter<'_, f32, HostMemory> {
-    /// Checks the numbers in the buffer of a [checked](Self::validate) parameter.
+    /// Checks that the value of each row is within `range`. [`validate`](Self::validate) must have succeeded.
     pub(super) fn check_buffer_values(&self, range: ParameterRange, rows: usize) -> Result<(), Error> {
-        let is_each = self.is_per_row();
-        let count = if is_each { rows } else { rows.min(1) };
-        (0..count)
-            .try_for_each(|row| check_parameter_range(range, is_each.then_some(row), self.value_for_row(row)))
+        let is_per_row = self.is_per_row();
+        let count = if is_per_row { rows } else { rows.min(1) };
+        (0..count).try_for_each(|row| {
+            check_parameter_range(range, is_per_row.then_some(row), self.value_for_row(row))
+        })
     }
 }
 

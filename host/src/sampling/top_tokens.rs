@@ -1,4 +1,4 @@
-//! The best tokens of rows in host memory. Each row gets as many as its own filters need.
+//! Selects the best tokens of each row in host memory. Each row gets only as many as its own filters need.
 
 use super::filter_settings::RowFilterSettings;
 use super::{MAX_SORTED_CANDIDATES, MaskedLogits, SELECTION_SPEC};
@@ -14,45 +14,50 @@ use crate::validate::HostShape;
 use cluster_topk_abi::sampling::SamplingRule;
 use core::ops::Range;
 
-/// Whole rows of up to so many logits are sorted, many at a time.
+/// Up to this many candidates are sorted even if they are the whole row, because the CPU engine sorts such
+/// short rows in batches.
 const MAX_ALWAYS_SORTED_K: usize = 12;
 
-/// The best of so many `f32` is found by comparing them as they are, which is faster than a selection that
-/// ranks them. Threads share a longer row.
+/// The row lengths for which the largest `f32` logit is found by a plain scan. The scan compares floats
+/// directly, which is faster than a selection. Longer rows use a selection, which can split a row among
+/// threads.
 const ARGMAX_SCAN_LENGTHS: Range<usize> = 8192..1 << 18;
 
-/// The logits and the tokens of each row, the largest first.
+/// The best logits of each row and their tokens, in descending order.
 pub(super) struct TopTokens<K> {
-    /// How many each row has, or would have if none were masked.
+    /// The number of tokens that are requested for each row. A mask may leave fewer, and the rest is padding.
     counts: Vec<u32>,
+    /// The row stride of `logits` and `tokens`, which is the largest count.
     pitch: usize,
     logits: Vec<K>,
     tokens: Vec<i32>,
 }
 
 impl<K: Logit> TopTokens<K> {
-    /// Room for the candidates of rows of this `length` with these `rules`. A row whose candidates are faster
-    /// to find by a search gets only the best, unless it `must_sort`.
-    pub(super) fn new(rules: &[RowFilterSettings], length: usize, must_sort: bool) -> Result<Self, Error> {
-        let count = |&RowFilterSettings { sampling_rule, k }: &RowFilterSettings| {
+    /// Allocates the buffers for rows of `length` logits, with one entry of `settings` per row.
+    ///
+    /// A row that has so many candidates that a search is faster gets only its best token, unless `must_sort`
+    /// is set.
+    pub(super) fn new(settings: &[RowFilterSettings], length: usize, must_sort: bool) -> Result<Self, Error> {
+        let token_count = |&RowFilterSettings { sampling_rule, k }: &RowFilterSettings| {
+            // The best logit is not known yet. Any finite value gives the count for a row that has a token.
             let k = SamplingRule { best_logit: 0.0, ..sampling_rule }.candidate_count(k.into(), k) as usize;
-            let is_many = k == length || k > MAX_SORTED_CANDIDATES.min((length / 16).max(1024));
-            if is_many && k > MAX_ALWAYS_SORTED_K && !must_sort { 1 } else { k as u32 }
+            let prefers_search = k == length || k > MAX_SORTED_CANDIDATES.min((length / 16).max(1024));
+            if prefers_search && k > MAX_ALWAYS_SORTED_K && !must_sort { 1 } else { k as u32 }
         };
-        let counts = try_collect_vec(rules.iter().map(count))?;
+        let counts = try_collect_vec(settings.iter().map(token_count))?;
         let pitch = counts.iter().copied().max().unwrap_or(0) as usize;
-        let (logits, tokens) = (
-            try_filled_vec(K::NEG_INFINITY_LOGIT, rules.len() * pitch)?,
-            try_filled_vec(-1, rules.len() * pitch)?,
-        );
+        let logits = try_filled_vec(K::NEG_INFINITY_LOGIT, settings.len() * pitch)?;
+        let tokens = try_filled_vec(-1, settings.len() * pitch)?;
         Ok(Self { counts, pitch, logits, tokens })
     }
 
+    /// Returns the selection that fills the buffers. It has a per-row `k` only if the counts differ.
     fn selection_call<'s>(
         &'s mut self,
-        from: MaskedLogits<'s, K, HostMemory>,
+        input: MaskedLogits<'s, K, HostMemory>,
     ) -> Call<'s, 's, K, HostMemory> {
-        let call = from.selection_call(self.pitch, &mut self.logits[..], &mut self.tokens[..]);
+        let call = input.selection_call(self.pitch, &mut self.logits[..], &mut self.tokens[..]);
         if self.counts.iter().all(|&count| count as usize == self.pitch) {
             return call;
         }
@@ -62,65 +67,66 @@ impl<K: Logit> TopTokens<K> {
     pub(super) fn plan(
         mut self,
         engine: &impl Engine<HostMemory>,
-        from: MaskedLogits<'_, K, HostMemory>,
+        input: MaskedLogits<'_, K, HostMemory>,
     ) -> Result<Plan, Error> {
-        engine.plan(&self.selection_call(from.shorten_lifetime()), &SELECTION_SPEC)
+        engine.plan(&self.selection_call(input.shorten_lifetime()), &SELECTION_SPEC)
     }
 
+    /// Fills the buffers with the best tokens of each row of `input`.
     pub(super) fn run_selection(
         mut self,
         engine: &impl Engine<HostMemory>,
-        from: MaskedLogits<'_, K, HostMemory>,
+        input: MaskedLogits<'_, K, HostMemory>,
         length: usize,
     ) -> Result<Self, Error> {
         if self.pitch != 1 || !ARGMAX_SCAN_LENGTHS.contains(&length) || size_of::<K>() < size_of::<f32>() {
-            engine.run(self.selection_call(from.shorten_lifetime()), &SELECTION_SPEC)?;
+            engine.run(self.selection_call(input.shorten_lifetime()), &SELECTION_SPEC)?;
             return Ok(self);
         }
-        HostShape::resolve(&self.selection_call(from.shorten_lifetime()))?;
+        // No selection runs, so its arguments must be validated here.
+        HostShape::resolve(&self.selection_call(input.shorten_lifetime()))?;
         let (cpu, rows) = (engine.cpu_engine(), self.counts.len());
-        cpu.for_each_part(
-            &mut self.tokens,
-            (rows * length) as u64,
-            rows.div_ceil(4 * cpu.threads()),
-            |first, tokens| {
-                for (row, token) in (first..).zip(tokens) {
-                    *token = from.row(row, length).best_token().map_or(-1, |token| token as i32);
-                }
-            },
-        );
+        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        cpu.for_each_part(&mut self.tokens, (rows * length) as u64, rows_per_task, |first_row, tokens| {
+            for (row, token) in (first_row..).zip(tokens) {
+                *token = input.row(row, length).best_token().map_or(-1, |token| token as i32);
+            }
+        });
         for (row, (logit, &token)) in self.logits.iter_mut().zip(&self.tokens).enumerate() {
             if let Ok(token) = usize::try_from(token) {
-                let HostLogitRow { elements, stride, .. } = from.row(row, length);
+                let HostLogitRow { elements, stride, .. } = input.row(row, length);
                 *logit = elements[token * stride];
             }
         }
         Ok(self)
     }
 
-    /// The largest logit of a row, or −∞.
+    /// Returns the largest logit of `row`, or −∞ if the row has no token.
     pub(super) fn best_logit(&self, row: usize) -> f32 {
         self.logits.get(row * self.pitch).map_or(f32::NEG_INFINITY, |&best| best.into())
     }
 
-    /// The [place](SamplingRule::best_sort_key) of the best token of a row that has one.
+    /// Returns the [sort key](SamplingRule::sort_key) of the best token of `row`, which must have a token.
     pub(super) fn best_sort_key(&self, row: usize) -> u64 {
         SamplingRule::sort_key(self.best_logit(row), self.tokens[row * self.pitch] as u32)
     }
 
-    /// The `k` first logits and tokens of a row, unless it has to be searched for them.
+    /// Returns the `k` best logits and tokens of `row`. Returns `None` if fewer were requested, in which case
+    /// the row must be searched.
     pub(super) fn sorted_candidates(&self, row: usize, k: u32) -> Option<SortedCandidates<'_, K>> {
-        let places = row * self.pitch..row * self.pitch + k as usize;
+        let slots = row * self.pitch..row * self.pitch + k as usize;
         (k <= self.counts[row])
-            .then(|| SortedCandidates { logits: &self.logits[places.clone()], tokens: &self.tokens[places] })
+            .then(|| SortedCandidates { logits: &self.logits[slots.clone()], tokens: &self.tokens[slots] })
     }
 
-    /// About how many logits the rows make a draw read, if only those that are searched are read whole.
-    pub(super) fn estimate_logits_read(&self, rules: &[RowFilterSettings], length: usize) -> u64 {
-        let of_row = |(&count, rule): (&u32, &RowFilterSettings)| {
-            if count < rule.k && !rule.sampling_rule.is_greedy() { length as u64 } else { count.into() }
+    /// Estimates how many logits the sampler reads: the whole row if it is searched, and otherwise only its
+    /// sorted candidates.
+    pub(super) fn estimate_logits_read(&self, settings: &[RowFilterSettings], length: usize) -> u64 {
+        let logits_read = |(&count, row): (&u32, &RowFilterSettings)| {
+            let is_searched = count < row.k && !row.sampling_rule.is_greedy();
+            if is_searched { length as u64 } else { count.into() }
         };
-        self.counts.iter().zip(rules).map(of_row).sum()
+        self.counts.iter().zip(settings).map(logits_read).sum()
     }
 }
 
@@ -135,24 +141,25 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
         }
     }
 
-    /// Checks all `rows` and their rows of the mask. A selection skips the rows from which it selects nothing, so
-    /// a job that reads those must call this.
+    /// Validates every row of the logits and of the mask. A selection does not validate the rows from which
+    /// it selects nothing, so a job must call this before it reads such rows.
     pub(super) fn check_every_row(self, rows: usize) -> Result<(), Error> {
-        let (mut logits, mut tokens) =
-            (try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?, try_filled_vec(-1, rows)?);
+        let mut logits = try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?;
+        let mut tokens = try_filled_vec(-1, rows)?;
         HostShape::resolve(&self.shorten_lifetime().selection_call(1, &mut logits[..], &mut tokens[..]))
             .map(drop)
     }
 
-    /// A row of this `length`. The selection has checked it, and its row of the mask.
+    /// Returns one row of logits with its row of the mask. Both must have been validated, either by a
+    /// selection or by [`check_every_row`](Self::check_every_row).
     pub(super) fn row(&self, row: usize, length: usize) -> HostLogitRow<'i, K> {
-        let (logits, form, stride) = self.logits.lower();
+        let (logits, layout, stride) = self.logits.lower();
         // An empty row may start beyond the end of the logits and of the mask.
         if length == 0 {
             return HostLogitRow { elements: &[], stride, length, mask: None };
         }
-        let SegmentLayout::Rows { pitch, starts, .. } = form else {
-            unreachable!("other forms have been refused")
+        let SegmentLayout::Rows { pitch, starts, .. } = layout else {
+            unreachable!("validation rejects every layout except rows")
         };
         let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
         let elements = &logits[row * pitch.unwrap_or(length) + start * stride..];

@@ -1,12 +1,11 @@
-//! Sparse rows in device memory: a selection leaves the items in the workspace, and two launches of one
-//! kernel clear the rows and put them back.
-#![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
+//! Sparsification in device memory. A selection writes the items to the workspace. The scatter kernel then
+//! runs twice: first to clear the output rows, and then to write each item at its original index.
+#![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
 use super::{InputRows, SparseOutput, SparsifyParams, SparsifyShape, Sparsifying, selection_spec};
 use crate::args::LoweredArg;
 use crate::call::{Call, EnvSpec};
 use crate::composite::{JobPlan, impl_composite_job};
-use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, Gpu, LaunchMode, RawBuffer, WorkspaceAllocator};
 use crate::key::Key;
@@ -18,9 +17,10 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{ScalarSource, ScalarType, ScatterParams};
 use cluster_topk_abi::plan::KernelName;
 
-impl_composite_job!(['i, K: Key] Sparsifying<'i, '_, K, DeviceMemory>; ['o, K: Key] Sparsifying<'_, 'o, K, DeviceMemory>: 'o);
+impl_composite_job!(['o, K: Key] Sparsifying<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
+    /// Returns the scatter kernel for the output's element width. `place` is the name of its PTX module.
     const fn scatter_kernel(&self) -> KernelName {
         kernel_for!(if self.params.writes_keys { K::TYPE.width() } else { KeyWidth::W8 }, "place", "_scatter")
     }
@@ -30,15 +30,15 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
     }
 
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
-        let (shape, mut scratch, mut outputs) =
-            (self.validate()?, WorkspaceAllocator::NONE, WorkspaceAllocator::NONE);
-        let (out, spec, auxiliary_kernels) = (
-            outputs.allocate(shape.output_len),
-            selection_spec(contract),
-            [Some(self.scatter_kernel()), None, None],
-        );
+        let (shape, spec) = (self.validate()?, selection_spec(contract));
+        // The placeholder for the output has its own allocator, so that it does not count towards the
+        // workspace.
+        let mut placeholders = WorkspaceAllocator::NONE;
+        let out = placeholders.allocate(shape.output_len);
+        let mut scratch = WorkspaceAllocator::NONE;
         let (first_selection, _) =
-            plan_selection((gpu, &spec), self.params, self.inputs(), shape, out, &mut scratch)?;
+            plan_selection(gpu, &spec, self.params, self.inputs(), shape, out, &mut scratch)?;
+        let auxiliary_kernels = [Some(self.scatter_kernel()), None, None];
         Ok(JobPlan {
             spec,
             first_selection,
@@ -49,26 +49,30 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         })
     }
 
+    /// Validates the call, and enqueues its kernels.
+    ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
-        let (shape @ SparsifyShape { rows, length, max_items, pitch, output_len }, spec) =
-            (self.validate()?, selection_spec(contract));
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
+        let shape @ SparsifyShape { rows, length, max_items, pitch, output_len } = self.validate()?;
+        let spec = selection_spec(contract);
         if output_len == 0 {
-            return gpu.check_capture_state(lifetimes);
+            return gpu.check_capture_state(launch_mode);
         }
         let inputs = self.inputs();
-        let mut launch = gpu.begin_launch(self.scatter_kernel(), lifetimes)?;
+        let mut launch = gpu.begin_launch(self.scatter_kernel(), launch_mode)?;
         let mut scratch = launch.bind_workspace(&mut self.workspace)?;
         let out = match &mut self.out {
             SparseOutput::Keys(out) => launch.bind_output(BufferName::Sparse, out, output_len)?,
+            // Flags are never read as keys, so only their address is kept. That gives both arms the same
+            // type.
             SparseOutput::Flags(out) => launch.bind_output(BufferName::Sparse, out, output_len)?.to_empty(),
         };
-        let (call, SelectedItemAddresses { keys, indices, counts }) =
-            plan_selection((gpu, &spec), self.params, inputs, shape, out, &mut scratch)?;
+        let (selection, SelectedItemAddresses { keys, indices, counts }) =
+            plan_selection(gpu, &spec, self.params, inputs, shape, out, &mut scratch)?;
         let k = launch.bind_scalar(BufferName::Ks, &self.k, rows)?;
-        // Only the selection reads it, but it must not lie in the workspace or the output.
+        // Only the selection reads the mask. Binding it checks that it overlaps neither workspace nor output.
         launch.bind_mask(&self.mask, [rows, length])?;
         let params = ScatterParams {
             keys: if self.params.writes_keys { keys } else { 0 },
@@ -84,27 +88,31 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
             threads_log2: 0,
         };
         launch.finish_binding(&scratch)?;
-        // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
-        unsafe { gpu.enqueue_selection(call, &spec, lifetimes) }?;
-        for (indices, each) in [(0, length.div_ceil(4)), (indices, max_items)] {
-            let params = |threads_log2| ScatterParams { indices, threads_log2, ..params };
-            // SAFETY: `validate` has found the output long enough. The selection has written the items, and
-            // reads the keys no more.
-            unsafe { launch.launch_per_item([rows, each], params) }?;
+        // SAFETY: the caller guarantees the conditions for a capture. `launch` has finished binding the
+        // buffers that the selection uses, and is still alive.
+        unsafe { gpu.enqueue_selection(selection, &spec, launch_mode) }?;
+        // The first launch has no indices, which makes it clear the rows, with a thread for every four
+        // elements. The second launch writes the items, with a thread for each.
+        for (indices, threads_per_row) in [(0, length.div_ceil(4)), (indices, max_items)] {
+            let make_params = |threads_log2| ScatterParams { indices, threads_log2, ..params };
+            // SAFETY: `validate` has checked the length of the output. These launches run after the
+            // selection, which has then written the items and finished reading any in-place keys.
+            unsafe { launch.launch_per_item([rows, threads_per_row], make_params) }?;
         }
         Ok(())
     }
 }
 
-/// Where the selection leaves the items in the workspace.
+/// The addresses in the workspace to which the selection writes its items.
 struct SelectedItemAddresses {
     keys: u64,
     indices: u64,
-    /// The number of each row's, if a mask may leave fewer than `k`.
+    /// The address of each row's number of items. It is only needed with a mask, which may leave fewer than
+    /// `k`.
     counts: Option<u64>,
 }
 
-/// What is selected from.
+/// The inputs of the selection, copied from the job so that its output can be borrowed at the same time.
 #[derive(Clone, Copy)]
 struct SparsifyInputs<'i, K: Key> {
     keys: InputRows<'i, K, DeviceMemory>,
@@ -112,10 +120,12 @@ struct SparsifyInputs<'i, K: Key> {
     mask: Option<Mask<'i, DeviceMemory>>,
 }
 
-/// The selection into the workspace. `out` is the output.
+/// Allocates the item buffers from `scratch`, and returns the selection that fills them, and their addresses.
+/// If the call is in place, the selection reads its keys from `out`.
 fn plan_selection<'i, K: Key>(
-    (gpu, spec): (&Gpu, &EnvSpec),
-    goal: SparsifyParams,
+    gpu: &Gpu,
+    spec: &EnvSpec,
+    params: SparsifyParams,
     SparsifyInputs { keys, k, mask }: SparsifyInputs<'i, K>,
     SparsifyShape { rows, length, max_items, pitch, .. }: SparsifyShape,
     out: RawBuffer<K>,
@@ -125,11 +135,11 @@ fn plan_selection<'i, K: Key>(
         InputRows::OutOfPlace(segments) => segments,
         InputRows::InPlace(_) => Segments::rows(out.view(), rows, length).pitch(pitch).erase_static_bound(),
     };
-    let keys = scratch.allocate(if goal.writes_keys { rows * max_items } else { 0 });
+    let keys = scratch.allocate(if params.writes_keys { rows * max_items } else { 0 });
     let indices = scratch.allocate(rows * max_items);
     let counts = mask.map(|_| scratch.allocate::<u32>(rows));
-    let mut call = goal.with_item_outputs(
-        goal.selection_call(segments, k, mask),
+    let mut call = params.with_item_outputs(
+        params.selection_call(segments, k, mask),
         max_items,
         keys.view_mut(),
         indices.view_mut(),

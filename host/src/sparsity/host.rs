@@ -1,37 +1,37 @@
-//! Sparse rows in host memory.
+//! Sparsification in host memory. A selection lists the items to keep, which are then scattered into cleared
+//! rows. Calls that keep many keys use [`thresholds`](super::thresholds) instead.
 
 use super::{InputRows, SparseOutput, SparsifyShape, Sparsifying, selection_spec};
 use crate::call::Call;
 use crate::cpu::{Cpu, try_collect_vec, try_filled_vec};
-use crate::env::{Engine, Env};
+use crate::env::Engine;
 use crate::error::Error;
-use crate::job::impl_job;
+use crate::job::impl_host_job;
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
+use crate::requirement::Contract;
 use crate::segments::Segments;
 
-impl_job!(['o, K: Key, E: Engine<HostMemory>, R, A, D, B] Sparsifying<'_, 'o, K, HostMemory>: 'o, HostMemory, Env<E, R, A, D, B>);
+/// The selected items, in rows of `max_items`.
+struct SparsifyItems<K> {
+    /// Empty if the job writes flags.
+    keys: Vec<K>,
+    indices: Vec<u32>,
+}
 
-/// The keys and the indices of the items.
-type SparsifyItems<K> = (Vec<K>, Vec<u32>);
-
-/// Stands behind the indices of a row that has fewer items than the bound of `k`.
+/// The index that pads a row with fewer than `max_items` items.
 const ABSENT_INDEX: u32 = u32::MAX;
 
-impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
+impl_host_job! {
+    ['o, K: Key] Sparsifying<'_, 'o, K, HostMemory>: 'o;
+
     /// Returns the [plan](crate::Job::plan) for selecting the keys to keep.
     ///
     /// # Errors
     ///
     /// Returns the same errors as `run`.
-    pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
-        let shape = self.validate()?;
-        if shape.uses_thresholds() {
-            return self.plan_with_thresholds(&env.engine, &selection_spec(env.contract), shape);
-        }
-        Ok(self.with_item_buffers(shape, |call| env.engine.plan(&call, &selection_spec(env.contract)))?.0)
-    }
+    fn plan;
 
     /// Selects the keys on the engine of `env`, and writes the output rows on the CPU.
     ///
@@ -39,39 +39,50 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     ///
     /// Returns [`Error::NotRows`], or an error of [`Request::run`](crate::Request::run). No output is written
     /// in that case.
-    pub fn run<E: Engine<HostMemory>, R, A, D, B>(self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
-        let shape = self.validate()?;
+    fn run;
+}
+
+impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
+    fn plan_on(&self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<Plan, Error> {
+        let (shape, spec) = (self.validate()?, selection_spec(contract));
         if shape.uses_thresholds() {
-            return self.run_with_thresholds(&env.engine, &selection_spec(env.contract), shape);
+            return self.plan_with_thresholds(engine, &spec, shape);
         }
-        let ((), (keys, indices)) =
-            self.with_item_buffers(shape, |call| env.engine.run(call, &selection_spec(env.contract)))?;
+        let (plan, _) = self.with_item_buffers(shape, |call| engine.plan(&call, &spec))?;
+        Ok(plan)
+    }
+
+    fn run_on(self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<(), Error> {
+        let (shape, spec) = (self.validate()?, selection_spec(contract));
+        if shape.uses_thresholds() {
+            return self.run_with_thresholds(engine, &spec, shape);
+        }
+        let ((), SparsifyItems { keys, indices }) =
+            self.with_item_buffers(shape, |call| engine.run(call, &spec))?;
         match self.out {
-            SparseOutput::Keys(out) => scatter(&env.engine.cpu_engine(), shape, &indices, |at| keys[at], out),
-            SparseOutput::Flags(out) => scatter(&env.engine.cpu_engine(), shape, &indices, |_| 1, out),
+            SparseOutput::Keys(out) => scatter(&engine.cpu_engine(), shape, &indices, |slot| keys[slot], out),
+            SparseOutput::Flags(out) => scatter(&engine.cpu_engine(), shape, &indices, |_| 1, out),
         }
     }
 
-    /// Calls `then` with the selection of the items, and returns them, too.
+    /// Allocates buffers for the items, and calls `use_call` with the selection that writes them. Returns the
+    /// result of `use_call`, and the buffers.
     fn with_item_buffers<T>(
         &self,
         shape: SparsifyShape,
-        then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
+        use_call: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
     ) -> Result<(T, SparsifyItems<K>), Error> {
         let SparsifyShape { rows, max_items, .. } = shape;
         let mut keys =
             try_filled_vec(K::zeroed(), if self.params.writes_keys { rows * max_items } else { 0 })?;
         let mut indices = try_filled_vec(ABSENT_INDEX, rows * max_items)?;
-        let done = then(self.params.with_item_outputs(
-            self.selection_call(shape),
-            max_items,
-            &mut keys,
-            &mut indices,
-        ))?;
-        Ok((done, (keys, indices)))
+        let call =
+            self.params.with_item_outputs(self.selection_call(shape), max_items, &mut keys, &mut indices);
+        let result = use_call(call)?;
+        Ok((result, SparsifyItems { keys, indices }))
     }
 
-    /// The selection, without outputs.
+    /// Returns the selection of the keys to keep, with no outputs attached.
     pub(super) fn selection_call<'o>(
         &self,
         SparsifyShape { rows, length, pitch, .. }: SparsifyShape,
@@ -81,7 +92,9 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             (InputRows::InPlace(_), SparseOutput::Keys(out)) => {
                 Segments::rows(&**out, rows, length).pitch(pitch).erase_static_bound()
             }
-            (InputRows::InPlace(_), SparseOutput::Flags(_)) => unreachable!("flags are no keys"),
+            (InputRows::InPlace(_), SparseOutput::Flags(_)) => {
+                unreachable!("flags are never written in place")
+            }
         };
         self.params.selection_call(
             rows,
@@ -91,22 +104,24 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     }
 }
 
-/// Clears the rows of `out`, and writes what `item` gives for each place of the `indices`.
+/// Zeroes each row of `out`, and then writes `value(slot)` to the column `indices[slot]` for each of the
+/// row's items.
 fn scatter<T: Key>(
     cpu: &Cpu,
     shape: SparsifyShape,
     indices: &[u32],
-    item: impl Fn(usize) -> T + Send + Sync,
+    value: impl Fn(usize) -> T + Send + Sync,
     out: &mut [T],
 ) -> Result<(), Error> {
     let SparsifyShape { rows, length, max_items, pitch, output_len } = shape;
-    let mut outs = try_collect_vec(out[..output_len].chunks_mut(pitch.max(1)).take(rows))?;
-    cpu.for_each_part(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
-        for (row, out) in (first..).zip(outs) {
+    let mut out_rows = try_collect_vec(out[..output_len].chunks_mut(pitch.max(1)).take(rows))?;
+    let rows_per_task = rows.div_ceil(4 * cpu.threads());
+    cpu.for_each_part(&mut out_rows, (rows * length) as u64, rows_per_task, |first_row, out_rows| {
+        for (row, out) in (first_row..).zip(out_rows) {
             out[..length].fill(T::zeroed());
-            let places =
-                (row * max_items..(row + 1) * max_items).take_while(|&at| indices[at] != ABSENT_INDEX);
-            places.for_each(|at| out[indices[at] as usize] = item(at));
+            let slots =
+                (row * max_items..(row + 1) * max_items).take_while(|&slot| indices[slot] != ABSENT_INDEX);
+            slots.for_each(|slot| out[indices[slot] as usize] = value(slot));
         }
     });
     Ok(())

@@ -92,6 +92,7 @@ pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
     k: LoweredArg<'i, M>,
     mask: Option<Mask<'i, M>>,
     out: SparseOutput<'o, K, M>,
+    /// The row stride of the output, if the caller has set one.
     pitch: Option<usize>,
     workspace: Option<M::ViewMut<'o, u8>>,
 }
@@ -101,6 +102,7 @@ struct SparsifyParams {
     direction: Direction,
     nan_order: NanOrder,
     by_magnitude: bool,
+    /// Whether the output receives keys, as opposed to flags.
     writes_keys: bool,
 }
 
@@ -109,15 +111,16 @@ enum SparseOutput<'o, K: Key, M: Memory> {
     Flags(M::ViewMut<'o, u8>),
 }
 
-/// The numbers of a valid call.
+/// The dimensions of a validated call.
 #[derive(Clone, Copy)]
 struct SparsifyShape {
     rows: usize,
     length: usize,
-    /// The most items of a row.
+    /// The maximum number of keys that a row keeps.
     max_items: usize,
+    /// The row stride of the output. It is at least `length`.
     pitch: usize,
-    /// The elements from the first that is written to the last.
+    /// The number of output elements from the start of the first row to the end of the last row.
     output_len: usize,
 }
 
@@ -173,24 +176,26 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Checks what the host knows in any memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     fn validate(&self) -> Result<SparsifyShape, Error> {
         let [rows, length] = self.keys.dimensions()?;
-        let (max_items, pitch) = (checked_max_k(self.k, rows)?.min(length), self.pitch.unwrap_or(length));
+        let max_items = checked_max_k(self.k, rows)?.min(length);
+        let pitch = self.pitch.unwrap_or(length);
         check_mask_size(self.mask, rows, DeclaredLengths::Exactly(length))?;
-        let written = required_output_len(rows, length, pitch)?;
-        let given = match &self.out {
+        let output_len = required_output_len(rows, length, pitch)?;
+        let buffer_len = match &self.out {
             SparseOutput::Keys(out) => M::view_mut_len::<K>(out),
             SparseOutput::Flags(out) => M::view_mut_len::<u8>(out),
         };
-        check_buffer_len(BufferName::Sparse, written, given)?;
+        check_buffer_len(BufferName::Sparse, output_len, buffer_len)?;
+        // The pitch of a single row is not validated, so it must not be used.
         let pitch = if rows > 1 { pitch } else { length };
-        Ok(SparsifyShape { rows, length, max_items, pitch, output_len: written as usize })
+        Ok(SparsifyShape { rows, length, max_items, pitch, output_len: output_len as usize })
     }
 }
 
 impl SparsifyParams {
-    /// The selection, without outputs.
+    /// Returns the selection of the keys to keep, with no outputs attached.
     fn selection_call<'i, 'o, G: IntoSegments<'i>>(
         self,
         rows: G,
@@ -207,25 +212,28 @@ impl SparsifyParams {
         Call { eligibility, ..call }
     }
 
-    /// Has the selection write its items, into rows of `items`. `keys` are not written for flags.
+    /// Makes `selection` write its items to `keys` and `indices`, in rows of `max_items`. If the job writes
+    /// flags, `keys` is not used.
     fn with_item_outputs<'i, 'o, K: Key, M: Memory>(
         self,
         selection: Call<'i, 'o, K, M>,
-        items: usize,
+        max_items: usize,
         keys: impl Output<'o, Elem = K, Memory = M>,
         indices: impl Output<'o, Elem = u32, Memory = M>,
     ) -> Call<'i, 'o, K, M> {
         Call {
             keys_out: self.writes_keys.then(|| keys.into_view_mut()),
             payload: PayloadOut::Index(IndexOut::U32(indices.into_view_mut())),
-            output_pitch: Some(items),
+            output_pitch: Some(max_items),
             ..selection
         }
     }
 }
 
-const fn selection_spec(asked: Contract) -> EnvSpec {
-    let contract = Contract { ordering: OutputOrdering::Unsorted, ..asked };
+/// Returns the contract and backend for the selection. The items are scattered by index, so their order does
+/// not matter.
+const fn selection_spec(requested: Contract) -> EnvSpec {
+    let contract = Contract { ordering: OutputOrdering::Unsorted, ..requested };
     EnvSpec { contract, backend: BackendOverride::Automatic }
 }
 

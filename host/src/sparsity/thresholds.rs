@@ -1,5 +1,7 @@
-//! Sparse rows in host memory that keep many of their keys. A list of the items would take more memory than
-//! the rows, so each key is compared with the k-th of its row instead.
+//! Sparsification in host memory, for calls that keep many keys.
+//!
+//! A list of the items could take more memory than the rows themselves. Instead, this path finds the k-th key
+//! of each row, and then compares every key of the row with that threshold.
 
 use super::{InputRows, SparseOutput, SparsifyShape, Sparsifying};
 use crate::call::{Call, EnvSpec, KthOut};
@@ -14,31 +16,38 @@ use crate::memory::HostMemory;
 use crate::plan::{CpuStrategy, EnginePlan, Plan};
 use crate::validate::HostShape;
 
-/// From this length on, the candidates that a selection gathers for the k-th key of one row are too many.
+/// Rows of at least this length find their k-th key with histograms. A selection would gather too many
+/// candidates for such a row.
 const MIN_LEN_FOR_HISTOGRAMS: usize = 1 << 18;
 
-/// The keys that are written at a time. They stay in the cache between a copy and their comparison.
+/// Rows are written in *pieces* of this many keys, so that the keys stay in the cache between being copied
+/// and being compared.
 const KEYS_PER_PIECE: usize = 32 * KEYS_PER_TILE;
 
 impl SparsifyShape {
-    /// Whether a list of the items would be large, beside the rows and in itself. For shorter rows the
-    /// thresholds would be, too.
+    /// Returns whether to use thresholds instead of a list of items. That is worthwhile if the list would be
+    /// large, both in total and relative to the rows. Short rows always use a list, because one threshold per
+    /// row would take much memory too.
     pub(super) const fn uses_thresholds(self) -> bool {
-        // The candidates of a long row take several times the memory of its items.
-        let share = if self.length >= MIN_LEN_FOR_HISTOGRAMS { 64 } else { 16 };
-        self.length >= 256 && self.max_items >= self.length / share && self.rows * self.max_items >= 1 << 16
+        // Long rows switch at a smaller `k`, since their candidates take several times the memory of the
+        // items.
+        let max_keys_per_item = if self.length >= MIN_LEN_FOR_HISTOGRAMS { 64 } else { 16 };
+        self.length >= 256
+            && self.max_items >= self.length / max_keys_per_item
+            && self.rows * self.max_items >= 1 << 16
     }
 }
 
-/// The k-th key of each row, and its counts.
+/// The outputs of a selection that finds the k-th key of each row.
 struct KthKeyBuffers<K> {
     keys: Vec<K>,
+    /// The number of keys in each row that are better than its k-th key.
     better_counts: Vec<u32>,
+    /// The number of keys in each row that tie with its k-th key. It stays 0 for a row that keeps no key.
     tie_counts: Vec<u32>,
 }
 
 impl<K: Key> KthKeyBuffers<K> {
-    /// A row without items keeps its 0 ties.
     fn new(rows: usize) -> Result<Self, Error> {
         Ok(Self {
             keys: try_filled_vec(K::zeroed(), rows)?,
@@ -47,6 +56,7 @@ impl<K: Key> KthKeyBuffers<K> {
         })
     }
 
+    /// Makes `selection` write to these buffers.
     fn attach_to_call<'i, 'o>(
         &'o mut self,
         selection: Call<'i, 'o, K, HostMemory>,
@@ -70,8 +80,8 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         spec: &EnvSpec,
         shape: SparsifyShape,
     ) -> Result<Plan, Error> {
-        let mut found = KthKeyBuffers::new(shape.rows)?;
-        let call = found.attach_to_call(self.selection_call(shape));
+        let mut kth_buffers = KthKeyBuffers::new(shape.rows)?;
+        let call = kth_buffers.attach_to_call(self.selection_call(shape));
         if shape.length < MIN_LEN_FOR_HISTOGRAMS {
             return engine.plan(&call, spec);
         }
@@ -81,10 +91,10 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             spec,
             "long rows that keep many keys are searched where they lie",
         )?;
-        if let EnginePlan::Cpu(of_cpu) = &mut plan.engine {
-            of_cpu.strategy = CpuStrategy::Histograms;
-            of_cpu.splits_segments = of_cpu.threads > 1;
-            of_cpu.scratch_bytes_per_worker = histogram_bytes::<K>();
+        if let EnginePlan::Cpu(cpu_plan) = &mut plan.engine {
+            cpu_plan.strategy = CpuStrategy::Histograms;
+            cpu_plan.splits_segments = cpu_plan.threads > 1;
+            cpu_plan.scratch_bytes_per_worker = histogram_bytes::<K>();
         }
         Ok(plan)
     }
@@ -102,45 +112,46 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             self.params.by_magnitude,
             spec.contract,
         );
-        let cuts = self.find_cutoffs(engine, spec, shape, order)?;
-        // Only rows with items have had their row of the mask checked, and only they read it.
-        let mask_of = |row: usize| {
-            self.mask.filter(|_| !cuts[row].rejects_all()).and_then(|mask| mask.words_for_segment(row))
+        let cutoffs = self.find_cutoffs(engine, spec, shape, order)?;
+        // A mask row has been validated only if its row keeps some key, so the other rows must not read it.
+        let mask_words = |row: usize| {
+            self.mask.filter(|_| !cutoffs[row].rejects_all()).and_then(|mask| mask.words_for_segment(row))
         };
         let selection = match self.keys {
             InputRows::OutOfPlace(rows) => Some(self.params.selection_call(rows, self.k, None)),
             InputRows::InPlace(_) => None,
         };
         let resolved = selection.as_ref().map(HostShape::resolve).transpose()?;
-        let apart = selection.map(|call| (call.keys, call.element_stride)).zip(resolved);
-        let row_of = |row: usize| {
-            let ((keys, stride), resolved) = apart.as_ref()?;
+        let separate_input = selection.map(|call| (call.keys, call.element_stride)).zip(resolved);
+        // Returns `None` for an in-place call, whose keys are already in the output.
+        let input_row = |row: usize| {
+            let ((keys, stride), resolved) = separate_input.as_ref()?;
             let keys = &keys[resolved.segment(row).start..];
             Some(ThresholdRow { keys, stride: *stride, len: shape.length, mask: None, order })
         };
         match self.out {
-            SparseOutput::Keys(out) => for_each_piece(&cpu, shape, out, |row, first, out| {
-                if let Some(row) = row_of(row) {
-                    row.copy_keys(first, out);
+            SparseOutput::Keys(out) => for_each_piece(&cpu, shape, out, |row, first_column, out| {
+                if let Some(row) = input_row(row) {
+                    row.copy_keys(first_column, out);
                 }
-                cuts[row].zero_rejected_keys(order, first, out);
-                if let Some(words) = mask_of(row) {
-                    replace_masked(out, &words[first / 32..], K::zeroed());
+                cutoffs[row].zero_rejected_keys(order, first_column, out);
+                if let Some(words) = mask_words(row) {
+                    replace_masked(out, &words[first_column / 32..], K::zeroed());
                 }
             }),
-            SparseOutput::Flags(out) => for_each_piece(&cpu, shape, out, |row, first, out| {
-                if let Some(keys) = row_of(row) {
-                    cuts[row].write_flags(keys, first, out);
+            SparseOutput::Flags(out) => for_each_piece(&cpu, shape, out, |row, first_column, out| {
+                if let Some(keys) = input_row(row) {
+                    cutoffs[row].write_flags(keys, first_column, out);
                 }
-                if let Some(words) = mask_of(row) {
-                    replace_masked(out, &words[first / 32..], 0);
+                if let Some(words) = mask_words(row) {
+                    replace_masked(out, &words[first_column / 32..], 0);
                 }
             }),
         }?;
         Ok(())
     }
 
-    /// Checks the call, and finds which keys each row keeps.
+    /// Validates the call, and returns each row's cutoff, which determines the keys that the row keeps.
     fn find_cutoffs(
         &self,
         engine: &impl Engine<HostMemory>,
@@ -152,7 +163,7 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         let selection = self.selection_call(shape);
         let resolved = HostShape::resolve(&selection)?;
         let Call { keys, element_stride: stride, eligibility, .. } = selection;
-        let row_of = |row: usize| {
+        let input_row = |row: usize| {
             let mask = eligibility.mask.and_then(|mask| mask.words_for_segment(row));
             ThresholdRow {
                 keys: &keys[resolved.segment(row).start..],
@@ -162,36 +173,39 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
                 order,
             }
         };
-        let mut cuts = try_filled_vec(RowCutoff::REJECT_ALL, shape.rows)?;
+        let mut cutoffs = try_filled_vec(RowCutoff::REJECT_ALL, shape.rows)?;
         if shape.length >= MIN_LEN_FOR_HISTOGRAMS {
-            for (row, cut) in cuts.iter_mut().enumerate() {
+            for (row, cutoff) in cutoffs.iter_mut().enumerate() {
                 let k = resolved.segment(row).k;
                 if k > 0 {
-                    *cut = row_of(row).cutoff(k, row_of(row).find_kth(&cpu, k)?);
+                    *cutoff = input_row(row).cutoff(k, input_row(row).find_kth(&cpu, k)?);
                 }
             }
-            return Ok(cuts);
+            return Ok(cutoffs);
         }
-        let mut found = KthKeyBuffers::new(shape.rows)?;
-        engine.run(found.attach_to_call(self.selection_call(shape)), spec)?;
-        let all = (shape.rows * shape.length) as u64;
-        cpu.for_each_part(&mut cuts, all, shape.rows.div_ceil(4 * cpu.threads()), |first, cuts| {
-            for (row, cut) in (first..).zip(cuts).filter(|&(row, _)| found.tie_counts[row] > 0) {
-                let rank = order.rank(found.keys[row]);
+        let mut kth_buffers = KthKeyBuffers::new(shape.rows)?;
+        engine.run(kth_buffers.attach_to_call(self.selection_call(shape)), spec)?;
+        let total_keys = (shape.rows * shape.length) as u64;
+        let rows_per_task = shape.rows.div_ceil(4 * cpu.threads());
+        cpu.for_each_part(&mut cutoffs, total_keys, rows_per_task, |first_row, cutoffs| {
+            for (row, cutoff) in
+                (first_row..).zip(cutoffs).filter(|&(row, _)| kth_buffers.tie_counts[row] > 0)
+            {
+                let rank = order.rank(kth_buffers.keys[row]);
                 let kth = ThresholdKey {
                     rank,
-                    better_count: found.better_counts[row],
-                    tie_count: found.tie_counts[row],
+                    better_count: kth_buffers.better_counts[row],
+                    tie_count: kth_buffers.tie_counts[row],
                 };
-                *cut = row_of(row).cutoff(resolved.segment(row).k, kth);
+                *cutoff = input_row(row).cutoff(resolved.segment(row).k, kth);
             }
         });
-        Ok(cuts)
+        Ok(cutoffs)
     }
 }
 
-/// Has threads call `write` for the pieces of all rows of `out`, with the number of the row and the index of
-/// the piece's first element.
+/// Splits the rows of `out` into pieces of [`KEYS_PER_PIECE`], and calls `write(row, first_column, piece)`
+/// for each piece, in parallel.
 fn for_each_piece<T: Send>(
     cpu: &Cpu,
     shape: SparsifyShape,
@@ -199,15 +213,15 @@ fn for_each_piece<T: Send>(
     write: impl Fn(usize, usize, &mut [T]) + Send + Sync,
 ) -> Result<(), Error> {
     let SparsifyShape { length, pitch, output_len, .. } = shape;
-    let per_row = length.div_ceil(KEYS_PER_PIECE);
+    let pieces_per_row = length.div_ceil(KEYS_PER_PIECE);
     let rows = out[..output_len].chunks_mut(pitch);
     let mut pieces = Vec::new();
-    try_reserve(&mut pieces, rows.len() * per_row)?;
+    try_reserve(&mut pieces, rows.len() * pieces_per_row)?;
     pieces.extend(rows.flat_map(|row| row[..length].chunks_mut(KEYS_PER_PIECE)));
-    let per_task = pieces.len().div_ceil(4 * cpu.threads());
-    cpu.for_each_part(&mut pieces, output_len as u64, per_task, |first, pieces| {
-        for (nth, piece) in (first..).zip(pieces) {
-            write(nth / per_row, nth % per_row * KEYS_PER_PIECE, piece);
+    let pieces_per_task = pieces.len().div_ceil(4 * cpu.threads());
+    cpu.for_each_part(&mut pieces, output_len as u64, pieces_per_task, |first_piece, pieces| {
+        for (i, piece) in (first_piece..).zip(pieces) {
+            write(i / pieces_per_row, i % pieces_per_row * KEYS_PER_PIECE, piece);
         }
     });
     Ok(())

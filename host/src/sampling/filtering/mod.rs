@@ -1,4 +1,4 @@
-//! The steps of sampling before the draw.
+//! Applies the sampler's filters to logits, without sampling a token.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -90,17 +90,20 @@ pub struct Filtering<'i, 'o, K: Logit, M: Memory> {
     filters: FilterSettings<'i, M>,
     keeps_ties: bool,
     out: M::ViewMut<'o, K>,
+    /// The row stride of the output, if the caller has set one.
     pitch: Option<usize>,
 }
 
-/// The numbers of a valid call.
+/// The dimensions of a validated filtering call.
 #[derive(Clone, Copy)]
 struct FilteringShape {
     rows: usize,
     length: usize,
+    /// The largest number of candidates that a row can have.
     max_k: usize,
+    /// The row stride of the output. It is at least `length`.
     pitch: usize,
-    /// The elements from the first that is written to the last.
+    /// The number of output elements from the start of the first row to the end of the last row.
     output_len: usize,
 }
 
@@ -163,20 +166,21 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
         self
     }
 
-    /// Checks what the host knows in any memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     fn validate(&self) -> Result<FilteringShape, Error> {
         let [rows, length] = self.logits.dimensions()?;
         let max_k = self.filters.checked_max_k([rows, length])?;
         check_mask_size(self.mask, rows, DeclaredLengths::Exactly(length))?;
         let pitch = self.pitch.unwrap_or(length);
-        let written = required_output_len(rows, length, pitch)?;
-        check_buffer_len(BufferName::Filtered, written, M::view_mut_len::<K>(&self.out))?;
+        let output_len = required_output_len(rows, length, pitch)?;
+        check_buffer_len(BufferName::Filtered, output_len, M::view_mut_len::<K>(&self.out))?;
         Ok(FilteringShape {
             rows,
             length,
             max_k,
+            // The pitch of a single row is not validated, so it must not be used.
             pitch: if rows > 1 { pitch } else { length },
-            output_len: written as usize,
+            output_len: output_len as usize,
         })
     }
 }

@@ -1,9 +1,9 @@
-//! The best log-probabilities of logits in device memory: a selection, and a kernel that adds up each row.
-#![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
+//! `log_softmax_topk` in device memory. A selection writes the best tokens, and then one kernel sums the
+//! exponentials of each row and writes the log-probabilities.
+#![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
 use super::LogSoftmaxTopK;
 use crate::composite::{JobPlan, impl_composite_job};
-use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WholeRowKernels, WholeRowLaunch, WorkspaceAllocator};
 use crate::key::KeyType;
@@ -15,7 +15,7 @@ use crate::sampling::device::{lower_logit_rows, with_mask};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{LogSoftmaxParams, PassedLogit};
 
-/// The launch that adds up `[rows, length]` logits and writes log-probabilities.
+/// Plans the launch of the log-softmax kernel. `dimensions` is `[rows, length]`.
 pub(in crate::sampling) fn log_softmax_launch<K: Logit>(gpu: &Gpu, dimensions: [usize; 2]) -> WholeRowLaunch {
     let width = K::TYPE.width();
     let kernels = WholeRowKernels {
@@ -26,16 +26,15 @@ pub(in crate::sampling) fn log_softmax_launch<K: Logit>(gpu: &Gpu, dimensions: [
     gpu.plan_row_sums(kernels, dimensions)
 }
 
-impl_composite_job!(
-    [K: Logit, I: Index] LogSoftmaxTopK<'_, '_, K, I, DeviceMemory>;
-    ['o, K: Logit, I: Index] LogSoftmaxTopK<'_, 'o, K, I, DeviceMemory>: 'o
-);
+impl_composite_job!(['o, K: Logit, I: Index] LogSoftmaxTopK<'_, 'o, K, I, DeviceMemory>: 'o);
 
 impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
     fn job_plan(&self, gpu: &Gpu, _: Contract) -> Result<JobPlan<'i, K>, Error> {
         let dimensions @ [rows, _] = self.validate()?;
-        // It stands in for the caller's buffer, so it counts towards no workspace.
-        let indices = { WorkspaceAllocator::NONE }.allocate::<I>(rows * self.k);
+        // A placeholder for the caller's index buffer. It has its own allocator, so that it does not count
+        // towards the workspace.
+        let mut placeholders = WorkspaceAllocator::NONE;
+        let indices = placeholders.allocate::<I>(rows * self.k);
         let mut scratch = WorkspaceAllocator::NONE;
         let first_selection = scratch.attach_workspace(
             gpu,
@@ -53,16 +52,19 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         })
     }
 
+    /// Validates the call, and enqueues its kernels.
+    ///
     /// # Safety
     ///
-    /// That of [`Self::capture`], where the lifetimes say so.
-    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
+    /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
+    unsafe fn enqueue(mut self, gpu: &Gpu, _: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
         let dimensions @ [rows, _] = self.validate()?;
         if rows == 0 {
-            return gpu.check_capture_state(lifetimes);
+            return gpu.check_capture_state(launch_mode);
         }
-        let (whole_rows, sum) = (self.input.logits.lower(), log_softmax_launch::<K>(gpu, dimensions));
-        let mut launch = gpu.begin_launch(sum.kernel, lifetimes)?;
+        let lowered_logits = self.input.logits.lower();
+        let log_softmax = log_softmax_launch::<K>(gpu, dimensions);
+        let mut launch = gpu.begin_launch(log_softmax.kernel, launch_mode)?;
         let mut scratch = launch.bind_workspace(&mut self.workspace)?;
         let indices = launch.bind_output(BufferName::Tokens, &mut self.indices, rows * self.k)?;
         let selection = scratch.attach_workspace(
@@ -70,9 +72,9 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
             self.input.index_selection_call(self.k, indices.view_mut()),
             &SELECTION_SPEC,
         )?;
-        let unmasked = lower_logit_rows(&whole_rows, dimensions, &mut launch)?;
+        let unmasked_rows = lower_logit_rows(&lowered_logits, dimensions, &mut launch)?;
         let params = LogSoftmaxParams {
-            logit_rows: with_mask(unmasked, launch.bind_mask(&self.input.mask, dimensions)?),
+            logit_rows: with_mask(unmasked_rows, launch.bind_mask(&self.input.mask, dimensions)?),
             ids: 0,
             id_pitch: 0,
             temperature: self.temperature.lower_float(&mut launch, BufferName::Temperatures, rows)?,
@@ -92,9 +94,11 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
             reserved: 0,
         };
         launch.finish_binding(&scratch)?;
-        // SAFETY: the caller's promise. The launch whose buffers the selection uses has begun.
-        unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, lifetimes) }?;
-        // SAFETY: behind the selection. `validate` has found all buffers and the mask long enough.
-        unsafe { sum.launch(&launch, params) }
+        // SAFETY: the caller guarantees the conditions for a capture. `launch` has finished binding the
+        // buffers that the selection uses, and is still alive.
+        unsafe { gpu.enqueue_selection(selection, &SELECTION_SPEC, launch_mode) }?;
+        // SAFETY: the log-softmax is the current kernel of `launch`, and runs after the selection has written
+        // the tokens. `validate` has checked the lengths of all buffers and of the mask.
+        unsafe { log_softmax.launch(&launch, params) }
     }
 }

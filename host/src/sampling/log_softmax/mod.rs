@@ -1,4 +1,4 @@
-//! The best log-probabilities of each row, without a log-softmax of all logits.
+//! Computes the `k` largest log-probabilities of each row, without writing the full log-softmax.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -121,18 +121,18 @@ impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Checks what the host knows in any memory, and returns the number of rows and their length.
+    /// Runs the checks that read no buffer, and returns `[rows, length]`.
     fn validate(&self) -> Result<[usize; 2], Error> {
         let [rows, length] = InputRows::OutOfPlace(self.input.logits).dimensions()?;
-        let items = rows as u128 * checked_k(None, self.k as i128, 0, LIMIT.into())? as u128;
+        let output_len = rows as u128 * checked_k(None, self.k as i128, 0, LIMIT.into())? as u128;
         check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         self.temperature.validate(BufferName::Temperatures, TEMPERATURE_RANGE, rows)?;
         check_buffer_len(
             BufferName::LogProbabilities,
-            items,
+            output_len,
             M::view_mut_len::<f32>(&self.log_probabilities),
         )?;
-        check_buffer_len(BufferName::Tokens, items, M::view_mut_len::<I>(&self.indices))?;
+        check_buffer_len(BufferName::Tokens, output_len, M::view_mut_len::<I>(&self.indices))?;
         if let Some(out) = &self.log_sum_exps {
             check_buffer_len(BufferName::LogSumExps, rows as u128, M::view_mut_len::<f32>(out))?;
         }
@@ -141,7 +141,7 @@ impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
 }
 
 impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
-    /// The selection of the `k` best tokens of each row, without their logits.
+    /// Returns the selection that writes the `k` best tokens of each row, but not their logits.
     fn index_selection_call<'o, I: Index>(
         self,
         k: usize,
