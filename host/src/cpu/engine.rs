@@ -1,4 +1,4 @@
-//! The engine as users hold it.
+//! The public type [`Cpu`], which owns or refers to the engine's threads.
 
 use crate::cpu::runtime::parallel::{Pool, for_each_chunk};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
@@ -36,17 +36,21 @@ impl Cpu {
         self.pool.threads()
     }
 
-    /// Calls `work` with parts of `items`, and the index of the first item of each. Threads take `len` at a
-    /// time if all items have enough `keys`.
+    /// Calls `work(first_index, part)` for parts that together cover `items`.
+    ///
+    /// `total_keys` is the number of keys that all of this work processes. If it justifies several threads,
+    /// they take parts of `part_len` items. Otherwise the calling thread takes all items as one part.
     pub(crate) fn for_each_part<T: Send>(
         &self,
         items: &mut [T],
-        keys: u64,
-        len: usize,
+        total_keys: u64,
+        part_len: usize,
         work: impl Fn(usize, &mut [T]) + Send + Sync,
     ) {
-        if keys >= MIN_KEYS_PER_TASK && items.len() > len && self.threads() > 1 {
-            self.pool.install(|| for_each_chunk(items, len, |number, part| work(number * len, part)));
+        if total_keys >= MIN_KEYS_PER_TASK && items.len() > part_len && self.threads() > 1 {
+            self.pool.install(|| {
+                for_each_chunk(items, part_len, |part_index, part| work(part_index * part_len, part))
+            });
         } else {
             work(0, items);
         }
@@ -68,7 +72,8 @@ impl Cpu {
         }
         let built = rayon::ThreadPoolBuilder::new().num_threads(threads).spawn_handler(start_thread).build();
         let pool = built.map_err(|e| Error::ThreadPool { threads, source: ThreadPoolError(Arc::new(e)) })?;
-        // The threads must have begun before a call takes the memory that was free for them.
+        // Wait until every thread is running. Otherwise a call could use up the memory that the threads still
+        // need in order to start.
         pool.broadcast(|_| ());
         Ok(Self::with_pool(Arc::new(pool)))
     }
@@ -79,10 +84,11 @@ impl Cpu {
         Self { pool: Pool::Own(pool) }
     }
 
-    /// The CPU engine on so many `threads` of another library. It is for the Python package, and may change.
+    /// Creates an engine that uses `threads` threads of another library. This function exists for the Python
+    /// package, and may change.
     ///
-    /// `run(count, work)` must call `work` `count` times, as far as it can at once, and return when all are
-    /// done. It may be called from within `work`.
+    /// `run(count, work)` must call `work` `count` times, in parallel as far as possible, and return when all
+    /// of those calls have finished. `work` may itself call `run`.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_lent_threads(threads: usize, run: fn(usize, &(dyn Fn() + Sync))) -> Self {
@@ -90,8 +96,8 @@ impl Cpu {
     }
 }
 
-/// The threads that share a call. The calling thread runs short calls alone: handing one to the pool would
-/// take longer than the call.
+/// Returns how many threads work on a call. A short call runs on the calling thread alone, because passing it
+/// to the pool would take longer than the call itself.
 pub(super) fn threads_for_call(cpu: &Cpu, shape: &HostShape<'_>) -> usize {
     let work = shape.total_keys.max(shape.num_segments as u128);
     if work >= MIN_KEYS_PER_TASK.into() { cpu.threads() } else { 1 }

@@ -1,4 +1,4 @@
-//! The report of what the engine would do for a call.
+//! Reports what the CPU engine would do for a call, without running it.
 
 use crate::call::{Call, EnvSpec};
 use crate::cpu::engine::{Cpu, threads_for_call};
@@ -12,6 +12,7 @@ use crate::memory::HostMemory;
 use crate::plan::{CpuPlan, EnginePlan, Plan};
 use crate::validate::HostShape;
 
+/// Validates a call and returns its plan. `reason` tells the user why the CPU engine was chosen.
 pub(crate) fn plan<K: Key>(
     cpu: &Cpu,
     call: &Call<'_, '_, K, HostMemory>,
@@ -56,19 +57,22 @@ mod tests {
     #[test]
     fn copies_of_keys_count_as_scratch_memory() {
         let (keys, mask) = ([0f32; 2000], [u32::MAX; 32]);
-        let (segments, mut out) = (Segments::rows(&keys, 1, 1000), [0f32; 3]);
-        let mut scratch = |segments, masked| {
+        let segments = Segments::rows(&keys, 1, 1000);
+        let mut out = [0f32; 3];
+        let mut scratch_bytes = |segments, masked| {
             let request = max_keys(segments, 3, &mut out);
             let request = if masked { request.mask(Mask::shared(&mask)) } else { request };
-            match request.plan(&Env::cpu()).expect("it is served").engine {
+            match request.plan(&Env::cpu()).expect("the request is valid").engine {
                 EnginePlan::Cpu(plan) => plan.scratch_bytes_per_worker,
                 other => panic!("{other:?}"),
             }
         };
-        let selection = scratch(segments, false);
-        // 63 cache lines of keys, padding, and a cache line for alignment.
-        assert_eq!(scratch(segments.element_stride(2), false), selection + 63 * 64 + 256 + 64);
-        // 32 words, each with its ranks, and a cache line for alignment.
-        assert_eq!(scratch(segments, true), selection + 32 * (8 + 32 * 4) + 64);
+        let plain_bytes = scratch_bytes(segments, false);
+        // Strided keys are copied: 63 cache lines of keys, 64 keys of padding, and a cache line for
+        // alignment.
+        assert_eq!(scratch_bytes(segments.element_stride(2), false), plain_bytes + 63 * 64 + 256 + 64);
+        // Masked keys are copied: 32 mask words, each with an 8-byte entry and 32 ranks, and a cache line for
+        // alignment.
+        assert_eq!(scratch_bytes(segments, true), plain_bytes + 32 * (8 + 32 * 4) + 64);
     }
 }

@@ -1,14 +1,15 @@
-//! What a contract asks of a selection.
+//! The parts of a contract that affect a selection on the CPU: the tie-break and the output order.
 
 use crate::requirement::{Contract, TieBreak};
 
-/// What a selection must respect, taken from the contract once per call.
+/// The tie-break and the output order of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SelectionRules {
     pub(crate) ties: PreferredTies,
-    /// Whether the items are written by key, and equal keys by index. `Sorted` is served by the same order.
+    /// Whether the output is sorted best key first, with equal keys in ascending index order. The engine also
+    /// uses this order for `Sorted`, which would allow equal keys in any order.
     pub(crate) sorts_by_key: bool,
-    /// Whether the items are written by index.
+    /// Whether the output is sorted by index.
     pub(crate) sorts_by_index: bool,
 }
 
@@ -24,14 +25,16 @@ impl SelectionRules {
         }
     }
 
-    /// Whether items can be written in the order by which they are selected. They cannot if ties go to the
-    /// larger index, but equal keys are written by the smaller one.
+    /// Returns whether items can be written in *selection order*: best key first, and among equal keys the
+    /// preferred index first. They cannot if the output is sorted by key and ties go to the larger index,
+    /// because that output lists equal keys in ascending index order.
     pub(crate) const fn selects_in_output_order(self) -> bool {
         matches!(self.ties, PreferredTies::First) || !self.sorts_by_key
     }
 }
 
-/// Which of the keys that tie for the last places are selected, by index.
+/// Which ties are selected if there are more ties than free slots: those with the smallest indices (`First`),
+/// or those with the largest (`Last`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PreferredTies {
     First,
@@ -39,7 +42,8 @@ pub(crate) enum PreferredTies {
 }
 
 impl PreferredTies {
-    /// The position that is searched for ties in step `step`, of `count` positions.
+    /// Returns the position to visit in step `step` of a loop over `0..count` that starts at the preferred
+    /// end. The loop runs forwards for `First`, and backwards for `Last`.
     #[inline(always)]
     pub(crate) const fn position_at_step(self, step: usize, count: usize) -> usize {
         match self {
@@ -48,7 +52,8 @@ impl PreferredTies {
         }
     }
 
-    /// Clears the preferred one of the set `bits`, and returns its position.
+    /// Clears the lowest set bit for `First`, or the highest for `Last`, and returns that bit's position.
+    /// `bits` must not be zero.
     #[inline(always)]
     pub(crate) const fn pop_preferred_bit(self, bits: &mut u64) -> usize {
         let bit = match self {

@@ -1,8 +1,11 @@
-//! Keeps the best keys of a row where they lie: those above the k-th, and the preferred ones of its ties. The
-//! memory does not depend on the row.
+//! Finds which keys of a row are the k best, without listing them, so the memory needed does not depend on
+//! the row. Sparsification uses this to zero or flag the other keys.
 //!
-//! The loops over keys have no branches, so that the compiler makes vector code of them. It does that badly
-//! for a loop that it has unrolled, so their lengths are no constants.
+//! Radix passes find the [rank](super#ranks) of the k-th key. The result is a [`RowCutoff`], which keeps
+//! every key above that rank, and the preferred ties.
+//!
+//! The loops over keys have no branches, so that the compiler vectorises them. It vectorises a loop badly
+//! once it has unrolled it, so these loops deliberately do not have constant lengths.
 
 use crate::cpu::engine::Cpu;
 use crate::cpu::ranks;
@@ -18,23 +21,23 @@ use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 use core::hint::select_unpredictable;
 use core::ops::Range;
 
-/// The keys of a block: those of a mask's word.
-const KEYS_PER_BLOCK: usize = 32;
+/// The number of keys that one word of a mask covers.
+const KEYS_PER_WORD: usize = 32;
 
-/// The keys whose ranks are computed at a time.
-pub(crate) const KEYS_PER_TILE: usize = 16 * KEYS_PER_BLOCK;
+/// The number of keys whose ranks are computed at a time.
+pub(crate) const KEYS_PER_TILE: usize = 16 * KEYS_PER_WORD;
 
-/// The bits of a rank that one histogram tells apart.
+/// Returns how many bits of a rank one radix pass handles.
 const fn digit_bits<K: Key>() -> u32 {
     if size_of::<K>() == 1 { 8 } else { 16 }
 }
 
-/// The size of the histogram that each thread has.
+/// Returns the size of each thread's histogram.
 pub(crate) const fn histogram_bytes<K: Key>() -> u64 {
     4 << digit_bits::<K>()
 }
 
-/// Which of two keys is preferred.
+/// The order of a call's keys, including selection by magnitude and the tie-break.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyPreference<K: Key> {
     rank_order: ranks::RankOrder<K::Ordered>,
@@ -44,15 +47,15 @@ pub(crate) struct KeyPreference<K: Key> {
 
 impl<K: Key> KeyPreference<K> {
     pub(crate) fn new(direction: Direction, nans: NanOrder, by_magnitude: bool, contract: Contract) -> Self {
-        let compared = if by_magnitude { K::TYPE.of_magnitudes() } else { K::TYPE };
+        let compared_type = if by_magnitude { K::TYPE.of_magnitudes() } else { K::TYPE };
         Self {
-            rank_order: ranks::RankOrder::new::<K>(compared, direction, nans),
+            rank_order: ranks::RankOrder::new::<K>(compared_type, direction, nans),
             by_magnitude,
             ties: SelectionRules::new(contract).ties,
         }
     }
 
-    /// The better key has the larger rank.
+    /// Returns the rank of a key, or of its magnitude if the call selects by magnitude. Larger is better.
     #[inline(always)]
     pub(crate) fn rank(self, key: K) -> K::Ordered {
         let bits = bytemuck::cast::<K, K::Ordered>(key);
@@ -61,28 +64,30 @@ impl<K: Key> KeyPreference<K> {
     }
 }
 
-/// The k-th key of a row, and how many allowed keys are better or tie with it.
+/// The k-th best key of a row. The counts include only keys that the mask allows.
 #[derive(Clone, Copy)]
 pub(crate) struct ThresholdKey<K: Key> {
     pub(crate) rank: K::Ordered,
+    /// The number of keys with a higher rank.
     pub(crate) better_count: u32,
+    /// The number of keys with this rank, including the k-th key itself.
     pub(crate) tie_count: u32,
 }
 
-/// The keys of a row.
+/// One row of keys, with its mask and its order.
 #[derive(Clone, Copy)]
 pub(crate) struct ThresholdRow<'a, K: Key> {
-    /// From the first on.
+    /// The buffer, starting at the row's first key. Key `i` is element `i * stride`.
     pub(crate) keys: &'a [K],
     pub(crate) stride: usize,
     pub(crate) len: usize,
-    /// Its words, which cover the keys.
+    /// A bit for each key of the row, which is set if the key may be selected.
     pub(crate) mask: Option<&'a [u32]>,
     pub(crate) order: KeyPreference<K>,
 }
 
 impl<K: Key> ThresholdRow<'_, K> {
-    /// Fills `out` with the keys from `first` on.
+    /// Fills `out` with the keys that begin at index `first`.
     #[inline(always)]
     pub(crate) fn copy_keys(&self, first: usize, out: &mut [K]) {
         let keys = &self.keys[first * self.stride..];
@@ -93,22 +98,24 @@ impl<K: Key> ThresholdRow<'_, K> {
         }
     }
 
-    /// The ranks of a tile, which are computed in `room`. Those behind the row may be anything.
+    /// Computes the ranks of one tile in `buffer`, and returns them in chunks that match the mask's words.
+    /// Ranks past the end of the row are unspecified.
     #[inline(always)]
     fn load_tile_ranks<'r>(
         &self,
-        number: usize,
-        room: &'r mut [K::Ordered; KEYS_PER_TILE],
-    ) -> &'r [[K::Ordered; KEYS_PER_BLOCK]] {
-        let first = number * KEYS_PER_TILE;
+        tile: usize,
+        buffer: &'r mut [K::Ordered; KEYS_PER_TILE],
+    ) -> &'r [[K::Ordered; KEYS_PER_WORD]] {
+        let first = tile * KEYS_PER_TILE;
         let count = KEYS_PER_TILE.min(self.len - first);
-        let ranks = &mut room[..count];
+        let ranks = &mut buffer[..count];
         if self.stride == 1 {
-            // The processor does not load ahead while the ranks are being counted.
-            let ahead = self.keys[..self.len]
+            // The hardware does not prefetch while the caller counts the ranks, so prefetch the tile after
+            // next.
+            let later_tile = self.keys[..self.len]
                 .get(first + 2 * KEYS_PER_TILE..first + 3 * KEYS_PER_TILE)
                 .unwrap_or_default();
-            ahead
+            later_tile
                 .iter()
                 .step_by(CACHE_LINE_BYTES / size_of::<K>())
                 .for_each(|key| prefetch(key, CacheLevel::L1));
@@ -118,37 +125,38 @@ impl<K: Key> ThresholdRow<'_, K> {
         } else {
             read_strided(&self.keys[first * self.stride..], self.stride, ranks, |key| self.order.rank(key));
         }
-        &room.as_chunks().0[..count.div_ceil(KEYS_PER_BLOCK)]
+        &buffer.as_chunks().0[..count.div_ceil(KEYS_PER_WORD)]
     }
 
-    /// A bit for each key of a block that is allowed.
+    /// Returns a bit for each key that mask word `word` covers. The bit is set if the key is within the row
+    /// and the mask allows it.
     #[inline(always)]
-    fn allowed_mask(&self, block: usize) -> u32 {
-        let within = u32::MAX >> ((block + 1) * KEYS_PER_BLOCK).saturating_sub(self.len);
-        self.mask.map_or(within, |words| within & words[block])
+    fn allowed_mask(&self, word: usize) -> u32 {
+        let in_row = u32::MAX >> ((word + 1) * KEYS_PER_WORD).saturating_sub(self.len);
+        self.mask.map_or(in_row, |words| in_row & words[word])
     }
 
-    /// Finds the k-th key by a histogram for each digit of its rank, from the highest on. If fewer keys are
-    /// allowed, its rank is the least there is.
+    /// Finds the k-th key with one radix pass for each digit of its rank, starting at the most significant
+    /// digit. If the mask allows fewer than `k` keys, the result has rank zero.
     pub(crate) fn find_kth(&self, cpu: &Cpu, k: usize) -> Result<ThresholdKey<K>, Error> {
         let tiles = self.len.div_ceil(KEYS_PER_TILE);
-        // A thread must count more keys than it has to clear and add up counts.
-        let per_thread = tiles.div_ceil(cpu.threads()).max((1 << 17) / KEYS_PER_TILE);
+        // Each thread must count more keys than its histogram has buckets to clear and to sum.
+        let tiles_per_thread = tiles.div_ceil(cpu.threads()).max((1 << 17) / KEYS_PER_TILE);
         let histograms =
-            (0..tiles.div_ceil(per_thread)).map(|_| try_filled_vec(0u32, 1 << digit_bits::<K>()));
+            (0..tiles.div_ceil(tiles_per_thread)).map(|_| try_filled_vec(0u32, 1 << digit_bits::<K>()));
         let mut histograms = histograms.collect::<Result<Vec<_>, _>>()?;
         let mut kth = ThresholdKey { rank: K::Ordered::ZERO, better_count: 0, tie_count: 0 };
-        let mut known = 0u64;
+        let mut known_bits = 0u64;
         for shift in (0..8 * size_of::<K>() as u32).step_by(digit_bits::<K>() as usize).rev() {
             let prefix = kth.rank;
             cpu.for_each_part(&mut histograms, self.len as u64, 1, |first, histograms| {
-                for (nth, counts) in (first..).zip(histograms) {
-                    let tiles = nth * per_thread..tiles.min((nth + 1) * per_thread);
+                for (thread, counts) in (first..).zip(histograms) {
+                    let tiles = thread * tiles_per_thread..tiles.min((thread + 1) * tiles_per_thread);
                     counts.fill(0);
                     dispatch(CountDigitsOp {
                         row: self,
                         tiles,
-                        prefix_mask: K::Ordered::from_u64(known),
+                        prefix_mask: K::Ordered::from_u64(known_bits),
                         prefix,
                         shift,
                         counts,
@@ -163,30 +171,30 @@ impl<K: Key> ThresholdRow<'_, K> {
                 }
                 kth.better_count += kth.tie_count;
             }
-            known = u64::MAX << shift;
+            known_bits = u64::MAX << shift;
         }
         Ok(kth)
     }
 
-    /// The `k` best keys, of which `kth` is the last.
+    /// Returns the cutoff that keeps the `k` best keys, given the k-th key.
     pub(crate) fn cutoff(&self, k: usize, kth: ThresholdKey<K>) -> RowCutoff<K> {
-        let wanted = k - kth.better_count as usize;
-        let all = RowCutoff { rank: kth.rank, ties_begin: 0, ties_end: self.len as u32 };
-        if wanted >= kth.tie_count as usize {
-            return all;
+        let needed_ties = k - kth.better_count as usize;
+        let with_all_ties = RowCutoff { rank: kth.rank, ties_begin: 0, ties_end: self.len as u32 };
+        if needed_ties >= kth.tie_count as usize {
+            return with_all_ties;
         }
-        match (
-            dispatch(FindNthTieOp { row: self, rank: kth.rank, tie_number: wanted as u32 }),
-            self.order.ties,
-        ) {
-            (Some(last), PreferredTies::First) => RowCutoff { ties_end: last + 1, ..all },
-            (Some(last), PreferredTies::Last) => RowCutoff { ties_begin: last, ..all },
-            (None, _) => all,
+        let last_kept_tie =
+            dispatch(FindNthTieOp { row: self, rank: kth.rank, tie_number: needed_ties as u32 });
+        match (last_kept_tie, self.order.ties) {
+            (Some(index), PreferredTies::First) => RowCutoff { ties_end: index + 1, ..with_all_ties },
+            (Some(index), PreferredTies::Last) => RowCutoff { ties_begin: index, ..with_all_ties },
+            (None, _) => with_all_ties,
         }
     }
 }
 
-/// Counts by their digit at `shift` the allowed keys whose `known` bits are those of `prefix`.
+/// One radix pass over some tiles. It counts the digit at bit `shift` of each allowed key whose rank equals
+/// `prefix` in the bits of `prefix_mask`.
 struct CountDigitsOp<'a, K: Key> {
     row: &'a ThresholdRow<'a, K>,
     tiles: Range<usize>,
@@ -206,29 +214,30 @@ impl<K: Key> SimdOp for CountDigitsOp<'_, K> {
         let digit = |rank: K::Ordered| (rank.to_u64() >> shift) as usize % (1 << digit_bits::<K>());
         let has_prefix =
             |rank: K::Ordered| K::Ordered::from_u64(rank.to_u64() & prefix_mask.to_u64()) == prefix;
-        let mut room = [K::Ordered::ZERO; KEYS_PER_TILE];
+        let mut buffer = [K::Ordered::ZERO; KEYS_PER_TILE];
         for tile in tiles {
-            for (block, ranks) in
-                (tile * KEYS_PER_TILE / KEYS_PER_BLOCK..).zip(row.load_tile_ranks(tile, &mut room))
+            for (word, ranks) in
+                (tile * KEYS_PER_TILE / KEYS_PER_WORD..).zip(row.load_tile_ranks(tile, &mut buffer))
             {
-                let mut counted = row.allowed_mask(block);
+                let mut bits_to_count = row.allowed_mask(word);
                 if prefix_mask != K::Ordered::ZERO {
-                    counted &= bitmask_where(ranks, has_prefix);
+                    bits_to_count &= bitmask_where(ranks, has_prefix);
                 }
-                if counted == u32::MAX {
+                if bits_to_count == u32::MAX {
                     ranks.iter().for_each(|&rank| counts[digit(rank)] += 1);
                     continue;
                 }
-                while counted != 0 {
-                    counts[digit(ranks[counted.trailing_zeros() as usize])] += 1;
-                    counted &= counted - 1;
+                while bits_to_count != 0 {
+                    counts[digit(ranks[bits_to_count.trailing_zeros() as usize])] += 1;
+                    bits_to_count &= bits_to_count - 1;
                 }
             }
         }
     }
 }
 
-/// Finds the index of the `nth` allowed key of a rank, counted from 1 and from the preferred end.
+/// Finds the index of the `tie_number`-th allowed key that has this `rank`. Ties are counted from 1, starting
+/// at the end of the row that the tie-break prefers.
 struct FindNthTieOp<'a, K: Key> {
     row: &'a ThresholdRow<'a, K>,
     rank: K::Ordered,
@@ -241,19 +250,21 @@ impl<K: Key> SimdOp for FindNthTieOp<'_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> Option<u32> {
         let Self { row, rank, mut tie_number } = self;
-        let from_end = row.order.ties;
+        let tie_break = row.order.ties;
         let tiles = row.len.div_ceil(KEYS_PER_TILE);
-        let mut room = [K::Ordered::ZERO; KEYS_PER_TILE];
-        for tile in (0..tiles).map(|step| from_end.position_at_step(step, tiles)) {
-            let blocks = row.load_tile_ranks(tile, &mut room);
-            for within in (0..blocks.len()).map(|step| from_end.position_at_step(step, blocks.len())) {
-                let block = tile * KEYS_PER_TILE / KEYS_PER_BLOCK + within;
+        let mut buffer = [K::Ordered::ZERO; KEYS_PER_TILE];
+        for tile in (0..tiles).map(|step| tie_break.position_at_step(step, tiles)) {
+            let word_ranks = row.load_tile_ranks(tile, &mut buffer);
+            for word_in_tile in
+                (0..word_ranks.len()).map(|step| tie_break.position_at_step(step, word_ranks.len()))
+            {
+                let word = tile * KEYS_PER_TILE / KEYS_PER_WORD + word_in_tile;
                 let mut ties = u64::from(
-                    row.allowed_mask(block) & bitmask_where(&blocks[within], |other| other == rank),
+                    row.allowed_mask(word) & bitmask_where(&word_ranks[word_in_tile], |other| other == rank),
                 );
                 if tie_number <= ties.count_ones() {
-                    let bit = (0..tie_number).map(|_| from_end.pop_preferred_bit(&mut ties)).last()?;
-                    return Some((block * KEYS_PER_BLOCK + bit) as u32);
+                    let bit = (0..tie_number).map(|_| tie_break.pop_preferred_bit(&mut ties)).last()?;
+                    return Some((word * KEYS_PER_WORD + bit) as u32);
                 }
                 tie_number -= ties.count_ones();
             }
@@ -262,9 +273,9 @@ impl<K: Key> SimdOp for FindNthTieOp<'_, K> {
     }
 }
 
-/// A bit for each rank that passes the test.
+/// Returns a bitmask of the ranks that pass `test`.
 #[inline(always)]
-fn bitmask_where<R: Copy>(ranks: &[R; KEYS_PER_BLOCK], test: impl Fn(R) -> bool) -> u32 {
+fn bitmask_where<R: Copy>(ranks: &[R; KEYS_PER_WORD], test: impl Fn(R) -> bool) -> u32 {
     let mut bits = 0;
     for (bit, &rank) in ranks.iter().enumerate() {
         bits |= u32::from(test(rank)) << bit;
@@ -272,8 +283,8 @@ fn bitmask_where<R: Copy>(ranks: &[R; KEYS_PER_BLOCK], test: impl Fn(R) -> bool)
     bits
 }
 
-/// The keys that a row keeps: the allowed ones above a rank, and those of that rank within a range of
-/// indices.
+/// Describes which keys of a row are kept: all keys above `rank`, and the keys equal to `rank` whose index is
+/// in `ties_begin..ties_end`. The caller applies the row's mask separately.
 #[derive(Clone, Copy)]
 pub(crate) struct RowCutoff<K: Key> {
     rank: K::Ordered,
@@ -282,26 +293,27 @@ pub(crate) struct RowCutoff<K: Key> {
 }
 
 impl<K: Key> RowCutoff<K> {
-    /// No key.
+    /// A cutoff that keeps no key.
     pub(crate) const REJECT_ALL: Self = Self { rank: K::Ordered::ONES, ties_begin: 0, ties_end: 0 };
 
-    /// Whether it is [`REJECT_ALL`](Self::REJECT_ALL).
+    /// Returns whether this cutoff is [`REJECT_ALL`](Self::REJECT_ALL).
     pub(crate) const fn rejects_all(&self) -> bool {
         self.ties_end == 0
     }
 
-    /// Replaces by zeros the `keys` that are not kept, whatever a mask says. The first has the index `first`.
+    /// Sets the keys that this cutoff rejects to zero, without looking at any mask. `first` is the index of
+    /// `keys[0]` in the row.
     pub(crate) fn zero_rejected_keys(self, order: KeyPreference<K>, first: usize, keys: &mut [K]) {
         dispatch(ZeroRejectedKeysOp { cutoff: self, order, first, keys });
     }
 
-    /// Writes 1 for each key of the row from index `first` on that is kept, and 0 for the others, whatever
-    /// its mask says. A tile begins there.
+    /// Writes 1 for each key that this cutoff keeps and 0 for the others, ignoring the row's mask. `flags[0]`
+    /// belongs to the key at index `first`, which must be a multiple of [`KEYS_PER_TILE`].
     pub(crate) fn write_flags(self, row: ThresholdRow<'_, K>, first: usize, flags: &mut [u8]) {
         dispatch(WriteFlagsOp { cutoff: self, row, first, flags });
     }
 
-    /// Whether the key with this index and rank is kept.
+    /// Returns whether the key with this index and rank is kept.
     #[inline(always)]
     fn keeps(self, index: u32, rank: K::Ordered) -> bool {
         let is_preferred = (index >= self.ties_begin) & (index < self.ties_end);
@@ -309,7 +321,7 @@ impl<K: Key> RowCutoff<K> {
     }
 }
 
-/// The work of [`RowCutoff::zero_rejected_keys`].
+/// The loop of [`RowCutoff::zero_rejected_keys`].
 struct ZeroRejectedKeysOp<'a, K: Key> {
     cutoff: RowCutoff<K>,
     order: KeyPreference<K>,
@@ -331,7 +343,7 @@ impl<K: Key> SimdOp for ZeroRejectedKeysOp<'_, K> {
     }
 }
 
-/// The work of [`RowCutoff::flag`].
+/// The loop of [`RowCutoff::write_flags`].
 struct WriteFlagsOp<'a, K: Key> {
     cutoff: RowCutoff<K>,
     row: ThresholdRow<'a, K>,
@@ -345,9 +357,9 @@ impl<K: Key> SimdOp for WriteFlagsOp<'_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
         let Self { cutoff, row, first, flags } = self;
-        let mut room = [K::Ordered::ZERO; KEYS_PER_TILE];
+        let mut buffer = [K::Ordered::ZERO; KEYS_PER_TILE];
         for (tile, flags) in (first / KEYS_PER_TILE..).zip(flags.chunks_mut(KEYS_PER_TILE)) {
-            let ranks = row.load_tile_ranks(tile, &mut room).as_flattened();
+            let ranks = row.load_tile_ranks(tile, &mut buffer).as_flattened();
             for (index, (flag, &rank)) in ((tile * KEYS_PER_TILE) as u32..).zip(flags.iter_mut().zip(ranks)) {
                 *flag = cutoff.keeps(index, rank).into();
             }

@@ -8,24 +8,24 @@ use core::array::from_fn;
 use core::hint::select_unpredictable;
 use core::iter::{once, successors};
 
-/// Stands for an index behind the last item of a segment.
+/// Marks a slot after a segment's last item. It is larger than any real index, so it sorts last.
 const ABSENT_INDEX: u16 = u16::MAX;
 
 /// The selected items of a batch of segments.
 #[derive(Clone, Copy)]
 struct BatchItems<'b> {
     segments: &'b [HostSegment],
-    /// The elements from a key of a segment to the next.
+    /// The distance between consecutive keys of a segment.
     stride: usize,
-    /// `indices[offset][s]` is the index of an item of segment `s`. Some segment has an item in each.
+    /// `indices[slot][lane]` is the index of an item. The slice has as many slots as the largest of `counts`.
     indices: &'b [PerSegment<u16>],
-    /// The items of each segment.
+    /// The number of items of each segment.
     counts: PerSegment<u8>,
-    /// Whether there are [`SEGMENTS_PER_BATCH`] segments, and each has an item in all of `indices`.
+    /// Whether there are [`SEGMENTS_PER_BATCH`] segments, and each has an item in every slot of `indices`.
     is_full: bool,
 }
 
-/// What is written behind the items of each row, up to so many `places`.
+/// The key and the index that fill each row from its last item up to `padded_len` slots.
 #[derive(Clone, Copy)]
 pub(crate) struct RowPadding<K> {
     pub(crate) key: K,
@@ -33,81 +33,89 @@ pub(crate) struct RowPadding<K> {
     pub(crate) padded_len: usize,
 }
 
-/// Replaces what lies behind the `counts` items of the segments by [`ABSENT_INDEX`].
+/// Sets the slots after each segment's last item to [`ABSENT_INDEX`].
 #[inline(always)]
 fn mark_absent(counts: PerSegment<u8>, indices: &mut [PerSegment<u16>]) {
-    for (offset, indices) in (0u8..).zip(indices) {
-        *indices = from_fn(|lane| if offset < counts[lane] { indices[lane] } else { ABSENT_INDEX });
+    for (slot, indices) in (0u8..).zip(indices) {
+        *indices = from_fn(|lane| if slot < counts[lane] { indices[lane] } else { ABSENT_INDEX });
     }
 }
 
-/// Sorts the `counts` items of all segments at once, by Batcher's merge exchange (Knuth, volume 3, algorithm
-/// 5.2.2 M).
+/// Sorts each segment's items by ascending index. All segments are sorted at once, by Batcher's merge
+/// exchange (Knuth,
+/// *The Art of Computer Programming*, vol. 3, Algorithm 5.2.2M).
 #[inline(never)]
 pub(crate) fn sort_by_index(counts: PerSegment<u8>, indices: &mut BatchIndices) {
     let indices = &mut indices[..counts.into_iter().fold(0, u8::max).into()];
     mark_absent(counts, indices);
+    // In Knuth's notation, `bit` is p, `span` is q, `distance` is d, and `side` is r.
     let half = indices.len().next_power_of_two() / 2;
     for bit in successors(Some(half), |bit| Some(bit / 2)).take_while(|&bit| bit > 0) {
-        let later = successors(Some(half), |span| Some(span / 2)).take_while(|&span| span > bit);
-        for (distance, side) in once((bit, 0)).chain(later.map(|span| (span - bit, bit))) {
+        let spans = successors(Some(half), |span| Some(span / 2)).take_while(|&span| span > bit);
+        for (distance, side) in once((bit, 0)).chain(spans.map(|span| (span - bit, bit))) {
             for low in (0..indices.len() - distance).filter(|low| low & bit == side) {
-                // SSE2 compares only signed integers of this width.
-                let [one, other] =
-                    [low, low + distance].map(|offset| indices[offset].map(|index| (index ^ 1 << 15) as i16));
-                indices[low] = from_fn(|lane| one[lane].min(other[lane]) as u16 ^ 1 << 15);
-                indices[low + distance] = from_fn(|lane| one[lane].max(other[lane]) as u16 ^ 1 << 15);
+                // SSE2 has a 16-bit minimum and maximum only for signed integers, so the top bit is flipped.
+                let [a, b] =
+                    [low, low + distance].map(|slot| indices[slot].map(|index| (index ^ 1 << 15) as i16));
+                indices[low] = from_fn(|lane| a[lane].min(b[lane]) as u16 ^ 1 << 15);
+                indices[low + distance] = from_fn(|lane| a[lane].max(b[lane]) as u16 ^ 1 << 15);
             }
         }
     }
 }
 
 impl<K: Key> OutputBuffers<'_, K> {
-    /// Writes the rows of a `batch`, from the current row on: `counts` items, and then any `padding`.
-    /// `inputs` say where its segments lie in `values`. Returns whether the rows are padded now.
+    /// Writes the items of a batch, starting at the current row. `input_segments` locates the batch's
+    /// segments in `values`.
     ///
-    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    /// It also writes the `padding` if that is cheap to do here. Returns true if the rows need no further
+    /// padding.
+    ///
+    /// Unlike repeated calls of [`write_item`](Self::write_item), it branches on the kind of output only
+    /// once.
     #[inline(always)]
     pub(crate) fn write_batch(
         &mut self,
         pitches: OutputPitches,
         (batch, indices, counts): (Batch<'_, K>, &mut BatchIndices, PerSegment<u8>),
-        (inputs, values): (&[HostSegment], StridedValues<'_>),
+        (input_segments, values): (&[HostSegment], StridedValues<'_>),
         padding: Option<RowPadding<K>>,
     ) -> bool {
         let Batch { keys, segments, stride, .. } = batch;
-        let is_even = counts == [counts[0]; SEGMENTS_PER_BATCH];
-        let most = if is_even { counts[0] } else { counts.into_iter().fold(0, u8::max) }.into();
-        let is_complete = is_even && padding.as_ref().is_some_and(|padding| padding.padded_len == most);
-        // Rows of one length are written without a branch. Padding far behind the items is faster to fill.
+        let has_equal_counts = counts == [counts[0]; SEGMENTS_PER_BATCH];
+        let max_count = if has_equal_counts { counts[0] } else { counts.into_iter().fold(0, u8::max) }.into();
+        let are_rows_full =
+            has_equal_counts && padding.as_ref().is_some_and(|padding| padding.padded_len == max_count);
+        // Writing the padding along with the items gives all rows the same length, which avoids branches.
+        // Long padding is faster to fill separately.
         let padding = padding.filter(|&RowPadding { padded_len, .. }| {
-            let is_near = most > 0 && (most..=MAX_K.min(2 * most + 4)).contains(&padded_len);
-            is_near && !is_complete && !matches!(self.payload, RowPayload::Values { .. })
+            let is_short = max_count > 0 && (max_count..=MAX_K.min(2 * max_count + 4)).contains(&padded_len);
+            is_short && !are_rows_full && !matches!(self.payload, RowPayload::Values { .. })
         });
         if let Some(padding) = padding {
             let indices = &mut indices[..padding.padded_len];
             mark_absent(counts, indices);
-            let (counts, is_full) =
-                ([padding.padded_len as u8; SEGMENTS_PER_BATCH], segments.len() == SEGMENTS_PER_BATCH);
+            let counts = [padding.padded_len as u8; SEGMENTS_PER_BATCH];
+            let is_full = segments.len() == SEGMENTS_PER_BATCH;
             let items = BatchItems { segments, stride, indices, counts, is_full };
             items.write_padded(self, pitches, keys, padding);
             return true;
         }
-        let is_full = is_even && segments.len() == SEGMENTS_PER_BATCH;
-        let items = BatchItems { segments, stride, indices: &indices[..most], counts, is_full };
+        let is_full = has_equal_counts && segments.len() == SEGMENTS_PER_BATCH;
+        let items = BatchItems { segments, stride, indices: &indices[..max_count], counts, is_full };
         if let Some(out) = self.keys.as_deref_mut() {
             items.write_keys(out, self.current_row.key_offset, pitches.keys, keys);
         }
-        let items = BatchItems { segments: inputs, ..items };
+        let items = BatchItems { segments: input_segments, ..items };
         items.write_payload(&mut self.payload, self.current_row.payload_offset, pitches.payload, &values);
-        is_complete
+        are_rows_full
     }
 }
 
-// The functions that are not inlined take references. To copy a struct that was just stored field by field,
-// the processor would wait for those stores.
+// The methods that are not inlined take `&self`. Passing `self` by value would copy a struct that has just
+// been stored field by field, and that copy would stall until the stores have completed.
 impl BatchItems<'_> {
-    /// Writes the selected ones of `keys` to the rows that start at element `first` of `out`.
+    /// Writes the selected keys to the rows that start at element `first` of `out`.
     #[inline(never)]
     fn write_keys<K: Copy>(&self, out: &mut [K], first: usize, pitch: usize, keys: &[K]) {
         match self.stride {
@@ -116,7 +124,8 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes the keys and the indices, and the `padding` for those that are [`ABSENT_INDEX`]. There is a key.
+    /// Writes the keys and the indices, with `padding` in each slot that holds [`ABSENT_INDEX`]. `keys` must
+    /// not be empty, because those slots read `keys[0]` to avoid a branch.
     #[inline(never)]
     fn write_padded<K: Key>(
         &self,
@@ -127,11 +136,11 @@ impl BatchItems<'_> {
     ) {
         if let Some(to) = out.keys.as_deref_mut() {
             self.write(to, out.current_row.key_offset, pitches.keys, |start, index| {
-                let at = start.wrapping_add(usize::from(index).wrapping_mul(self.stride));
+                let key_offset = start.wrapping_add(usize::from(index).wrapping_mul(self.stride));
                 select_unpredictable(
                     index == ABSENT_INDEX,
                     padding.key,
-                    keys[select_unpredictable(index == ABSENT_INDEX, 0, at)],
+                    keys[select_unpredictable(index == ABSENT_INDEX, 0, key_offset)],
                 )
             });
         }
@@ -153,8 +162,8 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of segments
-    /// count from that of `values`.
+    /// Writes indices or values to the rows that start at element `first` of `out`. The starts of
+    /// `self.segments` must be relative to `values`.
     fn write_payload(
         &self,
         out: &mut RowPayload<'_>,
@@ -174,12 +183,12 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes the rows that start at element `first` of `out`. `item` gets the start of an item's segment,
-    /// and its index.
+    /// Writes the rows that start at element `first` of `out`. `item(segment_start, index)` returns each
+    /// element.
     #[inline(always)]
     fn write<T>(self, out: &mut [T], first: usize, pitch: usize, item: impl Fn(usize, u16) -> T) {
         let is_dense = self.is_full && self.indices.len() == pitch;
-        // For few items, a loop of unknown length takes longer than writing them.
+        // With few items, the overhead of a loop of variable length would exceed the cost of the writes.
         match (is_dense, pitch) {
             (true, 1) => self.write_dense::<T, 1>(&mut out[first..], item),
             (true, 2) => self.write_dense::<T, 2>(&mut out[first..], item),
@@ -192,11 +201,11 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Writes [`SEGMENTS_PER_BATCH`] rows of `K` items, without gaps.
+    /// Writes [`SEGMENTS_PER_BATCH`] rows of `K` items each, with no gaps between the rows.
     #[inline(always)]
     fn write_dense<T, const K: usize>(self, out: &mut [T], item: impl Fn(usize, u16) -> T) {
-        let (rows, segments) =
-            (&mut out.as_chunks_mut::<K>().0[..SEGMENTS_PER_BATCH], &self.segments[..SEGMENTS_PER_BATCH]);
+        let rows = &mut out.as_chunks_mut::<K>().0[..SEGMENTS_PER_BATCH];
+        let segments = &self.segments[..SEGMENTS_PER_BATCH];
         let indices = &self.indices[..K];
         for lane in 0..SEGMENTS_PER_BATCH {
             let start = segments[lane].start;
@@ -206,16 +215,17 @@ impl BatchItems<'_> {
         }
     }
 
-    /// Calls `write` for each item with its element of the output, the start of its segment, and its index.
+    /// Calls `write(output_offset, segment_start, index)` for each item.
     #[inline(always)]
     fn for_each_item(self, first: usize, pitch: usize, mut write: impl FnMut(usize, usize, u16)) {
         let rows = (0..SEGMENTS_PER_BATCH).zip(self.segments);
-        // An inner loop over one or two items would take longer than writing them.
+        // With only one or two slots, the loop over the slots is the outer one, because an inner loop that
+        // short would cost more than the writes.
         if self.indices.len() <= 2 {
-            for (offset, indices) in self.indices.iter().enumerate() {
+            for (slot, indices) in self.indices.iter().enumerate() {
                 for (row, &HostSegment { start, .. }) in rows.clone() {
-                    if offset < self.counts[row].into() {
-                        write(first + row * pitch + offset, start, indices[row]);
+                    if slot < self.counts[row].into() {
+                        write(first + row * pitch + slot, start, indices[row]);
                     }
                 }
             }

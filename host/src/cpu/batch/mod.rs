@@ -1,5 +1,9 @@
-//! Short segments are selected in batches: their steps do not depend on each other, so they can share vectors
-//! or overlap in time.
+//! Selects from short segments in batches of 16. The segments are independent, so their steps can share SIMD
+//! vectors or overlap in the processor's pipeline.
+//!
+//! A segment's number within its batch is its *lane*. Every method compares keys by [rank](super#ranks), an
+//! integer that is larger for a better key. It produces [`BatchIndices`] in *selection order*: best key
+//! first, and among equal keys the index that the tie-break prefers first.
 
 mod items;
 mod options;
@@ -20,41 +24,43 @@ pub(super) use segments::{Batch, BatchIndices, BatchShape, SEGMENTS_PER_BATCH};
 use segments::{MAX_K, MAX_TRANSPOSED_LEN, PerSegment};
 use transposed::TransposedSelector;
 
-/// How the batches of a call are selected.
+/// The method that selects from the batches of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchMethod {
-    /// See [`transposed`].
+    /// For very short segments: each segment gets one SIMD lane, as described in [`transposed`].
     Transposed,
-    /// See [`tournament`]. Batches that are [`sorted`], or that suit [`packed`], need no trees.
+    /// For longer segments: each segment gets a [`tournament`] tree, unless the batch is already [`sorted`]
+    /// or suits the [`packed`] sorting networks.
     Tournament,
 }
 
 impl BatchMethod {
-    /// The fastest method for a call, unless it is faster to select from one segment at a time.
+    /// Returns the fastest method for a call, or `None` if selecting from one segment at a time is faster.
     pub(super) fn choose<K: Key>(shape: &HostShape<'_>) -> Option<Self> {
-        let (len, k) = (shape.max_segment_size as usize, shape.max_k.min(shape.max_segment_size) as usize);
+        let len = shape.max_segment_size as usize;
+        let k = shape.max_k.min(shape.max_segment_size) as usize;
         if shape.num_segments < SEGMENTS_PER_BATCH || len > tournament::MAX_LEN {
             return None;
         }
         if len <= MAX_TRANSPOSED_LEN {
             return Some(Self::Transposed);
         }
-        // For more items a tournament gains little, and loses if keys tie. All segments of a
-        // batch take as many rounds as the one with the most items, so the limit is highest for rows of one
-        // length and one `k`.
+        // Above `max_k`, a tournament gains little, and is slower if keys tie. Every segment of a batch takes
+        // as many rounds as the segment with the most items, so the limit is highest if all have the same
+        // length and `k`.
         let max_k = match (len, size_of::<K>()) {
             (_, ..=4) if shape.is_uniform() => (len / 2).clamp(64, MAX_K),
             (..=256, _) => 64,
             (_, ..=4) => 32,
             _ => 16,
         };
-        // The longest segment of a batch decides the size of all nodes.
+        // All trees of a batch are sized for its longest segment.
         let is_mostly_padding = 4 * shape.total_keys < len as u128 * shape.num_segments as u128;
         (k <= max_k && !is_mostly_padding).then_some(Self::Tournament)
     }
 }
 
-/// The memory for selecting from one batch after another.
+/// Selects from one batch after another, reusing its buffers.
 pub(super) struct BatchSelector<R> {
     /// `None` for [`BatchMethod::Tournament`].
     transposed: Option<TransposedSelector<R>>,
@@ -63,15 +69,15 @@ pub(super) struct BatchSelector<R> {
 }
 
 impl<R: RankWithScratch> BatchSelector<R> {
-    /// `keys` is the input. Batches may also lie in copies of it, if these are padded as [`Transposed::new`]
-    /// requires.
+    /// Creates a selector for batches within the input `keys`. Batches may also be in a copy of the keys, if
+    /// that copy is padded as [`TransposedSelector::new`] requires.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(method: BatchMethod, keys: &[K]) -> Self {
         let transposed = (method == BatchMethod::Transposed).then(|| TransposedSelector::new(keys));
         Self { transposed, packed: PackedSelector::default(), indices: [[0; SEGMENTS_PER_BATCH]; MAX_K] }
     }
 
-    /// Selects from `batch`. The best key comes first, and of equal ones that which ties prefer.
+    /// Selects from `batch`, and returns the indices of each segment's items in [selection order](self).
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered = R>>(
         &mut self,
@@ -88,10 +94,10 @@ impl<R: RankWithScratch> BatchSelector<R> {
 }
 
 impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
-    /// Selects by [`BatchMethod::Tournament`].
+    /// Implements [`BatchMethod::Tournament`].
     #[inline(never)]
     fn select_from_long_segments(self, packed: &mut PackedSelector, indices: &mut [PerSegment<u16>]) {
-        // With registers of 128 bits, the networks took up to 1.5 times as long as a tournament.
+        // With 128-bit registers, the sorting networks took up to 1.5 times as long as a tournament.
         if !(self.select_if_sorted(indices) || (has_wide_registers() && packed.select(self, indices))) {
             self.complete_with_zero_ranks(tournament::select(self, indices), indices);
         }

@@ -1,5 +1,9 @@
-//! The steps around the selection from a batch that serve the options of a call. Before it, the keys are
-//! changed. After it, the items that stand for absent keys are taken out, and those at the ends are put in.
+//! Applies a call's options to a batch, so that the selection methods need not support them.
+//!
+//! Before the selection, each segment is reduced to its interior. If necessary, the keys are copied, with
+//! magnitudes taken and with each excluded (masked or skipped) key replaced by the worst key of its type.
+//! After the selection, any excluded keys are removed from the items, the k-th key is written, and the
+//! always-selected items are inserted.
 
 use super::segments::{Batch, BatchIndices, BatchShape, MAX_TRANSPOSED_LEN, PerSegment, SEGMENTS_PER_BATCH};
 use crate::call::KthOut;
@@ -16,67 +20,73 @@ use bytemuck::{cast, cast_slice};
 use cluster_topk_abi::key_order::KeyBits;
 use fearless_simd::{Select, SimdBase, SimdMask};
 
-/// The keys that are copied at once.
+/// The number of keys that one iteration of the copy handles. It is half of a mask word.
 const KEYS_PER_CHUNK: usize = 16;
 
-/// The elements of the copy of a batch of segments of `len` keys. A transposed batch reads a whole square.
+/// Returns the number of elements in the copy of a batch with segments of `len` keys. That includes padding,
+/// because a transposed batch may read [`MAX_TRANSPOSED_LEN`] keys from the start of any segment.
 pub(crate) const fn batch_copy_len(len: usize) -> usize {
     SEGMENTS_PER_BATCH
         * if len > MAX_TRANSPOSED_LEN { len.next_multiple_of(KEYS_PER_CHUNK) } else { MAX_TRANSPOSED_LEN }
         + MAX_TRANSPOSED_LEN
 }
 
-/// A batch of a call with options. Its keys are contiguous.
+/// The options of a call, bound to one batch.
 #[derive(Clone, Copy)]
 pub(crate) struct BatchOptions<'o, 'e, K: Key> {
+    /// The batch before the options are applied. Its stride must be 1.
     pub(crate) input: &'o Batch<'o, K>,
-    /// The number of its first segment in the call.
+    /// The index of the batch's first segment in the call.
     pub(crate) first_segment: usize,
     pub(crate) eligibility: &'o HostEligibility<'e>,
-    /// The bits of the worst key.
+    /// The bit pattern of the key with the lowest rank, which replaces excluded keys.
     pub(crate) worst_key_bits: K::Ordered,
 }
 
-/// The segments that a selection runs on: the keys between the ends, in the input or in a copy.
+/// The segments that the selection actually runs on: the interiors of a batch's segments, in the input or in
+/// a copy.
 pub(crate) struct SearchedSegments {
     segments: [HostSegment; SEGMENTS_PER_BATCH],
-    extremes: BatchShape,
+    shape: BatchShape,
 }
 
 impl SearchedSegments {
     pub(crate) fn new() -> Self {
         Self {
             segments: [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH],
-            extremes: BatchShape::default(),
+            shape: BatchShape::default(),
         }
     }
 }
 
 impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
-    /// The batch to select from. In a copy, a key that is absent is the worst of its type. `searched` is that
-    /// of the batch before, and stays unless the given segments `are_new`.
+    /// Returns the batch to select from, with the options applied. If the keys have to be copied, the copy is
+    /// in `memory`.
+    ///
+    /// `searched` is a cache from the previous batch. It is recomputed only if `has_new_segments` is set.
     #[inline(always)]
     pub(crate) fn prepare_batch<'s>(
         &'s self,
         simd: impl Simd,
-        (searched, are_new): (&'s mut SearchedSegments, bool),
+        searched: &'s mut SearchedSegments,
+        has_new_segments: bool,
         memory: &'s mut Vec<K::Ordered>,
     ) -> Batch<'s, K> {
         let Self { input, eligibility, .. } = *self;
-        let (is_copied, pitch) =
-            (eligibility.changes_keys(), input.shape.max_len.next_multiple_of(KEYS_PER_CHUNK));
+        let is_copied = eligibility.changes_keys();
+        let pitch = input.shape.max_len.next_multiple_of(KEYS_PER_CHUNK);
         if !is_copied && !eligibility.has_always_selected() {
             return *input;
         }
         let segments = &mut searched.segments[..input.segments.len()];
-        if are_new {
+        if has_new_segments {
             for (lane, (to, &segment)) in segments.iter_mut().zip(input.segments).enumerate() {
                 let start = if is_copied { lane * pitch } else { segment.start };
                 *to = eligibility.interior_segment(HostSegment { start, ..segment });
             }
-            searched.extremes = BatchShape::from_segments(segments);
+            searched.shape = BatchShape::from_segments(segments);
         }
-        let batch = Batch { segments, shape: &searched.extremes, ..*input };
+        let batch = Batch { segments, shape: &searched.shape, ..*input };
         if !is_copied {
             return batch;
         }
@@ -85,19 +95,24 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
         Batch { keys: cast_slice(copy), uses_prefetcher: false, ..batch }
     }
 
-    /// Turns the `indices` that were selected from the batch `searched` into the items of the given one, in
-    /// the order of the selection. Writes the k-th keys from `row` on, and returns how many items each
-    /// segment has.
+    /// Converts the `indices` that were selected from the batch `searched` into the items of the input batch,
+    /// and returns each segment's item count. The caller still has to sort them by index, if the call asks
+    /// for that.
+    ///
+    /// It also writes the k-th keys, starting at element `first_row` of `kth`.
     #[inline(always)]
     pub(crate) fn finish_batch(
         &self,
         searched: &Batch<'_, K>,
-        (indices, rules): (&mut BatchIndices, SelectionRules),
-        (kth, row): (&mut KthOut<'_, K, HostMemory>, usize),
+        indices: &mut BatchIndices,
+        rules: SelectionRules,
+        kth: &mut KthOut<'_, K, HostMemory>,
+        first_row: usize,
     ) -> PerSegment<u8> {
         let mut counts = searched.shape.item_counts;
         if self.eligibility.may_exclude_keys() {
             let (worst, keys) = (self.worst_key_bits, cast_slice::<K, K::Ordered>(searched.keys));
+            // Excluded keys can be among a segment's items only if its last item is the worst key.
             for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(searched.segments) {
                 if let Some(last) = indices.get(usize::from(counts[lane]).wrapping_sub(1))
                     && keys[segment.start + usize::from(last[lane])] == worst
@@ -107,7 +122,7 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
             }
         }
         if !kth.is_none() {
-            self.write_kth(searched, (indices, counts), kth, row);
+            self.write_kth(searched, indices, counts, kth, first_row);
         }
         if !rules.sorts_by_index && !rules.selects_in_output_order() {
             searched.reverse_ties(counts, indices);
@@ -119,78 +134,87 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
         }
     }
 
-    /// Copies the segments to rows that lie a `pitch` apart.
+    /// Copies the segments to rows that are `pitch` elements apart, taking magnitudes and replacing excluded
+    /// keys.
     #[inline(always)]
     fn copy_with_options<S: Simd>(&self, simd: S, pitch: usize, copy: &mut [K::Ordered]) {
         type Vector<K, S> = <<K as Key>::Ordered as SimdRank>::Vector<S>;
         let Self { input, first_segment, eligibility, worst_key_bits } = *self;
         let (worst, lanes) = (Vector::<K, S>::splat(simd, worst_key_bits), Vector::<K, S>::LEN);
-        let (skipped, magnitude) =
-            (eligibility.skipped_key_bits.map(K::Ordered::from_u64), eligibility.magnitude);
-        let shared = eligibility.shared_mask_words();
-        for ((number, segment), row) in
+        let skipped = eligibility.skipped_key_bits.map(K::Ordered::from_u64);
+        let magnitude = eligibility.magnitude;
+        let shared_words = eligibility.shared_mask_words();
+        for ((segment_index, segment), row) in
             (first_segment..).zip(input.segments).zip(copy.chunks_exact_mut(pitch.max(1)))
         {
-            // Only a segment with items has had its row of the mask checked.
+            // The mask's row has been validated only for segments that can have items.
             if segment.len == 0 || segment.k == 0 {
                 continue;
             }
             let keys = SegmentRanks::new(input.keys_from(segment), input.order);
-            let words = shared.unwrap_or_else(|| eligibility.mask_words(number));
-            for (nth, to) in row.as_chunks_mut::<KEYS_PER_CHUNK>().0[..segment.len.div_ceil(KEYS_PER_CHUNK)]
+            let words = shared_words.unwrap_or_else(|| eligibility.mask_words(segment_index));
+            for (chunk, to) in row.as_chunks_mut::<KEYS_PER_CHUNK>().0[..segment.len.div_ceil(KEYS_PER_CHUNK)]
                 .iter_mut()
                 .enumerate()
             {
-                keys.prefetch_ahead(nth * KEYS_PER_CHUNK, KEYS_PER_CHUNK);
-                let rest: &[K::Ordered] = cast_slice(&keys.keys[nth * KEYS_PER_CHUNK..]);
+                keys.prefetch_ahead(chunk * KEYS_PER_CHUNK, KEYS_PER_CHUNK);
+                let keys_to_end: &[K::Ordered] = cast_slice(&keys.keys[chunk * KEYS_PER_CHUNK..]);
                 let from: &[K::Ordered; KEYS_PER_CHUNK] =
-                    if let Some(from) = rest.first_chunk() { from } else { &zero_padded(rest) };
-                let bits = words.map_or(u32::MAX, |words| words[nth / 2] >> (nth % 2 * KEYS_PER_CHUNK));
-                for at in (0..KEYS_PER_CHUNK / lanes).map(|vector| vector * lanes) {
-                    let own = Vector::<K, S>::from_slice(simd, &from[at..][..lanes]);
-                    let mut changed = magnitude.map_or(own, |magnitude| vector_magnitudes(magnitude, own));
+                    if let Some(from) = keys_to_end.first_chunk() { from } else { &zero_padded(keys_to_end) };
+                let bits = words.map_or(u32::MAX, |words| words[chunk / 2] >> (chunk % 2 * KEYS_PER_CHUNK));
+                for offset in (0..KEYS_PER_CHUNK / lanes).map(|vector| vector * lanes) {
+                    let original = Vector::<K, S>::from_slice(simd, &from[offset..][..lanes]);
+                    let mut changed =
+                        magnitude.map_or(original, |magnitude| vector_magnitudes(magnitude, original));
                     if let Some(skipped) = skipped {
-                        changed = own.simd_eq(skipped).select(worst, changed);
+                        changed = original.simd_eq(skipped).select(worst, changed);
                     }
                     let is_allowed =
-                        <Vector<K, S> as SimdBase<S>>::Mask::from_bitmask(simd, (bits >> at).into());
-                    is_allowed.select(changed, worst).store_slice(&mut to[at..][..lanes]);
+                        <Vector<K, S> as SimdBase<S>>::Mask::from_bitmask(simd, (bits >> offset).into());
+                    is_allowed.select(changed, worst).store_slice(&mut to[offset..][..lanes]);
                 }
             }
         }
     }
 
-    /// Writes the k-th key of each segment with items, and its counts, as far as the call asks for them.
+    /// Writes each segment's k-th key, its count of better keys and its count of ties, each only if the call
+    /// has that output. Segments without items are skipped.
     #[inline(always)]
     fn write_kth(
         &self,
         searched: &Batch<'_, K>,
-        (indices, counts): (&BatchIndices, PerSegment<u8>),
+        indices: &BatchIndices,
+        counts: PerSegment<u8>,
         KthOut { keys, better_counts, tie_counts }: &mut KthOut<'_, K, HostMemory>,
-        row: usize,
+        first_row: usize,
     ) {
-        let last =
+        let last_position =
             |lane: usize| indices.get(usize::from(counts[lane]).wrapping_sub(1)).map(|last| last[lane]);
-        // The offset of the first item that ties with the one at this `position`, which is the last.
-        let first_tie = |lane: usize, position: u16| {
-            let (segment, mut offset) = (&searched.segments[lane], usize::from(counts[lane]) - 1);
+        // Returns the first slot whose key ties with the segment's last item, which is at `position`.
+        let first_tied_slot = |lane: usize, position: u16| {
+            let segment = &searched.segments[lane];
+            let mut slot = usize::from(counts[lane]) - 1;
             let rank = searched.rank(segment, position.into());
-            while offset > 0 && searched.rank(segment, indices[offset - 1][lane].into()) == rank {
-                offset -= 1;
+            while slot > 0 && searched.rank(segment, indices[slot - 1][lane].into()) == rank {
+                slot -= 1;
             }
-            offset
+            slot
         };
         if let Some(out) = keys {
-            let (first, has_magnitudes) =
-                (self.eligibility.always_selected_counts()[0], self.eligibility.magnitude.is_some());
-            for ((lane, given), out) in (0..SEGMENTS_PER_BATCH).zip(self.input.segments).zip(&mut out[row..])
+            let interior_start = self.eligibility.always_selected_counts()[0];
+            let has_magnitudes = self.eligibility.magnitude.is_some();
+            for ((lane, input_segment), out) in
+                (0..SEGMENTS_PER_BATCH).zip(self.input.segments).zip(&mut out[first_row..])
             {
-                let Some(position) = last(lane) else { continue };
-                let key = |position: u16| self.input.keys[given.start + first + usize::from(position)];
+                let Some(position) = last_position(lane) else { continue };
+                let key = |position: u16| {
+                    self.input.keys[input_segment.start + interior_start + usize::from(position)]
+                };
                 *out = key(position);
-                // Keys that tie may differ in their signs. The one with the least index is written.
+                // Tied keys can differ in their sign if they are magnitudes or zeros. In that case, write the
+                // selected tie with the smallest index.
                 if has_magnitudes || cast::<K, K::Ordered>(*out).to_u64() & K::TYPE.width().mask() >> 1 == 0 {
-                    *out = key(position.min(indices[first_tie(lane, position)][lane]));
+                    *out = key(position.min(indices[first_tied_slot(lane, position)][lane]));
                 }
             }
         }
@@ -198,67 +222,69 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
             return;
         }
         for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(searched.segments) {
-            let Some(position) = last(lane) else { continue };
-            if let Some(better) = better_counts {
-                better[row + lane] = first_tie(lane, position) as u32;
+            let Some(position) = last_position(lane) else { continue };
+            if let Some(better_counts) = better_counts {
+                better_counts[first_row + lane] = first_tied_slot(lane, position) as u32;
             }
-            if let Some(ties) = tie_counts {
+            if let Some(tie_counts) = tie_counts {
                 let rank = searched.rank(segment, position.into());
-                ties[row + lane] = match rank == searched.order.rank::<K>(cast(self.worst_key_bits)) {
-                    true => self.allowed_keys(lane).count_equal(rank),
-                    false => searched
-                        .ranks(segment)
-                        .iter_range(0..segment.len)
-                        .map(|own| u32::from(own == rank))
-                        .sum(),
-                };
+                // In `searched`, excluded keys look like the worst key, so ties of that key are counted in
+                // the input.
+                tie_counts[first_row + lane] =
+                    match rank == searched.order.rank::<K>(cast(self.worst_key_bits)) {
+                        true => self.allowed_keys(lane).count_equal(rank),
+                        false => searched
+                            .ranks(segment)
+                            .iter_range(0..segment.len)
+                            .map(|other| u32::from(other == rank))
+                            .sum(),
+                    };
             }
         }
     }
 
-    /// The keys of a segment that may be selected, where they lie.
+    /// Returns the allowed keys of one segment of the input batch.
     fn allowed_keys(&self, lane: usize) -> AllowedKeys<'_, K> {
-        let (Self { input, first_segment, eligibility, .. }, segment) = (self, self.input.segments[lane]);
+        let Self { input, first_segment, eligibility, .. } = self;
+        let segment = self.input.segments[lane];
         let keys = SegmentRanks::new(input.keys_from(&segment), input.order);
         eligibility.allowed_keys(first_segment + lane, keys, &eligibility.segment_regions(segment))
     }
 
-    /// Replaces the items of a segment that are the worst key by those of its own keys that are. Returns how
-    /// many items are left.
+    /// Drops those items of a segment that equal the worst key, because they may be stand-ins for excluded
+    /// keys. It refills their slots with allowed keys that really have that rank, and returns the new item
+    /// count.
     #[inline(never)]
     fn remove_excluded_items(&self, searched: &Batch<'_, K>, lane: usize, indices: &mut BatchIndices) -> u8 {
-        let (segment, worst) =
-            (&searched.segments[lane], searched.order.rank::<K>(cast(self.worst_key_bits)));
-        let places = &mut indices[..searched.shape.item_counts[lane].into()];
-        let better =
-            places.iter().take_while(|place| searched.rank(segment, place[lane].into()) != worst).count();
+        let segment = &searched.segments[lane];
+        let worst = searched.order.rank::<K>(cast(self.worst_key_bits));
+        let slots = &mut indices[..searched.shape.item_counts[lane].into()];
+        let better_count =
+            slots.iter().take_while(|slot| searched.rank(segment, slot[lane].into()) != worst).count();
         if self.eligibility.skips_worst_key() {
-            return better as u8;
+            return better_count as u8;
         }
         let allowed = self.allowed_keys(lane);
-        (better
-            + dispatch(FindTiesOp {
-                allowed,
-                rank: worst,
-                batch: searched,
-                lane,
-                slots: &mut places[better..],
-            })) as u8
+        let slots = &mut slots[better_count..];
+        let tie_count = dispatch(FindTiesOp { allowed, rank: worst, batch: searched, lane, slots });
+        (better_count + tie_count) as u8
     }
 
-    /// Puts the items that are always selected in front of the others, which so far count from behind the
-    /// first of them. Returns the counts of all.
+    /// Inserts the always-selected items before the other items, and returns the new item counts. It also
+    /// converts the other items' positions in the interior to indices in the segment.
     #[inline(never)]
     fn insert_always_selected(
         &self,
         mut counts: PerSegment<u8>,
         indices: &mut BatchIndices,
     ) -> PerSegment<u8> {
-        let [first, last] = self.eligibility.always_selected_counts();
-        // A segment has other items only if it has all of those at its ends.
-        let (always, most) = (first.saturating_add(last), self.input.shape.max_items);
-        for offset in (always..most).rev() {
-            indices[offset] = indices[offset - always].map(|index| index.wrapping_add(first as u16));
+        let [start_count, end_count] = self.eligibility.always_selected_counts();
+        // A segment has items from its interior only if it has all of its always-selected items, so the same
+        // shift works for all segments.
+        let always_count = start_count.saturating_add(end_count);
+        let max_items = self.input.shape.max_items;
+        for slot in (always_count..max_items).rev() {
+            indices[slot] = indices[slot - always_count].map(|index| index.wrapping_add(start_count as u16));
         }
         for (lane, &segment) in (0..SEGMENTS_PER_BATCH).zip(self.input.segments) {
             let [at_start, at_end] = self.eligibility.segment_regions(segment).always_selected;
@@ -269,8 +295,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     }
 }
 
-/// Fills a lane of `places` with the positions of the keys of a `rank`, as far as there are any, and says how
-/// many it has found.
+/// Fills one lane of `slots` with the positions, relative to the interior, of the preferred allowed keys that
+/// have this `rank`. It returns how many it stored.
 struct FindTiesOp<'f, 'b, K: Key> {
     allowed: AllowedKeys<'f, K>,
     rank: K::Ordered,

@@ -1,4 +1,4 @@
-//! Batches of sorted segments, whose best keys lie at one end.
+//! A shortcut for batches in which every segment is already sorted, so that its best keys are at one end.
 
 use super::segments::{Batch, PerSegment, SEGMENTS_PER_BATCH};
 use crate::cpu::rules::PreferredTies;
@@ -7,14 +7,15 @@ use crate::cpu::segment::monotone::SortDirection;
 use crate::key::Key;
 use crate::validate::HostSegment;
 
-/// From this many items on, a batch is tested for keys that are sorted in either direction.
+/// From this `k` on, a batch is tested for segments that are sorted in either direction.
 const MIN_K_FOR_SORTED_CHECK: usize = 12;
-/// From this many items on, a batch is tested for descending keys. Selecting from these takes no search.
+/// From this `k` on, a batch is tested for descending segments. That case is cheaper, because the result is
+/// simply the first `k` indices.
 const MIN_K_FOR_DESCENDING_CHECK: usize = 4;
 
 impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
-    /// Stores the indices of the best keys and returns true if the segments are sorted. For very few items it
-    /// skips the test and returns false.
+    /// Fills `indices` and returns true if all segments are sorted. For a very small `k`, it returns false
+    /// without testing.
     #[inline(always)]
     pub(super) fn select_if_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         match indices.len() {
@@ -24,32 +25,33 @@ impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
         }
     }
 
-    /// Stores the indices of the best keys in the order of the selection, if every segment is sorted.
-    /// Otherwise it returns false.
+    /// Fills `indices` in [selection order](super) and returns true if every segment is sorted in some
+    /// direction. Otherwise it returns false, and `indices` may be partly written.
     #[inline(never)]
     fn try_select_monotone(self, indices: &mut [PerSegment<u16>]) -> bool {
         for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(self.segments) {
-            let (ranks, k) = (self.ranks(segment), segment.k.min(segment.len));
+            let ranks = self.ranks(segment);
+            let k = segment.k.min(segment.len);
             if k > 0 {
-                let Some(run) = SortDirection::detect(ranks) else { return false };
-                let mut offset = 0;
-                run.select(ranks, k, self.ties, |found| {
-                    let rows = &mut indices[offset..][..found.len()];
-                    offset += found.len();
-                    rows.iter_mut().zip(found).for_each(|(to, index)| to[lane] = index as u16);
+                let Some(direction) = SortDirection::detect(ranks) else { return false };
+                let mut slot = 0;
+                direction.select(ranks, k, self.ties, |range| {
+                    let slots = &mut indices[slot..][..range.len()];
+                    slot += range.len();
+                    slots.iter_mut().zip(range).for_each(|(to, index)| to[lane] = index as u16);
                 });
             }
         }
         if self.ties == PreferredTies::Last {
-            // A run yields equal keys by ascending index, a tournament by descending. Unsorted output must
-            // not depend on which one selected, and the output's order reverses equal keys.
+            // `SortDirection::select` lists equal keys in ascending index order, but selection order is
+            // descending here. All methods must agree on that order, because unsorted output keeps it and
+            // sorted output reverses it.
             self.reverse_ties(self.shape.item_counts, indices);
         }
         true
     }
 
-    /// Like [`try_select_monotone`](Self::try_select_monotone), but only if every segment is descending and ties go to
-    /// the smaller index.
+    /// Fills `indices` and returns true if every segment is descending and ties go to the smaller index.
     #[inline(always)]
     fn try_select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
         let is_descending = |segment: &HostSegment| {
@@ -63,7 +65,7 @@ impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
     }
 }
 
-/// Selects the first keys of every segment.
+/// Selects the indices 0, 1, 2, … for every segment.
 #[inline(always)]
 pub(super) fn select_first_keys(indices: &mut [PerSegment<u16>]) {
     (0..).zip(indices).for_each(|(index, indices)| *indices = [index; SEGMENTS_PER_BATCH]);

@@ -1,12 +1,13 @@
-//! Many very short segments: each lane of a vector selects from a segment of its own.
+//! Selects from very short segments, with one segment in each SIMD lane.
 //!
-//! The keys of a batch are transposed, so that one vector holds the same position of all segments. A *sweep*
-//! over these vectors finds the best remaining key of every segment, which is then removed. Sweeps have no
-//! branch that depends on the keys, and no reduction across lanes.
+//! The keys of a batch are transposed, so that one vector holds the keys at the same index of all segments. A
+//! *sweep* over these vectors finds the best remaining key of every segment, which is then removed. A sweep
+//! has no branch that depends on the keys, and no reduction across lanes.
 //!
-//! For several items, [sorting networks](super::packed) are tried before the sweeps.
+//! For k > 1, [sorting networks](super::packed) are tried before the sweeps.
 //!
-//! [Adjacent](crate::cpu::io::load_strided) segments lie in this order already.
+//! [Adjacent](crate::cpu::io::gather) strided segments are already stored in transposed order, so they are
+//! only copied.
 
 use super::packed::PackedSelector;
 use super::segments::{Batch, BatchShape, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment, SEGMENTS_PER_BATCH};
@@ -19,26 +20,26 @@ use crate::cpu::runtime::simd::{Simd, SimdRank, Vector128, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
-/// Up to this length, a pass with vectors removes keys at least as fast as a store for each lane. For keys of
-/// 64 bits it does not.
+/// Up to this segment length, removing the selected keys with one vector pass is at least as fast as with a
+/// scalar store for each lane. The vector pass is not used for 64-bit keys, for which it is slower.
 const MAX_LEN_FOR_VECTOR_REMOVAL: usize = 16;
-/// How far ahead the keys of adjacent segments are prefetched, in bytes.
+/// How far ahead the keys of adjacent segments are prefetched.
 const ADJACENT_PREFETCH_BYTES: usize = 4 * CACHE_LINE_BYTES;
 
-/// The memory for selecting from batches of one key buffer.
+/// The buffers for selecting from transposed batches of one input.
 #[repr(C, align(64))]
 pub(super) struct TransposedSelector<R> {
-    /// The ranks of a batch by index. Rank zero also stands for removed keys, and for those beyond a
-    /// segment's end.
+    /// `ranks[index][lane]` is the [rank](crate::cpu#ranks) of a key. It is zero for keys that have been
+    /// removed, and past the end of a segment.
     ranks: [PerSegment<R>; MAX_LEN],
-    /// The first half ends with the buffer's last keys, and the second is padding. Loads that would leave
-    /// the buffer read from here.
+    /// A copy of the input's last keys, which ends at the middle of the array and is followed by zeros. A
+    /// load that would run past the end of the input reads from here instead.
     padded_tail: [R; 2 * MAX_LEN],
 }
 
 impl<R: RankWithScratch> TransposedSelector<R> {
-    /// The keys of every batch must end where `keys` ends, or have [`MAX_LEN`] elements of padding behind the
-    /// last segment.
+    /// Creates a selector for the input `keys`. The buffer of each batch must either end where `keys` ends,
+    /// or have [`MAX_LEN`] elements of padding after its last segment.
     #[inline(always)]
     pub(super) fn new<K: Key<Ordered = R>>(keys: &[K]) -> Self {
         let last = &keys[keys.len().saturating_sub(MAX_LEN)..];
@@ -47,8 +48,8 @@ impl<R: RankWithScratch> TransposedSelector<R> {
         Self { ranks: [[R::ZERO; SEGMENTS_PER_BATCH]; _], padded_tail }
     }
 
-    /// Stores the indices of the best keys of each segment by output offset, best first. No segment is longer
-    /// than [`MAX_LEN`].
+    /// Fills `indices[slot][lane]` with the indices of each segment's best keys, in [selection order](super).
+    /// No segment may be longer than [`MAX_LEN`].
     #[inline(always)]
     pub(super) fn select<S: Simd, K: Key<Ordered = R>>(
         &mut self,
@@ -63,36 +64,36 @@ impl<R: RankWithScratch> TransposedSelector<R> {
             self.load_strided(simd, batch);
         }
         self.pad_short_segments(batch);
-        let (k, longest) = (indices.len(), batch.shape.max_len);
-        // For descending keys the test takes about as long as one sweep. For random keys it ends at the first
-        // comparison.
-        if k > 1 && batch.ties == PreferredTies::First && is_descending(simd, &self.ranks[..longest]) {
+        let (k, max_len) = (indices.len(), batch.shape.max_len);
+        // For descending keys, this test takes about as long as one sweep. For random keys, it ends at the
+        // first comparison.
+        if k > 1 && batch.ties == PreferredTies::First && is_descending(simd, &self.ranks[..max_len]) {
             return select_first_keys(indices);
         }
         if packed.select_transposed::<S, K>(batch, &mut self.ranks, indices) {
             return;
         }
-        let mut found = [0; SEGMENTS_PER_BATCH];
-        for (offset, indices) in indices.iter_mut().enumerate() {
-            let (best, positions) = find_best_per_lane(simd, &self.ranks[..longest], batch.ties);
+        let mut found_counts = [0; SEGMENTS_PER_BATCH];
+        for (slot, indices) in indices.iter_mut().enumerate() {
+            let (best, positions) = find_best_per_lane(simd, &self.ranks[..max_len], batch.ties);
             for lane in 0..SEGMENTS_PER_BATCH {
-                found[lane] += u16::from(best[lane] != R::ZERO);
+                found_counts[lane] += u16::from(best[lane] != R::ZERO);
                 indices[lane] = positions[lane].to_u64() as u16;
             }
-            if offset + 1 < k {
-                self.remove_keys(simd, &positions, longest);
+            if slot + 1 < k {
+                self.remove_keys(simd, &positions, max_len);
             }
         }
-        batch.complete_with_zero_ranks(found, indices);
+        batch.complete_with_zero_ranks(found_counts, indices);
     }
 
-    /// Sets the rank at one position of each lane to zero. The positions are below `longest`.
+    /// Sets the rank at `positions[lane]` to zero in each lane. All positions must be below `max_len`.
     #[inline(always)]
-    fn remove_keys<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, longest: usize) {
-        if longest <= MAX_LEN_FOR_VECTOR_REMOVAL && R::Vector::<S>::LEN == SEGMENTS_PER_BATCH {
+    fn remove_keys<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, max_len: usize) {
+        if max_len <= MAX_LEN_FOR_VECTOR_REMOVAL && R::Vector::<S>::LEN == SEGMENTS_PER_BATCH {
             let zero = R::Vector::<S>::splat(simd, R::ZERO);
             let mut distances = R::Vector::<S>::from_slice(simd, positions);
-            for ranks in &mut self.ranks[..longest] {
+            for ranks in &mut self.ranks[..max_len] {
                 distances
                     .simd_eq(zero)
                     .select(zero, R::Vector::<S>::from_slice(simd, ranks))
@@ -106,15 +107,16 @@ impl<R: RankWithScratch> TransposedSelector<R> {
         }
     }
 
-    /// Stores the rank of key `i` of segment `s` in `ranks[i][s]`, for contiguous keys.
+    /// Transposes contiguous segments into `self.ranks`.
     #[inline(always)]
     fn load_contiguous<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
         let Batch { keys, segments, order, shape: &BatchShape { max_len, .. }, .. } = batch;
         let bits: &[R] = bytemuck::cast_slice(keys);
-        let in_tail =
-            |keys_left| self.padded_tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
-        let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); SEGMENTS_PER_BATCH];
-        // Evenly spaced rows need one bounds check for all.
+        let row_from_tail = |remaining_len| {
+            self.padded_tail[MAX_LEN - remaining_len..].first_chunk().expect("the tail is padded")
+        };
+        let mut rows: PerSegment<&[R; MAX_LEN]> = [row_from_tail(0); SEGMENTS_PER_BATCH];
+        // If the rows are evenly spaced, one bounds check covers them all.
         let window =
             bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ SEGMENTS_PER_BATCH * MAX_LEN }>);
         if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.shape.pitch) {
@@ -123,35 +125,37 @@ impl<R: RankWithScratch> TransposedSelector<R> {
             }
         } else {
             for (lane, row) in rows.iter_mut().enumerate() {
-                let rest =
+                let keys_to_end =
                     segments.get(lane).and_then(|segment| bits.get(segment.start..)).unwrap_or_default();
-                *row = rest.first_chunk().unwrap_or_else(|| {
+                *row = keys_to_end.first_chunk().unwrap_or_else(|| {
                     core::hint::cold_path();
-                    in_tail(rest.len())
+                    row_from_tail(keys_to_end.len())
                 });
             }
         }
         let (side, lanes) = (Vector128::<S, R>::LEN, R::Vector::<S>::LEN);
-        // Unless the segments are far apart, the keys of later batches follow the last one.
-        let next = SegmentRanks::new(batch.keys_from(&segments[segments.len() - 1]), order);
+        // Unless the segments are far apart, the next batches follow this batch's last segment, so prefetch
+        // from there.
+        let last_segment = SegmentRanks::new(batch.keys_from(&segments[segments.len() - 1]), order);
         for start in (0..max_len.min(MAX_LEN).div_ceil(side)).map(|tile| tile * side) {
-            next.prefetch_ahead(start * SEGMENTS_PER_BATCH, SEGMENTS_PER_BATCH * side);
-            for (number, rows) in rows.chunks_exact(lanes).enumerate() {
+            last_segment.prefetch_ahead(start * SEGMENTS_PER_BATCH, SEGMENTS_PER_BATCH * side);
+            for (vector, rows) in rows.chunks_exact(lanes).enumerate() {
                 let columns = transpose_tiles(simd, rows, start);
                 for (ranks, &column) in self.ranks[start..][..side].iter_mut().zip(&columns) {
-                    order.rank_vector::<K, S, _>(column).store_slice(&mut ranks[number * lanes..][..lanes]);
+                    order.rank_vector::<K, S, _>(column).store_slice(&mut ranks[vector * lanes..][..lanes]);
                 }
             }
         }
     }
 
-    /// The same for strided keys.
+    /// Loads strided segments into `self.ranks`.
     #[inline(always)]
     fn load_strided<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
         let Batch { keys, segments, stride, order, .. } = batch;
         let &BatchShape { min_len, max_len, pitch, .. } = batch.shape;
         let (bits, ranks): (&[R], _) = (bytemuck::cast_slice(keys), &mut self.ranks[..max_len]);
-        // Batches share their extremes. To compare the segments of each would take as long as a sweep.
+        // Use the shape, which many batches share. Comparing the segments of each batch would take as long as
+        // a sweep.
         let are_adjacent = pitch == Some(1) && min_len == max_len;
         if segments.len() == SEGMENTS_PER_BATCH && are_adjacent {
             for (index, to) in ranks.iter_mut().enumerate() {
@@ -174,7 +178,7 @@ impl<R: RankWithScratch> TransposedSelector<R> {
         }
     }
 
-    /// Stores zero from the end of each segment to that of the longest.
+    /// Sets the ranks from the end of each segment to the end of the longest segment to zero.
     #[inline(always)]
     fn pad_short_segments<K: Key>(&mut self, batch: Batch<'_, K>) {
         let Batch { segments, shape: &BatchShape { min_len, max_len, .. }, .. } = batch;
@@ -188,7 +192,7 @@ impl<R: RankWithScratch> TransposedSelector<R> {
                 for lane in 0..SEGMENTS_PER_BATCH {
                     ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
                 }
-                // Otherwise LLVM makes vectors of several ranks of one lane, which it has to gather one by
+                // This barrier stops LLVM from vectorising across indices, which would load the ranks one by
                 // one.
                 core::hint::black_box(());
             }
@@ -196,10 +200,11 @@ impl<R: RankWithScratch> TransposedSelector<R> {
     }
 }
 
-/// The columns of `rows` from column `start` on, as many as a [`Vector128`] has keys. There is a row for each
-/// lane of a vector.
+/// Transposes the columns `start..start + side` of `rows`, where `side` is the number of keys in a
+/// [`Vector128`]. `rows` has one row for each lane of a vector. The first `side` vectors of the result are
+/// those columns.
 ///
-/// Each block of the vectors holds a square tile, so one shuffle works on several tiles.
+/// Each 128-bit block of the vectors holds a square tile, so one shuffle works on several tiles.
 #[inline(always)]
 fn transpose_tiles<S: Simd, R: SimdRank>(
     simd: S,
@@ -218,14 +223,14 @@ fn transpose_tiles<S: Simd, R: SimdRank>(
     transpose(tiles, side, R::interleave_blocks::<S>)
 }
 
-/// Whether no rank is above the one before it, in any lane.
+/// Returns whether the ranks of every lane are in descending order, allowing ties.
 #[inline(always)]
 fn is_descending<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>]) -> bool {
     let lanes = R::Vector::<S>::LEN;
-    for [before, ranks] in ranks.array_windows() {
-        for (before, ranks) in before.chunks_exact(lanes).zip(ranks.chunks_exact(lanes)) {
-            let before = R::Vector::<S>::from_slice(simd, before);
-            if R::Vector::<S>::from_slice(simd, ranks).simd_gt(before).any_true() {
+    for [previous, ranks] in ranks.array_windows() {
+        for (previous, ranks) in previous.chunks_exact(lanes).zip(ranks.chunks_exact(lanes)) {
+            let previous = R::Vector::<S>::from_slice(simd, previous);
+            if R::Vector::<S>::from_slice(simd, ranks).simd_gt(previous).any_true() {
                 return false;
             }
         }
@@ -233,7 +238,8 @@ fn is_descending<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>]) -> bool
     true
 }
 
-/// The largest rank of each lane, and its index. There is at least one rank.
+/// Performs one sweep. Returns the largest rank of each lane, and the preferred index that has this rank.
+/// `ranks` must not be empty.
 #[inline(always)]
 fn find_best_per_lane<S: Simd, R: SimdRank>(
     simd: S,
@@ -242,9 +248,10 @@ fn find_best_per_lane<S: Simd, R: SimdRank>(
 ) -> (PerSegment<R>, PerSegment<R>) {
     let lanes = R::Vector::<S>::LEN;
     let mut out = ([R::ZERO; SEGMENTS_PER_BATCH], [R::ZERO; SEGMENTS_PER_BATCH]);
-    for first in (0..SEGMENTS_PER_BATCH / lanes).map(|number| number * lanes) {
+    for first in (0..SEGMENTS_PER_BATCH / lanes).map(|vector| vector * lanes) {
         let vectors = ranks.iter().map(|ranks| &ranks[first..][..lanes]);
         let (best, index) = match ties {
+            // In reverse order, the number of ranks after the last maximum is the index of the first maximum.
             PreferredTies::First => find_last_maximum(simd, vectors.rev()),
             PreferredTies::Last => {
                 let (best, following) = find_last_maximum(simd, vectors);
@@ -257,24 +264,24 @@ fn find_best_per_lane<S: Simd, R: SimdRank>(
     out
 }
 
-/// The largest rank of each lane, and how many ranks follow its last occurrence.
+/// Returns the largest rank of each lane, and the number of ranks that follow its last occurrence.
 #[inline(always)]
 fn find_last_maximum<'r, S: Simd, R: SimdRank>(
     simd: S,
     vectors: impl Iterator<Item = &'r [R]>,
 ) -> (R::Vector<S>, R::Vector<S>) {
     let zero = R::Vector::<S>::splat(simd, R::ZERO);
-    // AVX2 compares only signed integers of 64 bits, and has no maximum for them. The bias keeps the
-    // conversion out of the chain of maxima.
-    let is_wide = size_of::<R>() == 8;
-    let bias = R::from_u64(if is_wide { 1 << 63 } else { 0 });
+    // For 64-bit integers, AVX2 has only a signed comparison, and no maximum. Flipping the top bit on load
+    // and once more at the end keeps that conversion out of the dependency chain through `best`.
+    let is_64_bit = size_of::<R>() == 8;
+    let bias = R::from_u64(if is_64_bit { 1 << 63 } else { 0 });
     let (mut best, mut following) = (zero ^ bias, zero);
     for ranks in vectors {
         let ranks = R::Vector::<S>::from_slice(simd, ranks) ^ bias;
         let is_best =
-            if is_wide { ranks.cast_signed().simd_ge(best.cast_signed()) } else { ranks.simd_ge(best) };
+            if is_64_bit { ranks.cast_signed().simd_ge(best.cast_signed()) } else { ranks.simd_ge(best) };
         following = is_best.select(zero, following + R::from_u64(1));
-        best = if is_wide { is_best.select(ranks, best) } else { best.max(ranks) };
+        best = if is_64_bit { is_best.select(ranks, best) } else { best.max(ranks) };
     }
     (best ^ bias, following)
 }

@@ -1,6 +1,7 @@
-//! What follows the items of a row: its fill, its count, and the mapping of its indices.
+//! The steps after a row's items have been written: padding the row, writing its item count, and mapping its
+//! indices by an offset or a page table.
 //!
-//! Only the fill of the keys depends on their type, so the rest is compiled once.
+//! Only the padding of the keys depends on the key type, so the other steps are compiled just once.
 
 use super::output::{AuxiliaryOutputs, OutputBuffers, OutputPitches, RowPayload, RowPosition};
 use crate::args::ArgSource;
@@ -12,25 +13,28 @@ use crate::validate::{HostSegment, HostShape};
 use cluster_topk_abi::params as abi;
 use core::ops::Range;
 
-/// How the rows of a call are finished.
+/// Applies the finishing steps that a call asks for to its rows.
 pub(crate) struct RowFinisher<'a, K> {
-    /// What the keys are filled with, if the rows are filled.
+    /// The key that pads the rows. It is unused if the call has no padding.
     fill_key: K,
-    /// Whether a row with all its items needs a step, too.
+    /// Whether a row needs finishing even if it has all `k` items.
     applies_to_full_rows: bool,
     steps: FinishSteps<'a>,
 }
 
-/// The part of a [`RowFinisher`] that is the same for all key types.
+/// The part of a [`RowFinisher`] that does not depend on the key type.
 struct FinishSteps<'a> {
+    /// The padding for indices and values, or `None` if the rows are not padded.
     fill: Option<Fill<()>>,
-    /// Where the fill ends, unless it ends at the segment's `k`.
+    /// The slots at which the padding of keys and payload ends. `None` means that it ends at the segment's
+    /// `k`.
     fill_ends: Option<OutputPitches>,
     index_map: IndexMap<'a, HostMemory>,
 }
 
 impl<'a, K: Key> RowFinisher<'a, K> {
-    /// `None` if the call writes nothing but its items. `pitches` are those of the rows that are written.
+    /// Returns the finisher for a call, or `None` if the call writes nothing but its items. `pitches`
+    /// describes the rows that the selection writes, which may be staging rows.
     #[inline(always)]
     pub(crate) fn for_call(call: &Call<'a, '_, K, HostMemory>, pitches: OutputPitches) -> Option<Self> {
         let fill = call.effective_fill();
@@ -49,16 +53,22 @@ impl<'a, K: Key> RowFinisher<'a, K> {
         })
     }
 
-    /// Finishes the current row of `out`, which has the `items` items of segment `segment`.
+    /// Finishes the current row of `out`, which belongs to `segment` and holds `item_count` items.
     #[inline(always)]
-    pub(crate) fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
-        if self.applies_to_full_rows || items < k {
-            self.run_steps(segment, items, k, out);
+    pub(crate) fn finish_row(
+        &self,
+        segment: usize,
+        item_count: usize,
+        k: usize,
+        out: &mut OutputBuffers<'_, K>,
+    ) {
+        if self.applies_to_full_rows || item_count < k {
+            self.run_steps(segment, item_count, k, out);
         }
     }
 
-    /// The key and the index that all rows of a call of this `shape` are filled with, and where their fill
-    /// ends, if that is the same place for all.
+    /// Returns the padding key, the padding index, and the slot at which the padding ends. Returns `None` if
+    /// the call has no padding, or if that slot is not the same for all rows and outputs.
     #[inline(always)]
     pub(crate) fn uniform_padding(&self, shape: &HostShape<'_>) -> Option<(K, i64, usize)> {
         let fill = self.steps.fill.as_ref()?;
@@ -69,30 +79,33 @@ impl<'a, K: Key> RowFinisher<'a, K> {
         Some((self.fill_key, fill.index, end))
     }
 
-    /// Finishes the rows of some `segments` from the current one on, the first of which is segment `first`.
-    /// They have so many `items` each, and may be padded already.
+    /// Finishes the rows of consecutive `segments`, starting at the current row of `out`. `is_padded` says
+    /// whether the caller has already written their padding.
     #[inline(always)]
     pub(crate) fn finish_rows(
         &self,
-        first: usize,
-        (segments, items, is_padded): (&[HostSegment], &[u8], bool),
+        first_segment: usize,
+        segments: &[HostSegment],
+        item_counts: &[u8],
+        is_padded: bool,
         pitches: OutputPitches,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let (row, items) = (out.current_row, &items[..segments.len()]);
-        let is_filled = self.steps.fill.is_some() && !is_padded;
-        if is_filled || !out.auxiliary.raw_indices.is_empty() {
-            for (number, (&items, segment)) in (row.index..).zip(items.iter().zip(segments)) {
-                if self.applies_to_full_rows || usize::from(items) < segment.k {
-                    out.current_row = RowPosition::new(number, pitches);
-                    self.fill_row(items.into(), segment.k, out);
+        let first_row = out.current_row;
+        let item_counts = &item_counts[..segments.len()];
+        let needs_padding = self.steps.fill.is_some() && !is_padded;
+        if needs_padding || !out.auxiliary.raw_indices.is_empty() {
+            for (row, (&item_count, segment)) in (first_row.index..).zip(item_counts.iter().zip(segments)) {
+                if self.applies_to_full_rows || usize::from(item_count) < segment.k {
+                    out.current_row = RowPosition::new(row, pitches);
+                    self.fill_row(item_count.into(), segment.k, out);
                 }
             }
         }
         if self.applies_to_full_rows {
             self.steps.write_counts_and_map_indices(
-                (first, &row, pitches.payload),
-                items,
+                (first_segment, &first_row, pitches.payload),
+                item_counts,
                 &mut out.payload,
                 &mut out.auxiliary,
             );
@@ -100,57 +113,58 @@ impl<'a, K: Key> RowFinisher<'a, K> {
     }
 
     #[inline(never)]
-    fn run_steps(&self, segment: usize, items: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
-        self.fill_row(items, k, out);
+    fn run_steps(&self, segment: usize, item_count: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
+        self.fill_row(item_count, k, out);
+        // A single row needs no pitch.
         self.steps.write_counts_and_map_indices(
             (segment, &out.current_row, 0),
-            &[items as u32],
+            &[item_count as u32],
             &mut out.payload,
             &mut out.auxiliary,
         );
     }
 
-    /// Fills the current row behind its `items`, and copies its raw indices.
+    /// Pads the current row after its items, and copies its still unmapped indices to the raw indices.
     #[inline(never)]
-    fn fill_row(&self, items: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
-        let filled = if self.steps.fill.is_some() { k } else { items };
-        let ends = self.steps.fill_ends.unwrap_or(OutputPitches { keys: filled, payload: filled });
-        if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
-            keys[out.current_row.key_offset..][items..ends.keys].fill(self.fill_key);
+    fn fill_row(&self, item_count: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
+        let padded_len = if self.steps.fill.is_some() { k } else { item_count };
+        let ends = self.steps.fill_ends.unwrap_or(OutputPitches { keys: padded_len, payload: padded_len });
+        if let (Some(keys), true) = (&mut out.keys, item_count < ends.keys) {
+            keys[out.current_row.key_offset..][item_count..ends.keys].fill(self.fill_key);
         }
-        let [first, behind_items, end] =
-            [0, items, ends.payload].map(|offset| out.current_row.payload_offset + offset);
-        if let (Some(fill), true) = (&self.steps.fill, behind_items < end) {
-            fill_payload(&mut out.payload, behind_items..end, fill);
+        let [row_start, padding_start, end] =
+            [0, item_count, ends.payload].map(|offset| out.current_row.payload_offset + offset);
+        if let (Some(fill), true) = (&self.steps.fill, padding_start < end) {
+            fill_payload(&mut out.payload, padding_start..end, fill);
         }
         if !out.auxiliary.raw_indices.is_empty() {
             let (bytes, width) = out.payload.bytes_and_width();
-            let row = first * width..end * width;
+            let row = row_start * width..end * width;
             out.auxiliary.raw_indices[row.clone()].copy_from_slice(&bytes[row]);
         }
     }
 }
 
 impl FinishSteps<'_> {
-    /// Writes the counts of rows with so many `items` each, and replaces their indices by what the call makes
-    /// of them. The rows lie a `pitch` apart from `row` on, which is that of segment `first`.
+    /// Writes the item counts of consecutive rows, and applies the call's index map to their indices. The
+    /// rows are `pitch` elements apart, and `first_row` belongs to `first_segment`.
     #[inline(never)]
     fn write_counts_and_map_indices<N: Copy + Into<u32>>(
         &self,
-        (first, row, pitch): (usize, &RowPosition, usize),
-        items: &[N],
+        (first_segment, first_row, pitch): (usize, &RowPosition, usize),
+        item_counts: &[N],
         payload: &mut RowPayload<'_>,
-        beside: &mut AuxiliaryOutputs<'_>,
+        auxiliary: &mut AuxiliaryOutputs<'_>,
     ) {
-        if let Some(counts) = beside.item_counts.get_mut(row.index..) {
-            counts.iter_mut().zip(items).for_each(|(count, &items)| *count = items.into());
+        if let Some(out) = auxiliary.item_counts.get_mut(first_row.index..) {
+            out.iter_mut().zip(item_counts).for_each(|(out, &count)| *out = count.into());
         }
-        let rows = items.iter().enumerate().map(|(nth, &items)| {
-            let start = row.payload_offset.wrapping_add(nth.wrapping_mul(pitch));
-            (first + nth, start..start.wrapping_add(items.into() as usize))
+        let rows = item_counts.iter().enumerate().map(|(i, &count)| {
+            let start = first_row.payload_offset.wrapping_add(i.wrapping_mul(pitch));
+            (first_segment + i, start..start.wrapping_add(count.into() as usize))
         });
         // A segment without items may have no row in the page table, or in the outputs.
-        let rows = rows.filter(|(_, places)| !places.is_empty());
+        let rows = rows.filter(|(_, elements)| !elements.is_empty());
         match payload {
             _ if self.index_map.is_none() => {}
             RowPayload::None | RowPayload::Values { .. } => {}
@@ -160,31 +174,35 @@ impl FinishSteps<'_> {
         }
     }
 
-    /// Maps the indices of each segment, which lie in these places of `out`.
+    /// Maps indices in place. `rows` yields each segment together with the range of `out` that holds its
+    /// indices. `narrow` converts a result back to the index type.
     #[inline(always)]
     fn map_indices<I: Copy + Into<i64>>(
         &self,
         rows: impl Iterator<Item = (usize, Range<usize>)>,
         out: &mut [I],
-        cut: impl Fn(i64) -> I,
+        narrow: impl Fn(i64) -> I,
     ) {
         let IndexMap { offset, pages, .. } = &self.index_map;
         let source = offset.as_ref().map(|offset| &offset.source);
         let Some(PageMapping { table, page_size }) = pages else {
-            for (segment, places) in rows {
+            for (segment, elements) in rows {
                 let offset = index_offset(source, segment);
-                out[places].iter_mut().for_each(|index| *index = cut((*index).into().wrapping_add(offset)));
+                out[elements]
+                    .iter_mut()
+                    .for_each(|index| *index = narrow((*index).into().wrapping_add(offset)));
             }
             return;
         };
         let pitch = table.rows.pitch();
-        for (segment, places) in rows {
-            let (offset, first) =
-                (index_offset(source, segment), table_row_index(&table.row_map, segment) as usize * pitch);
-            let entry = |page| table.entries.get(first + page as usize).unwrap_or(0) as i64;
-            for index in &mut out[places] {
-                let sum = (*index).into().wrapping_add(offset);
-                *index = cut(abi::PageTable::translate(pitch as u64, *page_size as u32, sum, entry));
+        for (segment, elements) in rows {
+            let offset = index_offset(source, segment);
+            let table_row_start = table_row_index(&table.row_map, segment) as usize * pitch;
+            let entry = |page| table.entries.get(table_row_start + page as usize).unwrap_or(0) as i64;
+            for index in &mut out[elements] {
+                let shifted_index = (*index).into().wrapping_add(offset);
+                *index =
+                    narrow(abi::PageTable::translate(pitch as u64, *page_size as u32, shifted_index, entry));
             }
         }
     }
@@ -204,7 +222,8 @@ fn fill_payload(payload: &mut RowPayload<'_>, elements: Range<usize>, fill: &Fil
     }
 }
 
-/// As a closure it is not inlined, and then takes a tenth of the time of short rows.
+/// Returns the offset that is added to a segment's indices. This is a function because a closure was not
+/// inlined, and its calls then took a tenth of the time for short rows.
 #[inline(always)]
 fn index_offset(offsets: Option<&ArgSource<'_, HostMemory>>, segment: usize) -> i64 {
     match offsets {

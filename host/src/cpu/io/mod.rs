@@ -1,8 +1,12 @@
-//! How keys reach a selection, and items the outputs.
+//! Prepares the input keys for a selection, and writes its results.
 //!
-//! Long strided segments are first copied ([`gather`]), and so are short segments with a mask ([`eligible`]).
-//! Outputs along an [`axis`] are first written as [rows](output). Fill, counts and mapped indices [`finish`]
-//! a row.
+//! | module | subject |
+//! | --- | --- |
+//! | [`gather`] | copies strided segments to contiguous memory |
+//! | [`eligible`] | applies masks, magnitudes, skipped keys and always-selected keys |
+//! | [`output`] | writes items to output rows |
+//! | [`axis`] | stages the rows of outputs whose items are strided |
+//! | [`finish`] | pads a row, writes its item count, and maps its indices |
 
 pub(super) mod axis;
 pub(super) mod eligible;

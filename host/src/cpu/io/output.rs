@@ -1,4 +1,4 @@
-//! The output rows, and how selected items are written to them.
+//! The output buffers of a call, and the functions that write selected items to their rows.
 
 use crate::call::{KthOut, PayloadOut};
 use crate::cpu::ranks::RankOrder;
@@ -7,59 +7,60 @@ use crate::memory::HostMemory;
 use crate::payload::IndexOut;
 use core::ops::Range;
 
-/// Elements from an output row to the next.
+/// The number of elements from the start of one output row to the start of the next.
 #[derive(Clone, Copy)]
 pub(crate) struct OutputPitches {
     pub(crate) keys: usize,
-    /// Of indices or values.
+    /// The pitch of the indices or values.
     pub(crate) payload: usize,
 }
 
-/// The output rows of a range of segments, every buffer starting at the first of them.
+/// The outputs for a range of segments. Every buffer starts at the row of the range's first segment.
 pub(crate) struct OutputBuffers<'o, K: Key> {
     pub(crate) keys: Option<&'o mut [K]>,
     pub(crate) payload: RowPayload<'o>,
     pub(crate) auxiliary: AuxiliaryOutputs<'o>,
-    /// An element for each segment.
+    /// The k-th keys and their counts, with one element per segment.
     pub(crate) kth: KthOut<'o, K, HostMemory>,
-    /// The row that is written.
+    /// The row that the `write_…` methods write to.
     pub(crate) current_row: RowPosition,
 }
 
-/// The outputs that are written when a row is [finished](super::finish). Those that a call does not have are
-/// empty.
+/// The outputs that are written when a row is [finished](super::finish). A slice is empty if the call does
+/// not have that output.
 pub(crate) struct AuxiliaryOutputs<'o> {
-    /// The bytes of the raw indices, which lie as the indices do.
+    /// The indices before they are mapped, as bytes. They have the same type and layout as the mapped
+    /// indices.
     pub(crate) raw_indices: &'o mut [u8],
-    /// An element for each segment.
+    /// The number of items in each row.
     pub(crate) item_counts: &'o mut [u32],
 }
 
-/// One of the output rows. (Splitting the buffers for each row would take as long as selecting from eight
-/// keys.)
+/// The location of one row within [`OutputBuffers`]. Offsets are used because splitting the buffers for each
+/// row would take as long as selecting from eight keys.
 #[derive(Clone, Copy)]
 pub(crate) struct RowPosition {
     pub(crate) index: usize,
-    /// Its first element among the keys.
+    /// The offset of the row's first element in the buffer of keys.
     pub(crate) key_offset: usize,
-    /// Its first element among the indices or values.
+    /// The offset of the row's first element in the buffer of indices or values.
     pub(crate) payload_offset: usize,
 }
 
 impl RowPosition {
     pub(crate) const FIRST: Self = Self { index: 0, key_offset: 0, payload_offset: 0 };
 
-    pub(crate) const fn new(number: usize, pitches: OutputPitches) -> Self {
+    pub(crate) const fn new(index: usize, pitches: OutputPitches) -> Self {
         Self {
-            index: number,
-            key_offset: number.wrapping_mul(pitches.keys),
-            payload_offset: number.wrapping_mul(pitches.payload),
+            index,
+            key_offset: index.wrapping_mul(pitches.keys),
+            payload_offset: index.wrapping_mul(pitches.payload),
         }
     }
 }
 
-/// The values of a call, from a segment on: the one of its key `i` is element `start + i * stride` of
-/// `bytes`.
+/// The input values that belong to a segment's keys. The value of key `i` is element `start + i * stride` of
+/// `bytes`, where an element has the width of a value.
 #[derive(Clone, Copy)]
 pub(crate) struct StridedValues<'v> {
     pub(crate) bytes: &'v [u8],
@@ -68,22 +69,24 @@ pub(crate) struct StridedValues<'v> {
 }
 
 impl<'v> StridedValues<'v> {
-    /// For calls without values.
+    /// A placeholder for calls without values.
     pub(crate) const NONE: Self = Self { bytes: &[], start: 0, stride: 1 };
 
-    /// The values of the segment that starts `elements` further. An empty segment may start anywhere.
+    /// Returns the values of a segment that starts `elements` later. The addition wraps, because an empty
+    /// segment may have any start.
     #[inline(always)]
     pub(crate) const fn offset_by(self, elements: usize) -> Self {
         Self { start: self.start.wrapping_add(elements), ..self }
     }
 
-    /// The `width` bytes of the value of key `index`.
+    /// Returns the value of key `index`, which is `width` bytes long.
     #[inline(always)]
     pub(crate) fn get(self, index: usize, width: usize) -> &'v [u8] {
         &self.bytes[(self.start + index * self.stride) * width..][..width]
     }
 }
 
+/// The output that accompanies the keys: indices of one of three types, or values of `width` bytes each.
 pub(crate) enum RowPayload<'o> {
     None,
     U32(&'o mut [u32]),
@@ -93,7 +96,8 @@ pub(crate) enum RowPayload<'o> {
 }
 
 impl<'o> RowPayload<'o> {
-    /// The output of a call, and the bytes of its payloads; these are empty without any.
+    /// Splits a call's payload into the bytes of its input values and its output buffer. The input is empty
+    /// unless the call has values.
     pub(crate) fn from_payload_out<'i>(payload: PayloadOut<'i, 'o, HostMemory>) -> (&'i [u8], Self) {
         match payload {
             PayloadOut::None => (&[], Self::None),
@@ -104,7 +108,7 @@ impl<'o> RowPayload<'o> {
         }
     }
 
-    /// The bytes of the output, and the number of bytes of an element.
+    /// Returns the output buffer as bytes, and the size of one element in bytes.
     pub(crate) fn bytes_and_width(&mut self) -> (&mut [u8], usize) {
         match self {
             Self::None => (&mut [], 0),
@@ -115,7 +119,7 @@ impl<'o> RowPayload<'o> {
         }
     }
 
-    /// Writes `indices`, or the values of the keys with them, from element `first` on.
+    /// Writes `indices`, or the values at those indices, starting at element `first` of the output buffer.
     #[inline(always)]
     fn write(&mut self, first: usize, indices: impl Iterator<Item = usize>, values: StridedValues<'_>) {
         match self {
@@ -132,7 +136,7 @@ impl<'o> RowPayload<'o> {
 }
 
 impl<'o, K: Key> OutputBuffers<'o, K> {
-    /// A single row of indices.
+    /// Creates outputs that consist of a single row of indices.
     pub(crate) const fn from_indices(indices: &'o mut [u32]) -> Self {
         let auxiliary = AuxiliaryOutputs { raw_indices: &mut [], item_counts: &mut [] };
         Self {
@@ -144,7 +148,7 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
         }
     }
 
-    /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
+    /// Splits every buffer after its first `rows` rows. A buffer's last row may be shorter than the pitch.
     #[inline(always)]
     pub(crate) fn split_at(mut self, rows: usize, pitches: OutputPitches) -> (Self, Self) {
         let elements = rows.saturating_mul(pitches.payload);
@@ -173,8 +177,8 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
                 (RowPayload::Values { width, bytes: front }, RowPayload::Values { width, bytes: back })
             }
         };
-        let of_keys = rows.saturating_mul(pitches.keys);
-        let (keys, keys_back) = self.keys.map(|keys| split(keys, of_keys)).unzip();
+        let key_elements = rows.saturating_mul(pitches.keys);
+        let (keys, keys_back) = self.keys.map(|keys| split(keys, key_elements)).unzip();
         let (kth, kth_back) = self.kth.keys.map(|keys| split(keys, rows)).unzip();
         let (better_counts, better_back) = self.kth.better_counts.map(|counts| split(counts, rows)).unzip();
         let (tie_counts, ties_back) = self.kth.tie_counts.map(|counts| split(counts, rows)).unzip();
@@ -196,19 +200,20 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
         )
     }
 
-    /// Writes the item with index `index` at `offset` of the row.
+    /// Writes the item with this `index` to `slot` of the current row. `key` is called only if keys are
+    /// output.
     #[inline(always)]
     pub(crate) fn write_item(
         &mut self,
-        offset: usize,
+        slot: usize,
         index: usize,
         key: impl FnOnce() -> K,
         values: StridedValues<'_>,
     ) {
         if let Some(keys) = &mut self.keys {
-            keys[self.current_row.key_offset + offset] = key();
+            keys[self.current_row.key_offset + slot] = key();
         }
-        let offset = self.current_row.payload_offset + offset;
+        let offset = self.current_row.payload_offset + slot;
         match &mut self.payload {
             RowPayload::None => {}
             RowPayload::U32(out) => out[offset] = index as u32,
@@ -220,14 +225,15 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
         }
     }
 
-    /// Writes the items with these `indices` from `offset` of the row on. `key` returns the key with an
-    /// index.
+    /// Writes the items with these `indices` to the current row, starting at `slot`. `key` maps an index to
+    /// its key.
     ///
-    /// Unlike [`write`](Self::write) it branches on the kind of output once, not for each item.
+    /// Unlike repeated calls of [`write_item`](Self::write_item), it branches on the kind of output only
+    /// once.
     #[inline(always)]
     pub(crate) fn write_items(
         &mut self,
-        offset: usize,
+        slot: usize,
         indices: impl Iterator<Item = usize> + Clone,
         key: impl Fn(usize) -> K,
         values: StridedValues<'_>,
@@ -235,49 +241,51 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
         if let Some(out) = &mut self.keys {
             indices
                 .clone()
-                .zip(&mut out[self.current_row.key_offset + offset..])
+                .zip(&mut out[self.current_row.key_offset + slot..])
                 .for_each(|(index, to)| *to = key(index));
         }
-        self.payload.write(self.current_row.payload_offset + offset, indices, values);
+        self.payload.write(self.current_row.payload_offset + slot, indices, values);
     }
 }
 
-/// The output row of one segment, written offset by offset.
+/// Writes the items of one segment to the current row of `out`.
 pub(crate) struct RowWriter<'r, 'o, K: Key> {
     pub(crate) out: &'r mut OutputBuffers<'o, K>,
-    /// The keys of the segment, side by side.
+    /// The segment's keys, which are contiguous.
     pub(crate) keys: &'r [K],
     pub(crate) values: StridedValues<'r>,
     pub(crate) order: RankOrder<K::Ordered>,
 }
 
 impl<K: Key> RowWriter<'_, '_, K> {
-    /// Whether no index is needed, and every rank from `lowest` up stands for a single bit pattern, so that
-    /// the key follows from it.
-    pub(crate) fn can_write_from_ranks(&self, lowest: K::Ordered) -> bool {
-        matches!(self.out.payload, RowPayload::None) && self.order.is_invertible_from::<K>(lowest)
+    /// Returns whether items with a [rank](crate::cpu#ranks) of at least `min_rank` can be written without
+    /// knowing their indices. That requires a call without indices or values, and ranks that determine their
+    /// keys exactly.
+    pub(crate) fn can_write_from_ranks(&self, min_rank: K::Ordered) -> bool {
+        matches!(self.out.payload, RowPayload::None) && self.order.is_invertible_from::<K>(min_rank)
     }
 
-    /// Writes the key with this index.
+    /// Writes the item with this `index` to `slot`.
     #[inline(always)]
-    pub(crate) fn write_item(&mut self, offset: usize, index: usize) {
-        self.out.write_item(offset, index, || self.keys[index], self.values);
+    pub(crate) fn write_item(&mut self, slot: usize, index: usize) {
+        self.out.write_item(slot, index, || self.keys[index], self.values);
     }
 
-    /// Writes neighbouring keys to neighbouring offsets.
+    /// Writes the items in a range of indices to consecutive slots.
     #[inline(always)]
-    pub(crate) fn write_range(&mut self, first_offset: usize, indices: Range<usize>) {
-        let offsets = first_offset..first_offset + indices.len();
+    pub(crate) fn write_range(&mut self, first_slot: usize, indices: Range<usize>) {
+        let slots = first_slot..first_slot + indices.len();
         if indices.len() < 8 {
-            return offsets.zip(indices).for_each(|(offset, index)| self.write_item(offset, index));
+            return slots.zip(indices).for_each(|(slot, index)| self.write_item(slot, index));
         }
         if let Some(keys) = &mut self.out.keys {
-            keys[self.out.current_row.key_offset..][offsets].copy_from_slice(&self.keys[indices.clone()]);
+            keys[self.out.current_row.key_offset..][slots].copy_from_slice(&self.keys[indices.clone()]);
         }
-        self.out.payload.write(self.out.current_row.payload_offset + first_offset, indices, self.values);
+        self.out.payload.write(self.out.current_row.payload_offset + first_slot, indices, self.values);
     }
 
-    /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.
+    /// Writes the keys in a range of indices in reverse order, starting at slot 0. The caller must have
+    /// checked [`can_write_from_ranks`](Self::can_write_from_ranks).
     pub(crate) fn write_range_reversed(&mut self, indices: Range<usize>) {
         if let Some(keys) = &mut self.out.keys {
             for (out, key) in
@@ -288,11 +296,12 @@ impl<K: Key> RowWriter<'_, '_, K> {
         }
     }
 
-    /// Writes the key of this rank. Only where ranks suffice.
+    /// Writes the key that has this rank to `slot`. The caller must have checked
+    /// [`can_write_from_ranks`](Self::can_write_from_ranks).
     #[inline(always)]
-    pub(crate) fn write_from_rank(&mut self, offset: usize, rank: K::Ordered) {
+    pub(crate) fn write_from_rank(&mut self, slot: usize, rank: K::Ordered) {
         if let Some(keys) = &mut self.out.keys {
-            keys[self.out.current_row.key_offset + offset] = self.order.key_from_rank(rank);
+            keys[self.out.current_row.key_offset + slot] = self.order.key_from_rank(rank);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The best groups of each token.
+//! Finds each token's best groups of experts, and excludes the experts of the other groups.
 
 use super::selector::RouterSelector;
 use super::tile::RouterTile;
@@ -8,45 +8,47 @@ use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::segments::Segments;
 use cluster_topk_abi::params::{RouterConfig, RouterShape};
 
-/// The key of an expert whose group is left out: a NaN that comes behind −∞.
+/// The key of an expert whose group is excluded. The router's selection orders this negative NaN below −∞.
 const EXCLUDED_KEY: f32 = -f32::NAN;
 
-/// Of equal groups the later are left out.
+/// The contract for selecting the worst groups. Among equal groups, those with the larger index are excluded.
 const EXCLUSION_CONTRACT: Contract = Contract {
     tie_break: TieBreak::PreferLargerIndex,
     ordering: OutputOrdering::Unsorted,
     ..Contract::DEFAULT
 };
 
-/// The memory to select groups.
+/// The buffers for selecting groups.
 #[derive(Default)]
 pub(super) struct RouterGroupScratch {
-    /// The keys of the best experts of each group.
+    /// The keys of the best one or two experts of each group.
     best_keys: Vec<f32>,
     group_scores: Vec<f32>,
     excluded_groups: Vec<u32>,
 }
 
 impl RouterGroupScratch {
-    /// Gives the key [`EXCLUDED_KEY`] to the experts of all but the best groups.
+    /// Sets the keys of all experts outside each token's best groups to [`EXCLUDED_KEY`].
     pub(super) fn keep_best_groups(
         &mut self,
         selector: RouterSelector,
         shape: RouterShape,
-        rule: RouterConfig,
+        config: RouterConfig,
         keys: &mut RouterTile,
     ) -> Result<(), Error> {
-        let (tokens, groups, size) =
-            (keys.view().row_count, shape.groups as usize, shape.group_size() as usize);
-        let others = groups - shape.selected_groups as usize;
-        if others == 0 {
+        let tokens = keys.view().row_count;
+        let groups = shape.groups as usize;
+        let group_size = shape.group_size() as usize;
+        let excluded_count = groups - shape.selected_groups as usize;
+        if excluded_count == 0 {
             return Ok(());
         }
-        let counted = if size == 1 || rule.scores_groups_by_max { 1 } else { 2 };
-        self.best_keys.resize(tokens * groups * counted, 0.0);
-        let members = Segments::rows(keys.view().as_slice(), tokens * groups, size);
-        selector.select_largest_keys(members, counted, &mut self.best_keys)?;
-        let scores = if counted == 1 {
+        // A group's score is its best key, or the sum of its two best keys.
+        let keys_per_group = if group_size == 1 || config.scores_groups_by_max { 1 } else { 2 };
+        self.best_keys.resize(tokens * groups * keys_per_group, 0.0);
+        let group_keys = Segments::rows(keys.view().as_slice(), tokens * groups, group_size);
+        selector.select_largest_keys(group_keys, keys_per_group, &mut self.best_keys)?;
+        let scores = if keys_per_group == 1 {
             &self.best_keys
         } else {
             self.group_scores.clear();
@@ -59,17 +61,19 @@ impl RouterGroupScratch {
             );
             &self.group_scores
         };
-        self.excluded_groups.resize(tokens * others, 0);
+        self.excluded_groups.resize(tokens * excluded_count, 0);
         let scores = Segments::rows(scores, tokens, groups);
         selector.select_indices(
             Direction::Smallest,
             scores,
-            others,
+            excluded_count,
             EXCLUSION_CONTRACT,
             &mut self.excluded_groups,
         )?;
-        for (keys, left_out) in keys.iter_rows_mut().zip(self.excluded_groups.chunks_exact(others)) {
-            left_out.iter().for_each(|&group| keys[group as usize * size..][..size].fill(EXCLUDED_KEY));
+        for (keys, excluded) in keys.iter_rows_mut().zip(self.excluded_groups.chunks_exact(excluded_count)) {
+            excluded
+                .iter()
+                .for_each(|&group| keys[group as usize * group_size..][..group_size].fill(EXCLUDED_KEY));
         }
         Ok(())
     }

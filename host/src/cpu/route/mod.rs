@@ -1,7 +1,8 @@
-//! Group-limited expert routing: the best groups of experts, then the best experts of these, for each token.
+//! Group-limited expert routing. For each token, it finds the best groups of experts, and then the best
+//! experts within those groups.
 //!
-//! Each step is taken for a [`RouterTile`] of tokens, which stays in the cache. The engine's own selection finds
-//! the groups and the experts.
+//! Each step processes a whole [tile](RouterTile) of tokens, which is small enough to stay in the cache. The
+//! groups and the experts are found by the engine's ordinary selection.
 
 mod groups;
 mod scores;
@@ -15,7 +16,6 @@ use crate::cpu::runtime::scratch::check_allocatable;
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::cpu::runtime::workers::MIN_KEYS_PER_TASK;
 use crate::error::Error;
-use crate::float_mode::in_default_float_mode;
 use crate::key::{Direction, KeyType};
 use crate::logit::convert_logits_to_f32;
 use crate::memory::HostMemory;
@@ -30,25 +30,26 @@ use std::sync::OnceLock;
 use tile::{LANES, RouterTile, TileView};
 use weights::RouterWeightScratch;
 
-/// About the scores of a tile. Smaller tiles would fit a faster cache, but the calls of the selection take
-/// longer.
+/// The approximate number of scores in a tile. Smaller tiles would fit in a faster cache, but would need more
+/// calls of the selection, which takes longer overall.
 const SCORES_PER_TILE: usize = 16_384;
 
-/// It is inlined, so that only a program that routes compiles the selection for `f32`.
+/// Runs a routing call. This function is inlined so that the selection for `f32` is compiled only in programs
+/// that use routing. The other code receives that selection as a function pointer.
 #[inline]
 pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
-    in_default_float_mode(|| route_with_selector(RouterSelector(super::run::<f32>), cpu, call))
+    route_with_selector(RouterSelector(super::run::<f32>), cpu, call)
 }
 
-/// The bytes of a worker's tiles.
+/// Returns the scratch memory of one thread, for full tiles.
 pub(crate) const fn scratch_bytes(shape: RouterShape) -> u64 {
     tile_scratch_bytes(shape, tokens_per_tile(shape))
 }
 
-/// The same for tiles of so many `tokens`.
+/// Returns the scratch memory of one thread, for tiles of this many `tokens`.
 const fn tile_scratch_bytes(shape: RouterShape, tokens: usize) -> u64 {
-    let floats = 3 * shape.experts + 5 * shape.k + 4 * shape.groups;
-    (size_of::<f32>() * tokens) as u64 * floats as u64
+    let floats_per_token = 3 * shape.experts + 5 * shape.k + 4 * shape.groups;
+    (size_of::<f32>() * tokens) as u64 * floats_per_token as u64
 }
 
 const fn tokens_per_tile(shape: RouterShape) -> usize {
@@ -70,21 +71,23 @@ fn route_with_selector(
         padding_flags,
         ..
     } = call;
-    let (tokens, row, k) = (tokens as usize, shape.experts as usize, shape.k as usize);
+    let tokens = tokens as usize;
+    let expert_count = shape.experts as usize;
+    let k = shape.k as usize;
     if tokens == 0 || k == 0 {
         call.softmax_out.unwrap_or_default().fill(0.0);
         return Ok(());
     }
-    let count = unpadded_token_count.and_then(|count| count.get(0));
-    let routed = count.map_or(tokens, |count| count.clamp(0, tokens as i128) as usize);
-    // A single token may have any pitch.
+    let unpadded_count = unpadded_token_count.and_then(|counts| counts.get(0));
+    let routed_tokens = unpadded_count.map_or(tokens, |count| count.clamp(0, tokens as i128) as usize);
+    // With a single token the pitch has no effect, so the caller may have passed any value.
     let output_pitch = if tokens == 1 { k } else { call.output_pitch };
-    let tiles = routed.div_ceil(tokens_per_tile(shape));
-    let of_thread = tile_scratch_bytes(shape, routed.min(tokens_per_tile(shape)));
-    let of_bias = size_of::<f32>() * row * (1 + 2 * LANES.min(tokens));
-    let threads = cpu.threads().min(tiles);
-    check_allocatable(of_thread * threads as u64 + of_bias as u64, threads)?;
-    let bias = call.bias.map_or_else(|| vec![0.0; row], |bias| bias[..row].to_vec());
+    let tile_count = routed_tokens.div_ceil(tokens_per_tile(shape));
+    let bytes_per_thread = tile_scratch_bytes(shape, routed_tokens.min(tokens_per_tile(shape)));
+    let bias_bytes = size_of::<f32>() * expert_count * (1 + 2 * LANES.min(tokens));
+    let threads = cpu.threads().min(tile_count);
+    check_allocatable(bytes_per_thread * threads as u64 + bias_bytes as u64, threads)?;
+    let bias = call.bias.map_or_else(|| vec![0.0; expert_count], |bias| bias[..expert_count].to_vec());
     let has_bias = bias.iter().any(|&bias| bias != 0.0);
     let mut bias = bias.repeat(LANES.min(tokens));
     bias.resize(bias.len().next_multiple_of(LANES), 0.0);
@@ -99,80 +102,102 @@ fn route_with_selector(
         output_pitch,
     };
 
-    let tokens_of_a_part = match cpu.threads() {
+    let tokens_per_part = match cpu.threads() {
         1 => tokens,
-        // Each part allocates its tiles, so there are only enough to keep the threads busy.
-        threads => (MIN_KEYS_PER_TASK as usize / row)
-            .max(routed / (4 * threads))
+        // Each part allocates its own tiles, so use only as many parts as are needed to keep the threads
+        // busy.
+        threads => (MIN_KEYS_PER_TASK as usize / expert_count)
+            .max(routed_tokens / (4 * threads))
             .next_multiple_of(tokens_per_tile(shape)),
     };
-    let written = routed.checked_sub(1).map_or(0, |others| others * output_pitch + k);
-    let (experts, weights, of_part) =
-        (call.experts, call.weights, output_pitch.saturating_mul(tokens_of_a_part));
-    let parts = experts[..written].chunks_mut(of_part).zip(weights[..written].chunks_mut(of_part));
-    let (softmax, of_routed) = (call.softmax_out.unwrap_or_default(), routed * row);
-    let (softmax, behind) = softmax.split_at_mut(of_routed.min(softmax.len()));
-    behind.fill(0.0);
-    let parts = parts.zip(softmax.chunks_mut(tokens_of_a_part * row).chain(repeat_with(Default::default)));
+    let output_len = routed_tokens.checked_sub(1).map_or(0, |last_token| last_token * output_pitch + k);
+    let experts = call.experts;
+    let weights = call.weights;
+    let outputs_per_part = output_pitch.saturating_mul(tokens_per_part);
+    let parts = experts[..output_len]
+        .chunks_mut(outputs_per_part)
+        .zip(weights[..output_len].chunks_mut(outputs_per_part));
+    let softmax = call.softmax_out.unwrap_or_default();
+    let routed_scores = routed_tokens * expert_count;
+    let (softmax, padding_softmax) = softmax.split_at_mut(routed_scores.min(softmax.len()));
+    padding_softmax.fill(0.0);
+    let parts =
+        parts.zip(softmax.chunks_mut(tokens_per_part * expert_count).chain(repeat_with(Default::default)));
     let failure = OnceLock::new();
-    cpu.for_each_part(&mut Vec::from_iter(parts), routed as u64 * row as u64, 1, |first, parts| {
-        for (part, ((experts, weights), softmax)) in (first..).zip(parts) {
-            if let Err(error) = router.route_part(part * tokens_of_a_part, experts, weights, softmax) {
-                failure.get_or_init(|| error);
+    cpu.for_each_part(
+        &mut Vec::from_iter(parts),
+        routed_tokens as u64 * expert_count as u64,
+        1,
+        |first, parts| {
+            for (part, ((experts, weights), softmax)) in (first..).zip(parts) {
+                if let Err(error) = router.route_part(part * tokens_per_part, experts, weights, softmax) {
+                    failure.get_or_init(|| error);
+                }
             }
-        }
-    });
-    let flagged =
-        padding_flags.into_iter().flat_map(|flags| (0..routed).filter(move |&token| flags[token] != 0));
-    for token in flagged.chain(routed..tokens) {
+        },
+    );
+    let padding_tokens = padding_flags
+        .into_iter()
+        .flat_map(|flags| (0..routed_tokens).filter(move |&token| flags[token] != 0));
+    for token in padding_tokens.chain(routed_tokens..tokens) {
         experts[token * output_pitch..][..k].fill(RouteParams::NO_EXPERT);
         weights[token * output_pitch..][..k].fill(0.0);
     }
     failure.into_inner().map_or(Ok(()), Err)
 }
 
-/// What all tokens of a call share.
+/// The inputs and settings that are common to all tokens of a call.
 struct RouterContext<'a> {
     selector: RouterSelector,
     shape: RouterShape,
     config: RouterConfig,
-    /// The bytes of the scores or logits.
+    /// The scores or logits, which have the type `score_type`.
     input_bytes: &'a [u8],
     score_type: KeyType,
-    /// The bias, or zeros, for so many tokens that it ends with a vector, or for all.
+    /// The bias of each expert, or zeros. It is repeated for [`LANES`] tokens, so that its length is a whole
+    /// number of vectors. If the call has fewer tokens, it is repeated for all of them and then padded.
     bias: &'a [f32],
+    /// Whether any bias is nonzero.
     has_bias: bool,
     output_pitch: usize,
 }
 
 impl RouterContext<'_> {
-    /// Routes the tokens from `first` on that the outputs have rows for. `softmax` may be empty.
+    /// Routes consecutive tokens, one for each row of `experts` and `weights`, starting at `first_token`.
+    /// `softmax` is empty unless the call outputs it.
     fn route_part(
         &self,
-        first: usize,
+        first_token: usize,
         experts: &mut [u32],
         weights: &mut [f32],
         softmax: &mut [f32],
     ) -> Result<(), Error> {
         let &Self { selector, shape, config, output_pitch, .. } = self;
-        let (k, step) = (shape.k as usize, tokens_per_tile(shape));
-        let is_activated = !config.selects_by_logits && config.scoring != Scoring::Precomputed;
-        let (mut copy, mut scores, mut selected) =
-            (RouterTile::default(), RouterScores::default(), Vec::new());
-        let (mut groups, mut weighing) = (RouterGroupScratch::default(), RouterWeightScratch::default());
-        let of_tile = output_pitch.saturating_mul(step);
-        let outputs = experts.chunks_mut(of_tile).zip(weights.chunks_mut(of_tile));
-        let mut softmax = softmax.chunks_mut(step * shape.experts as usize);
-        for (first, (experts, weights)) in (first..).step_by(step).zip(outputs) {
-            let given = self.load_input_rows(first, experts.len().div_ceil(output_pitch), &mut copy);
-            if is_activated {
-                scores.compute(config.scoring, !self.has_bias, given);
+        let k = shape.k as usize;
+        let tile_tokens = tokens_per_tile(shape);
+        let computes_scores = !config.selects_by_logits && config.scoring != Scoring::Precomputed;
+        let mut converted = RouterTile::default();
+        let mut scores = RouterScores::default();
+        let mut selected = Vec::new();
+        let mut groups = RouterGroupScratch::default();
+        let mut weight_scratch = RouterWeightScratch::default();
+        let outputs_per_tile = output_pitch.saturating_mul(tile_tokens);
+        let outputs = experts.chunks_mut(outputs_per_tile).zip(weights.chunks_mut(outputs_per_tile));
+        let mut softmax = softmax.chunks_mut(tile_tokens * shape.experts as usize);
+        for (first_token, (experts, weights)) in (first_token..).step_by(tile_tokens).zip(outputs) {
+            let inputs =
+                self.load_input_rows(first_token, experts.len().div_ceil(output_pitch), &mut converted);
+            if computes_scores {
+                // Without a bias, scaling all scores of a token by the same factor does not change the
+                // selection.
+                scores.compute(config.scoring, !self.has_bias, inputs);
                 softmax.next().into_iter().for_each(|out| scores.copy_softmax(out));
             }
             let RouterScores { tile, spare_tile, .. } = &mut scores;
-            let unbiased = if is_activated { tile.view() } else { given };
-            // The sum also turns a NaN into −∞. No activation gives one.
-            let keys = if self.has_bias || !is_activated || shape.groups > 1 {
+            let unbiased = if computes_scores { tile.view() } else { inputs };
+            // Adding the bias also turns NaN into −∞, so it is needed for raw inputs even without a bias.
+            // Computed scores are never NaN.
+            let keys = if self.has_bias || !computes_scores || shape.groups > 1 {
                 dispatch(AddBiasOp { scores: unbiased, bias: self.bias, keys: spare_tile });
                 groups.keep_best_groups(selector, shape, config, spare_tile)?;
                 spare_tile.view()
@@ -184,7 +209,7 @@ impl RouterContext<'_> {
             selector.select_indices(Direction::Largest, rows, k, Contract::DEFAULT, &mut selected)?;
             copy_rows(&selected, k, experts, output_pitch);
             copy_rows(
-                weighing.compute(config, given, unbiased, &selected).as_slice(),
+                weight_scratch.compute(config, inputs, unbiased, &selected).as_slice(),
                 k,
                 weights,
                 output_pitch,
@@ -193,22 +218,32 @@ impl RouterContext<'_> {
         Ok(())
     }
 
-    /// What is given for so many `tokens` from `first` on: where it lies, or else in `copy`.
-    fn load_input_rows<'t>(&'t self, first: usize, tokens: usize, copy: &'t mut RouterTile) -> TileView<'t> {
-        let row = self.shape.experts as usize;
-        let row_bytes = row * self.score_type.width().bytes() as usize;
-        let bytes = &self.input_bytes[first * row_bytes..];
+    /// Returns the inputs of `tokens` tokens as `f32`, starting at `first_token`. They are borrowed from the
+    /// call's buffer if possible, and otherwise converted into the tile `converted`.
+    fn load_input_rows<'t>(
+        &'t self,
+        first_token: usize,
+        tokens: usize,
+        converted: &'t mut RouterTile,
+    ) -> TileView<'t> {
+        let expert_count = self.shape.experts as usize;
+        let row_bytes = expert_count * self.score_type.width().bytes() as usize;
+        let bytes = &self.input_bytes[first_token * row_bytes..];
         if self.score_type == KeyType::F32
-            && let Some(rows) = TileView::try_new(bytemuck::cast_slice(bytes), tokens, row)
+            && let Some(rows) = TileView::try_new(bytemuck::cast_slice(bytes), tokens, expert_count)
         {
             return rows;
         }
-        convert_logits_to_f32(&bytes[..tokens * row_bytes], self.score_type, copy.reshape(tokens, row));
-        copy.view()
+        convert_logits_to_f32(
+            &bytes[..tokens * row_bytes],
+            self.score_type,
+            converted.reshape(tokens, expert_count),
+        );
+        converted.view()
     }
 }
 
-/// Copies rows of `k` elements to rows that lie `pitch` apart.
+/// Copies contiguous rows of `k` elements to rows that are `pitch` elements apart.
 fn copy_rows<T: Copy>(from: &[T], k: usize, to: &mut [T], pitch: usize) {
     if pitch == k {
         return to.copy_from_slice(from);
@@ -216,6 +251,7 @@ fn copy_rows<T: Copy>(from: &[T], k: usize, to: &mut [T], pitch: usize) {
     from.chunks_exact(k).zip(to.chunks_mut(pitch)).for_each(|(from, to)| to[..k].copy_from_slice(from));
 }
 
+/// Fills `keys` with the sum of each score and its expert's bias.
 struct AddBiasOp<'a> {
     scores: TileView<'a>,
     bias: &'a [f32],

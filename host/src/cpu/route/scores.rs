@@ -1,4 +1,4 @@
-//! From logits to scores, with the bits that a GPU gives.
+//! Converts logits to scores. The results are bit-identical to those of the GPU kernels.
 
 use super::tile::{RouterTile, TileView};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
@@ -8,28 +8,31 @@ use cluster_topk_abi::params::{RouterConfig, Scoring};
 use core::ops::Add;
 use fearless_simd::{Select, SimdBase, f32x16};
 
-/// Scores, and the memory to compute them.
+/// The scores of a tile of tokens, and the buffers for computing them.
 #[derive(Default)]
 pub(super) struct RouterScores {
     pub(super) tile: RouterTile,
-    /// It is free once the scores are there.
+    /// Holds the terms of a softmax. The caller may reuse it once the scores have been computed.
     pub(super) spare_tile: RouterTile,
-    /// Of each row of a softmax, its largest logit and the sum of its terms.
+    /// The largest logit of each row, for a softmax.
     max_logits: Vec<f32>,
+    /// The sum of each row's terms, for a softmax.
     softmax_sums: Vec<f32>,
 }
 
 impl RouterScores {
-    /// Takes the scores of each row of `logits`, or if it `may_shift_logits`, a multiple of them.
+    /// Computes the scores of `logits` in `self.tile`. If `may_shift_logits` is set, a row of very negative
+    /// logits is [shifted](RouterConfig::shifted_logit) to avoid underflow, which multiplies its scores by a
+    /// common factor.
     pub(super) fn compute(&mut self, scoring: Scoring, may_shift_logits: bool, logits: TileView<'_>) {
         dispatch(ComputeScoresOp { scoring, may_shift_logits, logits, scores: self });
     }
 
-    /// Copies the scores of a softmax, with zeros for a row whose largest logit is infinite.
+    /// Copies the scores of a softmax to `out`. A row whose largest logit is infinite is written as zeros.
     pub(super) fn copy_softmax(&self, out: &mut [f32]) {
         out.copy_from_slice(self.tile.view().as_slice());
         let rows = out.chunks_exact_mut(self.tile.view().row_len).zip(&self.max_logits);
-        rows.filter(|(_, largest)| largest.is_infinite()).for_each(|(row, _)| row.fill(0.0));
+        rows.filter(|(_, max_logit)| max_logit.is_infinite()).for_each(|(row, _)| row.fill(0.0));
     }
 }
 
@@ -58,20 +61,21 @@ impl ComputeScoresOp<'_> {
     #[inline(always)]
     fn apply_elementwise(self, score: impl Fn(f32) -> f32 + Copy) {
         let Self { logits, scores, may_shift_logits, .. } = self;
-        // With such a reduction LLVM also overlaps several vectors, whose chains of operations are long.
-        let mut in_tail = 0u32;
+        // Count the logits that are low enough to be shifted. As a side effect, this reduction makes LLVM
+        // interleave several vectors, which hides the latency of their long dependency chains.
+        let mut tail_count = 0u32;
         scores.tile.map_from(logits, |logit| {
-            in_tail += u32::from(logit < EXPONENTIAL_TAIL_LOGIT);
+            tail_count += u32::from(logit < EXPONENTIAL_TAIL_LOGIT);
             score(logit)
         });
-        if !may_shift_logits || in_tail == 0 {
+        if !may_shift_logits || tail_count == 0 {
             return;
         }
         for (scores, logits) in scores.tile.iter_rows_mut().zip(logits.iter_rows()) {
-            let best = find_max_logit(logits);
-            if RouterConfig::can_shift_logits(best) {
+            let max_logit = find_max_logit(logits);
+            if RouterConfig::can_shift_logits(max_logit) {
                 for (to, &logit) in scores.iter_mut().zip(logits) {
-                    *to = score(RouterConfig::shifted_logit(logit, best));
+                    *to = score(RouterConfig::shifted_logit(logit, max_logit));
                 }
             }
         }
@@ -90,7 +94,7 @@ impl ComputeScoresOp<'_> {
     }
 }
 
-/// A logit that is a NaN is never the larger.
+/// Returns the lane-wise maximum, keeping `best` where `logit` is NaN.
 #[inline(always)]
 fn max_ignoring_nan<S: Simd>(best: f32x16<S>, logit: f32x16<S>) -> f32x16<S> {
     logit.simd_gt(best).select(logit, best)

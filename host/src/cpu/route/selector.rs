@@ -1,4 +1,4 @@
-//! The engine's own selection, as the router calls it.
+//! Lets the router call the engine's ordinary selection on rows of `f32`.
 
 use crate::args::Argument;
 use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut};
@@ -14,11 +14,13 @@ use cluster_topk_abi::selector::BackendOverride;
 
 type SelectionCall<'i, 'o> = Call<'i, 'o, f32, HostMemory>;
 
-/// It runs on the calling thread, which is a worker already.
+/// A pointer to the engine's selection for `f32`. The selection runs single-threaded, because the router has
+/// already distributed the tokens over the threads.
 #[derive(Clone, Copy)]
 pub(super) struct RouterSelector(pub(super) fn(&Cpu, SelectionCall<'_, '_>, &EnvSpec) -> Result<(), Error>);
 
 impl RouterSelector {
+    /// Writes the `k` largest keys of each row to `out`, in descending order.
     pub(super) fn select_largest_keys<S>(
         self,
         rows: Segments<'_, f32, HostMemory, S>,
@@ -31,6 +33,7 @@ impl RouterSelector {
         )
     }
 
+    /// Writes the indices of the `k` best keys of each row to `out`.
     pub(super) fn select_indices<S>(
         self,
         direction: Direction,
@@ -60,7 +63,8 @@ fn selection_call<'i, 'o, S>(
     k: usize,
 ) -> SelectionCall<'i, 'o> {
     let (keys, form, element_stride) = rows.lower();
-    // The experts of groups that are left out have a negative NaN, which must come last.
+    // The experts of excluded groups have a negative NaN as their key, which must be smaller than all other
+    // keys.
     let eligibility = EligibilityOptions::with_nan_order(NanOrder::BySignAndPayload);
     Call { element_stride, eligibility, ..Call::new(keys, form, direction, k.lower()) }
 }

@@ -1,14 +1,14 @@
-//! The weights of the selected experts.
+//! Computes the output weights of the selected experts from their scores.
 
 use super::scores::RouterScores;
 use super::tile::{RouterTile, TileView};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use cluster_topk_abi::params::{RouterConfig, Scaling};
 
-/// The memory to compute weights. Its tiles have a float for each selected expert.
+/// The buffers for computing weights. Their tiles have one row per token, and one column per selected expert.
 #[derive(Default)]
 pub(super) struct RouterWeightScratch {
-    /// Where the row of each selected expert begins.
+    /// For each selected expert, the offset of its token's row in the input tile.
     row_starts: Vec<u32>,
     logits: RouterTile,
     scores: RouterScores,
@@ -16,44 +16,52 @@ pub(super) struct RouterWeightScratch {
 }
 
 impl RouterWeightScratch {
-    /// The weights of `k` `experts` for each row of `given`. `scores` are what these were selected by,
-    /// without the bias.
+    /// Returns the weights of the selected `experts`, which lists k experts for each row of `inputs`.
+    ///
+    /// `inputs` holds the call's logits or scores. `scores` holds the values by which the experts were
+    /// selected, without the bias.
     pub(super) fn compute(
         &mut self,
         config: RouterConfig,
-        given: TileView<'_>,
+        inputs: TileView<'_>,
         scores: TileView<'_>,
         experts: &[u32],
     ) -> TileView<'_> {
-        let (k, may_lift) = (experts.len() / given.row_count, config.scaling == Scaling::Normalize);
+        let k = experts.len() / inputs.row_count;
+        let may_shift_logits = config.scaling == Scaling::Normalize;
         if self.row_starts.len() < experts.len() {
-            let starts = (0..given.row_count).map(|token| (token * given.row_len) as u32);
+            let starts = (0..inputs.row_count).map(|token| (token * inputs.row_len) as u32);
             self.row_starts = starts.flat_map(|start| core::iter::repeat_n(start, k)).collect();
         }
         let gather = |from: TileView<'_>, to: &mut RouterTile| {
-            let (from, places) = (from.as_slice(), self.row_starts.iter().zip(experts));
-            for (to, (start, expert)) in to.reshape(given.row_count, k).iter_mut().zip(places) {
+            let from = from.as_slice();
+            let selected = self.row_starts.iter().zip(experts);
+            for (to, (start, expert)) in to.reshape(inputs.row_count, k).iter_mut().zip(selected) {
                 *to = from[(start + expert) as usize];
             }
         };
         if config.selects_by_logits {
-            gather(given, &mut self.logits);
-            self.scores.compute(config.scoring, may_lift, self.logits.view());
+            gather(inputs, &mut self.logits);
+            self.scores.compute(config.scoring, may_shift_logits, self.logits.view());
         } else {
             gather(scores, &mut self.scores.tile);
+            // Tiny scores may come from shifted logits, or may have underflowed, so they are recomputed from
+            // the logits of the selected experts. The first test assumes that no logit is +∞, and the second
+            // tests each row.
             if config.recomputes_tiny_scores(false) && self.scores.tile.view().iter_rows().any(are_all_tiny) {
-                let mut remade = RouterScores::default();
-                gather(given, &mut self.logits);
-                remade.compute(config.scoring, may_lift, self.logits.view());
-                for ((scores, remade), given) in self
+                let mut recomputed = RouterScores::default();
+                gather(inputs, &mut self.logits);
+                recomputed.compute(config.scoring, may_shift_logits, self.logits.view());
+                for ((scores, recomputed), inputs) in self
                     .scores
                     .tile
                     .iter_rows_mut()
-                    .zip(remade.tile.view().iter_rows())
-                    .zip(given.iter_rows())
+                    .zip(recomputed.tile.view().iter_rows())
+                    .zip(inputs.iter_rows())
                 {
-                    if are_all_tiny(scores) && config.recomputes_tiny_scores(given.contains(&f32::INFINITY)) {
-                        scores.copy_from_slice(remade);
+                    if are_all_tiny(scores) && config.recomputes_tiny_scores(inputs.contains(&f32::INFINITY))
+                    {
+                        scores.copy_from_slice(recomputed);
                     }
                 }
             }
@@ -68,6 +76,7 @@ fn are_all_tiny(scores: &[f32]) -> bool {
     scores.iter().all(|&score| score < RouterConfig::TINY_SCORE)
 }
 
+/// Fills `weights` with the scaled scores, normalising each row first if the configuration asks for that.
 struct ScaleWeightsOp<'a> {
     config: RouterConfig,
     scores: TileView<'a>,
@@ -85,7 +94,7 @@ impl SimdOp for ScaleWeightsOp<'_> {
             return weights.map_from(scores, |score| config.weight(score, 0.0));
         }
         sums.clear();
-        // From 0.0 on, one after the other, as on the GPU.
+        // Add the scores in sequence, starting from 0.0, so that the sum is rounded exactly as on the GPU.
         sums.extend(scores.iter_rows().map(|row| row.iter().fold(0.0, |sum, score| sum + score)));
         weights.map_with_row_values(simd, scores, sums, |score, sum| config.weight(score, sum));
     }

@@ -1,4 +1,4 @@
-//! The loop over the batches of a thread's segments.
+//! The loop that selects from a thread's segments one [batch](crate::cpu::batch) at a time.
 
 use super::context::SelectionContext;
 use crate::cpu::batch::{
@@ -14,8 +14,8 @@ use crate::validate::HostSegment;
 use core::range::Range;
 
 impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
-    /// Selects from short segments, [several at once](crate::cpu::batch). It is not inlined, so that other
-    /// calls do not reserve its stack.
+    /// The loop of [`SelectionPath::Batches`](super::SelectionPath::Batches). It is not inlined, so that
+    /// calls on other paths do not reserve its large stack frame.
     #[inline(never)]
     pub(super) fn select_in_batches(
         &self,
@@ -31,82 +31,81 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         }
     }
 
-    /// Prefetches the fronts of the segments of a batch. The hardware does not foresee where these lie.
+    /// Prefetches the start of each segment of a batch. The hardware cannot predict where scattered segments
+    /// are.
     #[inline(never)]
     fn prefetch_rows(&self, segments: Range<usize>) {
-        // More of each was no faster.
+        // Prefetching more of each segment was no faster.
         const BYTES_PER_SEGMENT: usize = 4 * CACHE_LINE_BYTES;
-        let lanes =
+        let batch_segments =
             &mut [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH][..segments.iter().len()];
-        self.shape.look_up_segments(segments.start, lanes);
-        for &mut HostSegment { start, len, .. } in lanes {
+        self.shape.look_up_segments(segments.start, batch_segments);
+        for &mut HostSegment { start, len, .. } in batch_segments {
             Prefetcher::new(&self.keys[start..][..len], BYTES_PER_SEGMENT).step();
         }
     }
 
-    /// Selects from the `given` batch, and writes its rows.
+    /// Selects from the batch `input`, and writes and finishes its rows. `HAS_OPTIONS` must be true if the
+    /// call has options that change the selection, or outputs the k-th key.
     #[inline(always)]
     pub(super) fn select_batch<const HAS_OPTIONS: bool>(
         &self,
         simd: impl Simd,
-        (given, place): (Batch<'_, K>, BatchLocation<'_>),
-        BatchScratch { selector, searched_segments, key_copy, worst_key_bits }: &mut BatchScratch<
-            '_,
-            K::Ordered,
-        >,
+        input: Batch<'_, K>,
+        location: BatchLocation<'_>,
+        scratch: &mut BatchScratch<'_, K::Ordered>,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let (
-            &SelectionContext { rules, pitches, eligibility, .. },
-            BatchLocation { first_segment, first_row, .. },
-        ) = (self, place);
+        let BatchScratch { selector, searched_segments, key_copy, worst_key_bits } = scratch;
+        let SelectionContext { rules, pitches, eligibility, .. } = *self;
+        let BatchLocation { first_segment, first_row, input_segments, values, has_new_segments } = location;
         let options = HAS_OPTIONS.then_some(BatchOptions {
-            input: &given,
+            input: &input,
             first_segment,
             eligibility,
             worst_key_bits: *worst_key_bits,
         });
-        let batch = match &options {
-            Some(options) => {
-                options.prepare_batch(simd, (searched_segments, place.has_new_segments), key_copy)
-            }
-            None => given,
+        let searched = match &options {
+            Some(options) => options.prepare_batch(simd, searched_segments, has_new_segments, key_copy),
+            None => input,
         };
-        let (indices, mut counts) = (selector.select(simd, batch), given.shape.item_counts);
+        let indices = selector.select(simd, searched);
+        let mut counts = input.shape.item_counts;
         if let Some(options) = &options {
-            counts = options.finish_batch(&batch, (indices, rules), (&mut out.kth, first_row));
+            counts = options.finish_batch(&searched, indices, rules, &mut out.kth, first_row);
         } else if !rules.sorts_by_index && !rules.selects_in_output_order() {
-            given.reverse_ties(counts, indices);
+            input.reverse_ties(counts, indices);
         }
         if rules.sorts_by_index {
             sort_by_index(counts, indices);
         }
         out.current_row = RowPosition::new(first_row, pitches);
-        let padding = self.finisher.and_then(|finish| finish.uniform_padding(self.shape));
+        let padding = self.finisher.and_then(|finisher| finisher.uniform_padding(self.shape));
         let padding = padding.map(|(key, index, padded_len)| RowPadding { key, index, padded_len });
-        let is_padded =
-            out.write_batch(pitches, (given, indices, counts), (place.input_segments, place.values), padding);
-        if let Some(finish) = self.finisher {
-            finish.finish_rows(first_segment, (place.input_segments, &counts, is_padded), pitches, out);
+        let is_padded = out.write_batch(pitches, (input, indices, counts), (input_segments, values), padding);
+        if let Some(finisher) = self.finisher {
+            finisher.finish_rows(first_segment, input_segments, &counts, is_padded, pitches, out);
         }
     }
 }
 
-/// Where a batch stands in its call.
+/// The location of a batch within its call.
 #[derive(Clone, Copy)]
 pub(super) struct BatchLocation<'p> {
-    /// The number of its first segment.
+    /// The index of the batch's first segment in the call.
     pub(super) first_segment: usize,
-    /// That of its first row among those of the task.
+    /// The index of the batch's first row in the outputs of its task.
     pub(super) first_row: usize,
-    /// Where its segments lie in the `values`.
+    /// The locations of the segments relative to `values`. They differ from the batch's own segments if the
+    /// keys were gathered.
     pub(super) input_segments: &'p [HostSegment],
     pub(super) values: StridedValues<'p>,
-    /// Whether its segments differ from those of the batch before.
+    /// False if the batch has the same starts, lengths and `k`s as the previous batch, so that anything
+    /// derived from them can be reused.
     pub(super) has_new_segments: bool,
 }
 
-/// What a thread keeps from one batch to the next.
+/// The buffers that a thread reuses from one batch to the next.
 pub(super) struct BatchScratch<'m, R> {
     selector: BatchSelector<R>,
     searched_segments: SearchedSegments,
@@ -121,7 +120,8 @@ impl<'m, R: RankWithScratch> BatchScratch<'m, R> {
         context: &SelectionContext<'_, '_, K>,
         key_copy: &'m mut Vec<R>,
     ) -> Self {
-        let (keys, worst_key_bits) = (context.keys, bytemuck::cast(context.order.worst_key::<K>()));
+        let keys = context.keys;
+        let worst_key_bits = bytemuck::cast(context.order.worst_key::<K>());
         Self {
             selector: BatchSelector::new(method, keys),
             searched_segments: SearchedSegments::new(),
@@ -131,11 +131,11 @@ impl<'m, R: RankWithScratch> BatchScratch<'m, R> {
     }
 }
 
-/// The work of [`SelectionContext::select_in_batches`].
+/// The loop of [`SelectionContext::select_in_batches`].
 ///
-/// The loop is compiled for the vector unit as a whole. With a dispatch for each batch, as in
-/// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long. With a branch for the
-/// options they took 1.5 times as long.
+/// The whole loop is inside one [`dispatch`]. With a dispatch for each batch, as in
+/// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long. With a run-time branch instead
+/// of `HAS_OPTIONS`, they took 1.5 times as long.
 struct SelectInBatchesOp<'r, 'c, 'a, 'o, K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> {
     context: &'r SelectionContext<'c, 'a, K>,
     method: BatchMethod,
@@ -160,22 +160,24 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
             uses_prefetcher,
             ..
         } = *context;
-        let mut memory = BatchScratch::new(method, context, key_copy);
-        let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH];
-        let (mut extremes, mut holds_first_segments) = (BatchShape::default(), false);
+        let mut scratch = BatchScratch::new(method, context, key_copy);
+        let mut batch_segments = [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH];
+        let mut batch_shape = BatchShape::default();
+        let mut holds_first_segments = false;
         let is_scattered = uses_prefetcher && shape.has_scattered_rows();
         for first_segment in segments.iter().step_by(SEGMENTS_PER_BATCH) {
-            let lanes = &mut lanes[..SEGMENTS_PER_BATCH.min(segments.end - first_segment)];
-            // Looking up a short segment takes as long as selecting from it. So a batch reuses the first
-            // segments of the call if it can. Their starts then count from element `base` of the
-            // keys and values.
-            let base = shape.offset_if_layout_repeats(first_segment, lanes.len());
+            let batch_segments = &mut batch_segments[..SEGMENTS_PER_BATCH.min(segments.end - first_segment)];
+            // Looking up a short segment takes as long as selecting from it. If this batch is laid out like
+            // the call's first segments, their descriptions are therefore reused, with starts relative to
+            // element `base` of the keys and values.
+            let base = shape.offset_if_layout_repeats(first_segment, batch_segments.len());
             let has_new_segments =
-                !(base.is_some() && holds_first_segments && lanes.len() == SEGMENTS_PER_BATCH);
+                !(base.is_some() && holds_first_segments && batch_segments.len() == SEGMENTS_PER_BATCH);
             if has_new_segments {
-                let lookup = if base.is_some() { 0 } else { first_segment };
-                shape.look_up_segments(lookup, lanes);
-                (extremes, holds_first_segments) = (BatchShape::from_segments(lanes), base.is_some());
+                let first_to_look_up = if base.is_some() { 0 } else { first_segment };
+                shape.look_up_segments(first_to_look_up, batch_segments);
+                (batch_shape, holds_first_segments) =
+                    (BatchShape::from_segments(batch_segments), base.is_some());
             }
             let base = base.unwrap_or(0);
             if is_scattered {
@@ -189,21 +191,21 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
             let keys = context.keys.get(base..).unwrap_or_default();
             let batch = Batch {
                 keys,
-                segments: lanes,
+                segments: batch_segments,
                 stride,
-                shape: &extremes,
+                shape: &batch_shape,
                 order,
                 ties: rules.ties,
                 uses_prefetcher,
             };
-            let place = BatchLocation {
+            let location = BatchLocation {
                 first_segment,
                 first_row: first_segment - segments.start,
-                input_segments: lanes,
+                input_segments: batch_segments,
                 values: context.values.offset_by(base),
                 has_new_segments,
             };
-            context.select_batch::<HAS_OPTIONS>(simd, (batch, place), &mut memory, &mut out);
+            context.select_batch::<HAS_OPTIONS>(simd, batch, location, &mut scratch, &mut out);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What the rows of a call share, and the steps for a single row.
+//! The state that all threads of a call share, and the loop that selects from one contiguous segment at a
+//! time.
 
 use super::path::SelectionPath;
 use crate::cpu::io::eligible::HostEligibility;
@@ -14,10 +15,11 @@ use crate::key::Key;
 use crate::validate::{HostSegment, HostShape};
 use core::range::Range;
 
-/// Everything the rows of a call share.
+/// The inputs and settings that are common to all segments of a call.
 pub(super) struct SelectionContext<'c, 'a, K: Key<Ordered: RankWithScratch>> {
     pub(super) keys: &'a [K],
-    /// Its bytes are empty if the call has no values. The keys have the same stride.
+    /// The input values, which have no bytes if the call has none. Its `stride` is also the stride of the
+    /// keys.
     pub(super) values: StridedValues<'a>,
     pub(super) order: RankOrder<K::Ordered>,
     pub(super) rules: SelectionRules,
@@ -27,38 +29,45 @@ pub(super) struct SelectionContext<'c, 'a, K: Key<Ordered: RankWithScratch>> {
     pub(super) pitches: OutputPitches,
     pub(super) shape: &'c HostShape<'a>,
     pub(super) pool: &'c Pool,
-    /// Threads that share the work, the calling one among them.
+    /// The number of threads that work on the call, including the calling thread.
     pub(super) thread_count: usize,
-    /// A thread takes a multiple of this many segments at a time.
+    /// The minimum number of segments per task. Every task but the last has a multiple of this number.
     pub(super) grain_size: usize,
-    /// The remaining segments, divided by this, are the most that a thread takes if it takes more than
+    /// Limits the size of a task to the number of remaining segments divided by this value, but not below
     /// `grain_size`.
     pub(super) task_size_divisor: usize,
-    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the next segments.
+    /// Whether a [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher) loads the upcoming segments.
     pub(super) uses_prefetcher: bool,
 }
 
 impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
+    /// The loop of [`SelectionPath::RowByRow`].
     pub(super) fn select_row_by_row(&self, segments: Range<usize>, mut out: OutputBuffers<'_, K>) {
-        for (row, segment) in segments.iter().enumerate() {
+        for (row, index) in segments.iter().enumerate() {
             out.current_row = RowPosition::new(row, self.pitches);
-            let found = self.shape.segment(segment);
-            let items = self.select_segment(found, Range { start: segment + 1, ..segments }, &mut out);
-            self.finish_row(segment, items, found.k, &mut out);
+            let segment = self.shape.segment(index);
+            let item_count = self.select_segment(segment, Range { start: index + 1, ..segments }, &mut out);
+            self.finish_row(index, item_count, segment.k, &mut out);
         }
     }
 
-    /// Finishes the row of segment `segment`, which has `items` of its `k` items, if the call asks for more
-    /// than these.
+    /// [Finishes](crate::cpu::io::finish) the current row of `out`, if the call needs that. The row belongs
+    /// to `segment`, and holds `item_count` items.
     #[inline(always)]
-    pub(super) fn finish_row(&self, segment: usize, items: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
-        if let Some(finish) = self.finisher {
-            finish.finish_row(segment, items, k, out);
+    pub(super) fn finish_row(
+        &self,
+        segment: usize,
+        item_count: usize,
+        k: usize,
+        out: &mut OutputBuffers<'_, K>,
+    ) {
+        if let Some(finisher) = self.finisher {
+            finisher.finish_row(segment, item_count, k, out);
         }
     }
 
-    /// Selects from a segment whose keys lie side by side, in the order of the keys, and says how many items
-    /// there are. This thread selects from the segments `following` next.
+    /// Selects from a contiguous segment, writes its items to the current row, and returns their number. It
+    /// does not sort by index. `following` is the rest of this thread's task, for prefetching.
     fn select_segment(
         &self,
         HostSegment { start, len, k }: HostSegment,
@@ -68,24 +77,24 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         if len > 0 && k > 0 {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
-            let (ranks, workers) =
-                (SegmentRanks::new(&self.keys[start..], order).truncated(len), self.workers_for_len(len));
-            let mut sink = RowWriter {
+            let ranks = SegmentRanks::new(&self.keys[start..], order).truncated(len);
+            let workers = self.workers_for_len(len);
+            let mut writer = RowWriter {
                 out,
                 keys,
                 values: StridedValues { stride: 1, ..values.offset_by(start) },
                 order,
             };
-            if !select_without_scratch(ranks, k, rules, &mut sink) {
+            if !select_without_scratch(ranks, k, rules, &mut writer) {
                 let ranks = ranks.with_upcoming_keys(self.upcoming_keys(len, following));
-                self.run_on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
+                self.run_on(workers, || select_with_scratch(ranks, k, rules, workers, writer));
             }
         }
         len.min(k)
     }
 
-    /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the
-    /// segments `following`.
+    /// Returns the keys to prefetch while this thread selects from a segment of `len` keys. They are the keys
+    /// of the first segment in `following`, or an empty slice if prefetching is not used.
     pub(super) fn upcoming_keys(&self, len: usize, following: Range<usize>) -> &[K] {
         let is_prefetched =
             self.uses_prefetcher && self.workers_for_len(len) == SegmentWorkers::CallingThread;
@@ -99,7 +108,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         SegmentWorkers::for_segment(len, self.shape.total_keys, self.thread_count)
     }
 
-    /// Does work on one segment where all of `workers` can share it.
+    /// Runs `work`, with the pool installed if `workers` asks for it, so that `work` can split a segment
+    /// among threads.
     pub(super) fn run_on<T: Send>(&self, workers: SegmentWorkers, work: impl FnOnce() -> T + Send) -> T {
         match workers {
             SegmentWorkers::CallingThread => work(),

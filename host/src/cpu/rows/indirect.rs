@@ -1,9 +1,9 @@
-//! Selection in three steps: make the keys contiguous, select their positions by the usual methods, and write
-//! the items.
+//! Selects in three steps: make the keys contiguous, select their positions with the usual methods, and write
+//! the items at those positions.
 //!
-//! It serves calls with strided segments, and long ones with a mask, magnitudes, keys that are skipped or
-//! always selected, the k-th key, or an order by index. The last two steps take a batch of short segments at
-//! a time, or one long segment.
+//! This path handles strided segments. It also handles segments that are not processed in batches, if the
+//! call has a mask, magnitudes, skipped or always-selected keys, a k-th key output, or sorts by index. The
+//! last two steps work on a batch of short segments, or on one long segment.
 
 use super::batches::{BatchLocation, BatchScratch};
 use super::context::SelectionContext;
@@ -25,23 +25,25 @@ use crate::validate::HostSegment;
 use bytemuck::cast_slice;
 use core::range::Range;
 
-/// One long segment.
+/// A segment that is processed on its own, instead of in a batch.
 struct LongSegment<'s, K: Key> {
-    /// Its number in the call.
+    /// The index of the segment in the call.
     index: usize,
-    /// The segments of the task that follow it.
+    /// The later segments of the same task, for prefetching.
     following_segments: Range<usize>,
-    /// Where it lies in the input.
+    /// The location of the segment in the input.
     input: HostSegment,
     regions: SegmentRegions,
-    /// From its first key on, among the gathered keys or else in the input.
+    /// The gathered keys, or else the input keys, starting at the segment's first key.
     keys: SegmentRanks<'s, K>,
-    /// The elements of `keys` from a key to the next. It is 1 unless a sparse mask applies to strided keys.
+    /// The distance between the segment's keys in `keys`. It is 1, except for strided keys with a sparse
+    /// mask, which are not gathered.
     stride: usize,
 }
 
 impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
-    /// Selects from `segments`. It is not inlined, so that other calls do not reserve its stack.
+    /// The loop of [`SelectionPath::Indirect`](super::SelectionPath::Indirect). It is not inlined, so that
+    /// calls on other paths do not reserve its large stack frame.
     #[inline(never)]
     pub(super) fn select_indirect(
         &self,
@@ -51,35 +53,36 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         scratch: &mut IndirectScratch<K::Ordered>,
     ) {
         let IndirectScratch { segments: inputs, gather_buffer, rank_copy, batch_copy, positions } = scratch;
-        let mut memory = path.batch_method.map(|method| BatchScratch::new(method, self, batch_copy));
-        let (per_part, at_once) = (path.batch_len(), path.segments_per_step());
-        for first in segments.iter().step_by(at_once) {
+        let mut batch_scratch = path.batch_method.map(|method| BatchScratch::new(method, self, batch_copy));
+        let batch_len = path.batch_len();
+        let step_len = path.segments_per_step();
+        for first in segments.iter().step_by(step_len) {
             inputs.clear();
-            inputs.extend((first..segments.end.min(first + at_once)).map(|number| {
-                let segment = self.shape.segment(number);
-                // Without items there is nothing to copy.
+            inputs.extend((first..segments.end.min(first + step_len)).map(|index| {
+                let segment = self.shape.segment(index);
+                // A segment with k = 0 is treated as empty, so that it is not copied.
                 HostSegment { len: if segment.k == 0 { 0 } else { segment.len }, ..segment }
             }));
             let workers = self.workers_for_len(inputs[0].len);
-            let (keys, placed, stride) = if path.segments_per_gather.is_some() {
-                let (keys, placed) = self.run_on(workers, || {
+            let (keys, locations, stride) = if path.segments_per_gather.is_some() {
+                let (keys, locations) = self.run_on(workers, || {
                     gather_buffer.fill(cast_slice(self.keys), self.values.stride, inputs, workers)
                 });
-                (cast_slice(keys), placed, 1)
+                (cast_slice(keys), locations, 1)
             } else {
                 (self.keys, &inputs[..], self.values.stride)
             };
-            let parts = inputs.chunks(per_part).zip(placed.chunks(per_part));
-            for (first_segment, (input_segments, placed)) in (first..).step_by(per_part).zip(parts) {
+            let batches = inputs.chunks(batch_len).zip(locations.chunks(batch_len));
+            for (first_segment, (input_segments, locations)) in (first..).step_by(batch_len).zip(batches) {
                 let first_row = first_segment - segments.start;
-                if let Some(memory) = &mut memory {
-                    let (&SelectionContext { order, rules, uses_prefetcher, values, .. }, extremes) =
-                        (self, BatchShape::from_segments(placed));
+                if let Some(batch_scratch) = &mut batch_scratch {
+                    let &SelectionContext { order, rules, uses_prefetcher, values, .. } = self;
+                    let batch_shape = BatchShape::from_segments(locations);
                     let batch = Batch {
                         keys,
-                        segments: placed,
+                        segments: locations,
                         stride,
-                        shape: &extremes,
+                        shape: &batch_shape,
                         order,
                         ties: rules.ties,
                         uses_prefetcher,
@@ -95,16 +98,16 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
                         context: self,
                         batch,
                         location,
-                        scratch: memory,
+                        scratch: batch_scratch,
                         out: &mut out,
                     });
                     continue;
                 }
                 // An empty segment may start beyond the buffer.
-                let keys = SegmentRanks::new(keys.get(placed[0].start..).unwrap_or_default(), self.order);
-                let (input, following_segments) =
-                    (input_segments[0], Range { start: first_segment + 1, ..segments });
-                let part = LongSegment {
+                let keys = SegmentRanks::new(keys.get(locations[0].start..).unwrap_or_default(), self.order);
+                let input = input_segments[0];
+                let following_segments = Range { start: first_segment + 1, ..segments };
+                let segment = LongSegment {
                     index: first_segment,
                     following_segments,
                     input,
@@ -113,27 +116,30 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
                     stride,
                 };
                 out.current_row = RowPosition::new(first_row, self.pitches);
-                if !self.try_write_kth_only(&part, &mut out) {
-                    self.select_interior(&part, rank_copy, positions, &mut out);
-                    self.write_row(&part, positions, &mut out);
+                if !self.try_write_kth_only(&segment, &mut out) {
+                    self.select_interior(&segment, rank_copy, positions, &mut out);
+                    self.write_row(&segment, positions, &mut out);
                 }
             }
         }
     }
 
-    /// Writes the k-th key of a segment without selecting its items. Returns false if these are wanted, or
-    /// are the faster way.
-    fn try_write_kth_only(&self, part: &LongSegment<'_, K>, out: &mut OutputBuffers<'_, K>) -> bool {
-        let LongSegment { index: number, input, ref regions, keys, stride, .. } = *part;
-        let has_items = out.keys.is_some() || !matches!(out.payload, RowPayload::None);
-        if has_items || stride > 1 || !kth::is_faster_than_selection(input.len, regions.interior_k) {
+    /// Tries to write a segment's k-th key without selecting its items. Returns false if the call also
+    /// outputs the items, or if the caller should select them anyway, because that is faster or the shortcut
+    /// failed.
+    fn try_write_kth_only(&self, segment: &LongSegment<'_, K>, out: &mut OutputBuffers<'_, K>) -> bool {
+        let LongSegment { index, input, ref regions, keys, stride, .. } = *segment;
+        let outputs_items = out.keys.is_some() || !matches!(out.payload, RowPayload::None);
+        if outputs_items || stride > 1 || !kth::is_faster_than_selection(input.len, regions.interior_k) {
             return false;
         }
-        let allowed = self.eligibility.allowed_keys(number, keys, regions);
-        let Some((kth, ties)) = kth::find(allowed, regions.interior_k, self.rules.ties) else { return false };
-        write_kth(keys.keys[kth.position as usize], kth.better_count, || ties, out);
+        let allowed = self.eligibility.allowed_keys(index, keys, regions);
+        let Some((kth, tie_count)) = kth::find(allowed, regions.interior_k, self.rules.ties) else {
+            return false;
+        };
+        write_kth(keys.keys[kth.position as usize], kth.better_count, || tie_count, out);
         self.finish_row(
-            number,
+            index,
             regions.interior_k + regions.always_selected[0].len() + regions.always_selected[1].len(),
             input.k,
             out,
@@ -141,46 +147,45 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         true
     }
 
-    /// Leaves the `indices` of the items between the ends of a segment, and writes its k-th key.
+    /// Replaces the contents of `indices` with the indices of the items selected from a segment's interior.
+    /// It also writes the k-th key, if the call asks for it.
     fn select_interior(
         &self,
-        part: &LongSegment<'_, K>,
+        segment: &LongSegment<'_, K>,
         copy: &mut RankCopy<K::Ordered>,
         indices: &mut Vec<u32>,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let LongSegment { index: number, input, ref regions, keys, stride, .. } = *part;
-        let (workers, eligibility) = (self.workers_for_len(input.len), self.eligibility);
+        let LongSegment { index, input, ref regions, keys, stride, .. } = *segment;
+        let workers = self.workers_for_len(input.len);
+        let eligibility = self.eligibility;
         if regions.interior_k == 0 {
             indices.clear();
         } else if self.path.uses_streaming(eligibility, input.len) {
-            self.select_streamed(part, indices, out);
+            self.select_streamed(segment, indices, out);
         } else if eligibility.changes_keys() {
             let (searched, k) =
-                self.run_on(workers, || copy.fill((keys, stride), (number, regions), eligibility, workers));
-            self.select_from_searched(part, (searched, k), indices, out);
+                self.run_on(workers, || copy.fill(keys, stride, index, regions, eligibility, workers));
+            self.select_from_searched(segment, searched, k, indices, out);
         } else {
-            let between = eligibility.interior_segment(HostSegment { start: 0, ..input });
-            let ranks = SegmentRanks::new(&keys.keys[between.start..], self.order).truncated(between.len);
-            self.select_from_searched(
-                part,
-                (SearchedKeys { ranks, words: &[] }, regions.interior_k),
-                indices,
-                out,
-            );
+            let interior = eligibility.interior_segment(HostSegment { start: 0, ..input });
+            let ranks = SegmentRanks::new(&keys.keys[interior.start..], self.order).truncated(interior.len);
+            let searched = SearchedKeys { ranks, words: &[] };
+            self.select_from_searched(segment, searched, regions.interior_k, indices, out);
         }
     }
 
-    /// [`select_interior`](Self::select_interior) from the keys that are allowed, where they lie.
+    /// Implements [`select_interior`](Self::select_interior) by streaming over the allowed keys, without
+    /// copying them.
     fn select_streamed(
         &self,
-        part: &LongSegment<'_, K>,
+        segment: &LongSegment<'_, K>,
         indices: &mut Vec<u32>,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let allowed = self.eligibility.allowed_keys(part.index, part.keys, &part.regions);
-        let workers = self.workers_for_len(part.input.len);
-        indices.resize(part.regions.interior_k, 0);
+        let allowed = self.eligibility.allowed_keys(segment.index, segment.keys, &segment.regions);
+        let workers = self.workers_for_len(segment.input.len);
+        indices.resize(segment.regions.interior_k, 0);
         let count = self.run_on(workers, || select_allowed(allowed, self.rules, workers, indices));
         indices.truncate(count);
         if !out.kth.is_none()
@@ -188,7 +193,7 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         {
             let index = kth.position as usize;
             write_kth(
-                part.keys.keys[index],
+                segment.keys.keys[index],
                 kth.better_count,
                 || allowed.count_equal(allowed.rank(index)),
                 out,
@@ -196,19 +201,22 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         }
     }
 
-    /// The same for `k` of the keys that are `searched`.
+    /// Implements [`select_interior`](Self::select_interior) by selecting `k` of the `searched` keys. On
+    /// return, `positions` has been converted to indices in the segment.
     fn select_from_searched<T: Key<Ordered = K::Ordered>>(
         &self,
-        part: &LongSegment<'_, K>,
-        (searched, k): (SearchedKeys<'_, T>, usize),
+        segment: &LongSegment<'_, K>,
+        searched: SearchedKeys<'_, T>,
+        k: usize,
         positions: &mut Vec<u32>,
         out: &mut OutputBuffers<'_, K>,
     ) {
         positions.resize(k, 0);
         if k > 0 {
-            let (ranks, workers) = (searched.ranks, self.workers_for_len(searched.ranks.len()));
+            let ranks = searched.ranks;
+            let workers = self.workers_for_len(searched.ranks.len());
             let ranks = ranks
-                .with_upcoming_keys(cast_slice(self.upcoming_keys(ranks.len(), part.following_segments)));
+                .with_upcoming_keys(cast_slice(self.upcoming_keys(ranks.len(), segment.following_segments)));
             self.run_on(workers, || select_indices(ranks, self.rules, workers, positions));
         }
         if self.eligibility.changes_keys() {
@@ -221,46 +229,47 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
             && let Some(kth) = KthPosition::from_selected(AllowedKeys::all(searched.ranks), positions)
         {
             let mut index = [kth.position];
-            searched.positions_to_indices(&part.regions, &mut index);
+            searched.positions_to_indices(&segment.regions, &mut index);
             write_kth(
-                part.keys.keys[index[0] as usize * part.stride],
+                segment.keys.keys[index[0] as usize * segment.stride],
                 kth.better_count,
                 || searched.count_ties(&kth),
                 out,
             );
         }
-        searched.positions_to_indices(&part.regions, positions);
+        searched.positions_to_indices(&segment.regions, positions);
     }
 
-    /// Writes the current row. `selected` are the indices of the items between its ends.
-    fn write_row(&self, part: &LongSegment<'_, K>, selected: &mut [u32], out: &mut OutputBuffers<'_, K>) {
+    /// Writes and finishes the current row. `selected` holds the indices of the items from the segment's
+    /// interior.
+    fn write_row(&self, segment: &LongSegment<'_, K>, selected: &mut [u32], out: &mut OutputBuffers<'_, K>) {
         if self.rules.sorts_by_index {
             selected.sort_unstable();
         }
-        let (key, values) =
-            (|index| part.keys.keys[index * part.stride], self.values.offset_by(part.input.start));
-        let [at_start, at_end] = part.regions.always_selected.clone();
-        let items = at_start.len() + at_end.len() + selected.len();
-        // A row by index holds the start, the selected items and the end. Other rows hold the start, the end
-        // and the selected items.
-        let (offset, end_offset) = if self.rules.sorts_by_index {
-            (at_start.len(), items - at_end.len())
+        let key = |index| segment.keys.keys[index * segment.stride];
+        let values = self.values.offset_by(segment.input.start);
+        let [at_start, at_end] = segment.regions.always_selected.clone();
+        let item_count = at_start.len() + at_end.len() + selected.len();
+        // A row that is sorted by index holds the always-selected start, the interior's items, and then the
+        // always-selected end. In any other row, both ends come before the interior's items.
+        let (interior_slot, end_slot) = if self.rules.sorts_by_index {
+            (at_start.len(), item_count - at_end.len())
         } else {
-            (items - selected.len(), at_start.len())
+            (item_count - selected.len(), at_start.len())
         };
-        // A row without items may lie beyond the outputs.
+        // A row without items may start past the end of the outputs, so empty writes are skipped.
         if !selected.is_empty() {
-            out.write_items(offset, selected.iter().map(|&index| index as usize), key, values);
+            out.write_items(interior_slot, selected.iter().map(|&index| index as usize), key, values);
         }
-        if items > selected.len() {
+        if item_count > selected.len() {
             out.write_items(0, at_start, key, values);
-            out.write_items(end_offset, at_end, key, values);
+            out.write_items(end_slot, at_end, key, values);
         }
-        self.finish_row(part.index, items, part.input.k, out);
+        self.finish_row(segment.index, item_count, segment.input.k, out);
     }
 }
 
-/// The work of [`SelectionContext::batch`].
+/// Runs [`SelectionContext::select_batch`] for one batch.
 struct SelectBatchOp<'b, 'c, 'a, 'm, 'o, K: Key<Ordered: RankWithScratch>> {
     context: &'b SelectionContext<'c, 'a, K>,
     batch: Batch<'b, K>,
@@ -274,20 +283,26 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for SelectBatchOp<'_, '_, '_, '_, 
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        self.context.select_batch::<true>(simd, (self.batch, self.location), self.scratch, self.out);
+        self.context.select_batch::<true>(simd, self.batch, self.location, self.scratch, self.out);
     }
 }
 
-/// Writes the k-th key of the current row and its counts, as far as the call asks for them.
-fn write_kth<K: Key>(key: K, better: u32, ties: impl FnOnce() -> u32, out: &mut OutputBuffers<'_, K>) {
+/// Writes the current row's k-th key, its count of better keys and its count of ties, each only if the call
+/// has that output.
+fn write_kth<K: Key>(
+    key: K,
+    better_count: u32,
+    count_ties: impl FnOnce() -> u32,
+    out: &mut OutputBuffers<'_, K>,
+) {
     let row = out.current_row.index;
     if let Some(keys) = &mut out.kth.keys {
         keys[row] = key;
     }
     if let Some(counts) = &mut out.kth.better_counts {
-        counts[row] = better;
+        counts[row] = better_count;
     }
     if let Some(counts) = &mut out.kth.tie_counts {
-        counts[row] = ties();
+        counts[row] = count_ties();
     }
 }

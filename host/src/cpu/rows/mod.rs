@@ -1,4 +1,5 @@
-//! The outputs row by row, and the sharing of rows between threads.
+//! The top level of a selection on the CPU. It chooses a [path](SelectionPath) for the call, divides the
+//! segments into tasks, and runs the tasks on the threads. Each segment has one output row.
 
 mod batches;
 mod context;
@@ -32,35 +33,39 @@ use scratch::RankWithIndirectScratch;
 pub(super) use scratch_estimate::ScratchEstimate;
 use std::sync::{Mutex, PoisonError};
 
-/// Calls with fewer bytes of keys use no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). Their
-/// keys are probably in a cache.
+/// A call with fewer bytes of keys uses no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher), because
+/// its keys are probably in a cache already.
 const MIN_PREFETCHED_BYTES: u128 = 8 << 20;
 
-/// A range of segments, and their outputs.
+/// A range of segments that one thread processes, together with their outputs.
 struct SelectionTask<'o, K: Key> {
     segments: Range<usize>,
-    /// Along an axis, it has only the outputs with an element for each segment.
+    /// If `axis` is set, this holds only the outputs with one element per segment.
     out: OutputBuffers<'o, K>,
-    /// It is boxed because tasks are moved several times, also those of other calls.
+    /// The strided outputs of a selection along an axis. They are boxed to keep the task small, because tasks
+    /// are moved several times even in calls that have no such outputs.
     axis: Option<Box<AxisOutputs<'o>>>,
 }
 
-/// Selects every segment of a checked call, on `threads` threads: the calling one and others of the pool.
-/// `key` is the type of the keys, whose bits are held as `K`s.
+/// Selects from every segment of a validated call, on the calling thread and `thread_count - 1` threads of
+/// `pool`.
+///
+/// `key_type` is the real type of the keys, which may have been reinterpreted as `K`.
 pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
-    key: KeyType,
+    key_type: KeyType,
     call: Call<'a, '_, K, HostMemory>,
     shape: &HostShape<'a>,
     contract: Contract,
-    (pool, thread_count): (&Pool, usize),
+    pool: &Pool,
+    thread_count: usize,
 ) -> Result<(), Error> {
     let rules = SelectionRules::new(call.effective_contract(contract));
-    let eligibility = HostEligibility::for_call(&call, key, shape.num_segments);
+    let eligibility = HostEligibility::for_call(&call, key_type, shape.num_segments);
     let path = SelectionPath::choose(&call, shape, &eligibility, rules, thread_count);
-    let axis_rows = AxisOutputs::staging_pitches(shape);
-    let pitches = match axis_rows {
-        Some(rows) => rows,
-        // A single row is as long as its buffers; only neighbours need a pitch.
+    let staging_pitches = AxisOutputs::staging_pitches(shape);
+    let pitches = match staging_pitches {
+        Some(pitches) => pitches,
+        // A single row needs no pitch, and may use the whole of each buffer.
         None if shape.num_segments == 1 && !call.fills_to_pitch => {
             OutputPitches { keys: usize::MAX, payload: usize::MAX }
         }
@@ -69,19 +74,17 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
             payload: shape.output_rows.pitch as usize,
         },
     };
-    let (finish, is_filled) = (RowFinisher::for_call(&call, pitches), call.effective_fill().is_some());
+    let finisher = RowFinisher::for_call(&call, pitches);
+    let has_padding = call.effective_fill().is_some();
     let (values, payload) = RowPayload::from_payload_out(call.payload);
-    let mean = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
-    let (stride, bytes) = (call.element_stride, shape.total_keys * size_of::<K>() as u128);
-    let uses_prefetcher = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.changes_keys();
-    let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
+    let mean_len = (shape.total_keys / shape.num_segments.max(1) as u128).max(1) as u64;
+    let stride = call.element_stride;
+    let total_bytes = shape.total_keys * size_of::<K>() as u128;
+    let uses_prefetcher = total_bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.changes_keys();
+    let grain = (MIN_KEYS_PER_TASK / mean_len).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.task_alignment()) } else { grain };
-    scratch_estimate::check_available::<K>(
-        shape,
-        (path, &eligibility),
-        axis_rows.map(|rows| (rows, grain)),
-        thread_count,
-    )?;
+    let staging = staging_pitches.map(|pitches| (pitches, grain));
+    scratch_estimate::check_available::<K>(shape, path, &eligibility, staging, thread_count)?;
     let auxiliary = AuxiliaryOutputs {
         raw_indices: call.raw_indices.map_or(&mut [], IndexOut::into_bytes),
         item_counts: call.item_counts.unwrap_or_default(),
@@ -93,59 +96,62 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
         kth: call.kth_out,
         current_row: RowPosition::FIRST,
     };
-    let axis = axis_rows.map(|rows| {
-        // A deferred `k` may be below its bound.
-        let has_full_rows = shape.has_uniform_k() && shape.segment(0).k >= rows.payload;
-        let writes_all =
-            call.fills_to_pitch || (has_full_rows && (is_filled || !eligibility.may_exclude_keys()));
-        Box::new(AxisOutputs::take_from(&mut out, shape, writes_all))
+    let axis = staging_pitches.map(|staging| {
+        // The rows were sized for the upper bound of `k`, and the actual `k` may be smaller.
+        let has_full_rows = shape.has_uniform_k() && shape.segment(0).k >= staging.payload;
+        let writes_all_slots =
+            call.fills_to_pitch || (has_full_rows && (has_padding || !eligibility.may_exclude_keys()));
+        Box::new(AxisOutputs::take_from(&mut out, shape, writes_all_slots))
     });
     let context = SelectionContext {
         keys: call.keys,
         values: StridedValues { bytes: values, start: 0, stride },
         order: RankOrder::new::<K>(
-            if call.eligibility.by_magnitude { key.of_magnitudes() } else { key },
+            if call.eligibility.by_magnitude { key_type.of_magnitudes() } else { key_type },
             call.direction,
             call.eligibility.nan_order,
         ),
         rules,
-        finisher: finish.as_ref(),
+        finisher: finisher.as_ref(),
         eligibility: &eligibility,
         path,
         pitches,
         uses_prefetcher,
-        // Long tasks only help prefetching. They must not hold much of the work, even with the longest
-        // segments or the largest `k`.
+        // Long tasks are useful only for prefetching. To keep the load balanced, a task must be a small part
+        // of the remaining work, even if it gets the longest segments. If `k` varies, all tasks have the
+        // minimum size.
         task_size_divisor: if uses_prefetcher && shape.has_uniform_k() {
-            (shape.max_segment_size.div_ceil(mean).max(1) as usize).saturating_mul(4 * thread_count)
+            (shape.max_segment_size.div_ceil(mean_len).max(1) as usize).saturating_mul(4 * thread_count)
         } else {
             usize::MAX
         },
         shape,
         pool,
         thread_count,
-        // Along an axis, short tasks keep their rows in the cache.
+        // Along an axis, even a single thread uses short tasks, so that its staging rows stay in the cache.
         grain_size: if thread_count > 1 || axis.is_some() { grain } else { usize::MAX },
     };
-    let all = SelectionTask { segments: (0..shape.num_segments).into(), out, axis };
-    let tasks = shape.num_segments.div_ceil(context.grain_size);
-    if tasks <= 1 {
-        context.run_tasks(iter::once(all));
+    let whole_call = SelectionTask { segments: (0..shape.num_segments).into(), out, axis };
+    let max_tasks = shape.num_segments.div_ceil(context.grain_size);
+    if max_tasks <= 1 {
+        context.run_tasks(iter::once(whole_call));
         return Ok(());
     }
-    let untaken = Mutex::new(Some(all));
-    let work = || context.run_tasks(iter::from_fn(|| context.take_next_task(&untaken)));
+    let remaining = Mutex::new(Some(whole_call));
+    let work = || context.run_tasks(iter::from_fn(|| context.take_next_task(&remaining)));
     if thread_count > 1 && (pool.supports_nesting() || !should_split_segments(shape, thread_count)) {
-        pool.run_on_caller_and_pool(thread_count.min(tasks) - 1, &work)
+        pool.run_on_caller_and_pool(thread_count.min(max_tasks) - 1, &work)
     } else {
         work()
     }
     Ok(())
 }
 
-/// Whether threads that cannot do both should share one segment after another, and not take a segment each.
-/// That would leave most of them idle. But they share little more than the reading of the keys, so the items
-/// must be few. The bounds are estimates.
+/// Decides how to use a pool that cannot nest parallel loops. Returns true if all threads should work
+/// together on one segment after another, instead of each taking its own segments.
+///
+/// That is better if there are so few segments that most threads would otherwise be idle. It also requires a
+/// small `k`, because little more than the pass over the keys runs in parallel. The thresholds are estimates.
 fn should_split_segments(shape: &HostShape<'_>, threads: usize) -> bool {
     const MIN_KEYS_PER_ITEM: u64 = 256;
     SegmentWorkers::for_segment(shape.max_segment_size as usize, shape.total_keys, threads)
@@ -154,50 +160,51 @@ fn should_split_segments(shape: &HostShape<'_>, threads: usize) -> bool {
         && shape.max_k <= shape.max_segment_size / MIN_KEYS_PER_ITEM
 }
 
-/// Calls `select` with the segments of each task, and with ordinary rows for their outputs.
+/// Calls `select` with each task's segments and outputs. For outputs along an axis, `select` receives staging
+/// rows.
 #[inline]
 fn for_each_task<'o, K: Key>(
     tasks: impl Iterator<Item = SelectionTask<'o, K>>,
     mut select: impl FnMut(Range<usize>, OutputBuffers<'_, K>),
 ) {
-    let mut rows = Default::default();
+    let mut staging_memory = Default::default();
     for SelectionTask { segments, out, axis } in tasks {
         match axis {
-            Some(mut axis) => axis.write_via_staging(out, &mut rows, |out| select(segments, out)),
+            Some(mut axis) => axis.write_via_staging(out, &mut staging_memory, |out| select(segments, out)),
             None => select(segments, out),
         }
     }
 }
 
 impl<K: Key<Ordered: RankWithIndirectScratch>> SelectionContext<'_, '_, K> {
-    /// The next segments for a thread, if there are any.
+    /// Splits the next task off the `remaining` segments, or returns `None` if there are none.
     ///
     /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a
-    /// thread does not prefetch for its next task. The last ones are short, so that the threads finish
-    /// together.
+    /// thread prefetches only within a task. The last tasks are short, so that all threads finish at about
+    /// the same time.
     fn take_next_task<'o>(
         &self,
-        untaken: &Mutex<Option<SelectionTask<'o, K>>>,
+        remaining: &Mutex<Option<SelectionTask<'o, K>>>,
     ) -> Option<SelectionTask<'o, K>> {
-        let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
-        let SelectionTask { segments: Range { start, end }, out, mut axis } = untaken.take()?;
+        let mut remaining = remaining.lock().unwrap_or_else(PoisonError::into_inner);
+        let SelectionTask { segments: Range { start, end }, out, mut axis } = remaining.take()?;
         let grains = ((end - start) / self.task_size_divisor / self.grain_size).max(1);
         let count = (grains * self.grain_size).min(end - start);
         let (front, back) = out.split_at(count, self.pitches);
-        let taken = SelectionTask {
+        let task = SelectionTask {
             segments: Range { start, end: start + count },
             out: front,
             axis: axis.as_mut().map(|axis| Box::new(axis.split_off(count))),
         };
-        *untaken = (start + count < end).then_some(SelectionTask {
+        *remaining = (start + count < end).then_some(SelectionTask {
             segments: Range { start: start + count, end },
             out: back,
             axis,
         });
-        Some(taken)
+        Some(task)
     }
 
-    /// Does `tasks` on this thread.
+    /// Runs `tasks` one after another on the current thread.
     fn run_tasks<'o>(&self, tasks: impl Iterator<Item = SelectionTask<'o, K>>) {
         match self.path {
             SelectionPath::Batches(method) => K::Ordered::with_indirect_scratch(|scratch| {

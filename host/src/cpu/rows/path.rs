@@ -1,4 +1,5 @@
-//! The choice of the loop that serves a call. A plan makes the same choice, to state the scratch memory.
+//! Chooses the loop that processes a call's segments. Planning makes the same choice, in order to report the
+//! scratch memory.
 
 use crate::call::Call;
 use crate::cpu::batch::{BatchMethod, SEGMENTS_PER_BATCH, batch_copy_len};
@@ -10,34 +11,34 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
-/// Of a longer segment with a mask no copy is made. Up to here the copy stays in the first two caches, and
-/// the other methods are faster on it.
+/// The longest segment that is copied in order to apply a mask or another option. Up to this length, the copy
+/// stays in the L1 and L2 caches, and selecting from it is faster than streaming.
 const MAX_COPIED_LEN: usize = 1 << 16;
 
 /// How a thread selects from its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SelectionPath {
-    /// From the input to the outputs, a batch of short segments at a time.
+    /// Selects directly from the input, one batch of short segments at a time.
     Batches(BatchMethod),
-    /// From the input to the outputs, one segment at a time.
+    /// Selects directly from the input, one segment at a time.
     RowByRow,
-    /// See [`indirect`](super::indirect).
+    /// Copies the keys or rearranges the items, as described in [`indirect`](super::indirect).
     Indirect(IndirectPath),
 }
 
-/// The steps of [`SelectionPath::Indirect`].
+/// The configuration of [`SelectionPath::Indirect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndirectPath {
-    /// How batches of segments are selected, if they are.
+    /// The method for batches, or `None` if the segments are processed one at a time.
     pub(super) batch_method: Option<BatchMethod>,
-    /// How many strided segments are [gathered](gather) at once, if they are.
+    /// How many strided segments are [gathered](gather) at once, or `None` if they are read in place.
     pub(super) segments_per_gather: Option<usize>,
-    /// Whether the keys that are selected from lie side by side.
+    /// Whether the selection sees contiguous keys, either in the input or after gathering.
     is_contiguous: bool,
 }
 
 impl SelectionPath {
-    /// The path of a call that `threads` threads share.
+    /// Chooses the path for a call that runs on `threads` threads.
     pub(crate) fn choose<K: Key>(
         call: &Call<'_, '_, K, HostMemory>,
         shape: &HostShape<'_>,
@@ -46,8 +47,8 @@ impl SelectionPath {
         threads: usize,
     ) -> Self {
         let is_contiguous = call.element_stride == 1;
-        // If all keys are selected in any order, copying them row by row is faster than selecting in batches,
-        // unless they are very few.
+        // If all keys are selected and need not be sorted, copying each row is faster than selecting in
+        // batches, unless the rows are very short.
         let copies_rows = !rules.sorts_by_key
             && eligibility.is_plain_selection()
             && shape.has_uniform_k()
@@ -62,9 +63,9 @@ impl SelectionPath {
             _ => {}
         }
         let mut indirect = IndirectPath { batch_method, segments_per_gather: None, is_contiguous };
-        // Under a sparse mask it is faster to read only the keys that it allows.
+        // With a sparse mask, reading only the allowed keys is faster than gathering all keys.
         if !is_contiguous && (batch_method.is_some() || !eligibility.has_sparse_mask()) {
-            // At least a batch, and otherwise so few that every thread gets some.
+            // Gather few enough segments at once that every thread gets some, but at least a whole batch.
             let count = gather::segments_per_gather::<K>(shape).min(shape.num_segments.div_ceil(threads));
             indirect.segments_per_gather = Some(count.max(indirect.batch_len()));
             indirect.is_contiguous = true;
@@ -72,7 +73,7 @@ impl SelectionPath {
         Self::Indirect(indirect)
     }
 
-    /// How batches of segments are selected, if they are.
+    /// Returns the method for batches, or `None` if the segments are processed one at a time.
     pub(super) const fn batch_method(self) -> Option<BatchMethod> {
         match self {
             Self::Batches(method) => Some(method),
@@ -81,7 +82,8 @@ impl SelectionPath {
         }
     }
 
-    /// A thread should take a multiple of this many segments, so that it loads adjacent ones together.
+    /// Returns the number of segments that are processed together. A task should be a multiple of this
+    /// number, so that adjacent segments are loaded together.
     pub(super) const fn task_alignment(self) -> usize {
         match self {
             Self::Batches(_) => SEGMENTS_PER_BATCH,
@@ -90,15 +92,15 @@ impl SelectionPath {
         }
     }
 
-    /// Whether a segment of `len` keys is [streamed](crate::cpu::segment::streamed), and not copied, for the
-    /// keys that are excluded.
+    /// Returns whether the options are applied to a segment of `len` keys by
+    /// [streaming](crate::cpu::segment::streamed) it, instead of by copying it.
     pub(super) const fn uses_streaming(self, eligibility: &HostEligibility<'_>, len: usize) -> bool {
         let is_contiguous =
             matches!(self, Self::Indirect(IndirectPath { batch_method: None, is_contiguous: true, .. }));
         is_contiguous && eligibility.changes_keys() && len > MAX_COPIED_LEN
     }
 
-    /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
+    /// Returns an upper bound on the size of one thread's copies of the keys, for segments of `len` keys.
     pub(super) fn copied_bytes<K>(self, eligibility: &HostEligibility<'_>, len: usize) -> u64 {
         let gathered = match self {
             Self::Indirect(IndirectPath { segments_per_gather: Some(count), .. }) => {
@@ -120,12 +122,12 @@ impl SelectionPath {
 }
 
 impl IndirectPath {
-    /// How many segments are selected at once.
+    /// Returns how many segments are selected from at once.
     pub(super) const fn batch_len(self) -> usize {
         if self.batch_method.is_some() { SEGMENTS_PER_BATCH } else { 1 }
     }
 
-    /// How many segments a thread looks up at once.
+    /// Returns how many segments a thread looks up, and gathers if necessary, in one iteration of its loop.
     pub(super) const fn segments_per_step(self) -> usize {
         match self.segments_per_gather {
             Some(count) => count,

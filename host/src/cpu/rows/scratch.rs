@@ -1,19 +1,20 @@
-//! The scratch memory of [`indirect`](super::indirect).
+//! The per-thread scratch memory for calls that copy keys or rearrange items.
 
 use crate::cpu::io::eligible::copy::RankCopy;
 use crate::cpu::io::gather::GatherBuffer;
 use crate::cpu::runtime::scratch::{RankWithScratch, with_thread_scratch};
 use crate::validate::HostSegment;
 
-/// The memory for the steps before and after a selection, in calls that copy keys or rearrange items.
+/// The buffers for the steps before and after a selection. [`indirect`](super::indirect) uses all of them,
+/// and [`batches`](super::batches) uses only `batch_copy`.
 pub(crate) struct IndirectScratch<R> {
-    /// Where the current segments lie in the input.
+    /// The input locations of the segments that are being processed.
     pub(super) segments: Vec<HostSegment>,
     pub(super) gather_buffer: GatherBuffer<R>,
     pub(super) rank_copy: RankCopy<R>,
-    /// The copy of a batch.
+    /// The keys of a batch, with the call's options applied.
     pub(super) batch_copy: Vec<R>,
-    /// The positions of the selected keys.
+    /// The positions of the selected keys, which are later converted to indices in place.
     pub(super) positions: Vec<u32>,
 }
 
@@ -36,9 +37,9 @@ impl<R: RankWithScratch> IndirectScratch<R> {
     }
 }
 
-/// Widths of rank that a thread keeps an [`IndirectScratch`] for.
+/// A rank type for which each thread keeps an [`IndirectScratch`].
 pub(crate) trait RankWithIndirectScratch: RankWithScratch {
-    /// Like [`RankWithScratch::with_scratch`].
+    /// Calls `f` with this thread's scratch memory, in the same way as [`RankWithScratch::with_scratch`].
     fn with_indirect_scratch<T>(f: impl FnOnce(&mut IndirectScratch<Self>) -> T) -> T;
 }
 

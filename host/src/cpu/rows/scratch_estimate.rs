@@ -1,4 +1,4 @@
-//! How much scratch memory a call takes, and whether it is there.
+//! Estimates the scratch memory of a call, and checks in advance that it can be allocated.
 
 use super::path::SelectionPath;
 use crate::cpu::batch::{BatchMethod, tournament};
@@ -11,18 +11,20 @@ use crate::key::{Key, RankBits};
 use crate::plan::CpuStrategy;
 use crate::validate::HostShape;
 
-/// The most bytes of an item in the rows of an axis: a key, and a value or two indices.
+/// The maximum size of an item in the [staging rows](crate::cpu::io::axis) of an axis: a key, and either a
+/// value or two indices.
 const AXIS_ITEM_BYTES: u64 = 24;
-/// The bytes of the slices that a task holds for each place of such a row: at both of its ends, for three
-/// outputs.
+/// The size of the slices that a task along an axis stores per output slot. Each of three outputs needs one
+/// slice for the partial matrix at the start of the task, and one for the partial matrix at its end.
 const AXIS_SLICE_BYTES: u64 = 6 * size_of::<&[u8]>() as u64;
 
 /// The scratch memory of one thread, for the longest segment and the largest `k` of a call.
 pub(crate) struct ScratchEstimate {
     pub(crate) strategy: CpuStrategy,
-    /// What it fills at most, with sorted output.
+    /// The maximum number of bytes that the thread uses, assuming that the output is sorted.
     pub(crate) used_bytes: u64,
-    /// The part of that which are candidates in a vector that grows.
+    /// The part of `used_bytes` that holds candidates in a growing vector, whose capacity can exceed its
+    /// length.
     growable_bytes: u64,
 }
 
@@ -32,73 +34,84 @@ impl ScratchEstimate {
         path: SelectionPath,
         eligibility: &HostEligibility<'_>,
     ) -> Self {
-        let (size, k) = (shape.max_segment_size as usize, shape.max_k as usize);
-        let is_streamed = path.uses_streaming(eligibility, size);
-        let strategy = match delegates::group_size::<K>(size, k) {
+        let len = shape.max_segment_size as usize;
+        let k = shape.max_k as usize;
+        let is_streamed = path.uses_streaming(eligibility, len);
+        let strategy = match delegates::group_size::<K>(len, k) {
             _ if k == 0 || shape.output_rows.required_elements == 0 => CpuStrategy::Nothing,
-            _ if k >= size => CpuStrategy::SelectAll,
+            _ if k >= len => CpuStrategy::SelectAll,
             Some(group) if !is_streamed => CpuStrategy::Delegates { group },
             _ => CpuStrategy::Direct,
         };
-        let ranks = |count: usize| count as u64 * size_of::<K::Ordered>() as u64;
-        let packed =
-            |count: usize| count.min(size) as u64 * size_of::<<K::Ordered as RankBits>::Packed>() as u64;
-        let sorted = candidate::max_sorted_candidates(k.min(size)).min(size);
-        let copy =
-            if sort::uses_radix_sort::<IndexedCandidate<K::Ordered>>(sorted) { packed(sorted) } else { 0 };
-        let (fixed, growable_bytes) = match strategy {
-            // No selection has the second.
+        let rank_bytes = |count: usize| count as u64 * size_of::<K::Ordered>() as u64;
+        let candidate_bytes =
+            |count: usize| count.min(len) as u64 * size_of::<<K::Ordered as RankBits>::Packed>() as u64;
+        let sorted_count = candidate::max_sorted_candidates(k.min(len)).min(len);
+        let sort_copy_bytes = if sort::uses_radix_sort::<IndexedCandidate<K::Ordered>>(sorted_count) {
+            candidate_bytes(sorted_count)
+        } else {
+            0
+        };
+        let (fixed_bytes, growable_bytes) = match strategy {
+            // `Histograms` is never chosen above. Only sparsification reports it.
             CpuStrategy::Nothing | CpuStrategy::Histograms => (0, 0),
-            _ if is_streamed => (streamed::scratch_bytes::<K::Ordered>(size, k) + copy, 0),
-            CpuStrategy::SelectAll => (packed(size) + copy, 0),
-            CpuStrategy::Direct => {
-                (ranks(key_sample::max_size(size)) + copy, packed(select::max_candidates(k)))
-            }
-            // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to
-            // it.
+            _ if is_streamed => (streamed::scratch_bytes::<K::Ordered>(len, k) + sort_copy_bytes, 0),
+            CpuStrategy::SelectAll => (candidate_bytes(len) + sort_copy_bytes, 0),
+            CpuStrategy::Direct => (
+                rank_bytes(key_sample::max_size(len)) + sort_copy_bytes,
+                candidate_bytes(select::max_candidates(k)),
+            ),
+            // Fewer than k delegates are above the k-th one, and at most k groups are read again for
+            // equalling it.
             CpuStrategy::Delegates { group } => (
-                ranks(delegates::DelegateLayout::new::<K::Ordered>(size, group).delegate_count()) + copy,
-                packed(2 * k * group),
+                rank_bytes(delegates::DelegateLayout::new::<K::Ordered>(len, group).delegate_count())
+                    + sort_copy_bytes,
+                candidate_bytes(2 * k * group),
             ),
         };
         let has_trees = path.batch_method() == Some(BatchMethod::Tournament);
-        let trees = if has_trees { tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
+        let tree_bytes = if has_trees { tournament::scratch_bytes::<K::Ordered>() as u64 } else { 0 };
         Self {
             strategy,
-            used_bytes: path.copied_bytes::<K>(eligibility, size) + (fixed + growable_bytes).max(trees),
+            used_bytes: path.copied_bytes::<K>(eligibility, len)
+                + (fixed_bytes + growable_bytes).max(tree_bytes),
             growable_bytes,
         }
     }
 }
 
-/// Refuses a call whose scratch memory cannot be allocated. `axis` are the rows of an axis, and how many a
-/// thread holds.
+/// Returns an error if the call's scratch memory cannot be allocated.
+///
+/// For outputs along an axis, `staging` holds the pitches of the staging rows, and the number of rows per
+/// task.
 pub(super) fn check_available<K: Key>(
     shape: &HostShape<'_>,
-    (path, eligibility): (SelectionPath, &HostEligibility<'_>),
-    axis: Option<(OutputPitches, usize)>,
+    path: SelectionPath,
+    eligibility: &HostEligibility<'_>,
+    staging: Option<(OutputPitches, usize)>,
     threads: usize,
 ) -> Result<(), Error> {
-    let rows = axis.map_or(0, |(rows, count)| {
-        let of_place = count.min(shape.num_segments) as u64 * AXIS_ITEM_BYTES + AXIS_SLICE_BYTES;
-        of_place.saturating_mul(rows.keys.max(rows.payload) as u64)
+    let staging_bytes = staging.map_or(0, |(pitches, row_count)| {
+        let bytes_per_slot = row_count.min(shape.num_segments) as u64 * AXIS_ITEM_BYTES + AXIS_SLICE_BYTES;
+        bytes_per_slot.saturating_mul(pitches.keys.max(pitches.payload) as u64)
     });
-    // The estimate would take longer than a selection from a few keys.
-    if shape.total_keys.max(rows.into()) < 1 << 10 {
+    // For a tiny call, computing the estimate would take longer than the selection.
+    if shape.total_keys.max(staging_bytes.into()) < 1 << 10 {
         return Ok(());
     }
     let ScratchEstimate { used_bytes, growable_bytes, .. } =
         ScratchEstimate::new::<K>(shape, path, eligibility);
-    let positions = if matches!(path, SelectionPath::Indirect(_)) {
+    let position_bytes = if matches!(path, SelectionPath::Indirect(_)) {
         4 * shape.max_k.min(shape.max_segment_size)
     } else {
         0
     };
-    // A vector may have twice the capacity that it fills, and the threads that share a segment have such
-    // vectors of their own.
-    let of_thread = (used_bytes + 2 * growable_bytes + positions).saturating_add(rows);
+    // The growable part counts three times. A vector's capacity can be twice its length, and threads that
+    // split a segment also collect candidates in vectors of their own.
+    let bytes_per_thread = (used_bytes + 2 * growable_bytes + position_bytes).saturating_add(staging_bytes);
     check_allocatable(
-        of_thread.saturating_mul(threads.min(shape.num_segments.div_ceil(path.task_alignment())) as u64),
+        bytes_per_thread
+            .saturating_mul(threads.min(shape.num_segments.div_ceil(path.task_alignment())) as u64),
         threads,
     )
 }

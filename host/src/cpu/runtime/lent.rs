@@ -1,18 +1,20 @@
-//! Threads that another library lends for the time of a call, such as those of OpenMP.
+//! Threads that another library, such as OpenMP, lends to the engine for the duration of a call.
 
 use core::cell::Cell;
 use core::mem::DropGuard;
 use core::sync::atomic::{AtomicUsize, Ordering};
 
-/// Calls its second argument so many times, as far as it can at once, and returns when all are done.
+/// The other library's parallel loop. `run(count, work)` calls `work` `count` times, in parallel as far as
+/// possible, and returns when all of those calls have finished.
 pub(crate) type ParallelRunFn = fn(usize, &(dyn Fn() + Sync));
 
 thread_local! {
-    /// Those that share the parts of this thread's work, within [`Lent::install`].
+    /// The lent threads that run this thread's parallel loops. It is `None` outside [`Lent::install`].
     static INSTALLED_THREADS: Cell<Option<Lent>> = const { Cell::new(None) };
 }
 
-/// Unlike those of rayon, they share one loop at a time: a loop within it stays on its thread.
+/// The threads of another library. Unlike rayon's threads, they run only one parallel loop at a time, so a
+/// nested loop stays on the thread that starts it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lent {
     pub(crate) threads: usize,
@@ -24,19 +26,19 @@ impl Lent {
         INSTALLED_THREADS.get()
     }
 
-    /// Runs `work` where [`installed`](Self::installed) gives these threads.
+    /// Runs `work`, during which [`installed`](Self::installed) returns these threads.
     pub(super) fn install(self, work: &mut dyn FnMut()) {
-        let _also_after_a_panic =
-            DropGuard::new(INSTALLED_THREADS.replace(Some(self)), |before| INSTALLED_THREADS.set(before));
+        let _restore_on_drop =
+            DropGuard::new(INSTALLED_THREADS.replace(Some(self)), |previous| INSTALLED_THREADS.set(previous));
         work();
     }
 
-    /// Calls `work` `count` times. A thread that is done takes the next call.
+    /// Calls `work` `count` times in parallel. Whenever a thread finishes one call, it takes the next.
     pub(super) fn run_n_times(self, count: usize, work: &(dyn Fn() + Sync)) {
-        let taken = AtomicUsize::new(0);
+        let started_calls = AtomicUsize::new(0);
         (self.run)(self.threads.min(count), &|| {
             self.install(&mut || {
-                while taken.fetch_add(1, Ordering::Relaxed) < count {
+                while started_calls.fetch_add(1, Ordering::Relaxed) < count {
                     work();
                 }
             });

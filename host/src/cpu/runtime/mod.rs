@@ -1,5 +1,4 @@
-//! What the engine uses of the machine: threads, scratch memory, vector instructions, strided loads and
-//! prefetching.
+//! The engine's interface to the machine: threads, scratch memory, SIMD, strided loads and prefetching.
 
 #[cfg(feature = "rayon")]
 pub(crate) mod lent;

@@ -1,9 +1,8 @@
-//! Software prefetching. The hardware prefetches only during a pass over the keys, so memory would be idle
-//! during the other steps of a selection.
+//! Software prefetching. The hardware prefetches only during a pass over the keys, so without it the memory
+//! bus would be idle during the other steps of a selection.
 
-/// The bytes of a cache line.
 pub(crate) const CACHE_LINE_BYTES: usize = 64;
-/// The most bytes that a [`Prefetcher`] loads. More would be evicted before they are read.
+/// The maximum that one [`Prefetcher`] loads. More data would be evicted before it is read.
 const MAX_PREFETCH_BYTES: usize = 512 << 10;
 
 /// The cache that a line is loaded into.
@@ -13,17 +12,17 @@ pub(crate) enum CacheLevel {
     L2,
 }
 
-/// Asks the processor to load the line that holds `address`. Does nothing on processors other than x86-64.
+/// Prefetches the cache line that holds `address`, which need not be valid. It does nothing except on x86-64.
 #[inline(always)]
 pub(crate) fn prefetch<T>(address: *const T, cache: CacheLevel) {
     #[cfg(target_arch = "x86_64")]
-    #[allow(unsafe_code, reason = "there is no safe function for it")]
+    #[allow(unsafe_code, reason = "the standard library has no safe prefetch function")]
     {
         use core::arch::x86_64::{_MM_HINT_T0, _MM_HINT_T1, _mm_prefetch};
         match cache {
-            // SAFETY: this reads nothing that the program sees, and an address that is not mapped is ignored.
+            // SAFETY: a prefetch has no effect that the program can observe, and ignores an unmapped address.
             CacheLevel::L1 => unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) },
-            // SAFETY: as above.
+            // SAFETY: a prefetch has no effect that the program can observe, and ignores an unmapped address.
             CacheLevel::L2 => unsafe { _mm_prefetch::<_MM_HINT_T1>(address.cast()) },
         }
     }
@@ -31,7 +30,7 @@ pub(crate) fn prefetch<T>(address: *const T, cache: CacheLevel) {
     let _ = (address, cache);
 }
 
-/// Prefetches the keys that a thread selects from next, a few lines in each step of the current selection.
+/// Prefetches the keys of a thread's next selection, a few cache lines in each step of the current selection.
 ///
 /// The lines go to L2, because L1 holds the keys of the current selection.
 pub(crate) struct Prefetcher {
@@ -41,14 +40,14 @@ pub(crate) struct Prefetcher {
 }
 
 impl Prefetcher {
-    /// Each step prefetches the next `bytes_per_step` bytes of `keys`, up to [`MAX_PREFETCH_BYTES`] in all.
+    /// Creates a prefetcher for `keys`, or for their first [`MAX_PREFETCH_BYTES`] if they are larger.
     #[inline(always)]
     pub(crate) fn new<K>(keys: &[K], bytes_per_step: usize) -> Self {
         let next = keys.as_ptr().cast::<u8>();
         Self { next, end: next.wrapping_add(size_of_val(keys).min(MAX_PREFETCH_BYTES)), bytes_per_step }
     }
 
-    /// Prefetches the lines of one step.
+    /// Prefetches the next `bytes_per_step` bytes, rounded up to whole cache lines.
     #[inline(always)]
     pub(crate) fn step(&mut self) {
         let end = self.end.min(self.next.wrapping_add(self.bytes_per_step));

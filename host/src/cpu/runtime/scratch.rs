@@ -1,4 +1,5 @@
-//! Scratch memory, kept by the worker thread that used it last.
+//! Scratch memory that each thread keeps between calls, and allocation functions that return an error instead
+//! of aborting.
 
 use super::parallel;
 use super::prefetch::CACHE_LINE_BYTES;
@@ -7,30 +8,31 @@ use crate::error::Error;
 use crate::key::{Key, RankBits};
 use bytemuck::Pod;
 
-/// The memory of one selection.
+/// The buffers for selecting from one segment or batch. `R` is the type of a [rank](crate::cpu#ranks).
 pub(crate) struct SelectionScratch<R: RankBits> {
-    /// The largest rank of each group.
+    /// The largest rank of each group of keys.
     pub(crate) delegates: Vec<R>,
-    /// The trees of a tournament.
+    /// The nodes of the [tournament trees](crate::cpu::batch::tournament) of a batch.
     pub(crate) tournament_trees: Vec<R>,
-    /// A sample of the keys.
+    /// The ranks of a sample of the keys.
     pub(crate) key_sample: Vec<R>,
-    /// The candidates, and in the end the selected items.
+    /// The candidates, which are reduced in place to the selected items.
     pub(crate) indexed_candidates: Vec<IndexedCandidate<R>>,
-    /// The same, if their indices are not needed.
+    /// Replaces `indexed_candidates` if the output needs no indices.
     pub(crate) key_only_candidates: Vec<KeyOnlyCandidate<R>>,
 }
 
-/// A candidate that is its rank alone.
+/// A candidate that consists only of its rank.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyOnlyCandidate<R>(pub(crate) R);
 
-/// A candidate that is its rank, then the preferred side of the index.
+/// A candidate with its rank in the high bits and its index in the low 32 bits. The index is inverted if ties
+/// go to the smaller index, so the preferred candidate always compares as larger.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct IndexedCandidate<R: RankBits>(pub(crate) R::Packed);
 
-/// A thread keeps at most this many bytes in each kind of scratch memory: one huge segment must not hold
-/// memory for good.
+/// The maximum size of each kind of scratch memory that a thread keeps between calls. Without this limit, one
+/// huge segment would tie up its memory permanently.
 pub(crate) const MAX_RETAINED_BYTES: usize = 4 << 20;
 
 impl<R: RankBits> SelectionScratch<R> {
@@ -60,13 +62,13 @@ impl<R: RankBits> core::fmt::Debug for SelectionScratch<R> {
     }
 }
 
-/// `len` elements of `memory`, from the start of a cache line on. It grows if it is too short; the elements
-/// may have any value.
+/// Returns a slice of `len` elements of `memory` that starts at a cache line boundary, reallocating `memory`
+/// if it is too short. The elements have unspecified values.
 #[inline(always)]
 pub(crate) fn cache_aligned_slice<T: Pod>(memory: &mut Vec<T>, len: usize) -> &mut [T] {
     let spare = CACHE_LINE_BYTES / size_of::<T>();
     if memory.len() < len + spare {
-        // The estimate of a call has no room for both the old memory and the new.
+        // Free the old buffer first, because the call's memory estimate does not allow for both at once.
         *memory = Vec::new();
         *memory = vec![T::zeroed(); len + spare];
     }
@@ -74,25 +76,26 @@ pub(crate) fn cache_aligned_slice<T: Pod>(memory: &mut Vec<T>, len: usize) -> &m
     &mut memory[start..][..len]
 }
 
-/// Widths of rank that a thread keeps scratch memory for.
+/// A rank type for which each thread keeps a [`SelectionScratch`].
 pub(crate) trait RankWithScratch: SimdRank + Key<Ordered = Self> + radsort::Key {
-    /// Lends this thread's scratch memory to `f`.
+    /// Calls `f` with this thread's scratch memory.
     ///
-    /// It is taken out, not borrowed: while `f` waits for other threads, this one may work on another
-    /// segment, which then allocates its own.
+    /// The memory is moved out of its thread-local instead of being borrowed. While `f` waits for other
+    /// threads, this thread may start on another segment, and that nested call then allocates its own memory.
     fn with_scratch<T>(f: impl FnOnce(&mut SelectionScratch<Self>) -> T) -> T;
 }
 
-/// Calls `$f` with this thread's `$memory`, a type with the functions `new` and `bytes`.
+/// Calls `$f` with this thread's instance of `$memory`, which must have the functions `new` and `bytes`. The
+/// instance is kept for the next call unless it has grown beyond [`MAX_RETAINED_BYTES`].
 macro_rules! with_thread_scratch {
     ($memory:ty, $f:ident) => {{
         thread_local! {
-            static KEPT: core::cell::Cell<$memory> = const { core::cell::Cell::new(<$memory>::new()) };
+            static RETAINED: core::cell::Cell<$memory> = const { core::cell::Cell::new(<$memory>::new()) };
         }
-        let mut memory = KEPT.replace(<$memory>::new());
+        let mut memory = RETAINED.replace(<$memory>::new());
         let result = $f(&mut memory);
         if memory.bytes() <= $crate::cpu::runtime::scratch::MAX_RETAINED_BYTES {
-            KEPT.set(memory);
+            RETAINED.set(memory);
         }
         result
     }};
@@ -110,16 +113,17 @@ macro_rules! impl_rank_with_scratch {
 }
 impl_rank_with_scratch!(u8 u16 u32 u64);
 
-/// Rejects a call unless `bytes` of memory can be allocated, in total, by the `threads` that work on it.
+/// Returns an error unless the `threads` that work on a call can allocate `bytes` of memory in total.
 ///
-/// Some vectors grow while rows are being written, when a failure could no longer leave the outputs as they were.
-/// So their upper bound is allocated here instead, and freed untouched.
+/// Some vectors grow while rows are being written, and by then a failure could not leave the outputs
+/// unchanged. This function therefore allocates their maximum size in advance, and frees it without touching
+/// it.
 #[inline]
 pub(crate) fn check_allocatable(bytes: u64, threads: usize) -> Result<(), Error> {
-    /// No program goes on without so little.
+    /// Smaller amounts are not checked, because a program that lacks even this much cannot continue anyway.
     const MAX_UNCHECKED_BYTES: u64 = 16 << 10;
-    /// An allocator may need more for several pieces than for one: glibc extends its heap by 128 KiB more
-    /// than it is asked for.
+    /// An allocator may need more memory for several allocations than for a single one of their total size.
+    /// For example, glibc extends its heap by 128 KiB more than is requested.
     const SLACK_BYTES: u64 = 192 << 10;
     if bytes <= MAX_UNCHECKED_BYTES {
         return Ok(());
@@ -130,16 +134,16 @@ pub(crate) fn check_allocatable(bytes: u64, threads: usize) -> Result<(), Error>
     }
     let mut memory = Vec::<u8>::new();
     try_reserve(&mut memory, len)?;
-    // The compiler may leave out an allocation that nothing uses.
+    // Without this, the compiler may remove the unused allocation.
     core::hint::black_box(memory);
     Ok(())
 }
 
-/// Scratch memory on the host. `vec!` would end the process if there is none.
+/// Returns a vector of `len` copies of `value`. Unlike `vec!`, it does not abort if memory runs out.
 ///
 /// # Errors
 ///
-/// [`Error::OutOfMemory`].
+/// Returns [`Error::OutOfMemory`] if the allocation fails.
 pub fn try_filled_vec<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
     let mut scratch = Vec::new();
     try_reserve(&mut scratch, len)?;
@@ -147,7 +151,7 @@ pub fn try_filled_vec<T: Copy>(value: T, len: usize) -> Result<Vec<T>, Error> {
     Ok(scratch)
 }
 
-/// The same in place of `collect`.
+/// Collects `items` into a vector, or returns [`Error::OutOfMemory`] if the allocation fails.
 pub(crate) fn try_collect_vec<T>(items: impl ExactSizeIterator<Item = T>) -> Result<Vec<T>, Error> {
     let mut scratch = Vec::new();
     try_reserve(&mut scratch, items.len())?;
@@ -155,11 +159,12 @@ pub(crate) fn try_collect_vec<T>(items: impl ExactSizeIterator<Item = T>) -> Res
     Ok(scratch)
 }
 
-/// The same in place of `Vec::try_reserve`.
+/// Reserves capacity for `additional` more elements, or returns [`Error::OutOfMemory`] if the allocation
+/// fails.
 #[inline]
-pub(crate) fn try_reserve<T>(scratch: &mut Vec<T>, more: usize) -> Result<(), Error> {
-    let len = scratch.len().saturating_add(more) as u64;
+pub(crate) fn try_reserve<T>(scratch: &mut Vec<T>, additional: usize) -> Result<(), Error> {
+    let len = scratch.len().saturating_add(additional) as u64;
     scratch
-        .try_reserve(more)
+        .try_reserve(additional)
         .map_err(|_| Error::OutOfMemory { bytes: len.saturating_mul(size_of::<T>() as u64) })
 }

@@ -1,6 +1,7 @@
-//! What `parallel.rs` has, on the calling thread: a build without the feature `rayon` starts no threads.
+//! Replaces `parallel.rs` in a build without the feature `rayon`. It has the same functions, but they run
+//! everything on the calling thread.
 
-/// Stands for the calling thread.
+/// A pool that consists only of the calling thread.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pool;
 
@@ -20,13 +21,13 @@ impl Pool {
         work()
     }
 
-    pub(crate) fn run_on_caller_and_pool(&self, _others: usize, work: &dyn Fn()) {
+    pub(crate) fn run_on_caller_and_pool(&self, _extra_threads: usize, work: &dyn Fn()) {
         work();
     }
 }
 
-pub(crate) fn for_each_chunk<T>(items: &mut [T], len: usize, work: impl Fn(usize, &mut [T])) {
-    items.chunks_mut(len).enumerate().for_each(|(i, chunk)| work(i, chunk));
+pub(crate) fn for_each_chunk<T>(items: &mut [T], chunk_len: usize, work: impl Fn(usize, &mut [T])) {
+    items.chunks_mut(chunk_len).enumerate().for_each(|(i, chunk)| work(i, chunk));
 }
 
 pub(crate) fn sort_descending<T: Ord>(items: &mut [T], _sort_part: Option<fn(&mut [T])>) {

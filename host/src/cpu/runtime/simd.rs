@@ -1,4 +1,6 @@
-//! Vector types, and the choice of the instruction set at run time.
+//! Chooses the instruction set at run time, and provides the vector operations on [ranks](crate::cpu#ranks).
+//!
+//! As in `fearless_simd`, a *block* of a vector is one of its 128-bit parts.
 
 use crate::key::RankBits;
 pub(crate) use fearless_simd::Simd;
@@ -7,22 +9,25 @@ use fearless_simd::{
     u16x16, u32x8, u32x16, u64x8,
 };
 
-/// Work that is compiled for each instruction set.
+/// An operation that is compiled once for each instruction set, and run by [`dispatch`].
+///
+/// Operations are structs because a closure is not always inlined, and would then be compiled for the
+/// baseline instruction set.
 pub(crate) trait SimdOp {
     type Output;
 
-    /// Does the work. This function and all that it calls must be inlined, or they are compiled for the
-    /// baseline instruction set.
+    /// Runs the operation. This function and everything that it calls must be inlined. Any function that is
+    /// not is compiled for the baseline instruction set.
     fn call<S: Simd>(self, simd: S) -> Self::Output;
 }
 
 #[cfg(feature = "forced-level")]
 thread_local! {
-    /// The instruction set of this thread, if not the best.
+    /// Overrides the instruction set for this thread, for tests. `None` selects the best one available.
     pub static FORCED_LEVEL: core::cell::Cell<Option<Level>> = const { core::cell::Cell::new(None) };
 }
 
-/// The best instruction set of this processor.
+/// Returns the best instruction set of this processor, unless a test has forced another.
 #[inline(always)]
 fn simd_level() -> Level {
     #[cfg(feature = "forced-level")]
@@ -32,35 +37,36 @@ fn simd_level() -> Level {
     Level::new()
 }
 
-/// Does `work` with the best of AVX-512, AVX2 and SSE2. SSE4.2 would be one more copy of all code, for
-/// processors from before 2013.
+/// Runs `op` with the best of AVX-512, AVX2 and SSE2. SSE4.2 is left out, because it would add another copy
+/// of all code only for processors from before 2013.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-pub(crate) fn dispatch<W: SimdOp>(work: W) -> W::Output {
+pub(crate) fn dispatch<Op: SimdOp>(op: Op) -> Op::Output {
     match simd_level() {
-        Level::Avx512(simd) => vectorize(simd, work),
-        Level::Avx2(simd) => vectorize(simd, work),
-        level => vectorize(level.as_sse2().expect("SSE2 is part of x86-64"), work),
+        Level::Avx512(simd) => vectorize(simd, op),
+        Level::Avx2(simd) => vectorize(simd, op),
+        level => vectorize(level.as_sse2().expect("SSE2 is part of x86-64"), op),
     }
 }
 
-/// Does `work` with the best instruction set of this processor.
+/// Runs `op` with the best instruction set of this processor.
 #[cfg(not(target_arch = "x86_64"))]
 #[inline(always)]
-pub(crate) fn dispatch<W: SimdOp>(work: W) -> W::Output {
-    fearless_simd::dispatch!(level(), simd => work.call(simd))
+pub(crate) fn dispatch<Op: SimdOp>(op: Op) -> Op::Output {
+    fearless_simd::dispatch!(simd_level(), simd => op.call(simd))
 }
 
-/// Does `work` if the processor has [wide](is_wide) registers. It is not compiled for narrower ones.
+/// Runs `op` if the processor has [wide registers](is_wide), and otherwise returns `None`. The operation is
+/// not compiled for narrower instruction sets.
 #[inline(always)]
-pub(crate) fn dispatch_wide<W: SimdOp>(work: W) -> Option<W::Output> {
+pub(crate) fn dispatch_wide<Op: SimdOp>(op: Op) -> Option<Op::Output> {
     match simd_level() {
         #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
-        Level::Avx512(simd) => Some(vectorize(simd, work)),
+        Level::Avx512(simd) => Some(vectorize(simd, op)),
         #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
-        Level::Avx2(simd) => Some(vectorize(simd, work)),
+        Level::Avx2(simd) => Some(vectorize(simd, op)),
         _ => {
-            drop(work);
+            drop(op);
             None
         }
     }
@@ -68,24 +74,25 @@ pub(crate) fn dispatch_wide<W: SimdOp>(work: W) -> Option<W::Output> {
 
 #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
 #[inline(always)]
-fn vectorize<S: Simd, W: SimdOp>(simd: S, work: W) -> W::Output {
+fn vectorize<S: Simd, Op: SimdOp>(simd: S, op: Op) -> Op::Output {
     simd.vectorize(
         #[inline(always)]
-        || work.call(simd),
+        || op.call(simd),
     )
 }
 
-/// Whether a register of the instruction set `S` holds at least 256 bits.
+/// Returns whether the instruction set `S` has registers of at least 256 bits.
 pub(crate) const fn is_wide<S: Simd>() -> bool {
     S::u8s::LEN >= 32
 }
 
-/// Whether `mul_add` is one instruction of the set `S`, and not a call.
+/// Returns whether `mul_add` compiles to one instruction in the instruction set `S`, instead of a library
+/// call.
 pub(crate) const fn has_fused_multiply_add<S: Simd>() -> bool {
     is_wide::<S>() || cfg!(target_arch = "aarch64")
 }
 
-/// [`is_wide`] for the instruction set that [`dispatch`] chooses.
+/// Returns whether the instruction set that [`dispatch`] chooses has [wide registers](is_wide).
 #[inline(always)]
 pub(crate) fn has_wide_registers() -> bool {
     struct NoOp;
@@ -97,32 +104,32 @@ pub(crate) fn has_wide_registers() -> bool {
     dispatch_wide(NoOp).is_some()
 }
 
-/// A rank that has a vector type.
+/// An integer type of ranks, together with its vector types.
 pub(crate) trait SimdRank: RankBits + SimdIntElement {
-    /// It has 8 or 16 lanes, whatever the instruction set: what is tested on one processor takes the same
-    /// steps on all.
+    /// A vector of 8 ranks for `u64`, and of 16 otherwise. The lane count does not depend on the instruction
+    /// set, so a test on one processor exercises the same steps that run on all others.
     type Vector<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::Vector<S>>;
 
-    /// The vector that [`high_words`](Self::high_words) takes. It has 8 lanes, or 16 if ranks have up to 16
-    /// bits.
+    /// The input of [`high_words`](Self::high_words). It has 16 lanes for ranks of up to 16 bits, and
+    /// otherwise 8.
     type PackingInput<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::PackingInput<S>>;
 
-    /// Concatenates as many of `blocks` as a vector holds.
+    /// Builds a vector from the first 128-bit `blocks`, and ignores the blocks that do not fit.
     fn concat_blocks<S: Simd>(blocks: [Vector128<S, Self>; 4]) -> Self::Vector<S>;
 
-    /// Interleaves each block of `a` with the same block of `b`. The first vector has the low halves, and the
-    /// second the high ones.
+    /// Interleaves each 128-bit block of `a` with the corresponding block of `b`. The first result
+    /// interleaves the low halves of the blocks, and the second result the high halves.
     ///
-    /// x86 has an instruction for each, but fearless_simd only interleaves whole vectors. LLVM finds the
-    /// instruction if their blocks are then reordered.
+    /// x86 has one instruction for each result, but `fearless_simd` can only interleave whole vectors. The
+    /// implementations therefore do that and then reorder the blocks, which LLVM reduces to that instruction.
     fn interleave_blocks<S: Simd>(a: Self::Vector<S>, b: Self::Vector<S>) -> Pair<Self::Vector<S>>;
 
-    /// The highest 32 bits of each rank; a narrower rank is followed by zeros. With 8 ranks, both vectors
-    /// hold the same.
+    /// Returns the top 32 bits of each rank. A narrower rank is shifted to the top of its word. If the input
+    /// has only 8 lanes, the two results are identical.
     fn high_words<S: Simd>(ranks: Self::PackingInput<S>) -> [u32x8<S>; 2];
 }
 
-/// A vector of 16 bytes.
+/// A 128-bit vector of ranks of type `R`.
 pub(crate) type Vector128<S, R> = <<R as SimdRank>::Vector<S> as SimdBase<S>>::Block;
 
 type Pair<V> = (V, V);
@@ -138,7 +145,8 @@ macro_rules! interleave_two_blocks {
 macro_rules! interleave_four_blocks {
     ($a:expr, $b:expr) => {{
         let (a, b) = ($a.split(), $b.split());
-        let (first, second) = (interleave_two_blocks!(a.0, b.0), interleave_two_blocks!(a.1, b.1));
+        let first = interleave_two_blocks!(a.0, b.0);
+        let second = interleave_two_blocks!(a.1, b.1);
         (first.0.combine(second.0), first.1.combine(second.1))
     }};
 }
@@ -226,33 +234,34 @@ impl SimdRank for u64 {
     }
 }
 
-/// A square of [`tile_side`] blocks. Further elements of the array are unused.
+/// A square matrix with [`tile_side`] rows, each a 128-bit vector. The array's remaining elements are unused.
 pub(crate) type SquareTile<S, R> = [Vector128<S, R>; 16];
 
-/// The number of keys in a [`Block`].
+/// Returns the number of keys in a [`Vector128`], which is the side length of a [`SquareTile`].
 pub(crate) const fn tile_side<K>() -> usize {
     16 / size_of::<K>()
 }
 
-/// Transposes the square tiles in the first `side` of `rows`. `interleave` interleaves two rows within each
-/// tile.
+/// Transposes the square tiles in `rows[..side]`. A wide vector holds one row each of several tiles, and
+/// `interleave` must interleave two vectors separately within each tile.
 #[inline(always)]
 pub(crate) fn transpose<V: Copy>(
     mut rows: [V; 16],
     side: usize,
     interleave: impl Fn(V, V) -> Pair<V>,
 ) -> [V; 16] {
-    // A perfect shuffle rotates the bits of (row, column) by one.
+    // Each round is a perfect shuffle, which rotates the bits of an element's (row, column) address by one.
+    // After log2(side) rounds, row and column have been swapped.
     for _ in 0..side.ilog2() {
-        let before = rows;
+        let previous = rows;
         for row in 0..side / 2 {
-            (rows[2 * row], rows[2 * row + 1]) = interleave(before[row], before[row + side / 2]);
+            (rows[2 * row], rows[2 * row + 1]) = interleave(previous[row], previous[row + side / 2]);
         }
     }
     rows
 }
 
-/// The largest of `ranks`. `N` is a multiple of 16.
+/// Returns the largest of `ranks`. `N` must be a multiple of 16.
 #[inline(always)]
 pub(crate) fn max_rank<S: Simd, R: SimdRank, const N: usize>(simd: S, ranks: &[R; N]) -> R {
     const { assert!(N.is_multiple_of(16)) };
@@ -281,19 +290,20 @@ impl<R: SimdRank> RankPredicate<R> {
         }
     }
 
-    /// Bit `i` says whether it holds for `ranks[i]`. `N` is a multiple of 16, at most 64.
+    /// Returns a bitmask in which bit `i` is set if `ranks[i]` matches. `N` must be a multiple of 16, and at
+    /// most 64.
     #[inline(always)]
     pub(crate) fn bitmask<S: Simd, const N: usize>(self, simd: S, ranks: &[R; N]) -> u64 {
         const { assert!(N.is_multiple_of(16) && N <= 64) };
         let (lanes, mut bits) = (R::Vector::<S>::LEN, 0);
-        for (number, ranks) in ranks.chunks_exact(lanes).enumerate() {
+        for (vector, ranks) in ranks.chunks_exact(lanes).enumerate() {
             let ranks = R::Vector::<S>::from_slice(simd, ranks);
-            let holds = match self {
+            let is_match = match self {
                 Self::Equal(bound) => ranks.simd_eq(bound),
                 Self::AtLeast(bound) => ranks.simd_ge(bound),
                 Self::Above(bound) => ranks.simd_gt(bound),
             };
-            bits |= holds.to_bitmask() << (number * lanes);
+            bits |= is_match.to_bitmask() << (vector * lanes);
         }
         bits
     }

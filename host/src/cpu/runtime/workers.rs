@@ -1,27 +1,28 @@
-//! When work is shared between threads.
+//! Decides when work is large enough to be split among threads.
 
 use super::parallel;
 
-/// Fewer keys than this are not worth another thread.
+/// The minimum number of keys that justifies using another thread.
 pub(crate) const MIN_KEYS_PER_TASK: u64 = 1 << 15;
-/// A segment with fewer keys than this is never shared between threads.
+/// A shorter segment is never split among threads.
 const MIN_KEYS_TO_SPLIT_SEGMENT: usize = 1 << 18;
 
-/// Keys that one thread takes at a time.
+/// The number of keys that a thread takes at a time from a segment that is split among threads.
 pub(crate) const KEYS_PER_STRIPE: usize = 1 << 16;
 
-/// Who works on one segment.
+/// The threads that work on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentWorkers {
-    /// The calling thread.
+    /// The current thread works on the segment alone.
     CallingThread,
-    /// The threads of the pool.
+    /// The segment is split among the threads of the pool.
     Pool,
 }
 
 impl SegmentWorkers {
-    /// Several threads share a segment that is long, and more than one thread's part of all keys. Otherwise
-    /// there are enough segments for every thread to have its own, which is faster.
+    /// Chooses the workers for a segment of `len` keys. The segment is split only if it is long, and also
+    /// holds more than one thread's fair part of the call's keys. Otherwise there are enough segments to give
+    /// each thread its own, which is faster.
     pub(crate) fn for_segment(len: usize, total_keys: u128, threads: usize) -> Self {
         if len >= MIN_KEYS_TO_SPLIT_SEGMENT && len as u128 * threads as u128 > total_keys {
             Self::Pool
@@ -30,17 +31,19 @@ impl SegmentWorkers {
         }
     }
 
-    /// Calls `work` with parts of `items`, and the index of the first item of each. A pool shares parts of
-    /// `len` items; one thread takes all at once.
+    /// Calls `work(first_index, part)` for parts that together cover `items`. The threads of a pool take
+    /// parts of `part_len` items, whereas a single thread takes all items as one part.
     pub(crate) fn for_each_part<T: Send>(
         self,
         items: &mut [T],
-        len: usize,
+        part_len: usize,
         work: impl Fn(usize, &mut [T]) + Send + Sync,
     ) {
         match self {
             Self::CallingThread => work(0, items),
-            Self::Pool => parallel::for_each_chunk(items, len, |number, part| work(number * len, part)),
+            Self::Pool => parallel::for_each_chunk(items, part_len, |part_index, part| {
+                work(part_index * part_len, part)
+            }),
         }
     }
 }

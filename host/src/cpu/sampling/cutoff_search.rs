@@ -1,5 +1,11 @@
-//! The search among the unsorted tokens of a row. One histogram of their weights serves top-k and top-p;
-//! each then selects among the tokens of one bucket.
+//! Finds the top-k and top-p cutoffs of an unsorted row.
+//!
+//! One pass builds a histogram of the tokens by weight, with the count and the total fixed-point weight of
+//! each bucket. For each filter, the search then finds the bucket that contains the cutoff, and runs a
+//! quickselect on the tokens of that bucket.
+//!
+//! The buckets are logarithmic. An *octave* is a range over which the weight halves, and each octave is
+//! divided into equal buckets. Bucket 0 holds the weight 1, and later buckets hold lighter tokens.
 
 use super::{HostLogitRow, LOGITS_PER_BLOCK, compute_weights};
 use crate::cpu::runtime::scratch::{try_filled_vec, try_reserve};
@@ -9,56 +15,58 @@ use crate::logit::Logit;
 use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
 use cluster_topk_abi::sampling::{CutoffLimit, FilterRule, SamplingRule, TokenSums, WideSum};
 
-/// The bits of a float's fraction. Its significand has one more.
+/// The number of fraction bits in an `f32`. The significand has one more bit, which is implicit.
 const FRACTION_BITS: u32 = f32::MANTISSA_DIGITS - 1;
-/// A weight that is so many halvings below 1 has no units.
+/// A weight that is this many octaves below 1 has a fixed-point weight of 0.
 const MAX_OCTAVES: u32 = 64;
-/// Down to so many the units have all bits of its significand.
+/// For weights up to this many octaves below 1, the fixed-point weight keeps all bits of the significand.
 const EXACT_OCTAVES: u32 = SamplingRule::weight_to_fixed(1.0).ilog2() - FRACTION_BITS;
-/// The most bits of a weight's fraction that tell its bucket.
+/// The maximum number of fraction bits that select a weight's bucket within its octave.
 const MAX_SUBDIVISION_BITS: u32 = 5;
-/// A tally has the units of its tokens in so many low bits, and their number above these. So a token takes
-/// one addition.
+/// A *packed counter* holds the sum of its tokens' [`significant_bits`] in this many low bits, and the token
+/// count in the bits above. Adding a token therefore takes a single addition.
 const COUNTER_WEIGHT_BITS: u32 = 40;
-/// The significands of so many tokens fit there.
+/// The number of tokens that a packed counter can take before its weight could overflow.
 const MAX_TOKENS_PER_COUNTER: usize = 1 << (COUNTER_WEIGHT_BITS - f32::MANTISSA_DIGITS);
-/// Neighbouring tokens often share a bucket. With a tally each, their additions do not wait for each other.
+/// Adjacent tokens often fall into the same bucket. They use different counters, so that their additions do
+/// not depend on each other.
 const COUNTERS_PER_BUCKET: usize = 2;
-/// Shorter rows have a single bucket.
+/// A shorter row gets no histogram. All of its tokens are in bucket 0.
 const MIN_LEN_FOR_HISTOGRAM: usize = 96;
 
-/// Scratch memory for the search of rows of one length.
+/// The scratch memory for finding cutoffs in rows of one length.
 pub(crate) struct HostCutoffSearch {
-    /// That of each token. Bucket 0 has the weight 1, and no other has weights of two exponents.
+    /// The bucket of each token. All weights in a bucket have the same floating-point exponent, except in the
+    /// last bucket, whose fixed-point weights are all 0.
     token_buckets: Vec<u16>,
-    /// Each halving of the weight has two to this power of them.
+    /// Each octave has 2^`subdivision_bits` buckets.
     subdivision_bits: u32,
     packed_counters: Vec<[u64; COUNTERS_PER_BUCKET]>,
     histogram: Vec<TokenSums>,
-    /// The places and the units of a bucket's tokens.
+    /// The sort key and the fixed-point weight of each token in the bucket that was gathered last.
     bucket_tokens: Vec<(u64, u64)>,
-    /// Why there was no room for these. A selection then finds any token.
+    /// Set if `bucket_tokens` could not grow. The search then returns a meaningless cutoff, and its caller
+    /// reports this error instead.
     allocation_error: Option<Error>,
 }
 
 impl HostCutoffSearch {
-    /// That in a thread's `place`, where it is made when the first row needs it.
-    pub(crate) fn get_or_create(place: &mut Option<Self>, length: usize) -> Result<&mut Self, Error> {
-        match place {
+    /// Returns the search in `cache`, first creating it for rows of `length` tokens if `cache` is empty.
+    pub(crate) fn get_or_create(cache: &mut Option<Self>, length: usize) -> Result<&mut Self, Error> {
+        match cache {
             Some(search) => Ok(search),
-            None => Ok(place.insert(Self::new(length)?)),
+            None => Ok(cache.insert(Self::new(length)?)),
         }
     }
 
     fn new(length: usize) -> Result<Self, Error> {
-        // A short row would take less time than a fine histogram.
+        // Shorter rows get fewer buckets, because a fine histogram would take longer to process than the row
+        // itself.
         let subdivision_bits = (length / 1024).max(1).ilog2().min(MAX_SUBDIVISION_BITS);
-        let count =
+        let bucket_count =
             if length < MIN_LEN_FOR_HISTOGRAM { 0 } else { (MAX_OCTAVES << subdivision_bits) as usize + 1 };
-        let (packed_counters, histogram) = (
-            try_filled_vec([0; COUNTERS_PER_BUCKET], count)?,
-            try_filled_vec(TokenSums::default(), count.max(1))?,
-        );
+        let packed_counters = try_filled_vec([0; COUNTERS_PER_BUCKET], bucket_count)?;
+        let histogram = try_filled_vec(TokenSums::default(), bucket_count.max(1))?;
         let token_buckets = try_filled_vec(0, length.next_multiple_of(64))?;
         Ok(Self {
             token_buckets,
@@ -70,119 +78,131 @@ impl HostCutoffSearch {
         })
     }
 
-    /// [`SamplingRule::survivors`]. The best token has the logit that `rule` says.
+    /// Returns the cutoff for sampling from a row, and the total weight of the survivors, as described in
+    /// [`SamplingRule::find_cutoff_and_weight`]. `rule.best_logit` must be the row's largest logit.
     pub(crate) fn find_cutoff_and_weight<K: Logit>(
         &mut self,
         row: HostLogitRow<'_, K>,
-        (rule, k, vocabulary): (SamplingRule, u32, Option<WideSum>),
+        (rule, k, vocabulary_weight): (SamplingRule, u32, Option<WideSum>),
     ) -> Result<(u64, WideSum), Error> {
-        let (all, find) = self.begin_search(SearchedTokens { row, rule, needs_nonzero_weight: true });
-        let survivors = rule.find_cutoff_and_weight((k, all, vocabulary), find);
-        self.allocation_error.take().map_or(Ok(survivors), Err)
+        let (row_sums, finder) = self.begin_search(SearchedTokens { row, rule, needs_nonzero_weight: true });
+        let cutoff_and_weight = rule.find_cutoff_and_weight((k, row_sums, vocabulary_weight), finder);
+        self.allocation_error.take().map_or(Ok(cutoff_and_weight), Err)
     }
 
-    /// The place of the last token that a filter leaves.
+    /// Returns the cutoff for filtering a row, as described in [`FilterRule::find_cutoff`].
     pub(crate) fn find_filter_cutoff<K: Logit>(
         &mut self,
         row: HostLogitRow<'_, K>,
         rule: FilterRule,
-        vocabulary: Option<WideSum>,
+        vocabulary_weight: Option<WideSum>,
     ) -> Result<u64, Error> {
-        let (all, find) =
+        let (row_sums, finder) =
             self.begin_search(SearchedTokens { row, rule: rule.sampling, needs_nonzero_weight: false });
-        let last = rule.find_cutoff((all, vocabulary), find, |place| {
-            let Some(place) = place else { return 0 };
-            let behind = place as u32 as usize + 1..row.length;
-            behind.filter(|&token| u64::from(to_descending_key(row.logit(token))) == place >> 32).count()
-                as u32
-        });
-        self.allocation_error.take().map_or(Ok(last), Err)
+        let count_ties_after = |sort_key: Option<u64>| {
+            let Some(sort_key) = sort_key else { return 0 };
+            // A sort key has the token in its low half, and the order of its logit in its high half.
+            let later_tokens = sort_key as u32 as usize + 1..row.length;
+            let is_tie = |&token: &usize| u64::from(to_descending_key(row.logit(token))) == sort_key >> 32;
+            later_tokens.filter(is_tie).count() as u32
+        };
+        let cutoff = rule.find_cutoff((row_sums, vocabulary_weight), finder, count_ties_after);
+        self.allocation_error.take().map_or(Ok(cutoff), Err)
     }
 
-    /// The sums of the tokens, and the selection among them that [`SamplingRule::survivors`] describes.
+    /// Builds the histogram of a row. Returns the sums of all its tokens, and a closure that acts as a
+    /// [`CutoffFinder`](cluster_topk_abi::sampling::CutoffFinder).
     fn begin_search<K: Logit>(
         &mut self,
         tokens: SearchedTokens<'_, K>,
     ) -> (TokenSums, impl FnMut(CutoffLimit) -> (u64, WideSum)) {
-        // The members stay for the next selection, which often finds the same bucket.
-        let mut listed = None;
+        // The search for top-p often ends in the same bucket as the search for top-k, and then reuses its
+        // tokens.
+        let mut gathered_bucket = None;
         if self.packed_counters.is_empty() {
             dispatch(GatherBucketOp { search: self, tokens, bucket: 0 });
-            (self.histogram[0], listed) = (sum_tokens(&self.bucket_tokens), Some(0));
+            (self.histogram[0], gathered_bucket) = (sum_tokens(&self.bucket_tokens), Some(0));
         } else {
             dispatch(BuildHistogramOp { search: self, tokens });
         }
-        let all = self.histogram.iter().fold(TokenSums::default(), |all, &sums| all.plus(sums));
-        let find = move |limit| {
+        let row_sums = self.histogram.iter().fold(TokenSums::default(), |total, &sums| total.plus(sums));
+        let finder = move |limit| {
             let (mut before, mut bucket) = (TokenSums::default(), 0);
             while !before.plus(self.histogram[bucket]).exceeds(limit) {
                 before = before.plus(self.histogram[bucket]);
                 bucket += 1;
             }
-            if listed.replace(bucket) != Some(bucket) {
+            if gathered_bucket.replace(bucket) != Some(bucket) {
                 dispatch(GatherBucketOp { search: self, tokens, bucket: bucket as u16 });
             }
             if self.allocation_error.is_some() {
                 return (0, WideSum::default());
             }
-            let mut left = &mut self.bucket_tokens[..];
-            while left.len() > 1 {
-                let half = left.len() / 2;
-                left.select_nth_unstable_by_key(half, |&(place, _)| place);
-                let (better, worse) = left.split_at_mut(half);
-                let through = before.plus(sum_tokens(better));
-                (left, before) = if through.exceeds(limit) { (better, before) } else { (worse, through) };
+            // Quickselect: keep the half that contains the cutoff token. `before` sums all tokens before
+            // `remaining`.
+            let mut remaining = &mut self.bucket_tokens[..];
+            while remaining.len() > 1 {
+                let half = remaining.len() / 2;
+                remaining.select_nth_unstable_by_key(half, |&(sort_key, _)| sort_key);
+                let (better, worse) = remaining.split_at_mut(half);
+                let with_better = before.plus(sum_tokens(better));
+                (remaining, before) =
+                    if with_better.exceeds(limit) { (better, before) } else { (worse, with_better) };
             }
-            (left[0].0, before.fixed_weight)
+            (remaining[0].0, before.fixed_weight)
         };
-        (all, find)
+        (row_sums, finder)
     }
 }
 
-fn sum_tokens(members: &[(u64, u64)]) -> TokenSums {
+fn sum_tokens(tokens: &[(u64, u64)]) -> TokenSums {
     let fixed_weight =
-        members.iter().map(|&(_, units)| WideSum::from_u64(units)).fold(WideSum::default(), WideSum::plus);
-    TokenSums { token_count: members.len() as u32, fixed_weight }
+        tokens.iter().map(|&(_, weight)| WideSum::from_u64(weight)).fold(WideSum::default(), WideSum::plus);
+    TokenSums { token_count: tokens.len() as u32, fixed_weight }
 }
 
-/// A bucket that does not fall as the logit does, though a weight may by its last bit. A test tries all.
+/// Returns the bucket of a weight. A lower logit never gets an earlier bucket, even though rounding can raise
+/// its weight by one ulp. A test checks this for every exponent.
 #[inline(always)]
-fn bucket_of(weight: f32, fineness: u32) -> u32 {
-    let [one, own] = [1.0, weight].map(|weight| weight.to_bits() >> (FRACTION_BITS - fineness));
-    one.wrapping_sub(own).min(MAX_OCTAVES << fineness)
+fn bucket_of(weight: f32, subdivision_bits: u32) -> u32 {
+    let [bits_of_one, weight_bits] =
+        [1.0, weight].map(|weight| weight.to_bits() >> (FRACTION_BITS - subdivision_bits));
+    bits_of_one.wrapping_sub(weight_bits).min(MAX_OCTAVES << subdivision_bits)
 }
 
-/// So many low bits of the units of each token in a bucket are 0. The others are at most a significand.
+/// Returns how many low bits are zero in the fixed-point weight of every token in `bucket`. The remaining
+/// bits fit in the significand of an `f32`.
 #[inline(always)]
-const fn trailing_zero_bits(bucket: u32, fineness: u32) -> u32 {
-    EXACT_OCTAVES.saturating_sub(bucket.div_ceil(1 << fineness))
+const fn trailing_zero_bits(bucket: u32, subdivision_bits: u32) -> u32 {
+    EXACT_OCTAVES.saturating_sub(bucket.div_ceil(1 << subdivision_bits))
 }
 
-/// The units of a weight without their [`trailing_zero_bits`]. Unlike the units, they take no more room than it.
+/// Returns the fixed-point form of `weight` without its [`trailing_zero_bits`]. Unlike the full 64-bit value,
+/// this fits in a vector lane of the same size as the float.
 #[inline(always)]
 const fn significant_bits(weight: f32) -> u32 {
-    let halvings = (1f32.to_bits() >> FRACTION_BITS).wrapping_sub(weight.to_bits() >> FRACTION_BITS);
+    let octave = (1f32.to_bits() >> FRACTION_BITS).wrapping_sub(weight.to_bits() >> FRACTION_BITS);
     ((weight.to_bits() % (1 << FRACTION_BITS)) | (1 << FRACTION_BITS))
-        .unbounded_shr(halvings.saturating_sub(EXACT_OCTAVES))
+        .unbounded_shr(octave.saturating_sub(EXACT_OCTAVES))
 }
 
-/// The tokens of a row that a search counts.
+/// Describes which tokens of a row take part in a search.
 #[derive(Clone, Copy)]
 struct SearchedTokens<'a, K> {
     row: HostLogitRow<'a, K>,
     rule: SamplingRule,
-    /// Whether only those with units count, or all that are possible.
+    /// If set, only tokens with a nonzero fixed-point weight take part. Otherwise all tokens above −∞ do.
     needs_nonzero_weight: bool,
 }
 
 impl<K> SearchedTokens<'_, K> {
     #[inline(always)]
-    const fn includes(&self, logit: f32, units: u32) -> bool {
-        (units > 0) | (!self.needs_nonzero_weight & is_above_neg_infinity(logit))
+    const fn includes(&self, logit: f32, weight_bits: u32) -> bool {
+        (weight_bits > 0) | (!self.needs_nonzero_weight & is_above_neg_infinity(logit))
     }
 }
 
-/// Finds the bucket of each token, and the histogram.
+/// Fills `token_buckets` and `histogram`.
 struct BuildHistogramOp<'s, 'a, K> {
     search: &'s mut HostCutoffSearch,
     tokens: SearchedTokens<'a, K>,
@@ -197,56 +217,61 @@ impl<K: Logit> SimdOp for BuildHistogramOp<'_, '_, K> {
             search: HostCutoffSearch { token_buckets, subdivision_bits, packed_counters, histogram, .. },
             tokens,
         } = self;
-        let (SearchedTokens { row, rule, .. }, fineness) = (tokens, *subdivision_bits);
-        let (mut room, mut weights, mut terms) =
-            ([0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK], [0u32; LOGITS_PER_BLOCK]);
-        let tallies = packed_counters.as_flattened_mut();
+        let SearchedTokens { row, rule, .. } = tokens;
+        let subdivision_bits = *subdivision_bits;
+        let mut buffer = [0.0; LOGITS_PER_BLOCK];
+        let mut weights = [0.0; LOGITS_PER_BLOCK];
+        let mut terms = [0u32; LOGITS_PER_BLOCK];
+        let counters = packed_counters.as_flattened_mut();
         histogram.fill(TokenSums::default());
         for (first, buckets) in
             (0..row.length).step_by(LOGITS_PER_BLOCK).zip(token_buckets.chunks_mut(LOGITS_PER_BLOCK))
         {
-            let logits = row.load_block(first, &mut room);
+            let logits = row.load_block(first, &mut buffer);
             let weights = compute_weights(rule, logits, &mut weights);
             for (((term, bucket), &weight), &logit) in
                 terms.iter_mut().zip(&mut *buckets).zip(weights).zip(logits)
             {
-                let units = significant_bits(weight);
-                *bucket = bucket_of(weight, fineness) as u16;
-                *term = units | u32::from(tokens.includes(logit, units)) << 31;
+                let weight_bits = significant_bits(weight);
+                *bucket = bucket_of(weight, subdivision_bits) as u16;
+                // Bit 31 says whether the token counts. The next loop moves that bit to the counter's token
+                // count.
+                *term = weight_bits | u32::from(tokens.includes(logit, weight_bits)) << 31;
             }
             terms[logits.len()..].fill(0);
             for (terms, buckets) in terms.as_chunks::<16>().0.iter().zip(buckets.as_chunks::<16>().0) {
                 let terms = terms
                     .map(|term| u64::from(term % (1 << 31)) | u64::from(term >> 31) << COUNTER_WEIGHT_BITS);
-                for (nth, (term, &bucket)) in terms.into_iter().zip(buckets).enumerate() {
-                    tallies[usize::from(bucket) * COUNTERS_PER_BUCKET + nth % COUNTERS_PER_BUCKET] += term;
+                for (i, (term, &bucket)) in terms.into_iter().zip(buckets).enumerate() {
+                    counters[usize::from(bucket) * COUNTERS_PER_BUCKET + i % COUNTERS_PER_BUCKET] += term;
                 }
             }
             if (first + LOGITS_PER_BLOCK).is_multiple_of(MAX_TOKENS_PER_COUNTER)
                 || first + LOGITS_PER_BLOCK >= row.length
             {
-                flush_counters(tallies, fineness, histogram);
+                flush_counters(counters, subdivision_bits, histogram);
             }
         }
     }
 }
 
-/// Leaves the tallies at 0.
-fn flush_counters(tallies: &mut [u64], fineness: u32, histogram: &mut [TokenSums]) {
-    for (bucket, (tallies, sums)) in
-        (0..).zip(tallies.as_chunks_mut::<COUNTERS_PER_BUCKET>().0.iter_mut().zip(histogram))
+/// Adds the packed counters to the histogram, and resets them to 0.
+fn flush_counters(counters: &mut [u64], subdivision_bits: u32, histogram: &mut [TokenSums]) {
+    for (bucket, (counters, sums)) in
+        (0..).zip(counters.as_chunks_mut::<COUNTERS_PER_BUCKET>().0.iter_mut().zip(histogram))
     {
-        let tally: u64 = core::mem::take(tallies).iter().sum();
-        if tally > 0 {
-            let units =
-                u128::from(tally % (1 << COUNTER_WEIGHT_BITS)) << trailing_zero_bits(bucket, fineness);
-            let fixed_weight = WideSum([(units >> 32) as u64, (units as u32).into()]);
-            *sums = sums.plus(TokenSums { token_count: (tally >> COUNTER_WEIGHT_BITS) as u32, fixed_weight });
+        let counter: u64 = core::mem::take(counters).iter().sum();
+        if counter > 0 {
+            let wide_weight = u128::from(counter % (1 << COUNTER_WEIGHT_BITS))
+                << trailing_zero_bits(bucket, subdivision_bits);
+            let fixed_weight = WideSum([(wide_weight >> 32) as u64, (wide_weight as u32).into()]);
+            *sums =
+                sums.plus(TokenSums { token_count: (counter >> COUNTER_WEIGHT_BITS) as u32, fixed_weight });
         }
     }
 }
 
-/// Finds the members of a bucket.
+/// Fills `bucket_tokens` with the tokens of one bucket.
 struct GatherBucketOp<'s, 'a, K> {
     search: &'s mut HostCutoffSearch,
     tokens: SearchedTokens<'a, K>,
@@ -265,8 +290,8 @@ impl<K: Logit> SimdOp for GatherBucketOp<'_, '_, K> {
         } = self;
         bucket_tokens.clear();
         for (first, buckets) in (0..).step_by(64).zip(token_buckets.as_chunks::<64>().0) {
-            let behind_row = (first + 64usize).saturating_sub(tokens.row.length);
-            let mut found = RankPredicate::Equal(bucket).bitmask(simd, buckets) & u64::MAX >> behind_row;
+            let bits_past_end = (first + 64usize).saturating_sub(tokens.row.length);
+            let mut found = RankPredicate::Equal(bucket).bitmask(simd, buckets) & u64::MAX >> bits_past_end;
             if found == 0 {
                 continue;
             }
@@ -283,12 +308,13 @@ impl<K: Logit> SimdOp for GatherBucketOp<'_, '_, K> {
                 }
             }
         }
-        // In a loop of their own the units are computed in vectors.
-        for (place, units) in &mut *bucket_tokens {
-            *units = tokens.rule.fixed_weight_after_min_p(SamplingRule::logit_from_sort_key(*place));
+        // The weights are computed in a separate loop, so that the compiler can vectorise it.
+        for (sort_key, fixed_weight) in &mut *bucket_tokens {
+            *fixed_weight =
+                tokens.rule.fixed_weight_after_min_p(SamplingRule::logit_from_sort_key(*sort_key));
         }
         if tokens.needs_nonzero_weight {
-            bucket_tokens.retain(|&(_, units)| units > 0);
+            bucket_tokens.retain(|&(_, fixed_weight)| fixed_weight > 0);
         }
     }
 }
@@ -298,29 +324,29 @@ mod tests {
     use super::*;
     use cluster_topk_abi::logits::exp;
 
-    /// The exponent of a weight does not fall as its logit rises, since each of its steps is rounded
-    /// correctly.
+    /// Testing all exponents covers all logits. Each step from a logit to its exponent is correctly rounded,
+    /// so the exponent never falls as the logit rises.
     #[test]
-    fn no_lighter_token_lies_in_an_earlier_bucket() {
+    fn a_lower_exponent_never_gets_an_earlier_bucket() {
         let bucket = |bits: u32| bucket_of(exp(-f32::from_bits(bits)), MAX_SUBDIVISION_BITS);
-        // Exponents nearer to 0 give the weight 1, and those further off no units.
+        // Exponents nearer to 0 give the weight 1, and those further from 0 give a fixed-point weight of 0.
         let [nearest, furthest] = [1e-8f32, 50.0].map(f32::to_bits);
         assert_eq!([nearest, furthest].map(bucket), [0, MAX_OCTAVES << MAX_SUBDIVISION_BITS]);
-        let mut before = 0;
+        let mut previous = 0;
         for bits in nearest..furthest {
-            let own = bucket(bits);
-            assert!(own >= before, "{}", f32::from_bits(bits));
-            before = own;
+            let current = bucket(bits);
+            assert!(current >= previous, "{}", f32::from_bits(bits));
+            previous = current;
         }
     }
 
     #[test]
-    fn a_tally_loses_no_unit() {
+    fn significant_bits_preserve_the_fixed_point_weight() {
         for weight in (0..=1f32.to_bits()).rev().step_by(4099).map(f32::from_bits).chain([0.0, 0.5]) {
-            for fineness in [0, MAX_SUBDIVISION_BITS] {
-                let units = u64::from(significant_bits(weight))
-                    << trailing_zero_bits(bucket_of(weight, fineness), fineness);
-                assert_eq!(units, SamplingRule::weight_to_fixed(weight), "{weight}");
+            for subdivision_bits in [0, MAX_SUBDIVISION_BITS] {
+                let restored = u64::from(significant_bits(weight))
+                    << trailing_zero_bits(bucket_of(weight, subdivision_bits), subdivision_bits);
+                assert_eq!(restored, SamplingRule::weight_to_fixed(weight), "{weight}");
             }
         }
     }

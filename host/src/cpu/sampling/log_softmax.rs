@@ -1,18 +1,18 @@
-//! The [log-softmax](Softmax) of a row, by one pass over it.
+//! Computes log-probabilities from a row's [softmax](Softmax), with one pass over the row for the sum.
 
 use super::{HostLogitRow, LOGITS_PER_BLOCK, MaxLogitOp};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch, has_fused_multiply_add};
 use crate::logit::Logit;
 use cluster_topk_abi::sampling::{MAX_SOFTMAX_TERMS, Softmax, WideSum};
 
-/// The log-probabilities that are computed at once.
+/// The number of log-probabilities that are computed together, as one vector.
 const LANES: usize = 16;
 
 impl<K: Logit> HostLogitRow<'_, K> {
-    /// Replaces some `logits` of the row by their log-probabilities, and returns the row's log-sum-exp. `best` is
-    /// its largest logit if that is known, and takes a pass otherwise.
-    pub(crate) fn log_softmax(self, best: Option<f32>, temperature: f32, logits: &mut [f32]) -> f32 {
-        let best_logit = best.unwrap_or_else(|| dispatch(MaxLogitOp(self)).0);
+    /// Converts `logits`, which are some of this row's logits, to log-probabilities in place, and returns the
+    /// row's log-sum-exp. If the row's `best_logit` is not given, finding it takes an extra pass.
+    pub(crate) fn log_softmax(self, best_logit: Option<f32>, temperature: f32, logits: &mut [f32]) -> f32 {
+        let best_logit = best_logit.unwrap_or_else(|| dispatch(MaxLogitOp(self)).0);
         dispatch(LogSoftmaxOp { row: self, best_logit, temperature, logits })
     }
 }
@@ -37,36 +37,39 @@ impl<K: Logit> SimdOp for LogSoftmaxOp<'_, K> {
             |a, b, c| multiply_add::<S>(a, b, c),
         );
         let mut total = WideSum::default();
-        // Clearing the room for a copy would take as long as the sum of a short row.
-        if let Some(whole) = row.as_f32_slice() {
-            for terms in whole.chunks(MAX_SOFTMAX_TERMS) {
+        // This branch avoids initialising the buffer, which would take as long as summing a short row.
+        if let Some(row_logits) = row.as_f32_slice() {
+            for terms in row_logits.chunks(MAX_SOFTMAX_TERMS) {
                 total = softmax.accumulate(total, terms);
             }
         } else {
-            let mut room = [0.0; LOGITS_PER_BLOCK];
+            let mut buffer = [0.0; LOGITS_PER_BLOCK];
             for first in (0..row.length).step_by(LOGITS_PER_BLOCK) {
-                for terms in row.load_block(first, &mut room).chunks(MAX_SOFTMAX_TERMS) {
+                for terms in row.load_block(first, &mut buffer).chunks(MAX_SOFTMAX_TERMS) {
                     total = softmax.accumulate(total, terms);
                 }
             }
         }
 
         let log_softmax = softmax.to_log_softmax(total);
-        let (chunks, rest) = logits.as_chunks_mut::<LANES>();
+        let (chunks, remainder) = logits.as_chunks_mut::<LANES>();
         for chunk in chunks {
             for logit in chunk {
                 *logit = log_softmax.log_probability(*logit);
             }
         }
-        for logit in rest {
+        for logit in remainder {
             *logit = log_softmax.log_probability(*logit);
         }
         log_softmax.log_sum_exp()
     }
 }
 
-/// Without the instruction, `mul_add` is a slow call. The product of two `f32` is exact in an `f64`, so the
-/// substitute differs only where rounding twice does, which is about once in 2^29 times.
+/// Returns `a * b + c` with a single rounding, or very nearly so.
+///
+/// Without an FMA instruction, `mul_add` is a slow library call, so `f64` is used instead. The product is
+/// exact in `f64`, so the result differs only through double rounding, which happens about once in 2^29
+/// cases.
 #[inline(always)]
 fn multiply_add<S: Simd>(a: f32, b: f32, c: f32) -> f32 {
     if has_fused_multiply_add::<S>() {

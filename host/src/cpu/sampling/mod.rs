@@ -1,4 +1,9 @@
-//! The steps of a draw or a filter that follow the selection. None of them sorts or copies a row of logits.
+//! The CPU's passes over a row of logits, for sampling a token, filtering logits and computing
+//! log-probabilities. None of them sorts or copies a whole row.
+//!
+//! [`cluster_topk_abi::sampling`] has the arithmetic, and defines the terms *weight*, *fixed-point weight*,
+//! *sort key*,
+//! *candidate*, *survivor* and *cutoff*.
 
 mod cutoff_search;
 mod log_softmax;
@@ -19,17 +24,18 @@ use crate::logit::{Logit, convert_logits_to_f32, find_max_logit};
 use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 
-/// So many logits are widened at a time. It is a multiple of the 32 that a word of a mask stands for.
+/// The number of logits that are converted to `f32` at a time. It is a multiple of 32, so that each block
+/// starts at a word of the mask.
 const LOGITS_PER_BLOCK: usize = 512;
 
-/// The logits of a row, where they lie.
+/// A view of one row of logits in host memory.
 #[derive(Clone, Copy)]
 pub(crate) struct HostLogitRow<'a, K> {
-    /// From the first logit on.
+    /// The buffer, starting at the row's first logit. The logit of token `i` is element `i * stride`.
     pub(crate) elements: &'a [K],
     pub(crate) stride: usize,
     pub(crate) length: usize,
-    /// The tokens whose bit is not set are impossible.
+    /// A bit for each token. A token whose bit is clear is treated as having the logit −∞.
     pub(crate) mask: Option<&'a [u32]>,
 }
 
@@ -39,58 +45,64 @@ impl<K: Logit> HostLogitRow<'_, K> {
         if is_allowed { self.elements[token * self.stride].into() } else { f32::NEG_INFINITY }
     }
 
-    /// The logit of a token, and −∞ for a NaN or for a token behind the row.
+    /// Returns the logit of a token, or −∞ if the logit is NaN or the token is past the end of the row.
     #[inline]
     pub(crate) fn logit_or_neg_infinity(self, token: usize) -> f32 {
         let logit = (token < self.length).then(|| self.logit(token));
         logit.filter(|&logit| is_above_neg_infinity(logit)).unwrap_or(f32::NEG_INFINITY)
     }
 
-    /// The whole row, if it needs no conversion.
+    /// Returns the whole row as a slice if it is contiguous, unmasked, and already of type `f32`.
     #[inline(always)]
     fn as_f32_slice(&self) -> Option<&[f32]> {
         let is_plain = size_of::<K>() == size_of::<f32>() && self.stride == 1 && self.mask.is_none();
         is_plain.then(|| bytemuck::cast_slice(&self.elements[..self.length]))
     }
 
-    /// The logits of the block that begins with token `first`. They are copied to `room` if need be.
+    /// Returns the masked logits of the block that begins at token `first`. If they need converting, they are
+    /// stored in `buffer`.
     #[inline(always)]
-    fn load_block<'b>(&'b self, first: usize, room: &'b mut [f32; LOGITS_PER_BLOCK]) -> &'b [f32] {
-        let room = &mut room[..LOGITS_PER_BLOCK.min(self.length - first)];
-        if let Some(whole) = self.as_f32_slice() {
-            return &whole[first..][..room.len()];
+    fn load_block<'b>(&'b self, first: usize, buffer: &'b mut [f32; LOGITS_PER_BLOCK]) -> &'b [f32] {
+        let buffer = &mut buffer[..LOGITS_PER_BLOCK.min(self.length - first)];
+        if let Some(row_logits) = self.as_f32_slice() {
+            return &row_logits[first..][..buffer.len()];
         }
         if self.stride > 1 {
-            read_strided(&self.elements[first * self.stride..], self.stride, room, Into::into);
+            read_strided(&self.elements[first * self.stride..], self.stride, buffer, Into::into);
         } else {
-            let logits = &self.elements[first..][..room.len()];
-            convert_logits_to_f32(bytemuck::cast_slice(logits), K::TYPE, room);
+            let logits = &self.elements[first..][..buffer.len()];
+            convert_logits_to_f32(bytemuck::cast_slice(logits), K::TYPE, buffer);
         }
         if let Some(words) = self.mask {
-            replace_masked(room, &words[first / 32..], f32::NEG_INFINITY);
+            replace_masked(buffer, &words[first / 32..], f32::NEG_INFINITY);
         }
-        room
+        buffer
     }
 
-    /// The first token that has the best logit, unless none is possible.
+    /// Returns the first token that has the largest logit, or `None` if no logit is above −∞.
     pub(crate) fn best_token(self) -> Option<usize> {
-        let (best, first) = dispatch(MaxLogitOp(self));
-        let (first, mut room) = (first?, [0.0; LOGITS_PER_BLOCK]);
-        self.load_block(first, &mut room).iter().position(|&logit| logit == best).map(|nth| first + nth)
+        let (best, block_start) = dispatch(MaxLogitOp(self));
+        let block_start = block_start?;
+        let mut buffer = [0.0; LOGITS_PER_BLOCK];
+        self.load_block(block_start, &mut buffer)
+            .iter()
+            .position(|&logit| logit == best)
+            .map(|i| block_start + i)
     }
 
-    /// The units of all tokens, whatever min-p makes of them.
+    /// Returns the total fixed-point weight of all tokens, ignoring min-p.
     pub(crate) fn total_fixed_weight(self, rule: SamplingRule) -> WideSum {
         self.fixed_weight_after_min_p(SamplingRule { min_exponent: f32::NEG_INFINITY, ..rule })
     }
 
-    /// Those of the tokens that min-p leaves.
+    /// Returns the total fixed-point weight of the tokens that pass min-p.
     pub(crate) fn fixed_weight_after_min_p(self, rule: SamplingRule) -> WideSum {
         dispatch(TotalWeightOp { row: self, rule })
     }
 }
 
-/// Finds the best logit, or −∞, and where the first block begins that has it.
+/// Finds the largest logit of a row, and the start of the first block that contains it. If no logit is above
+/// −∞, the result is `(-∞, None)`.
 struct MaxLogitOp<'a, K>(HostLogitRow<'a, K>);
 
 impl<K: Logit> SimdOp for MaxLogitOp<'_, K> {
@@ -98,12 +110,14 @@ impl<K: Logit> SimdOp for MaxLogitOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> Self::Output {
-        let (mut best, mut its_block, mut room) = (f32::NEG_INFINITY, None, [0.0; LOGITS_PER_BLOCK]);
+        let mut best = f32::NEG_INFINITY;
+        let mut best_block = None;
+        let mut buffer = [0.0; LOGITS_PER_BLOCK];
         for first in (0..self.0.length).step_by(LOGITS_PER_BLOCK) {
-            let own = find_max_logit(self.0.load_block(first, &mut room));
-            (best, its_block) = if own > best { (own, Some(first)) } else { (best, its_block) };
+            let block_max = find_max_logit(self.0.load_block(first, &mut buffer));
+            (best, best_block) = if block_max > best { (block_max, Some(first)) } else { (best, best_block) };
         }
-        (best, its_block)
+        (best, best_block)
     }
 }
 
@@ -117,21 +131,25 @@ impl<K: Logit> SimdOp for TotalWeightOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> WideSum {
-        let (mut high, mut whole, mut room, mut weights) =
-            (0u64, 0u64, [0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK]);
+        let mut high_sum = 0u64;
+        let mut wrapped_sum = 0u64;
+        let mut buffer = [0.0; LOGITS_PER_BLOCK];
+        let mut weights = [0.0; LOGITS_PER_BLOCK];
         for first in (0..self.row.length).step_by(LOGITS_PER_BLOCK) {
-            for &weight in compute_weights(self.rule, self.row.load_block(first, &mut room), &mut weights) {
-                let units = SamplingRule::weight_to_fixed(weight);
-                (high, whole) = (high.wrapping_add(units >> 32), whole.wrapping_add(units));
+            for &weight in compute_weights(self.rule, self.row.load_block(first, &mut buffer), &mut weights) {
+                let fixed_weight = SamplingRule::weight_to_fixed(weight);
+                (high_sum, wrapped_sum) =
+                    (high_sum.wrapping_add(fixed_weight >> 32), wrapped_sum.wrapping_add(fixed_weight));
             }
         }
-        // The sum of the low halves has fewer than 64 bits, so what has wrapped around cancels.
-        WideSum([high, whole.wrapping_sub(high << 32)])
+        // The sum of the low halves fits in 64 bits, so it can be recovered from the wrapped sum of the whole
+        // weights.
+        WideSum([high_sum, wrapped_sum.wrapping_sub(high_sum << 32)])
     }
 }
 
-/// The [admitted weights](SamplingRule::weight_after_min_p) of a block. In a loop with integers of 64 bits the
-/// floats would get half of each vector.
+/// Computes the [weights after min-p](SamplingRule::weight_after_min_p) of a block. This is a separate loop,
+/// because in a loop that also uses 64-bit integers, the floats would fill only half of each vector.
 #[inline(always)]
 fn compute_weights<'w>(
     rule: SamplingRule,
@@ -139,20 +157,22 @@ fn compute_weights<'w>(
     weights: &'w mut [f32; LOGITS_PER_BLOCK],
 ) -> &'w [f32] {
     let weights = &mut weights[..logits.len()];
-    // The steps of a weight wait for each other, so those of several vectors are interleaved.
-    let ((chunks, rest), (of_chunks, of_rest)) = (logits.as_chunks::<64>(), weights.as_chunks_mut::<64>());
-    for (weights, logits) in of_chunks.iter_mut().zip(chunks) {
-        for at in 0..64 {
-            weights[at] = rule.weight_after_min_p(logits[at]);
+    // Computing a weight is a long dependency chain. Chunks of 64 let the compiler interleave several
+    // vectors.
+    let (chunks, remainder) = logits.as_chunks::<64>();
+    let (weight_chunks, weight_remainder) = weights.as_chunks_mut::<64>();
+    for (weights, logits) in weight_chunks.iter_mut().zip(chunks) {
+        for i in 0..64 {
+            weights[i] = rule.weight_after_min_p(logits[i]);
         }
     }
-    for (weight, &logit) in of_rest.iter_mut().zip(rest) {
+    for (weight, &logit) in weight_remainder.iter_mut().zip(remainder) {
         *weight = rule.weight_after_min_p(logit);
     }
     weights
 }
 
-/// Replaces the logits of a row that do not survive by −∞.
+/// Sets the logits of the tokens that do not survive the filters to −∞.
 pub(crate) fn keep_survivors<K: Logit>(logits: &mut [K], rule: FilterRule, cutoff: u64) {
     dispatch(KeepSurvivorsOp { logits, rule, cutoff });
 }
@@ -168,12 +188,13 @@ impl<K: Logit> SimdOp for KeepSurvivorsOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
-        let (Self { logits, rule, cutoff }, mut wide) = (self, [0.0; LOGITS_PER_BLOCK]);
+        let Self { logits, rule, cutoff } = self;
+        let mut converted = [0.0; LOGITS_PER_BLOCK];
         for (first, chunk) in (0u32..).step_by(LOGITS_PER_BLOCK).zip(logits.chunks_mut(LOGITS_PER_BLOCK)) {
-            convert_logits_to_f32(bytemuck::cast_slice(chunk), K::TYPE, &mut wide[..chunk.len()]);
-            for (at, (given, &logit)) in chunk.iter_mut().zip(&wide).enumerate() {
-                *given =
-                    if rule.keeps(logit, first + at as u32, cutoff) { *given } else { K::NEG_INFINITY_LOGIT };
+            convert_logits_to_f32(bytemuck::cast_slice(chunk), K::TYPE, &mut converted[..chunk.len()]);
+            for (i, (stored, &logit)) in chunk.iter_mut().zip(&converted).enumerate() {
+                *stored =
+                    if rule.keeps(logit, first + i as u32, cutoff) { *stored } else { K::NEG_INFINITY_LOGIT };
             }
         }
     }

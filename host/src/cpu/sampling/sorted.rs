@@ -1,4 +1,5 @@
-//! The filters and the race among candidates that are sorted. They are few, so each gets a score.
+//! Filters a short list of sorted candidates and samples from it. The list is so short that every survivor
+//! gets an exact score.
 
 use super::RowRace;
 use crate::cpu::runtime::scratch::try_reserve;
@@ -9,13 +10,13 @@ use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 use core::array::from_fn;
 
-/// The candidates that are computed at once.
+/// The number of candidates that are processed together, as one vector.
 const LANES: usize = 8;
 
 /// Scratch memory for the weights of the candidates.
 pub(super) type CandidateWeights = Vec<[f32; LANES]>;
 
-/// The candidates of a row, the largest first. The first is possible.
+/// The top-k candidates of a row, sorted by descending logit. The first logit must be above −∞.
 #[derive(Clone, Copy)]
 pub(crate) struct SortedCandidates<'a, K> {
     pub(crate) logits: &'a [K],
@@ -23,35 +24,40 @@ pub(crate) struct SortedCandidates<'a, K> {
 }
 
 impl<K: Logit> SortedCandidates<'_, K> {
-    /// The [place](SamplingRule::sort_key) of the candidate with this rank.
-    pub(super) fn sort_key(self, rank: usize) -> u64 {
-        SamplingRule::sort_key(self.logits[rank].into(), self.tokens[rank] as u32)
+    /// Returns the [sort key](SamplingRule::sort_key) of the candidate at this position in the list.
+    pub(super) fn sort_key(self, position: usize) -> u64 {
+        SamplingRule::sort_key(self.logits[position].into(), self.tokens[position] as u32)
     }
 
-    /// Those up to the place `last`.
-    pub(super) fn within_cutoff(self, last: u64) -> Self {
-        let is_within =
-            |&rank: &usize| is_above_neg_infinity(self.logits[rank].into()) && self.sort_key(rank) <= last;
+    /// Returns the candidates whose logit is above −∞ and whose sort key is at most `cutoff`.
+    pub(super) fn within_cutoff(self, cutoff: u64) -> Self {
+        let is_within = |&position: &usize| {
+            is_above_neg_infinity(self.logits[position].into()) && self.sort_key(position) <= cutoff
+        };
         let count = (0..self.logits.len()).take_while(is_within).count();
         Self { logits: &self.logits[..count], tokens: &self.tokens[..count] }
     }
 
-    /// The rank of the winner, the number of survivors, and their units. Top-p is a share of the units of the
-    /// `vocabulary`, if they are given.
+    /// Applies min-p and top-p, and samples from the survivors. If `vocabulary_weight` is given, top-p is a
+    /// fraction of that weight.
+    ///
+    /// Returns the winner's position in the list, the number of survivors, and their total fixed-point
+    /// weight.
     pub(super) fn sample(
         self,
         (rule, vocabulary_weight): (SamplingRule, Option<WideSum>),
         race: RowRace<'_>,
         weights: &mut CandidateWeights,
     ) -> Result<(usize, usize, WideSum), Error> {
-        let admits = |&logit: &K| rule.passes_min_p(logit.into());
-        let admitted = match self.logits.last() {
-            Some(last) if admits(last) => self.logits.len(),
-            _ => self.logits.partition_point(admits),
+        let passes_min_p = |&logit: &K| rule.passes_min_p(logit.into());
+        let passing_count = match self.logits.last() {
+            Some(last) if passes_min_p(last) => self.logits.len(),
+            _ => self.logits.partition_point(passes_min_p),
         };
         weights.clear();
-        try_reserve(weights, admitted.div_ceil(LANES))?;
-        let candidates = Self { logits: &self.logits[..admitted], tokens: &self.tokens[..admitted] };
+        try_reserve(weights, passing_count.div_ceil(LANES))?;
+        let candidates =
+            Self { logits: &self.logits[..passing_count], tokens: &self.tokens[..passing_count] };
         Ok(dispatch(SampleSortedOp { candidates, rule, vocabulary_weight, race, weights }))
     }
 }
@@ -73,34 +79,37 @@ impl<K: Logit> SimdOp for SampleSortedOp<'_, K> {
             self;
         for logits in logits.chunks(LANES) {
             let logits = convert_and_pad(logits, Into::into);
-            let mut own = [0.0; LANES];
+            let mut chunk_weights = [0.0; LANES];
             for lane in 0..LANES {
-                own[lane] = rule.weight(logits[lane]);
+                chunk_weights[lane] = rule.weight(logits[lane]);
             }
-            weights.push(own);
+            weights.push(chunk_weights);
         }
         let (count, total) =
             nucleus_size_and_weight(rule, &weights.as_flattened()[..logits.len()], vocabulary_weight);
 
-        let (mut rank, mut least) = (0, ExponentialRace::NO_ENTRY);
-        for (nth, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
-            let (mut all, mut scores) = (convert_and_pad(tokens, i32::cast_unsigned), [0.0; LANES]);
+        let mut position = 0;
+        let mut best_entry = ExponentialRace::NO_ENTRY;
+        for (chunk, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
+            let mut ids = convert_and_pad(tokens, i32::cast_unsigned);
+            let mut scores = [0.0; LANES];
             if race.ids.is_some() {
-                all = all.map(|token| race.token_id(token));
+                ids = ids.map(|token| race.token_id(token));
             }
             for lane in 0..LANES {
-                scores[lane] = race.race.score(weights[lane], all[lane]);
+                scores[lane] = race.race.score(weights[lane], ids[lane]);
             }
             for lane in 0..tokens.len() {
-                let entry = ExponentialRace::pack_entry(scores[lane], all[lane]);
-                (rank, least) = if entry < least { (nth * LANES + lane, entry) } else { (rank, least) };
+                let entry = ExponentialRace::pack_entry(scores[lane], ids[lane]);
+                (position, best_entry) =
+                    if entry < best_entry { (chunk * LANES + lane, entry) } else { (position, best_entry) };
             }
         }
-        (rank, count, total)
+        (position, count, total)
     }
 }
 
-/// What `convert` makes of up to [`LANES`] items, of which the last repeats.
+/// Converts between 1 and [`LANES`] items, and fills any remaining lanes by repeating the last item.
 #[inline(always)]
 fn convert_and_pad<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LANES] {
     match items.as_array::<LANES>() {
@@ -109,23 +118,24 @@ fn convert_and_pad<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LAN
     }
 }
 
-/// How many of the tokens with these `weights` top-p leaves, and their units.
+/// Returns how many of the first tokens top-p keeps, and their total fixed-point weight. `weights` must be in
+/// descending order of logit.
 #[inline(always)]
 fn nucleus_size_and_weight(
     rule: SamplingRule,
     weights: &[f32],
-    vocabulary: Option<WideSum>,
+    vocabulary_weight: Option<WideSum>,
 ) -> (usize, WideSum) {
-    let with =
-        |units: WideSum, &weight: &f32| units.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
-    let all = weights.iter().fold(WideSum::default(), with);
-    let limit = rule.top_p_limit(vocabulary.unwrap_or(all));
-    if !all.exceeds(limit) {
-        return (weights.len(), all);
+    let add_weight =
+        |sum: WideSum, &weight: &f32| sum.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
+    let total = weights.iter().fold(WideSum::default(), add_weight);
+    let limit = rule.top_p_limit(vocabulary_weight.unwrap_or(total));
+    if !total.exceeds(limit) {
+        return (weights.len(), total);
     }
-    let (mut count, mut through) = (0, WideSum::default());
-    while !through.exceeds(limit) {
-        (count, through) = (count + 1, with(through, &weights[count]));
+    let (mut count, mut cumulative) = (0, WideSum::default());
+    while !cumulative.exceeds(limit) {
+        (count, cumulative) = (count + 1, add_weight(cumulative, &weights[count]));
     }
-    (count, through)
+    (count, cumulative)
 }

@@ -1,4 +1,5 @@
-//! What is kept of the keys that reach a bound.
+//! The two representations of a candidate, with and without its index, and the final selection among the
+//! candidates.
 
 use super::sort::sort_descending;
 use crate::cpu::io::output::RowWriter;
@@ -7,48 +8,52 @@ use crate::cpu::runtime::scratch::{IndexedCandidate, KeyOnlyCandidate, RankWithS
 use crate::cpu::runtime::workers::SegmentWorkers;
 use crate::key::Key;
 
-/// What is kept of a key that may be selected. Compares as keys are preferred.
+/// A key that has passed the bound. Candidates are ordered so that the preferred one compares as larger.
 pub(crate) trait SegmentCandidate<R: RankWithScratch>: Copy + Ord + Send + Sync {
     fn new(rules: SelectionRules, rank: R, index: usize) -> Self;
     fn rank(self) -> R;
-    /// Changes the order from that of the selection to that of the output.
+    /// Re-encodes the candidates so that sorting them in descending order gives the order of a sorted output.
     fn prepare_output_order(candidates: &mut [Self], rules: SelectionRules);
+    /// Writes this candidate to `slot` of the output row. If the output is sorted by key,
+    /// [`prepare_output_order`](Self::prepare_output_order) must have been called first.
     fn write<K: Key<Ordered = R>>(
         self,
         rules: SelectionRules,
-        offset: usize,
-        sink: &mut RowWriter<'_, '_, K>,
+        slot: usize,
+        writer: &mut RowWriter<'_, '_, K>,
     );
+    /// Returns the buffer of `scratch` that holds this type of candidate.
     fn scratch_buffer(scratch: &mut SelectionScratch<R>) -> &mut Vec<Self>;
 }
 
-/// The most candidates that are sorted for `wanted` items. If there are more, the surplus is dropped first.
-pub(crate) const fn max_sorted_candidates(wanted: usize) -> usize {
-    wanted + wanted / 4
+/// Returns the maximum number of candidates that are sorted in order to output `k` items. If there are more,
+/// all but the `k` best are dropped before the sort.
+pub(crate) const fn max_sorted_candidates(k: usize) -> usize {
+    k + k / 4
 }
 
-/// Writes the `wanted` best candidates. There are at least so many.
+/// Writes the `k` best candidates to the output row. There must be at least `k` candidates.
 pub(super) fn write_best<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     candidates: &mut Vec<W>,
-    wanted: usize,
+    k: usize,
     rules: SelectionRules,
     workers: SegmentWorkers,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) {
-    if candidates.len() > wanted && (!rules.sorts_by_key || candidates.len() > max_sorted_candidates(wanted))
-    {
-        candidates.select_nth_unstable_by(wanted, |a, b| b.cmp(a));
-        candidates.truncate(wanted);
+    if candidates.len() > k && (!rules.sorts_by_key || candidates.len() > max_sorted_candidates(k)) {
+        candidates.select_nth_unstable_by(k, |a, b| b.cmp(a));
+        candidates.truncate(k);
     }
     if rules.sorts_by_key {
-        if candidates.len() > wanted {
+        // The tie-break decides which candidates are dropped, and it can differ from the output order.
+        if candidates.len() > k {
             sort_descending(candidates, workers);
-            candidates.truncate(wanted);
+            candidates.truncate(k);
         }
         W::prepare_output_order(candidates, rules);
         sort_descending(candidates, workers);
     }
-    candidates.iter().enumerate().for_each(|(offset, candidate)| candidate.write(rules, offset, sink));
+    candidates.iter().enumerate().for_each(|(slot, candidate)| candidate.write(rules, slot, writer));
 }
 
 impl<R: RankWithScratch> SegmentCandidate<R> for KeyOnlyCandidate<R> {
@@ -65,10 +70,10 @@ impl<R: RankWithScratch> SegmentCandidate<R> for KeyOnlyCandidate<R> {
     fn write<K: Key<Ordered = R>>(
         self,
         _rules: SelectionRules,
-        offset: usize,
-        sink: &mut RowWriter<'_, '_, K>,
+        slot: usize,
+        writer: &mut RowWriter<'_, '_, K>,
     ) {
-        sink.write_from_rank(offset, self.0);
+        writer.write_from_rank(slot, self.0);
     }
     fn scratch_buffer(scratch: &mut SelectionScratch<R>) -> &mut Vec<Self> {
         &mut scratch.key_only_candidates
@@ -90,7 +95,7 @@ impl<R: RankWithScratch> SegmentCandidate<R> for IndexedCandidate<R> {
     }
     fn prepare_output_order(candidates: &mut [Self], rules: SelectionRules) {
         if rules.ties == PreferredTies::Last {
-            // Selected by the larger index, but written by the smaller.
+            // Ties were selected by the larger index, but are written in ascending index order.
             candidates.iter_mut().for_each(|candidate| candidate.0 = R::flip_index(candidate.0));
         }
     }
@@ -98,12 +103,12 @@ impl<R: RankWithScratch> SegmentCandidate<R> for IndexedCandidate<R> {
     fn write<K: Key<Ordered = R>>(
         self,
         rules: SelectionRules,
-        offset: usize,
-        sink: &mut RowWriter<'_, '_, K>,
+        slot: usize,
+        writer: &mut RowWriter<'_, '_, K>,
     ) {
         let index = R::unpack_index(self.0);
-        let inverted = rules.sorts_by_key || rules.ties == PreferredTies::First;
-        sink.write_item(offset, (if inverted { !index } else { index }) as usize);
+        let is_inverted = rules.sorts_by_key || rules.ties == PreferredTies::First;
+        writer.write_item(slot, (if is_inverted { !index } else { index }) as usize);
     }
     fn scratch_buffer(scratch: &mut SelectionScratch<R>) -> &mut Vec<Self> {
         &mut scratch.indexed_candidates

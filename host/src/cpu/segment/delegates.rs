@@ -1,14 +1,16 @@
-//! A bound for a small k: a delegate for each group of keys bounds the k-th key from below.
+//! Finds a lower bound on the k-th [rank](crate::cpu#ranks) from delegates, which suits a small k. The method
+//! is that of Gaihre et al., "Dr. Top-k" (SC '21).
 //!
-//! The largest key of a group stands for it. The k-th largest of these delegates is a lower bound of the k-th
-//! largest key, whatever the keys are: k groups hold a key at least as large. Fewer than k groups hold a key
-//! above it. Only these groups, and those whose delegate equals the bound, are read again; if they are a
-//! large part of the segment, all keys are. After the delegate-centric top-k of Gaihre et al. ("Dr. Top-k",
-//! SC '21).
+//! The keys are divided into groups, and a group's largest rank is its *delegate*. The k-th largest delegate
+//! is a valid bound for any input, because k groups each hold a key that is at least as large. Fewer than k
+//! groups hold a key above it. Only the groups whose delegate reaches the bound are read again, unless they
+//! make up so much of the segment that a second pass over all keys is faster.
 //!
-//! A chunk is `group` blocks of [`lanes`] neighbouring keys; lane `l` of all its blocks is one group, so that
-//! taking the maxima is plain vector arithmetic. The blocks behind the last whole chunk are a chunk of fewer
-//! rows, and the keys behind the last whole block stand for themselves.
+//! The segment is viewed as a matrix with [`lane_count`] keys per row, and `group_size` consecutive rows form
+//! a
+//! *chunk*. Each column of a chunk is one group, so the delegates are lane-wise maxima of vectors. The rows
+//! after the last full chunk form a *partial chunk*, and each key after the last full row is its own
+//! delegate.
 
 use super::candidate::SegmentCandidate;
 use super::filter::for_each_equal;
@@ -23,45 +25,45 @@ use crate::key::{Key, RankBits};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
-/// Keys that one vector step takes: 64 bytes of them.
+/// Returns the number of keys in 64 bytes, which are processed as one vector.
 pub(crate) const fn lane_count<R: RankBits>() -> usize {
     64 / size_of::<R>()
 }
 
-/// Fewer keys a group than this save less than delegates cost; a sample bounds the k-th key better then.
+/// With smaller groups, delegates cost more than they save, and a sample is the better way to find a bound.
 const MIN_GROUP_SIZE: usize = 8;
 
-/// From this size of a segment on, one pass after a sample takes less time than two passes with delegates.
+/// From this segment size on, a sample and one pass take less time than delegates and a second pass.
 const MIN_BYTES_FOR_KEY_SAMPLE: usize = 64 << 10;
 
-/// Keys per group; `None` if a [sample](super::sample) is faster.
+/// Returns the number of keys per group, or `None` if a [sample](super::key_sample) is faster than delegates.
 ///
-/// More delegates cost more to select from, larger groups cost more to search again: √(k·len) delegates
-/// balance the two. At least 4k of them keep the bound tight: on random keys it then lets about 1.1 k keys
-/// through.
+/// More delegates take longer to select from, whereas larger groups take longer to read again. √(k·len)
+/// delegates balance the two costs. There are always at least 4k delegates, to keep the bound tight: about
+/// 1.1 × k random keys then pass it.
 pub(crate) const fn group_size<K>(len: usize, k: usize) -> Option<usize> {
-    let balanced = ((k as u64) * (len as u64)).isqrt() as usize;
-    let delegates = if balanced / 4 >= k { balanced } else { k.saturating_mul(4) };
-    let Some(group @ MIN_GROUP_SIZE..) = len.checked_div(delegates) else { return None };
+    let balanced_count = ((k as u64) * (len as u64)).isqrt() as usize;
+    let delegate_count = if balanced_count / 4 >= k { balanced_count } else { k.saturating_mul(4) };
+    let Some(size @ MIN_GROUP_SIZE..) = len.checked_div(delegate_count) else { return None };
     let is_long = len >= MIN_BYTES_FOR_KEY_SAMPLE / size_of::<K>();
-    if is_long && is_second_pass_faster(len, k, group) { None } else { Some(group) }
+    if is_long && is_second_pass_faster(len, k, size) { None } else { Some(size) }
 }
 
-/// Whether reading `k` groups again, key by key, takes longer than a second pass over all `len` keys with
-/// vectors.
-pub(crate) const fn is_second_pass_faster(len: usize, k: usize, group: usize) -> bool {
-    k.saturating_mul(group) > len / 16
+/// Returns whether a second vectorised pass over all `len` keys is faster than reading `k` groups again, one
+/// key at a time.
+pub(crate) const fn is_second_pass_faster(len: usize, k: usize, group_size: usize) -> bool {
+    k.saturating_mul(group_size) > len / 16
 }
 
-/// Where the groups of a segment lie.
+/// How a segment is divided into chunks and groups, as described in [the module's documentation](self).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DelegateLayout {
     len: usize,
     lanes: usize,
     group_size: usize,
-    /// Chunks of `group` rows.
+    /// The number of chunks that have `group_size` rows.
     full_chunks: usize,
-    /// Rows of the chunk behind them.
+    /// The number of rows after the last full chunk.
     partial_chunk_rows: usize,
 }
 
@@ -78,7 +80,7 @@ impl DelegateLayout {
         }
     }
 
-    /// The number of delegates: at least len / group.
+    /// Returns the number of delegates, which is at least `len / group_size`.
     pub(crate) const fn delegate_count(self) -> usize {
         self.full_chunk_delegates() + self.partial_chunk_delegates() + self.len % self.lanes
     }
@@ -91,69 +93,70 @@ impl DelegateLayout {
         if self.partial_chunk_rows > 0 { self.lanes } else { 0 }
     }
 
-    /// The keys in whole chunks.
     const fn full_chunk_keys(self) -> usize {
         self.full_chunks * self.group_size * self.lanes
     }
 
-    /// The first key that delegate `d` stands for, and their number. They are [`lanes`] apart.
+    /// Returns the index of the first key in a delegate's group, and the number of keys in that group. The
+    /// keys are [`lane_count`] apart.
     #[inline(always)]
-    fn group_start_and_len(self, d: usize) -> (usize, usize) {
+    fn group_start_and_len(self, delegate: usize) -> (usize, usize) {
         let Self { len, lanes, group_size, .. } = self;
-        if d < self.full_chunk_delegates() {
-            (d / lanes * group_size * lanes + d % lanes, group_size)
-        } else if d < self.full_chunk_delegates() + self.partial_chunk_delegates() {
-            (self.full_chunk_keys() + d - self.full_chunk_delegates(), self.partial_chunk_rows)
+        if delegate < self.full_chunk_delegates() {
+            (delegate / lanes * group_size * lanes + delegate % lanes, group_size)
+        } else if delegate < self.full_chunk_delegates() + self.partial_chunk_delegates() {
+            (self.full_chunk_keys() + delegate - self.full_chunk_delegates(), self.partial_chunk_rows)
         } else {
-            (len - (self.delegate_count() - d), 1)
+            (len - (self.delegate_count() - delegate), 1)
         }
     }
 }
 
-/// Fills `out` with the delegates of a segment.
+/// Replaces the contents of `out` with the delegates of a segment.
 pub(crate) fn collect<K: Key>(
     ranks: SegmentRanks<'_, K>,
-    group: usize,
+    group_size: usize,
     workers: SegmentWorkers,
     out: &mut Vec<K::Ordered>,
 ) {
     match size_of::<K::Ordered>() {
-        1 => collect_with_lanes::<K, 64>(ranks, group, workers, out),
-        2 => collect_with_lanes::<K, 32>(ranks, group, workers, out),
-        4 => collect_with_lanes::<K, 16>(ranks, group, workers, out),
-        _ => collect_with_lanes::<K, 8>(ranks, group, workers, out),
+        1 => collect_with_lanes::<K, 64>(ranks, group_size, workers, out),
+        2 => collect_with_lanes::<K, 32>(ranks, group_size, workers, out),
+        4 => collect_with_lanes::<K, 16>(ranks, group_size, workers, out),
+        _ => collect_with_lanes::<K, 8>(ranks, group_size, workers, out),
     }
 }
 
 fn collect_with_lanes<K: Key, const W: usize>(
     ranks: SegmentRanks<'_, K>,
-    group: usize,
+    group_size: usize,
     workers: SegmentWorkers,
     out: &mut Vec<K::Ordered>,
 ) {
-    let layout = DelegateLayout::new::<K::Ordered>(ranks.len(), group);
+    let layout = DelegateLayout::new::<K::Ordered>(ranks.len(), group_size);
     debug_assert_eq!(W, layout.lanes);
     out.clear();
     out.resize(layout.full_chunk_delegates() + layout.partial_chunk_delegates(), K::Ordered::ZERO);
-    let (whole, short) = out.split_at_mut(layout.full_chunk_delegates());
+    let (full_chunks_out, partial_chunk_out) = out.split_at_mut(layout.full_chunk_delegates());
     if workers == SegmentWorkers::Pool {
-        // Stripes of about 2^16 keys: long enough to be worth a task, short enough to balance.
-        let chunks_per_stripe = ((1 << 16) / (group * W)).max(1);
-        parallel::for_each_chunk(whole, chunks_per_stripe * W, |stripe, out| {
-            let start = stripe * chunks_per_stripe * group * W;
-            dispatch(GroupMaximaOp::<K, W> { ranks, rows: group, start, out });
+        // Each task takes about 2^16 keys, which is enough to be worth a task, and few enough to balance the
+        // load.
+        let chunks_per_stripe = ((1 << 16) / (group_size * W)).max(1);
+        parallel::for_each_chunk(full_chunks_out, chunks_per_stripe * W, |stripe, out| {
+            let start = stripe * chunks_per_stripe * group_size * W;
+            dispatch(GroupMaximaOp::<K, W> { ranks, rows: group_size, start, out });
         });
     } else {
-        dispatch(GroupMaximaOp::<K, W> { ranks, rows: group, start: 0, out: whole });
+        dispatch(GroupMaximaOp::<K, W> { ranks, rows: group_size, start: 0, out: full_chunks_out });
     }
-    let (rows, start) = (layout.partial_chunk_rows, layout.full_chunk_keys());
-    dispatch(GroupMaximaOp::<K, W> { ranks, rows, start, out: short });
+    let rows = layout.partial_chunk_rows;
+    let start = layout.full_chunk_keys();
+    dispatch(GroupMaximaOp::<K, W> { ranks, rows, start, out: partial_chunk_out });
     out.extend(ranks.iter_range(ranks.len() - ranks.len() % W..ranks.len()));
 }
 
-/// Takes the lane-wise maxima of chunks of `rows` rows from key `start` on, as many as `out` has room for.
-///
-/// A type, as a closure is not always inlined into the code for the vector unit.
+/// Fills `out` with the lane-wise maxima of consecutive chunks, `W` maxima per chunk. Each chunk has `rows`
+/// rows of `W` keys, and the first chunk begins at key `start`.
 pub(crate) struct GroupMaximaOp<'a, K: Key, const W: usize> {
     pub(crate) ranks: SegmentRanks<'a, K>,
     pub(crate) rows: usize,
@@ -170,13 +173,12 @@ impl<K: Key, const W: usize> SimdOp for GroupMaximaOp<'_, K, W> {
         for out in out.as_chunks_mut::<W>().0 {
             let mut largest = ranks.load_block::<W>(start);
             for row in 1..rows {
-                let block = ranks.load_block::<W>(start + row * W);
+                let row_ranks = ranks.load_block::<W>(start + row * W);
                 ranks.prefetch_ahead(start + row * W, W);
                 for lane in 0..W {
-                    largest[lane] = largest[lane].vectorizable_max(block[lane]);
+                    largest[lane] = largest[lane].vectorizable_max(row_ranks[lane]);
                 }
-                // Otherwise LLVM makes vectors of a lane's keys in several rows, which it has to gather one
-                // by one.
+                // This barrier stops LLVM from vectorising across rows, which would load the keys one by one.
                 core::hint::black_box(());
             }
             out.copy_from_slice(&largest);
@@ -185,8 +187,8 @@ impl<K: Key, const W: usize> SimdOp for GroupMaximaOp<'_, K, W> {
     }
 }
 
-/// Appends every key of at least `bound`, given the delegates that [`collect`] filled, in no particular
-/// order.
+/// Appends every key whose rank is at least `bound` to `out`, in no particular order. `delegates` must come
+/// from [`collect`].
 pub(crate) fn gather_at_least<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     ranks: SegmentRanks<'_, K>,
     group_size: usize,
@@ -198,7 +200,7 @@ pub(crate) fn gather_at_least<K: Key<Ordered: RankWithScratch>, W: SegmentCandid
     dispatch(GatherAtLeastOp { ranks, group_size, delegates, bound, rules, out });
 }
 
-/// The work of [`gather_at_least`]: if a delegate is below the bound, so is its whole group.
+/// The loop of [`gather_at_least`]. It skips each group whose delegate is below the bound.
 struct GatherAtLeastOp<'a, K: Key, W> {
     ranks: SegmentRanks<'a, K>,
     group_size: usize,
@@ -216,17 +218,18 @@ impl<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>> SimdOp f
         let Self { ranks, group_size, delegates, bound, rules, out } = self;
         let layout = DelegateLayout::new::<K::Ordered>(ranks.len(), group_size);
         let delegates = SegmentRanks::new(delegates, RankOrder::IDENTITY);
-        // Each key of a group lies in a different cache line. A step prefetches as many lines as a group
-        // reads.
+        // Each key of a group is in a different cache line, so each step prefetches as many lines as are read
+        // for one group.
         let mut prefetcher = Prefetcher::new(ranks.upcoming_keys, group_size * CACHE_LINE_BYTES);
         for block in (0..delegates.len()).step_by(KEYS_PER_BLOCK) {
-            let mut reached = delegates.bitmask(simd, block, RankPredicate::AtLeast(bound));
-            while reached != 0 {
-                let (first, rows) = layout.group_start_and_len(block + reached.trailing_zeros() as usize);
+            let mut groups_to_read = delegates.bitmask(simd, block, RankPredicate::AtLeast(bound));
+            while groups_to_read != 0 {
+                let (first, rows) =
+                    layout.group_start_and_len(block + groups_to_read.trailing_zeros() as usize);
                 let index = |row| first + row * lane_count::<K::Ordered>();
                 prefetcher.step();
-                // Usually one key of a group passes. The processor predicts that, but would not predict
-                // which.
+                // Collect a bitmask instead of branching on each key. Usually exactly one key of a group
+                // passes, and the branch predictor can learn that count, but not which key it is.
                 for start in (0..rows).step_by(KEYS_PER_BLOCK) {
                     let mut passed = 0u64;
                     for row in (start..rows.min(start + KEYS_PER_BLOCK)).rev() {
@@ -238,28 +241,29 @@ impl<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>> SimdOp f
                         passed &= passed - 1;
                     }
                 }
-                reached &= reached - 1;
+                groups_to_read &= groups_to_read - 1;
             }
         }
     }
 }
 
-/// Calls `found` with `wanted` of the keys equal to `bound`, as `ties` says.
+/// Calls `found` with the index of each of the `needed` most preferred keys whose rank equals `bound`.
 pub(crate) fn for_each_tie<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
-    group: usize,
+    group_size: usize,
     delegates: &[K::Ordered],
     bound: K::Ordered,
-    wanted: usize,
+    needed: usize,
     ties: PreferredTies,
     mut found: impl FnMut(usize),
 ) {
-    let layout = DelegateLayout::new::<K::Ordered>(ranks.len(), group);
-    let chunk_keys = group * layout.lanes;
-    let mut left = wanted;
-    let mut visit = |keys: Range<usize>| left -= for_each_equal(ranks, keys, bound, left, ties, &mut found);
+    let layout = DelegateLayout::new::<K::Ordered>(ranks.len(), group_size);
+    let chunk_keys = group_size * layout.lanes;
+    let mut remaining = needed;
+    let mut visit =
+        |keys: Range<usize>| remaining -= for_each_equal(ranks, keys, bound, remaining, ties, &mut found);
     let tail = layout.full_chunk_keys()..ranks.len();
-    // A chunk none of whose delegates reaches the bound holds no tie.
+    // A chunk can hold a tie only if one of its delegates reaches the bound.
     let visit_chunk = |chunk: usize, visit: &mut dyn FnMut(Range<usize>)| {
         let delegates = &delegates[chunk * layout.lanes..(chunk + 1) * layout.lanes];
         if delegates.iter().fold(false, |any, &delegate| any | (delegate >= bound)) {

@@ -1,4 +1,4 @@
-//! Passes over all keys of a segment that keep few of them.
+//! Vectorised passes over a segment that find the few keys above a bound, or equal to it.
 
 use super::candidate::SegmentCandidate;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
@@ -12,10 +12,11 @@ use crate::key::Key;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Keys whose indices are collected before they become candidates.
+/// The number of keys that are tested before the ones that passed are appended to the candidates.
 const KEYS_PER_TILE: usize = 16 * KEYS_PER_BLOCK;
 
-/// Appends every key above `bound`. If there are more than `most`, it may stop at any greater number.
+/// Appends every key whose rank is above `bound` to `out`. It may stop early once it has found more than
+/// `max_candidates` keys.
 pub(crate) fn gather_above<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     ranks: SegmentRanks<'_, K>,
     bound: K::Ordered,
@@ -35,19 +36,19 @@ pub(crate) fn gather_above<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate
         });
     }
     let mut stripes = vec![Vec::new(); ranks.len().div_ceil(KEYS_PER_STRIPE)];
-    let found = AtomicUsize::new(0);
+    let found_count = AtomicUsize::new(0);
     parallel::for_each_chunk(&mut stripes, 1, |stripe, out| {
         let key_range = stripe * KEYS_PER_STRIPE..ranks.len().min((stripe + 1) * KEYS_PER_STRIPE);
-        if found.load(Relaxed) <= max_candidates {
+        if found_count.load(Relaxed) <= max_candidates {
             dispatch(GatherAboveOp { ranks, key_range, bound, max_candidates, rules, out: &mut out[0] });
-            found.fetch_add(out[0].len(), Relaxed);
+            found_count.fetch_add(out[0].len(), Relaxed);
         }
     });
-    out.reserve_exact(found.into_inner());
+    out.reserve_exact(found_count.into_inner());
     stripes.iter().for_each(|stripe| out.extend_from_slice(stripe));
 }
 
-/// Appends the keys above `bound` in a range.
+/// The loop of [`gather_above`], for the keys in `key_range`.
 struct GatherAboveOp<'a, K: Key, W> {
     ranks: SegmentRanks<'a, K>,
     key_range: Range<usize>,
@@ -77,8 +78,8 @@ impl<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>> SimdOp f
                 prefetcher.step();
                 let mut passed = ranks.bitmask(simd, tile + block, RankPredicate::Above(bound));
                 let end = count + passed.count_ones() as usize;
-                // A branch for each set bit would often be mispredicted. Offsets beyond `end` are overwritten
-                // or ignored.
+                // A branch for each set bit would often be mispredicted, so the bits are extracted four at a
+                // time. The surplus offsets past `end` are later overwritten or ignored.
                 loop {
                     for offset in &mut offsets[count..][..UNROLL_FACTOR] {
                         *offset = block as u16 + passed.trailing_zeros() as u16;
@@ -97,37 +98,39 @@ impl<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>> SimdOp f
     }
 }
 
-/// Calls `found` with up to `wanted` of the keys that are equal to `bound`, as `ties` says: the first ones in
-/// index order, or the last ones from the end. Returns how many there were.
+/// Calls `found` with the indices of up to `needed` keys in `key_range` whose rank equals `bound`, and
+/// returns the number of calls. The search starts at the end of the range that `ties` prefers.
 pub(crate) fn for_each_equal<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     key_range: Range<usize>,
     bound: K::Ordered,
-    wanted: usize,
+    needed: usize,
     ties: PreferredTies,
     mut found: impl FnMut(usize),
 ) -> usize {
-    let mut left = wanted;
+    let mut remaining = needed;
     let visit = &mut |start, mut equal| {
-        while equal != 0 && left > 0 {
+        while equal != 0 && remaining > 0 {
             found(start + ties.pop_preferred_bit(&mut equal));
-            left -= 1;
+            remaining -= 1;
         }
-        left > 0
+        remaining > 0
     };
-    if wanted > 0 {
+    if needed > 0 {
         dispatch(FindEqualOp { ranks, key_range, bound, ties, visit });
     }
-    wanted - left
+    needed - remaining
 }
 
-/// The search of [`for_each_equal`], which is compiled once for all its callers.
+/// The loop of [`for_each_equal`]. Its callback is a trait object, so that it is compiled once for all
+/// callers.
 struct FindEqualOp<'a, K: Key> {
     ranks: SegmentRanks<'a, K>,
     key_range: Range<usize>,
     bound: K::Ordered,
     ties: PreferredTies,
-    /// Gets the first key of a block and a bit for each equal one, and says whether more are wanted.
+    /// Receives the index of a block's first key and a bitmask of the block's equal keys. It returns whether
+    /// the search should continue.
     visit: &'a mut dyn FnMut(usize, u64) -> bool,
 }
 

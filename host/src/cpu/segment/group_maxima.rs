@@ -1,7 +1,7 @@
-//! Few items of a short segment: a bound from the maxima of groups, and places by counting. Nothing is
-//! allocated or sorted.
+//! Selects a few items from a short segment, without allocating or sorting.
 //!
-//! The groups are those of [`delegates`](super::delegates), but there are always 32.
+//! The keys are divided into 32 groups, as for [`delegates`](super::delegates), and the k-th largest group
+//! maximum is the bound. Each candidate's output slot is then the number of better candidates.
 
 use super::bisection;
 use super::delegates::GroupMaximaOp;
@@ -15,37 +15,37 @@ use crate::key::{Key, RankBits};
 use cluster_topk_abi::key_order::KeyBits;
 
 const GROUP_COUNT: usize = 32;
-/// The lengths for which it is faster: with fewer keys the maxima say little.
+/// The segment lengths for which this method is the fastest. With fewer keys, the maxima give a poor bound.
 const SUPPORTED_LENGTHS: core::ops::RangeInclusive<usize> = 2 * GROUP_COUNT..=4096;
-/// With more items many groups hold two of them, and the bound lets many keys through.
+/// With a larger k, many groups contain two of the best keys, so too many keys pass the bound.
 const MAX_K: usize = 16;
-/// Places for keys that reach the bound.
+/// The capacity of the array of candidates. The method gives up if more keys pass the bound.
 const MAX_CANDIDATES: usize = 64;
 
-/// Selects `k` items, best first. Returns false, and writes nothing, if this method does not apply.
+/// Writes the `k` best items, best first. If this method does not apply, it writes nothing and returns false.
 #[inline]
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
     rules: SelectionRules,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) -> bool {
-    // LLVM 22.1 never finishes selecting the instructions for these instances.
+    // LLVM 22.1 hangs in instruction selection for 64-bit keys on AArch64.
     if const { cfg!(target_arch = "aarch64") && size_of::<K>() == 8 } {
         return false;
     }
     k <= MAX_K
         && SUPPORTED_LENGTHS.contains(&ranks.len())
         && rules.selects_in_output_order()
-        && dispatch(GroupMaximaSelectOp { ranks, k, rules, sink })
+        && dispatch(GroupMaximaSelectOp { ranks, k, rules, writer })
 }
 
-/// The work of [`select`].
+/// The vectorised part of [`select`].
 struct GroupMaximaSelectOp<'s, 'r, 'o, K: Key> {
     ranks: SegmentRanks<'s, K>,
     k: usize,
     rules: SelectionRules,
-    sink: &'s mut RowWriter<'r, 'o, K>,
+    writer: &'s mut RowWriter<'r, 'o, K>,
 }
 
 impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_, K> {
@@ -53,28 +53,30 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> bool {
-        let Self { ranks, k, rules, sink } = self;
+        let Self { ranks, k, rules, writer } = self;
         let maxima = group_maxima(simd, ranks);
         let bound = kth_largest(&maxima, k);
-        // If maxima tie at the bound, many keys may. Then only larger keys are candidates, and ties fill the
-        // row.
+        // If several maxima equal the bound, many keys may equal it too. In that case only the keys above the
+        // bound are candidates, and ties fill the remaining slots afterwards. The search for candidates
+        // begins at `start`.
         let has_ties = bisection::count_where(&maxima, |rank| rank >= bound) > k;
-        let (least, mut start) = if !has_ties {
+        let (min_rank, mut start) = if !has_ties {
             (bound, 0)
         } else if bound == K::Ordered::ONES {
             (bound, ranks.len())
         } else {
-            // If no maximum is larger, only a key that belongs to no group can be.
-            let is_largest = bisection::count_where(&maxima, |rank| rank > bound) == 0;
+            // If no maximum is above the bound, only the last keys, which belong to no group, can be above
+            // it.
+            let is_bound_max = bisection::count_where(&maxima, |rank| rank > bound) == 0;
             (
                 K::Ordered::from_u64(bound.to_u64() + 1),
-                if is_largest { ranks.len() / GROUP_COUNT * GROUP_COUNT } else { 0 },
+                if is_bound_max { ranks.len() / GROUP_COUNT * GROUP_COUNT } else { 0 },
             )
         };
         let mut candidates = [<K::Ordered as RankBits>::Packed::default(); MAX_CANDIDATES];
         let mut count = 0;
         while start < ranks.len() {
-            let mut reached = ranks.bitmask(simd, start, RankPredicate::AtLeast(least));
+            let mut reached = ranks.bitmask(simd, start, RankPredicate::AtLeast(min_rank));
             if count + reached.count_ones() as usize > MAX_CANDIDATES {
                 return false;
             }
@@ -90,19 +92,19 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_
             start += KEYS_PER_BLOCK;
         }
         for &candidate in &candidates[..count] {
-            // No two candidates are equal.
-            let place = candidates[..count].iter().filter(|&&other| other > candidate).count();
-            if place < k {
+            // Candidates include their index, so no two are equal, and each gets a different slot.
+            let slot = candidates[..count].iter().filter(|&&other| other > candidate).count();
+            if slot < k {
                 let index = <K::Ordered as RankBits>::unpack_index(candidate);
-                sink.write_item(
-                    place,
+                writer.write_item(
+                    slot,
                     if rules.ties == PreferredTies::First { !index } else { index } as usize,
                 );
             }
         }
         if count < k {
             for_each_equal(ranks, 0..ranks.len(), bound, k - count, rules.ties, |index| {
-                sink.write_item(count, index);
+                writer.write_item(count, index);
                 count += 1;
             });
         }
@@ -110,8 +112,8 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_
     }
 }
 
-/// The largest key of each group. The keys behind the last whole group are left out, which only lowers the
-/// bound.
+/// Returns the largest rank of each group. The last `len % 32` keys belong to no group. Ignoring them can
+/// only lower the bound.
 #[inline(always)]
 fn group_maxima<K: Key>(simd: impl Simd, ranks: SegmentRanks<'_, K>) -> [K::Ordered; GROUP_COUNT] {
     let mut out = [K::Ordered::ZERO; GROUP_COUNT];
@@ -124,18 +126,18 @@ fn group_maxima<K: Key>(simd: impl Simd, ranks: SegmentRanks<'_, K>) -> [K::Orde
     out
 }
 
-/// The k-th largest of `ranks`: the least one that fewer than `k` are above.
+/// Returns the k-th largest of `ranks`, which is the smallest rank that fewer than `k` ranks exceed.
 #[inline(always)]
 fn kth_largest<R: RankBits>(ranks: &[R; GROUP_COUNT], k: usize) -> R {
-    let mut above = [0u32; GROUP_COUNT];
+    let mut larger_counts = [0u32; GROUP_COUNT];
     for &other in ranks {
         for group in 0..GROUP_COUNT {
-            above[group] += u32::from(other > ranks[group]);
+            larger_counts[group] += u32::from(other > ranks[group]);
         }
     }
     let mut kth = R::ONES;
     for group in 0..GROUP_COUNT {
-        let rank = if above[group] < k as u32 { ranks[group] } else { R::ONES };
+        let rank = if larger_counts[group] < k as u32 { ranks[group] } else { R::ONES };
         kth = if rank < kth { rank } else { kth };
     }
     kth

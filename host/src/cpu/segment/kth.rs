@@ -1,5 +1,8 @@
-//! The k-th key alone, for a large k (after Floyd and Rivest, 1975). A [`key_sample`] gives an interval that
-//! probably holds it, and one pass counts the keys above the interval and keeps those within.
+//! Finds only the k-th key, for a large k, by the method of Floyd and Rivest (1975).
+//!
+//! A [`key_sample`] gives an interval of ranks that probably contains the k-th key. One pass counts the keys
+//! above the interval and collects those within it, and the k-th key is then selected from the collected
+//! keys.
 
 use super::key_sample;
 use super::select::max_candidates;
@@ -11,13 +14,14 @@ use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
 use crate::key::Key;
 
-/// Whether the interval has fewer keys than a selection gathers.
+/// Returns whether [`find`] is faster than a full selection. That requires the interval to contain fewer keys
+/// than the selection would gather.
 pub(crate) fn is_faster_than_selection(len: usize, k: usize) -> bool {
     len >= 1 << 13 && k >= 8 * len / key_sample::max_size(len).isqrt()
 }
 
-/// The k-th of the keys that are allowed, as a selection would find it, and the number of its ties. `None` if
-/// the sample misleads, or they are fewer.
+/// Returns the k-th best allowed key, exactly as a full selection would report it, and the number of allowed
+/// keys with its rank. Returns `None` if the sample is misleading, or if fewer than `k` keys are allowed.
 pub(crate) fn find<K: Key<Ordered: RankWithScratch>>(
     allowed: AllowedKeys<'_, K>,
     k: usize,
@@ -29,7 +33,7 @@ pub(crate) fn find<K: Key<Ordered: RankWithScratch>>(
     })
 }
 
-/// The work of [`find`].
+/// The passes of [`find`] over the segment.
 struct FindKthOp<'f, K: Key> {
     allowed: AllowedKeys<'f, K>,
     k: usize,
@@ -43,36 +47,43 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for FindKthOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> Self::Output {
-        let Self { allowed, k, ties, interval: [least, greatest], ranks_in_interval } = self;
-        let mut better = 0;
+        let Self { allowed, k, ties, interval: [min_rank, max_rank], ranks_in_interval } = self;
+        let mut better_count = 0;
         ranks_in_interval.clear();
         for block in 0..allowed.block_count() {
-            let above = allowed.bitmask_where(simd, block, RankPredicate::Above(greatest));
-            let mut kept = allowed.bitmask_where(simd, block, RankPredicate::AtLeast(least)) & !above;
-            better += above.count_ones() as usize;
-            while kept != 0 {
+            let above = allowed.bitmask_where(simd, block, RankPredicate::Above(max_rank));
+            let mut in_interval =
+                allowed.bitmask_where(simd, block, RankPredicate::AtLeast(min_rank)) & !above;
+            better_count += above.count_ones() as usize;
+            while in_interval != 0 {
                 ranks_in_interval.push(
-                    allowed.rank(block * KEYS_PER_BLOCK + PreferredTies::First.pop_preferred_bit(&mut kept)),
+                    allowed.rank(
+                        block * KEYS_PER_BLOCK + PreferredTies::First.pop_preferred_bit(&mut in_interval),
+                    ),
                 );
             }
             if ranks_in_interval.len() > max_candidates(k) {
                 return None;
             }
         }
-        let place = (better + ranks_in_interval.len()).checked_sub(k).filter(|_| better < k)?;
-        let rank = *ranks_in_interval.select_nth_unstable(place).1;
-        better += ranks_in_interval.iter().filter(|&&other| other > rank).count();
-        let equal = ranks_in_interval.iter().filter(|&&other| other == rank).count() as u32;
-        // Equal keys may differ in their signs. So it is the first of those that would be selected.
-        let mut left = if ties == PreferredTies::First { 1 } else { k - better };
+        // Give up unless the k-th key is within the interval.
+        let ascending_position =
+            (better_count + ranks_in_interval.len()).checked_sub(k).filter(|_| better_count < k)?;
+        let rank = *ranks_in_interval.select_nth_unstable(ascending_position).1;
+        better_count += ranks_in_interval.iter().filter(|&&other| other > rank).count();
+        let tie_count = ranks_in_interval.iter().filter(|&&other| other == rank).count() as u32;
+        // Tied keys can differ in their sign, so it matters which one is reported: the selected tie with the
+        // smallest index. If ties go to the larger index, that is the last of the selected ties in a backward
+        // search.
+        let mut remaining_ties = if ties == PreferredTies::First { 1 } else { k - better_count };
         for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count()))
         {
             let mut bits = allowed.bitmask_where(simd, block, RankPredicate::Equal(rank));
             while bits != 0 {
                 let position = (block * KEYS_PER_BLOCK + ties.pop_preferred_bit(&mut bits)) as u32;
-                left -= 1;
-                if left == 0 {
-                    return Some((KthPosition { position, better_count: better as u32 }, equal));
+                remaining_ties -= 1;
+                if remaining_ties == 0 {
+                    return Some((KthPosition { position, better_count: better_count as u32 }, tie_count));
                 }
             }
         }

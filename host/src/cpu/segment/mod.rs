@@ -1,10 +1,13 @@
-//! The methods for one segment. [`select`] chooses among them.
+//! The methods that select from one segment. [`select`] chooses among them. They all compare keys by
+//! [rank](super#ranks), an integer that is larger for a better key.
 //!
-//! Few items of a short segment are found without scratch memory ([`repeated_max`], [`counting`], [`group_maxima`]). Sorted
-//! segments are recognised ([`monotone`]). For the others the k-th key is bounded from below, by
-//! [`delegates`] for a small k and by a [`key_sample`] for a large one, so that few keys are left to select from.
-//! Long segments with a mask, and those that mislead the sample, are [`streamed`]. A large k without items
-//! needs only the [`kth`] key.
+//! | case | method |
+//! | --- | --- |
+//! | a short segment, mostly with a small k | [`repeated_max`], [`counting`] or [`group_maxima`], which need no scratch memory |
+//! | a segment that is already sorted | [`monotone`] |
+//! | any other segment | find a lower bound on the k-th rank, and select among the few candidates that pass it. The bound comes from [`delegates`] for a small k, and from a [`key_sample`] for a large k |
+//! | a long segment with a mask, or with too many candidates | [`streamed`] |
+//! | a large k, if only the k-th key is output | [`kth`] |
 
 mod bisection;
 pub(super) mod candidate;

@@ -1,7 +1,8 @@
-//! Very few items of a short segment: the maximum, again and again. Each time its key is taken out.
+//! Selects very few items from a short segment, by repeatedly finding the largest rank and setting it to
+//! zero.
 //!
-//! This takes about `k` sweeps over keys that lie in registers or in the first cache. The other ways need a
-//! bound first, which costs more than a few such sweeps.
+//! This takes about `k` passes over ranks that are in registers or in the L1 cache. The general method needs
+//! a bound first, which costs more than a few such passes.
 
 use crate::cpu::io::output::RowWriter;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
@@ -12,19 +13,19 @@ use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::hint::select_unpredictable;
 
-/// The most keys of a segment, in blocks.
+/// The maximum length of a segment, in blocks of [`KEYS_PER_BLOCK`] keys.
 const MAX_BLOCKS: usize = 4;
-/// The most keys that all sweeps together visit.
+/// The maximum number of keys that the `k` passes may visit in total.
 const MAX_VISITED_KEYS: usize = 512;
 
-/// Selects `k` items, best first. Returns false if this method does not apply; the caller selects again and
-/// overwrites the row.
+/// Writes the `k` best items, best first. Returns false if this method does not apply. The row may then be
+/// partly written, and the caller must overwrite it.
 #[inline]
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
     rules: SelectionRules,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) -> bool {
     let blocks = ranks.len().div_ceil(KEYS_PER_BLOCK);
     if !rules.selects_in_output_order()
@@ -35,21 +36,21 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
         return false;
     }
     match blocks {
-        1 => dispatch(RepeatedMaxOp::<_, KEYS_PER_BLOCK> { ranks, k, rules, sink }),
-        2 => dispatch(RepeatedMaxOp::<_, { 2 * KEYS_PER_BLOCK }> { ranks, k, rules, sink }),
+        1 => dispatch(RepeatedMaxOp::<_, KEYS_PER_BLOCK> { ranks, k, rules, writer }),
+        2 => dispatch(RepeatedMaxOp::<_, { 2 * KEYS_PER_BLOCK }> { ranks, k, rules, writer }),
         3..=MAX_BLOCKS => {
-            dispatch(RepeatedMaxOp::<_, { MAX_BLOCKS * KEYS_PER_BLOCK }> { ranks, k, rules, sink })
+            dispatch(RepeatedMaxOp::<_, { MAX_BLOCKS * KEYS_PER_BLOCK }> { ranks, k, rules, writer })
         }
         _ => false,
     }
 }
 
-/// The work of [`select`], for up to `KEYS` keys.
+/// The loop of [`select`], for segments of up to `KEYS` keys.
 struct RepeatedMaxOp<'s, 'r, 'o, K: Key, const KEYS: usize> {
     ranks: SegmentRanks<'s, K>,
     k: usize,
     rules: SelectionRules,
-    sink: &'s mut RowWriter<'r, 'o, K>,
+    writer: &'s mut RowWriter<'r, 'o, K>,
 }
 
 impl<K: Key<Ordered: RankWithScratch>, const KEYS: usize> SimdOp for RepeatedMaxOp<'_, '_, '_, K, KEYS> {
@@ -57,31 +58,33 @@ impl<K: Key<Ordered: RankWithScratch>, const KEYS: usize> SimdOp for RepeatedMax
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> bool {
-        let Self { ranks, k, rules, sink } = self;
-        let mut left =
+        let Self { ranks, k, rules, writer } = self;
+        let mut remaining =
             if ranks.len() == KEYS { ranks.load_block::<KEYS>(0) } else { zero_padded_ranks(ranks) };
-        for place in 0..k {
-            let best = max_rank(simd, &left);
+        for slot in 0..k {
+            let best = max_rank(simd, &remaining);
             if best == K::Ordered::ZERO {
-                // This could be a key of rank 0, or the place of one that was taken out.
+                // A real key of rank zero cannot be told from padding, or from a key that was already
+                // selected.
                 return false;
             }
             let (mut first, mut last) = (KEYS, 0);
-            for (number, block) in left.as_chunks::<KEYS_PER_BLOCK>().0.iter().enumerate() {
+            for (block_index, block) in remaining.as_chunks::<KEYS_PER_BLOCK>().0.iter().enumerate() {
                 let equal = RankPredicate::Equal(best).bitmask(simd, block);
-                let (low, high) = (equal.trailing_zeros() as usize, (equal | 1).ilog2() as usize);
-                first = first.min(select_unpredictable(equal != 0, number * KEYS_PER_BLOCK + low, KEYS));
-                last = select_unpredictable(equal != 0, number * KEYS_PER_BLOCK + high, last);
+                let low = equal.trailing_zeros() as usize;
+                let high = (equal | 1).ilog2() as usize;
+                first = first.min(select_unpredictable(equal != 0, block_index * KEYS_PER_BLOCK + low, KEYS));
+                last = select_unpredictable(equal != 0, block_index * KEYS_PER_BLOCK + high, last);
             }
             let index = if rules.ties == PreferredTies::First { first } else { last };
-            left[index] = K::Ordered::ZERO;
-            sink.write_item(place, index);
+            remaining[index] = K::Ordered::ZERO;
+            writer.write_item(slot, index);
         }
         true
     }
 }
 
-/// The ranks, and zeros behind the last.
+/// Returns the ranks of a segment of at least one block, followed by zeros.
 #[inline(always)]
 fn zero_padded_ranks<K: Key, const KEYS: usize>(ranks: SegmentRanks<'_, K>) -> [K::Ordered; KEYS] {
     let (len, mut out) = (ranks.len(), [K::Ordered::ZERO; KEYS]);
@@ -89,7 +92,7 @@ fn zero_padded_ranks<K: Key, const KEYS: usize>(ranks: SegmentRanks<'_, K>) -> [
         out[block * KEYS_PER_BLOCK..][..KEYS_PER_BLOCK]
             .copy_from_slice(&ranks.load_block::<KEYS_PER_BLOCK>(block * KEYS_PER_BLOCK));
     }
-    // The last block overlaps the one before.
+    // A partial last block is loaded so that it overlaps the previous block.
     out[len - KEYS_PER_BLOCK..len].copy_from_slice(&ranks.load_block::<KEYS_PER_BLOCK>(len - KEYS_PER_BLOCK));
     out
 }

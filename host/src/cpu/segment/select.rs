@@ -1,7 +1,7 @@
-//! The selection of one segment.
+//! The entry points for selecting from one segment, and the general method.
 //!
-//! It finds a lower bound of the k-th key, gathers the keys at least as large, and selects the k best of
-//! these.
+//! The general method finds a lower bound on the k-th [rank](crate::cpu#ranks), gathers the candidates that
+//! reach the bound, and selects the k best candidates.
 
 use super::candidate::{SegmentCandidate, write_best};
 use super::monotone::SortDirection;
@@ -16,92 +16,100 @@ use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::mem;
 
-/// In segments up to this length every key is a candidate: no bound is computed.
+/// In segments up to this length, no bound is computed, and every key is a candidate.
 const MAX_LEN_WITHOUT_BOUND: usize = 64;
 
-/// What is known of the k-th rank before the candidates are gathered.
+/// What is known about the k-th rank before the candidates are gathered.
 #[derive(Clone, Copy, Debug)]
 enum SegmentBound<R> {
-    /// Nothing: every key is a candidate.
+    /// There is no bound, so every key is a candidate.
     Unknown,
-    /// `bound` is the k-th largest delegate, hence at most the k-th rank. `has_many_ties`: more than k delegates
-    /// are equal to it.
+    /// At least k [`delegates`] reach `bound`, so it is certain to be at most the k-th rank. `has_many_ties`
+    /// is set if more than k delegates equal the bound.
     FromDelegates { group_size: usize, bound: R, has_many_ties: bool },
-    /// It is probably not above the k-th rank.
+    /// `bound` is an estimate that is probably at most the k-th rank. `slack` is the argument that
+    /// [`key_sample::estimate_bound`] was called with.
     FromSample { bound: R, slack: u32 },
 }
 
-/// How many candidates a bound has let pass.
+/// Whether a bound produced a usable number of candidates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GatherOutcome {
-    /// It was above the k-th rank.
+    /// Fewer than k keys passed, so the bound was above the k-th rank.
     TooFew,
     Enough,
-    /// More than [`max_candidates`].
+    /// More than [`max_candidates`] keys passed.
     TooMany,
 }
 
-/// The most candidates that are gathered without delegates. Only keys that mislead the sample give more.
+/// Returns the limit on the number of candidates, unless the bound comes from delegates. A bound from a
+/// sample exceeds this limit only if the sample is misleading.
 pub(crate) const fn max_candidates(k: usize) -> usize {
     k.saturating_mul(2).saturating_add(1 << 16)
 }
 
-/// Fills `indices` with those of the best keys. 1 ≤ `indices.len()` ≤ len ≤ 2^31 − 1.
+/// Fills `indices` with the indices of the best keys. Requires 1 ≤ `indices.len()` ≤ `ranks.len()` < 2^31.
 pub(crate) fn select_indices<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     rules: SelectionRules,
     workers: SegmentWorkers,
     indices: &mut [u32],
 ) {
-    let (SegmentRanks { keys, order, .. }, k) = (ranks, indices.len());
+    let SegmentRanks { keys, order, .. } = ranks;
+    let k = indices.len();
     let mut out = OutputBuffers::from_indices(indices);
-    let mut sink = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
-    if !select_without_scratch(ranks, k, rules, &mut sink) {
-        select_with_scratch(ranks, k, rules, workers, sink);
+    let mut writer = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
+    if !select_without_scratch(ranks, k, rules, &mut writer) {
+        select_with_scratch(ranks, k, rules, workers, writer);
     }
 }
 
-/// Fills the front of `indices` with those of the best keys that are allowed, and returns their number. 1 ≤
-/// `indices.len()` ≤ len ≤ 2^31 − 1.
+/// Writes the indices of the best allowed keys to the start of `indices`, and returns how many it wrote.
+/// Requires 1 ≤ `indices.len()` ≤ `allowed.ranks.len()` < 2^31.
 pub(crate) fn select_allowed<K: Key<Ordered: RankWithScratch>>(
     allowed: AllowedKeys<'_, K>,
     rules: SelectionRules,
     workers: SegmentWorkers,
     indices: &mut [u32],
 ) -> usize {
-    let (SegmentRanks { keys, order, .. }, k) = (allowed.ranks, indices.len());
+    let SegmentRanks { keys, order, .. } = allowed.ranks;
+    let k = indices.len();
     let mut out = OutputBuffers::from_indices(indices);
-    let mut sink = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
-    K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, rules, workers, &mut sink))
+    let mut writer = RowWriter { out: &mut out, keys, values: StridedValues::NONE, order };
+    K::Ordered::with_scratch(|scratch| streamed::select(scratch, allowed, k, rules, workers, &mut writer))
 }
 
-/// Selects few items, or all. Returns false if no method for these applies; the caller selects again and
-/// overwrites the row.
+/// Tries the methods that need no scratch memory. They handle short segments, and calls that select all keys
+/// without sorting them.
+///
+/// Returns false if none of them applies. The row may then be partly written, and the caller must overwrite
+/// it with [`select_with_scratch`].
 #[inline(always)]
 pub(crate) fn select_without_scratch<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
     rules: SelectionRules,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) -> bool {
     if k >= ranks.len() && !rules.sorts_by_key {
-        sink.write_range(0, 0..ranks.len());
+        writer.write_range(0, 0..ranks.len());
         return true;
     }
-    repeated_max::select(ranks, k, rules, sink)
-        || counting::select(ranks, k, rules, sink)
-        || group_maxima::select(ranks, k, rules, sink)
+    repeated_max::select(ranks, k, rules, writer)
+        || counting::select(ranks, k, rules, writer)
+        || group_maxima::select(ranks, k, rules, writer)
 }
 
-/// Selects min(k, len) items, 1 ≤ k, 1 ≤ len ≤ 2^31 − 1.
+/// Writes the min(`k`, `ranks.len()`) best items of any segment. Requires `k` ≥ 1 and 1 ≤ `ranks.len()` <
+/// 2^31.
 pub(crate) fn select_with_scratch<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
     rules: SelectionRules,
     workers: SegmentWorkers,
-    sink: RowWriter<'_, '_, K>,
+    writer: RowWriter<'_, '_, K>,
 ) {
-    K::Ordered::with_scratch(|scratch| select_using_bound(scratch, ranks, k, rules, workers, sink));
+    K::Ordered::with_scratch(|scratch| select_using_bound(scratch, ranks, k, rules, workers, writer));
 }
 
 fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
@@ -110,44 +118,45 @@ fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
     k: usize,
     rules: SelectionRules,
     workers: SegmentWorkers,
-    mut sink: RowWriter<'_, '_, K>,
+    mut writer: RowWriter<'_, '_, K>,
 ) {
     let len = ranks.len();
-    // Delegates bound up to a vector of sorted keys as tightly as others. In long segments they take less
-    // time than the test for a run.
-    let is_bounded_tightly = k <= delegates::lane_count::<K::Ordered>() && len / k >= 1024;
+    // If k is at most the number of lanes, delegates give as tight a bound for sorted keys as for any others.
+    // In a long segment they also take less time than testing whether it is sorted, so that test is skipped.
+    let prefers_delegates = k <= delegates::lane_count::<K::Ordered>() && len / k >= 1024;
     if k < len
-        && !is_bounded_tightly
-        && let Some(run) = SortDirection::detect(ranks)
+        && !prefers_delegates
+        && let Some(direction) = SortDirection::detect(ranks)
     {
-        if run == SortDirection::Ascending && sink.can_write_from_ranks(ranks.rank(len - k)) {
-            // Equal keys are the same to the bit, so it does not matter in which order they come.
-            return sink.write_range_reversed(len - k..len);
+        if direction == SortDirection::Ascending && writer.can_write_from_ranks(ranks.rank(len - k)) {
+            // Equal keys have identical bits here, so reversing their order changes nothing.
+            return writer.write_range_reversed(len - k..len);
         }
-        let mut offset = 0;
-        return run.select(ranks, k, rules.ties, |indices| {
+        let mut slot = 0;
+        return direction.select(ranks, k, rules.ties, |indices| {
             let count = indices.len();
-            sink.write_range(offset, indices);
-            offset += count;
+            writer.write_range(slot, indices);
+            slot += count;
         });
     }
     let mut bound = if k < len { find_bound(ranks, k, workers, scratch) } else { SegmentBound::Unknown };
     loop {
-        let lowest = match bound {
+        let min_rank = match bound {
             SegmentBound::Unknown => K::Ordered::ZERO,
             SegmentBound::FromDelegates { bound, .. } | SegmentBound::FromSample { bound, .. } => bound,
         };
-        let gathered = if sink.can_write_from_ranks(lowest) {
-            gather_and_write::<K, KeyOnlyCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
+        let outcome = if writer.can_write_from_ranks(min_rank) {
+            gather_and_write::<K, KeyOnlyCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut writer)
         } else {
-            gather_and_write::<K, IndexedCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut sink)
+            gather_and_write::<K, IndexedCandidate<_>>(ranks, k, rules, workers, bound, scratch, &mut writer)
         };
-        match (gathered, bound) {
+        match (outcome, bound) {
             (GatherOutcome::Enough, _) => return,
             (GatherOutcome::TooMany, _) => {
-                // Their memory is not needed beside that of the next attempt.
+                // Free the candidates, so that they and the streamed pass do not hold memory at the same
+                // time.
                 (scratch.indexed_candidates, scratch.key_only_candidates) = (Vec::new(), Vec::new());
-                streamed::select(scratch, AllowedKeys::all(ranks), k, rules, workers, &mut sink);
+                streamed::select(scratch, AllowedKeys::all(ranks), k, rules, workers, &mut writer);
                 return;
             }
             (GatherOutcome::TooFew, SegmentBound::FromSample { slack, .. }) => {
@@ -158,6 +167,7 @@ fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
     }
 }
 
+/// Computes a first bound for a segment of more than `k` keys, by the method that suits its length and `k`.
 fn find_bound<K: Key>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
@@ -172,7 +182,7 @@ fn find_bound<K: Key>(
         return bound_from_key_sample(ranks, k, 0, scratch);
     };
     delegates::collect(ranks, group_size, workers, &mut scratch.delegates);
-    // There are at least 4k delegates.
+    // `group_size` ensures that there are at least 4k delegates, so the k-th one exists.
     let (bound, has_many_ties) = bisection::kth_lower_bound(&scratch.delegates, k);
     SegmentBound::FromDelegates { group_size, bound, has_many_ties }
 }
@@ -189,7 +199,7 @@ fn bound_from_key_sample<K: Key>(
     }
 }
 
-/// Gathers the candidates, and writes the k best of them if they are [enough](GatherOutcome::Enough).
+/// Gathers the candidates. If the outcome is [`GatherOutcome::Enough`], it also writes the k best of them.
 fn gather_and_write<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
@@ -197,29 +207,29 @@ fn gather_and_write<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ord
     workers: SegmentWorkers,
     bound: SegmentBound<K::Ordered>,
     scratch: &mut SelectionScratch<K::Ordered>,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) -> GatherOutcome {
-    let wanted = k.min(ranks.len());
+    let item_count = k.min(ranks.len());
     if matches!(bound, SegmentBound::Unknown) && ranks.len() > max_candidates(k) {
         return GatherOutcome::TooMany;
     }
     let mut candidates = mem::take(W::scratch_buffer(scratch));
     candidates.clear();
     gather_candidates(ranks, k, rules, workers, bound, &scratch.delegates, &mut candidates);
-    let gathered = match bound {
-        _ if candidates.len() < wanted => GatherOutcome::TooFew,
+    let outcome = match bound {
+        _ if candidates.len() < item_count => GatherOutcome::TooFew,
         SegmentBound::FromSample { .. } if candidates.len() > max_candidates(k) => GatherOutcome::TooMany,
         _ => GatherOutcome::Enough,
     };
-    if gathered == GatherOutcome::Enough {
-        write_best(&mut candidates, wanted, rules, workers, sink);
+    if outcome == GatherOutcome::Enough {
+        write_best(&mut candidates, item_count, rules, workers, writer);
     }
     *W::scratch_buffer(scratch) = candidates;
-    gathered
+    outcome
 }
 
-/// Appends the candidates: all keys above the bound, and at least as many of those equal to it as are
-/// missing. Without a bound, all keys.
+/// Appends all keys above the bound to `candidates`, and at least enough keys equal to the bound to make up
+/// `k`, if there are that many. Without a bound, it appends all keys.
 fn gather_candidates<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     ranks: SegmentRanks<'_, K>,
     k: usize,
@@ -234,6 +244,7 @@ fn gather_candidates<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Or
         SegmentBound::FromDelegates { group_size, bound, has_many_ties: false }
             if bound > K::Ordered::ZERO && delegates::is_second_pass_faster(ranks.len(), k, group_size) =>
         {
+            // The keys that reach the bound are those above `bound - 1`.
             filter::gather_above(
                 ranks,
                 K::Ordered::from_u64(bound.to_u64() - 1),
@@ -248,11 +259,11 @@ fn gather_candidates<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Or
         }
         SegmentBound::FromDelegates { group_size, bound, has_many_ties: true } => {
             if bound < K::Ordered::ONES {
-                let above = K::Ordered::from_u64(bound.to_u64() + 1);
-                delegates::gather_at_least(ranks, group_size, delegates, above, rules, candidates);
+                let next_rank = K::Ordered::from_u64(bound.to_u64() + 1);
+                delegates::gather_at_least(ranks, group_size, delegates, next_rank, rules, candidates);
             }
-            // If fewer than k keys are above this lower bound, it is the k-th rank itself, and only ties are
-            // missing.
+            // If fewer than k keys are above a valid bound, the bound is the k-th rank itself, and ties fill
+            // the remaining slots.
             let missing = k.saturating_sub(candidates.len());
             delegates::for_each_tie(ranks, group_size, delegates, bound, missing, rules.ties, |i| {
                 candidates.push(W::new(rules, bound, i));

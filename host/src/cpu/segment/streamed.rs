@@ -1,8 +1,9 @@
-//! One pass over a long segment, with memory for about 2 k candidates whatever its length and its keys.
+//! Selects from a long segment in one pass, with memory for only about 2k candidates, whatever the keys are.
 //!
-//! A [`sample`] gives the first bound. Whenever the candidates fill their memory, the k best stay, and the
-//! worst of these is the new bound. The keys are visited from the end that ties prefer, so that keys equal to
-//! the bound no longer pass then.
+//! A [`key_sample`] gives the first bound, and the pass is repeated if that bound turns out to be too high.
+//! Whenever the buffer of candidates is full, only the k best are kept, and the worst of those becomes the
+//! new bound. The pass starts at the end of the segment that the tie-break prefers, so later keys that equal
+//! the new bound can be discarded.
 
 use super::candidate::{SegmentCandidate, write_best};
 use super::key_sample;
@@ -18,33 +19,32 @@ use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// The most keys of a sample.
 const MAX_SAMPLE_SIZE: usize = 1 << 14;
-/// A thread hands over its candidates once it has this many.
+/// A thread moves its candidates to the shared buffer once it has found this many.
 const CANDIDATES_PER_FLUSH: usize = 2 * KEYS_PER_BLOCK;
 
-/// The most candidates that are held for `k` items.
+/// Returns the capacity of the shared buffer of candidates.
 const fn candidate_capacity(k: usize) -> usize {
     k.saturating_mul(2).saturating_add(4 * CANDIDATES_PER_FLUSH)
 }
 
-/// The bytes of the sample and of the candidates.
+/// Returns the combined size of the sample and the candidates.
 pub(crate) fn scratch_bytes<R: RankBits>(len: usize, k: usize) -> u64 {
     let candidates = candidate_capacity(k).min(len) as u64 * size_of::<R::Packed>() as u64;
     (key_sample::max_size(len).min(MAX_SAMPLE_SIZE) * size_of::<R>()) as u64 + candidates
 }
 
-/// Writes the `k` best keys that are allowed, or all if they are fewer, and returns their number. 1 ≤ `k`,
-/// and there is a key.
+/// Writes the `k` best allowed keys, or all allowed keys if there are fewer, and returns how many it wrote.
+/// `k` must be at least 1, and the segment must not be empty.
 ///
-/// They are sorted whatever the rules say: the order in which threads find them differs from call to call.
+/// The items are always sorted by key, because the order in which the threads find them is nondeterministic.
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     scratch: &mut SelectionScratch<K::Ordered>,
     allowed: AllowedKeys<'_, K>,
     k: usize,
     rules: SelectionRules,
     workers: SegmentWorkers,
-    sink: &mut RowWriter<'_, '_, K>,
+    writer: &mut RowWriter<'_, '_, K>,
 ) -> usize {
     let SelectionScratch { key_sample, indexed_candidates: candidates, .. } = scratch;
     candidates.clear();
@@ -53,7 +53,9 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
         let min_rank = key_sample::estimate_allowed_bound(allowed, k, slack, MAX_SAMPLE_SIZE, key_sample)
             .unwrap_or(K::Ordered::ZERO);
         candidates.clear();
-        let best = Mutex::new(SharedCandidates { candidates, k, kth: None });
+        let shared = Mutex::new(SharedCandidates { candidates, k, kth: None });
+        // The vector of `()` allocates nothing. It only lets `for_each_part` divide the blocks among the
+        // threads.
         workers.for_each_part(
             &mut vec![(); allowed.block_count()],
             KEYS_PER_STRIPE / KEYS_PER_BLOCK,
@@ -63,7 +65,7 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
                     block_steps: first..first + steps.len(),
                     min_rank,
                     rules,
-                    shared_candidates: &best,
+                    shared_candidates: &shared,
                 });
             },
         );
@@ -72,7 +74,7 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
         }
     }
     let count = k.min(candidates.len());
-    write_best(candidates, count, SelectionRules { sorts_by_key: true, ..rules }, workers, sink);
+    write_best(candidates, count, SelectionRules { sorts_by_key: true, ..rules }, workers, writer);
     count
 }
 
@@ -80,17 +82,19 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
 struct SharedCandidates<'c, R: RankBits> {
     candidates: &'c mut Vec<IndexedCandidate<R>>,
     k: usize,
-    /// The k-th best candidate when they last filled their memory.
+    /// The k-th best candidate at the last time that the buffer was full, or `None` if it has never been
+    /// full.
     kth: Option<IndexedCandidate<R>>,
 }
 
-/// Adds candidates, and returns the bound that further ones must be above.
+/// Adds a thread's candidates to the shared buffer, first pruning the buffer to the k best if they would not
+/// fit. Returns the candidate that any further candidates must beat.
 #[inline(never)]
 fn flush_candidates<R: RankBits>(
-    best: &Mutex<SharedCandidates<'_, R>>,
+    shared: &Mutex<SharedCandidates<'_, R>>,
     found: &[IndexedCandidate<R>],
 ) -> Option<IndexedCandidate<R>> {
-    let SharedCandidates { candidates, k, kth } = &mut *best.lock().unwrap_or_else(PoisonError::into_inner);
+    let SharedCandidates { candidates, k, kth } = &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
     if candidates.len() + found.len() > candidate_capacity(*k) {
         *kth = Some(*candidates.select_nth_unstable_by(*k - 1, |a, b| b.cmp(a)).1);
         candidates.truncate(*k);
@@ -99,12 +103,12 @@ fn flush_candidates<R: RankBits>(
     *kth
 }
 
-/// Finds the candidates of some blocks.
+/// One thread's pass over a range of blocks.
 struct StreamedPassOp<'p, 'c, K: Key> {
     allowed: AllowedKeys<'p, K>,
-    /// The blocks, counted from the end that ties prefer.
+    /// The blocks to read, numbered from the end of the segment that the tie-break prefers.
     block_steps: Range<usize>,
-    /// No candidate has a lower rank.
+    /// The initial bound, which a candidate's rank must reach.
     min_rank: K::Ordered,
     rules: SelectionRules,
     shared_candidates: &'p Mutex<SharedCandidates<'c, K::Ordered>>,
@@ -116,21 +120,25 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for StreamedPassOp<'_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { allowed, mut block_steps, mut min_rank, rules, shared_candidates } = self;
-        let (mut found, mut count) =
-            ([IndexedCandidate(Default::default()); CANDIDATES_PER_FLUSH + KEYS_PER_BLOCK], 0);
+        let mut found = [IndexedCandidate(Default::default()); CANDIDATES_PER_FLUSH + KEYS_PER_BLOCK];
+        let mut count = 0;
         loop {
             let kth = flush_candidates(shared_candidates, &found[..count]);
             if block_steps.is_empty() {
                 return;
             }
             if let Some(kth) = kth {
-                // Another thread may be further on, and then a tie from here is preferred to its key.
-                let next =
+                // Keys that tie with `kth` can be skipped only if they would lose the tie-break. They can
+                // still win it if `kth` was found by a thread that is further along in the segment.
+                let next_block_start =
                     rules.ties.position_at_step(block_steps.start, allowed.block_count()) * KEYS_PER_BLOCK;
-                let preferred =
-                    if rules.ties == PreferredTies::First { next } else { next + KEYS_PER_BLOCK - 1 };
+                let most_preferred_index = if rules.ties == PreferredTies::First {
+                    next_block_start
+                } else {
+                    next_block_start + KEYS_PER_BLOCK - 1
+                };
                 min_rank = kth.rank();
-                if IndexedCandidate::new(rules, min_rank, preferred) <= kth {
+                if IndexedCandidate::new(rules, min_rank, most_preferred_index) <= kth {
                     if min_rank == K::Ordered::ONES {
                         return;
                     }

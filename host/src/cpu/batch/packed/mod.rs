@@ -1,11 +1,12 @@
-//! Up to 16 items of short segments: each key is packed into 32 bits with its index, and [sorting
-//! networks](network) keep the largest words.
+//! Selects up to 16 items from short segments. Each key is packed into a 32-bit word together with its index,
+//! and [sorting networks](network) keep the largest words.
 //!
-//! The high 24 bits of a packed key are a *prefix* of its rank. If two of the best keys have the same prefix,
-//! their whole ranks are compared afterwards. That corrects their order, and detects if a better key was left
-//! out. In that case a [`tournament`](super::tournament) selects from the batch.
+//! The high 24 bits of a packed key are a *prefix* of its [rank](crate::cpu#ranks). If two of the best keys
+//! have the same prefix, their full ranks are compared afterwards. That corrects their order, and detects
+//! whether a better key was missed. If so, the attempt fails, and a [`tournament`](super::tournament) selects
+//! from the batch instead.
 //!
-//! Segments of up to 64 keys take the same networks after they are [`transposed`].
+//! Segments of up to 64 keys use the same networks after they have been [`transposed`].
 
 mod network;
 #[cfg(test)]
@@ -22,29 +23,29 @@ use cluster_topk_abi::key_order::KeyBits;
 use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
 use network::{BestPackedKeys, CrossLaneMerger, LaneTopN, MAX_K, VECTOR_LANES};
 
-/// The longest segment. An index takes one byte.
+/// The maximum length of a segment, so that an index fits in one byte.
 const MAX_LEN: usize = 256;
 /// The bits of a packed key that hold its index.
 const INDEX_MASK: u32 = MAX_LEN as u32 - 1;
-/// The number of the other bits.
+/// The number of bits of a packed key that hold the prefix of its rank.
 const PREFIX_BITS: u32 = INDEX_MASK.count_zeros();
-/// The most credit. It pays for two failed batches.
+/// The limit of [`PackedSelector::credit`], which is enough for two failed batches in a row.
 const MAX_CREDIT: i32 = 2 * SEGMENTS_PER_BATCH as i32;
 
-/// Selects from one batch after another, and skips batches after failures: some keys, such as small integers,
-/// nearly always have the same prefix.
+/// Selects from one batch after another with the sorting networks, and backs off after failures. That matters
+/// for keys such as small integers, which nearly always have the same prefix.
 #[derive(Default)]
 pub(super) struct PackedSelector {
-    /// A segment earns 1, or costs 1 if it has to be read again. While the credit is negative, batches are
-    /// skipped, and each of these earns 1.
+    /// Each segment of an attempted batch adds 1, or subtracts 1 if it had to be read again or the attempt
+    /// failed. While the credit is negative, batches are not attempted, and each skipped batch adds 1.
     credit: i32,
-    /// It is kept here because clearing it for each batch would take time.
+    /// The output of the networks. It is a field so that it need not be initialised for each batch.
     best: BestPackedKeys,
 }
 
 impl PackedSelector {
-    /// Stores the indices of the best keys of each segment by output offset, best first. Returns false if
-    /// another method has to do so.
+    /// Fills `indices[slot][lane]` with the indices of each segment's best keys, in [selection order](super).
+    /// Returns false if the caller has to use another method.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
         &mut self,
@@ -55,22 +56,24 @@ impl PackedSelector {
             && self.try_with_backoff(|best| try_select(batch, best, indices))
     }
 
-    /// Makes an [`attempt`] unless the credit is negative, and returns whether that succeeded.
+    /// Calls `attempt` unless the credit is negative, updates the credit, and returns whether `attempt` ran
+    /// and succeeded. `attempt` returns the number of segments that it had to read again, or `None` if it
+    /// failed.
     #[inline(always)]
     fn try_with_backoff(&mut self, attempt: impl FnOnce(&mut BestPackedKeys) -> Option<i32>) -> bool {
         if self.credit < 0 {
             self.credit += 1;
             return false;
         }
-        let read_again = attempt(&mut self.best);
+        let reread_count = attempt(&mut self.best);
         self.credit = (self.credit + SEGMENTS_PER_BATCH as i32
-            - 2 * read_again.unwrap_or(SEGMENTS_PER_BATCH as i32))
+            - 2 * reread_count.unwrap_or(SEGMENTS_PER_BATCH as i32))
         .min(MAX_CREDIT);
-        read_again.is_some()
+        reread_count.is_some()
     }
 }
 
-/// Up to this length, networks select `k` items faster than a tournament.
+/// Returns the segment length up to which the networks select `k` items faster than a tournament.
 ///
 /// The networks keep 4, 8 or 16 keys, so `k` = 5 takes as long as `k` = 8.
 const fn max_len_for_k<K>(k: usize) -> usize {
@@ -81,9 +84,10 @@ const fn max_len_for_k<K>(k: usize) -> usize {
     }
 }
 
-/// Fills `indices`, and returns the number of segments that were read again.
+/// Fills `indices`, and returns the number of segments that had to be read again.
 ///
-/// It fails if a better key was left out, or if a segment's last chunk would end beyond the buffer.
+/// Returns `None` if the networks missed a better key, or if a segment's last [chunk](PackedSelectOp) would
+/// run past the end of the buffer.
 #[inline(never)]
 fn try_select<K: Key<Ordered: RankWithScratch>>(
     batch: Batch<'_, K>,
@@ -98,13 +102,14 @@ fn try_select<K: Key<Ordered: RankWithScratch>>(
     dispatch_wide(UnpackOp { batch, best, indices })?
 }
 
-/// Whether a prefix has fewer bits than a rank.
+/// Returns whether packing drops bits of a rank of type `K`.
 const fn is_rank_truncated<K>() -> bool {
     size_of::<K>() > 2
 }
 
-/// The low byte of the packed key at each index. It is the index, inverted for [`PreferredTies::First`], so that the
-/// preferred one of equal keys is the larger number.
+/// Returns a table that maps each index to the low byte of its packed key. For [`PreferredTies::First`] the
+/// byte is the inverted index, and otherwise the index itself. Of two equal keys, the preferred one thus has
+/// the larger packed key.
 #[inline(always)]
 const fn index_byte_table(ties: PreferredTies) -> &'static [u32; MAX_LEN] {
     const fn build_table(ties: PreferredTies) -> [u32; MAX_LEN] {
@@ -121,10 +126,11 @@ const fn index_byte_table(ties: PreferredTies) -> &'static [u32; MAX_LEN] {
     }
 }
 
-/// Finds the `N` largest packed keys of each segment, and the next one if ranks are truncated. A *chunk* is
-/// `N` vectors of keys.
+/// Finds the `N` largest packed keys of each segment. If ranks are truncated, it also finds the next largest
+/// one.
 ///
-/// It returns `None` if a chunk would end beyond the buffer.
+/// It reads a segment in *chunks* of `N` vectors, and returns `None` if a chunk would run past the end of the
+/// buffer.
 struct PackedSelectOp<'s, K: Key, const N: usize> {
     batch: Batch<'s, K>,
     best: &'s mut BestPackedKeys,
@@ -136,20 +142,22 @@ impl<K: Key<Ordered: RankWithScratch>, const N: usize> SimdOp for PackedSelectOp
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> Option<()> {
         let Self { batch, best } = self;
-        // Otherwise LLVM unrolls the loop over the chunks, and copies the table to the stack.
-        let low_bytes = core::hint::black_box(&index_byte_table(batch.ties)[..]);
-        let mut across_lanes = CrossLaneMerger::<S, N>::new(simd);
+        // Without `black_box`, LLVM unrolls the loop over the chunks, and copies the table to the stack.
+        let index_bytes = core::hint::black_box(&index_byte_table(batch.ties)[..]);
+        let mut merger = CrossLaneMerger::<S, N>::new(simd);
         for lane in 0..batch.segments.len().next_multiple_of(VECTOR_LANES) {
             let mut largest = LaneTopN::empty(simd);
             if let Some(segment) = batch.segments.get(lane) {
                 let keys = SegmentRanks::new(batch.keys_from(segment), batch.order);
                 for start in (0..segment.len).step_by(N * VECTOR_LANES) {
-                    let chunk =
-                        LaneTopN::from_unsorted(simd, pack_chunk(simd, keys, start, segment.len, low_bytes)?);
+                    let chunk = LaneTopN::from_unsorted(
+                        simd,
+                        pack_chunk(simd, keys, start, segment.len, index_bytes)?,
+                    );
                     if start == 0 { largest = chunk } else { largest.merge(&chunk) }
                 }
             }
-            if let Some(merged) = across_lanes.add(simd, lane % VECTOR_LANES, largest) {
+            if let Some(merged) = merger.add(simd, lane % VECTOR_LANES, largest) {
                 merged.store(best, lane + 1 - VECTOR_LANES, is_rank_truncated::<K>());
             }
         }
@@ -157,23 +165,25 @@ impl<K: Key<Ordered: RankWithScratch>, const N: usize> SimdOp for PackedSelectOp
     }
 }
 
-/// Packs the chunk from key `start` on. `keys` continues to the end of the buffer; those from `len` on become
-/// zero.
+/// Packs the chunk that begins at key `start` of a segment of `len` keys. `keys` extends to the end of the
+/// buffer, and packed keys past the end of the segment are set to zero.
 ///
-/// The worst key of a segment may become zero, too. That does no harm: if a zero is selected, it unpacks to
-/// the index of this key.
+/// A real key is also packed to zero if it has a zero prefix and the least preferred of the 256 indices. That
+/// does no harm, because a selected zero unpacks to exactly that index.
 #[inline(always)]
 fn pack_chunk<S: Simd, R: RankWithScratch, K: Key<Ordered = R>, const N: usize>(
     simd: S,
     keys: SegmentRanks<'_, K>,
     start: usize,
     len: usize,
-    low_bytes: &[u32],
+    index_bytes: &[u32],
 ) -> Option<[u32x8<S>; N]> {
     let bits: &[R] = bytemuck::cast_slice(keys.keys.get(start..start + N * VECTOR_LANES)?);
     keys.prefetch_ahead(start, N * VECTOR_LANES);
-    let (lanes, zero) = (R::PackingInput::<S>::LEN, u32x8::splat(simd, 0));
-    let (mut packed, low_bytes) = ([zero; N], &low_bytes[start..][..N * VECTOR_LANES]);
+    let lanes = R::PackingInput::<S>::LEN;
+    let zero = u32x8::splat(simd, 0);
+    let mut packed = [zero; N];
+    let index_bytes = &index_bytes[start..][..N * VECTOR_LANES];
     for vector in 0..N * VECTOR_LANES / lanes {
         let ranks =
             keys.order.rank_vector::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
@@ -181,7 +191,7 @@ fn pack_chunk<S: Simd, R: RankWithScratch, K: Key<Ordered = R>, const N: usize>(
         for (half, &word) in words[..lanes / VECTOR_LANES].iter().enumerate() {
             let i = vector * lanes / VECTOR_LANES + half;
             packed[i] = (word & !INDEX_MASK)
-                | u32x8::from_slice(simd, &low_bytes[i * VECTOR_LANES..][..VECTOR_LANES]);
+                | u32x8::from_slice(simd, &index_bytes[i * VECTOR_LANES..][..VECTOR_LANES]);
         }
     }
     if start + N * VECTOR_LANES > len {
@@ -193,8 +203,8 @@ fn pack_chunk<S: Simd, R: RankWithScratch, K: Key<Ordered = R>, const N: usize>(
     Some(packed)
 }
 
-/// Stores the indices of the best packed keys. Returns a bit for each segment in which one of them has the
-/// same prefix as the next.
+/// Extracts the indices from the best packed keys. Returns a bitmask of the segments in which one of those
+/// keys has the same prefix as the next one.
 #[inline(always)]
 fn unpack_indices(
     simd: impl Simd,
@@ -202,33 +212,36 @@ fn unpack_indices(
     ties: PreferredTies,
     indices: &mut [PerSegment<u16>],
 ) -> u64 {
-    let (inverted, mut tied) = (index_byte_table(ties)[0], 0);
+    let index_flip = index_byte_table(ties)[0];
+    let mut tied_lanes = 0;
     for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
-        let (packed, next) = (u32x16::from_slice(simd, packed), u32x16::from_slice(simd, next));
-        tied |= (packed ^ next).simd_le(INDEX_MASK).to_bitmask();
-        let (low, high) = ((packed & INDEX_MASK) ^ inverted).split();
+        let packed = u32x16::from_slice(simd, packed);
+        let next = u32x16::from_slice(simd, next);
+        tied_lanes |= (packed ^ next).simd_le(INDEX_MASK).to_bitmask();
+        let (low, high) = ((packed & INDEX_MASK) ^ index_flip).split();
         low.narrow(high).store_slice(indices);
     }
-    tied
+    tied_lanes
 }
 
-/// Sorts items that are nearly sorted, by descending rank. Equal keys stay in the order of the tie-break.
-/// Returns whether one has moved.
+/// Sorts nearly sorted items by descending rank, and returns whether any item moved. The sort is stable, so
+/// equal keys stay in the order of the tie-break.
 #[inline]
 fn insertion_sort<R: Ord>(items: &mut [(R, u16)]) -> bool {
     let mut has_moved = false;
-    for mut place in 1..items.len() {
-        while place > 0 && items[place - 1].0 < items[place].0 {
-            items.swap(place - 1, place);
-            (place, has_moved) = (place - 1, true);
+    for mut i in 1..items.len() {
+        while i > 0 && items[i - 1].0 < items[i].0 {
+            items.swap(i - 1, i);
+            (i, has_moved) = (i - 1, true);
         }
     }
     has_moved
 }
 
-/// Stores the indices of the best packed keys, in the order of the whole ranks.
+/// Extracts the indices from the best packed keys, and corrects their order where prefixes are equal.
 ///
-/// It returns the number of segments that it had to read again, or `None` if a better key was left out.
+/// It returns the number of segments that it had to read again, or `None` if the networks missed a better
+/// key.
 struct UnpackOp<'u, K: Key> {
     batch: Batch<'u, K>,
     best: &'u BestPackedKeys,
@@ -241,13 +254,14 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for UnpackOp<'_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> Option<i32> {
         let Self { batch, best, indices } = self;
-        let mut tied = unpack_indices(simd, best, batch.ties, indices);
-        tied &= if is_rank_truncated::<K>() { (1 << batch.segments.len()) - 1 } else { 0 };
-        let mut read_again = 0;
-        while tied != 0 {
-            let lane = PreferredTies::First.pop_preferred_bit(&mut tied);
+        let mut tied_lanes = unpack_indices(simd, best, batch.ties, indices);
+        tied_lanes &= if is_rank_truncated::<K>() { (1 << batch.segments.len()) - 1 } else { 0 };
+        let mut reread_count = 0;
+        while tied_lanes != 0 {
+            let lane = PreferredTies::First.pop_preferred_bit(&mut tied_lanes);
             let segment = &batch.segments[lane];
-            let (ranks, count) = (batch.ranks(segment), segment.k.min(segment.len));
+            let ranks = batch.ranks(segment);
+            let count = segment.k.min(segment.len);
             let mut items = [(K::Ordered::ZERO, 0); MAX_K];
             let items = &mut items[..count];
             for (item, indices) in items.iter_mut().zip(&*indices) {
@@ -256,18 +270,20 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for UnpackOp<'_, K> {
             if insertion_sort(items) {
                 indices.iter_mut().zip(&*items).for_each(|(to, &(_, index))| to[lane] = index);
             }
-            // A key that was left out can be better than the last item only if it has the same prefix.
+            // An unselected key can beat the last item only if they have the same prefix. If the next packed
+            // key does, read the segment again and check that all better keys are among the items.
             if count > 0 && best[count - 1][lane] ^ best[count][lane] <= INDEX_MASK {
-                let (worst, mut better) = (items[count - 1].0, 0);
+                let (worst, mut better_count) = (items[count - 1].0, 0);
                 for start in (0..segment.len).step_by(KEYS_PER_BLOCK) {
-                    better += ranks.bitmask(simd, start, RankPredicate::Above(worst)).count_ones() as usize;
+                    better_count +=
+                        ranks.bitmask(simd, start, RankPredicate::Above(worst)).count_ones() as usize;
                 }
-                if better > items.iter().filter(|&&(rank, _)| rank > worst).count() {
+                if better_count > items.iter().filter(|&&(rank, _)| rank > worst).count() {
                     return None;
                 }
-                read_again += 1;
+                reread_count += 1;
             }
         }
-        Some(read_again)
+        Some(reread_count)
     }
 }

@@ -1,23 +1,24 @@
-//! Sorting networks (Batcher, *Sorting networks and their applications*, 1968) that keep the largest numbers
-//! of each vector lane.
+//! Sorting networks (Batcher, *Sorting networks and their applications*, 1968) that keep the largest packed
+//! keys in each vector lane.
 //!
-//! A comparator is one maximum and one minimum of two vectors. No branch depends on the numbers.
+//! A comparator is one maximum and one minimum of two vectors, so no branch depends on the keys.
 
 use crate::cpu::batch::segments::PerSegment;
 use crate::cpu::runtime::simd::Simd;
 use fearless_simd::{Select, SimdBase, u32x8};
 
-/// The lanes of a vector. With 16, the networks took about as long with AVX-512, and up to twice as long with
-/// AVX2, which has too few registers for them.
+/// The number of lanes in the networks' vectors. With 16 lanes, the networks took about as long with AVX-512,
+/// and up to twice as long with AVX2, which has too few registers for them.
 pub(super) const VECTOR_LANES: usize = 8;
-/// The most items of a segment.
+/// The maximum number of items per segment.
 pub(super) const MAX_K: usize = 16;
 
-/// The packed keys of a batch by output offset, best first. One more follows the last item.
+/// The largest packed keys of a batch as `best[slot][lane]`, best first. There is one extra slot, for the key
+/// that follows the last item.
 pub(super) type BestPackedKeys = [PerSegment<u32>; MAX_K + 1];
 
-/// The `N` largest numbers of each lane, in descending order, and the next one. `N` is 4, 8 or 16. Zero
-/// stands for a missing number.
+/// The `N` largest packed keys seen in each lane, in descending order, and the next largest. `N` is 4, 8 or 16.
+/// Missing keys are zero.
 #[derive(Clone, Copy)]
 pub(super) struct LaneTopN<S: Simd, const N: usize> {
     pub(super) sorted: [u32x8<S>; N],
@@ -31,13 +32,14 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         Self { sorted: [zero; N], next_largest: zero }
     }
 
-    /// Sorts the `N` numbers of each lane by an odd-even merge sort.
+    /// Sorts the `N` keys of each lane with an odd-even merge sort.
     #[inline(always)]
-    pub(super) fn from_unsorted(simd: S, numbers: [u32x8<S>; N]) -> Self {
-        let mut all = Self { sorted: numbers, ..Self::empty(simd) };
-        // The vectors stay in registers only if their places are constants, so the pairs are written out.
+    pub(super) fn from_unsorted(simd: S, keys: [u32x8<S>; N]) -> Self {
+        let mut top = Self { sorted: keys, ..Self::empty(simd) };
+        // The vectors stay in registers only if their indices are constants, so the comparators are written
+        // out.
         macro_rules! compare {
-            ($(($a:literal $b:literal))*) => {{ $(all.compare_exchange($a, $b);)* }};
+            ($(($a:literal $b:literal))*) => {{ $(top.compare_exchange($a, $b);)* }};
         }
         compare!((0 1) (2 3) (0 2) (1 3) (1 2));
         if N > 4 {
@@ -51,10 +53,11 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
             compare!((0 8) (1 9) (2 10) (3 11) (4 12) (5 13) (6 14) (7 15) (4 8) (5 9) (6 10) (7 11));
             compare!((2 4) (3 5) (6 8) (7 9) (10 12) (11 13) (1 2) (3 4) (5 6) (7 8) (9 10) (11 12) (13 14));
         }
-        all
+        top
     }
 
-    /// Adds the numbers of `other`, lane by lane. This is the upper half of a bitonic merge.
+    /// Merges the keys of `other` into `self`, lane by lane. This is a bitonic merge that sorts only the
+    /// larger half.
     #[inline(always)]
     pub(super) fn merge(&mut self, other: &Self) {
         self.next_largest = self.next_largest.max(other.next_largest);
@@ -68,8 +71,8 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         self.compare_at_distance::<1>();
     }
 
-    /// Merges the lanes of `self` that lie `DISTANCE` apart, and likewise those of `other`. The results for
-    /// `other` go to the lanes whose number has the bit `DISTANCE`.
+    /// Merges each pair of lanes that are `DISTANCE` apart, within `self` and within `other`, and stores both
+    /// results in `self`. The lanes whose index has the bit `DISTANCE` set receive the results for `other`.
     #[inline(always)]
     fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
         let mut partners = *self;
@@ -82,15 +85,15 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         self.merge(&partners);
     }
 
-    /// Stores the numbers in the lanes of `best` from `first` on. If the next number is not stored, the
-    /// compiler drops its computation.
+    /// Stores the keys in the lanes of `best` that begin at `first_lane`. If `with_next` is a constant false,
+    /// the compiler removes the computation of `next_largest`.
     #[inline(always)]
-    pub(super) fn store(&self, best: &mut BestPackedKeys, first: usize, with_next: bool) {
-        for (numbers, to) in self.sorted.iter().zip(&mut *best) {
-            numbers.store_slice(&mut to[first..][..VECTOR_LANES]);
+    pub(super) fn store(&self, best: &mut BestPackedKeys, first_lane: usize, with_next: bool) {
+        for (keys, to) in self.sorted.iter().zip(&mut *best) {
+            keys.store_slice(&mut to[first_lane..][..VECTOR_LANES]);
         }
         if with_next {
-            self.next_largest.store_slice(&mut best[N][first..][..VECTOR_LANES]);
+            self.next_largest.store_slice(&mut best[N][first_lane..][..VECTOR_LANES]);
         }
     }
 
@@ -103,7 +106,7 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         }
     }
 
-    /// Moves the larger number to place `a`, and the smaller one to `b`.
+    /// Moves the larger key of each lane to `sorted[a]`, and the smaller one to `sorted[b]`.
     #[inline(always)]
     fn compare_exchange(&mut self, a: usize, b: usize) {
         let sorted = &mut self.sorted;
@@ -111,8 +114,11 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
     }
 }
 
-/// Merges the lanes of each of [`VECTOR_LANES`] parts, which arrive one at a time. It works like a binary counter:
-/// its entries hold 1, 2 and 4 merged parts.
+/// Reduces [`VECTOR_LANES`] segments to one lane each. The input for each segment is a [`LaneTopN`] in which
+/// the segment's keys are spread over all lanes.
+///
+/// The segments arrive one at a time, and are merged like the carries of a binary counter. The three entries
+/// hold 1, 2 and 4 merged segments.
 pub(super) struct CrossLaneMerger<S: Simd, const N: usize>([LaneTopN<S, N>; 3]);
 
 impl<S: Simd, const N: usize> CrossLaneMerger<S, N> {
@@ -121,35 +127,36 @@ impl<S: Simd, const N: usize> CrossLaneMerger<S, N> {
         Self([LaneTopN::empty(simd); _])
     }
 
-    /// Adds part `number`. After the last part it returns the result, whose lane `i` has the largest numbers
-    /// of part `i`.
+    /// Adds the keys of segment number `segment`. Segments must be added in order, starting at 0. After the
+    /// last one, it returns the result, in which lane `i` holds the largest keys of segment `i`.
     #[inline(always)]
-    pub(super) fn add(&mut self, simd: S, number: usize, mut part: LaneTopN<S, N>) -> Option<LaneTopN<S, N>> {
+    pub(super) fn add(&mut self, simd: S, segment: usize, mut top: LaneTopN<S, N>) -> Option<LaneTopN<S, N>> {
         macro_rules! carry {
             ($($level:literal)*) => {$(
-                if number >> $level & 1 == 0 {
-                    self.0[$level] = part;
+                if segment >> $level & 1 == 0 {
+                    self.0[$level] = top;
                     return None;
                 }
-                let later = part;
-                part = self.0[$level];
-                part.merge_lanes::<{ 1 << $level }>(simd, &later);
+                let later = top;
+                top = self.0[$level];
+                top.merge_lanes::<{ 1 << $level }>(simd, &later);
             )*};
         }
         carry!(0 1 2);
-        Some(part)
+        Some(top)
     }
 }
 
-/// Takes the lanes of `b` whose number has the bit `DISTANCE`, and the others of `a`. The second vector has
-/// their partners, `DISTANCE` lanes away.
+/// Returns two vectors. The first takes the lanes whose index has the bit `DISTANCE` set from `b`, and the
+/// other lanes from `a`. The second holds each lane's partner: the element `DISTANCE` lanes away in the same
+/// source vector.
 #[inline(always)]
 fn pair_lanes<S: Simd, const DISTANCE: usize>(simd: S, a: u32x8<S>, b: u32x8<S>) -> (u32x8<S>, u32x8<S>) {
-    let is_of_a = (u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) & DISTANCE as u32).simd_eq(0);
+    let is_from_a = (u32x8::from_slice(simd, &[0, 1, 2, 3, 4, 5, 6, 7]) & DISTANCE as u32).simd_eq(0);
     let partners = match DISTANCE {
-        1 => is_of_a.select(a.slide_within_blocks::<1>(a), b.slide_within_blocks::<3>(b)),
+        1 => is_from_a.select(a.slide_within_blocks::<1>(a), b.slide_within_blocks::<3>(b)),
         2 => a.slide_within_blocks::<2>(b),
         _ => a.slide::<4>(b),
     };
-    (is_of_a.select(a, b), partners)
+    (is_from_a.select(a, b), partners)
 }

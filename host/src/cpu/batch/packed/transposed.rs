@@ -1,5 +1,5 @@
-//! The networks for [transposed](crate::cpu::batch::transposed) batches. Each lane has a segment of its own,
-//! so no lanes are merged.
+//! Applies the sorting networks to [transposed](crate::cpu::batch::transposed) batches. Each segment already
+//! has its own lane, so no lanes need to be merged.
 
 use super::network::{BestPackedKeys, LaneTopN, MAX_K, VECTOR_LANES};
 use super::{INDEX_MASK, PREFIX_BITS, PackedSelector, index_byte_table, is_rank_truncated, unpack_indices};
@@ -10,8 +10,8 @@ use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};
 
 impl PackedSelector {
-    /// Like [`select`](Self::select), from the transposed `ranks` of `batch`. It may clear those beyond the
-    /// longest segment.
+    /// Works like [`select`](Self::select), but reads the transposed `ranks` of `batch`. It may zero the
+    /// ranks past the end of the longest segment.
     #[inline(always)]
     pub(in crate::cpu::batch) fn select_transposed<S: Simd, K: Key<Ordered: SimdRank>>(
         &mut self,
@@ -19,8 +19,8 @@ impl PackedSelector {
         ranks: &mut [PerSegment<K::Ordered>; MAX_LEN],
         indices: &mut [PerSegment<u16>],
     ) -> bool {
-        // One item takes a single sweep, and keys of 8 or 16 bits would fill more registers if they were
-        // packed.
+        // Keys of 8 or 16 bits are excluded, because packing would widen them and so need more registers.
+        // Below, k = 1 is excluded because it takes only one sweep.
         if const { !(is_wide::<S>() && is_rank_truncated::<K>()) } {
             return false;
         }
@@ -30,8 +30,8 @@ impl PackedSelector {
     }
 }
 
-/// Fills `indices` from the first `len` of `ranks`. It fails if two of the best keys of a segment have the
-/// same prefix, unless [`is_packing_lossless`].
+/// Fills `indices` from `ranks[..len]`. Returns false if two of a segment's best keys have the same prefix,
+/// unless [the packing is lossless](is_packing_lossless).
 #[inline(never)]
 pub(super) fn try_select<R: SimdRank>(
     ranks: &mut [PerSegment<R>; MAX_LEN],
@@ -53,7 +53,7 @@ pub(super) fn try_select<R: SimdRank>(
     }
 }
 
-/// The work of [`try_select`], for up to `N` items.
+/// The vectorised part of [`try_select`], for up to `N` items.
 struct TransposedSelectOp<'s, R, const N: usize> {
     ranks: &'s mut [PerSegment<R>; MAX_LEN],
     len: usize,
@@ -70,44 +70,48 @@ impl<R: SimdRank, const N: usize> SimdOp for TransposedSelectOp<'_, R, N> {
         let Self { ranks, len, ties, best, indices } = self;
         let ranks = &mut ranks[..len.next_multiple_of(N)];
         ranks[len..].fill([R::ZERO; SEGMENTS_PER_BATCH]);
-        for first in (0..SEGMENTS_PER_BATCH / VECTOR_LANES).map(|half| half * VECTOR_LANES) {
+        for first_lane in (0..SEGMENTS_PER_BATCH / VECTOR_LANES).map(|half| half * VECTOR_LANES) {
             let mut largest = LaneTopN::<S, N>::empty(simd);
             let chunks = ranks.as_chunks::<N>().0.iter().zip(index_byte_table(ties).as_chunks::<N>().0);
-            for (number, (ranks, low_bytes)) in chunks.enumerate() {
+            for (chunk_index, (ranks, index_bytes)) in chunks.enumerate() {
                 let mut packed = [u32x8::splat(simd, 0); N];
                 for i in 0..N {
-                    let [word, _] =
-                        R::high_words::<S>(SimdBase::from_slice(simd, &ranks[i][first..][..VECTOR_LANES]));
-                    packed[i] = (word & !INDEX_MASK) | low_bytes[i];
+                    let [word, _] = R::high_words::<S>(SimdBase::from_slice(
+                        simd,
+                        &ranks[i][first_lane..][..VECTOR_LANES],
+                    ));
+                    packed[i] = (word & !INDEX_MASK) | index_bytes[i];
                 }
                 let chunk = LaneTopN::from_unsorted(simd, packed);
-                if number == 0 { largest = chunk } else { largest.merge(&chunk) }
+                if chunk_index == 0 { largest = chunk } else { largest.merge(&chunk) }
             }
-            largest.store(best, first, true);
+            largest.store(best, first_lane, true);
         }
         unpack_indices(simd, best, ties, indices) == 0
             || is_packing_lossless(simd, &ranks[..len], &best[indices.len() - 1])
     }
 }
 
-/// Whether packing lost nothing, because the ranks of each segment differ only in their prefixes. That holds
-/// for floats that were converted from bf16 or f16.
+/// Returns whether the packed keys order the batch exactly, because the ranks within each segment differ only
+/// in their prefixes. That is the case for floats that were converted from `bf16` or `f16`.
 ///
-/// Padding has the prefix zero, so none of the `last` selected keys may have it.
+/// `last_items` holds the last selected packed key of each segment. None of them may have a zero prefix,
+/// because such a key cannot be told from padding.
 #[inline(always)]
 fn is_packing_lossless<S: Simd, R: SimdRank>(
     simd: S,
     ranks: &[PerSegment<R>],
-    last: &PerSegment<u32>,
+    last_items: &PerSegment<u32>,
 ) -> bool {
-    let (lanes, dropped) = (R::Vector::<S>::LEN, R::from_u64(R::ONES.to_u64() >> PREFIX_BITS));
+    let lanes = R::Vector::<S>::LEN;
+    let dropped_bits = R::from_u64(R::ONES.to_u64() >> PREFIX_BITS);
     let mut differences = R::Vector::<S>::splat(simd, R::ZERO);
-    for first in (0..SEGMENTS_PER_BATCH / lanes).map(|number| number * lanes) {
-        let reference = R::Vector::<S>::from_slice(simd, &ranks[0][first..][..lanes]);
+    for first_lane in (0..SEGMENTS_PER_BATCH / lanes).map(|vector| vector * lanes) {
+        let reference = R::Vector::<S>::from_slice(simd, &ranks[0][first_lane..][..lanes]);
         for ranks in ranks {
-            differences |= R::Vector::<S>::from_slice(simd, &ranks[first..][..lanes]) ^ reference;
+            differences |= R::Vector::<S>::from_slice(simd, &ranks[first_lane..][..lanes]) ^ reference;
         }
     }
-    (differences & dropped).simd_eq(R::ZERO).all_true()
-        && u32x16::from_slice(simd, last).simd_gt(INDEX_MASK).all_true()
+    (differences & dropped_bits).simd_eq(R::ZERO).all_true()
+        && u32x16::from_slice(simd, last_items).simd_gt(INDEX_MASK).all_true()
 }

@@ -1,4 +1,4 @@
-//! The keys of one segment where they lie, and a bit for each that may be selected.
+//! Applies a mask, skipped keys and magnitudes to a segment's keys as they are read, without making a copy.
 
 use super::KEYS_PER_WORD;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
@@ -7,28 +7,29 @@ use crate::key::Key;
 use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 use fearless_simd::{SimdBase, SimdInt};
 
-/// The keys that may be selected from a contiguous segment.
+/// A view of a contiguous segment that hides the keys which must not be selected.
 #[derive(Clone, Copy)]
 pub(crate) struct AllowedKeys<'a, K: Key> {
-    /// From the first key of the segment to the last that may be selected.
+    /// The keys from the start of the segment to the end of its interior.
     pub(crate) ranks: SegmentRanks<'a, K>,
-    /// The keys before this one are left out.
+    /// The start of the interior. Earlier keys are not allowed.
     pub(crate) first_index: usize,
-    /// The words of the segment's mask, if it has one. They cover `ranks`.
+    /// The segment's row of the mask, if there is one. It has a bit for every key of `ranks`.
     pub(crate) mask: Option<&'a [u32]>,
-    /// The rank of the keys that are skipped, if any are.
+    /// The [rank](crate::cpu#ranks) of the key that the call skips, before any magnitude is taken.
     pub(crate) skipped_rank: Option<K::Ordered>,
-    /// What becomes of the other keys before they are ranked, if anything does.
+    /// The transform that is applied to each key before its rank is computed, if the call selects by
+    /// magnitude.
     pub(crate) magnitude: Option<Magnitude>,
 }
 
 impl<'a, K: Key> AllowedKeys<'a, K> {
-    /// Every key.
+    /// Creates a view that allows every key.
     pub(crate) const fn all(ranks: SegmentRanks<'a, K>) -> Self {
         Self { ranks, first_index: 0, mask: None, skipped_rank: None, magnitude: None }
     }
 
-    /// The rank of key `i`.
+    /// Returns the rank of key `i`, or of its magnitude, whether or not the key is allowed.
     #[inline(always)]
     pub(crate) fn rank(self, i: usize) -> K::Ordered {
         let key = bytemuck::cast::<K, K::Ordered>(self.ranks.keys[i]);
@@ -37,7 +38,7 @@ impl<'a, K: Key> AllowedKeys<'a, K> {
             .rank::<K>(bytemuck::cast(self.magnitude.map_or(key, |magnitude| magnitude.apply(key))))
     }
 
-    /// The rank of key `i`, or zero if it may not be selected.
+    /// Returns the rank of key `i` if it is allowed, and otherwise zero.
     #[inline(always)]
     pub(crate) fn rank_or_zero(self, i: usize) -> K::Ordered {
         let is_set = self.mask.is_none_or(|words| words[i / KEYS_PER_WORD] >> (i % KEYS_PER_WORD) & 1 == 1);
@@ -45,15 +46,15 @@ impl<'a, K: Key> AllowedKeys<'a, K> {
         core::hint::select_unpredictable(is_allowed, self.rank(i), K::Ordered::ZERO)
     }
 
-    /// The number of blocks of [`KEYS_PER_BLOCK`] keys.
+    /// Returns the number of blocks of [`KEYS_PER_BLOCK`] keys, including a partial last block.
     pub(crate) const fn block_count(self) -> usize {
         self.ranks.len().div_ceil(KEYS_PER_BLOCK)
     }
 }
 
 impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
-    /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read
-    /// if the mask excludes them all.
+    /// Returns a bitmask of the keys in `block` that are allowed and whose rank matches `predicate`. The keys
+    /// are not read if the mask excludes the whole block.
     #[inline(always)]
     pub(crate) fn bitmask_where(
         self,
@@ -87,6 +88,7 @@ impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
         if bits == 0 {
             return 0;
         }
+        // Without magnitudes, skipped keys can have passed only if their rank matches the predicate.
         if let Some(skipped) =
             self.skipped_rank.filter(|&skipped| self.magnitude.is_some() || predicate.matches(skipped))
         {
@@ -95,19 +97,19 @@ impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
         bits & u64::MAX.unbounded_shl(self.first_index.saturating_sub(start) as u32)
     }
 
-    /// The number of keys that may be selected and have this rank.
+    /// Returns the number of allowed keys that have this rank.
     pub(crate) fn count_equal(self, rank: K::Ordered) -> u32 {
         dispatch(CountEqualOp { allowed: self, rank })
     }
 }
 
-/// [`Magnitude::apply`] for the bits of a vector of keys.
+/// Applies [`Magnitude::apply`] to a vector of keys, which are given as their bit patterns.
 #[inline(always)]
 pub(crate) fn vector_magnitudes<S: Simd, R: SimdRank, V: SimdInt<S, Element = R, Unsigned = V>>(
     magnitude: Magnitude,
     keys: V,
 ) -> V {
-    // Only the negation of an integer has a carry.
+    // `carry` is nonzero only for signed integers. A float only needs its sign bit cleared.
     if magnitude.carry == 0 {
         keys & !R::from_u64(magnitude.flipped)
     } else {
@@ -115,7 +117,8 @@ pub(crate) fn vector_magnitudes<S: Simd, R: SimdRank, V: SimdInt<S, Element = R,
     }
 }
 
-/// The magnitudes of the first `N` keys, followed by zeros if they are fewer. `N` is a multiple of 16.
+/// Returns the magnitudes of the first `N` keys, padded with zeros if there are fewer. `N` must be a multiple
+/// of 16.
 #[inline(always)]
 fn block_magnitudes<S: Simd, R: SimdRank, const N: usize>(
     simd: S,
@@ -131,7 +134,8 @@ fn block_magnitudes<S: Simd, R: SimdRank, const N: usize>(
     block
 }
 
-/// The last keys of the buffer, followed by zeros.
+/// Copies at most `N` keys to an array that is padded with zeros. It replaces a load that would run past the
+/// end of the buffer.
 #[cold]
 pub(crate) fn zero_padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
     let mut block = [R::ZERO; N];
@@ -139,7 +143,7 @@ pub(crate) fn zero_padded<R: KeyBits, const N: usize>(keys: &[R]) -> [R; N] {
     block
 }
 
-/// The work of [`AllowedKeys::count_equal`].
+/// The loop of [`AllowedKeys::count_equal`].
 struct CountEqualOp<'a, K: Key> {
     allowed: AllowedKeys<'a, K>,
     rank: K::Ordered,

@@ -1,8 +1,7 @@
-//! Copies the keys of a segment as ranks, with the mask applied.
+//! Copies the interior of a segment as [ranks](crate::cpu#ranks), with the mask and the magnitudes applied.
 //!
-//! The copy proceeds by words of the mask, with vector instructions. Keys that the mask excludes, or that are
-//! [skipped](skip), get rank zero. Words without a set bit are left out, so the copy is short if the mask is
-//! sparse.
+//! The copy handles one mask word, or 32 keys, at a time. Keys that are masked or [skipped](skip) get rank
+//! zero. Words that allow no key are left out entirely, so the copy is short if the mask is sparse.
 
 use super::allowed::{AllowedKeys, vector_magnitudes, zero_padded};
 use super::searched::{IndexedMaskWord, SearchedKeys};
@@ -19,16 +18,16 @@ use core::iter;
 use core::ops::Range;
 use fearless_simd::{Select, SimdBase, SimdMask};
 
-/// An upper bound of the bytes that the copy of a segment of `len` keys takes.
+/// Returns an upper bound on the size of the copy of a segment of `len` keys.
 pub(crate) const fn scratch_bytes<K>(len: usize) -> u64 {
     (len.div_ceil(KEYS_PER_WORD) * (KEYS_PER_WORD * size_of::<K>() + size_of::<IndexedMaskWord>())
         + CACHE_LINE_BYTES) as u64
 }
 
-/// The memory for a copy. The vectors only grow, so that they are not filled twice.
+/// The buffers for the copy of one segment. They never shrink, so that reusing them needs no initialisation.
 pub(crate) struct RankCopy<R> {
     ranks: Vec<R>,
-    /// One for every [`KEYS_PER_WORD`] ranks.
+    /// The mask word for each run of [`KEYS_PER_WORD`] ranks.
     words: Vec<IndexedMaskWord>,
 }
 
@@ -41,72 +40,85 @@ impl<R: RankWithScratch> RankCopy<R> {
         self.ranks.capacity() * size_of::<R>() + self.words.capacity() * size_of::<IndexedMaskWord>()
     }
 
-    /// Copies the keys between the ends of segment `number`, which are every `stride`-th of `keys`, and says
-    /// how many of them are selected. The `division` leaves a `interior_k` for them.
+    /// Copies the interior of a segment. `keys` begins at the segment's first key, and its keys are `stride`
+    /// elements apart.
+    ///
+    /// Returns the copy, and the number of items to select from it. That number is `regions.interior_k`,
+    /// unless fewer keys are allowed.
     pub(crate) fn fill<K: Key<Ordered = R>>(
         &mut self,
-        (keys, stride): (SegmentRanks<'_, K>, usize),
-        (number, division): (usize, &SegmentRegions),
+        keys: SegmentRanks<'_, K>,
+        stride: usize,
+        segment_index: usize,
+        regions: &SegmentRegions,
         eligibility: &HostEligibility<'_>,
         workers: SegmentWorkers,
     ) -> (SearchedKeys<'_, R>, usize) {
-        let (between, most) = (division.interior.clone(), division.interior.end.div_ceil(KEYS_PER_WORD));
-        if self.words.len() < most {
-            self.words.resize(most, IndexedMaskWord { first_index: 0, bits: 0 });
+        let interior = regions.interior.clone();
+        let max_words = regions.interior.end.div_ceil(KEYS_PER_WORD);
+        if self.words.len() < max_words {
+            self.words.resize(max_words, IndexedMaskWord { first_index: 0, bits: 0 });
         }
-        let mut listed = match eligibility.mask_words(number) {
+        let mut word_count = match eligibility.mask_words(segment_index) {
             Some(mask) => collect_nonzero_words(
-                mask[between.start / KEYS_PER_WORD..].iter().copied(),
-                between,
+                mask[interior.start / KEYS_PER_WORD..].iter().copied(),
+                interior,
                 &mut self.words,
             ),
-            None => collect_nonzero_words(iter::repeat(u32::MAX), between, &mut self.words),
+            None => collect_nonzero_words(iter::repeat(u32::MAX), interior, &mut self.words),
         };
         if let Some(skipped) = eligibility.skipped_key_bits {
             let keys = RawKeys { bytes: bytemuck::cast_slice(keys.keys), key_bytes: size_of::<K>(), stride };
-            listed = skip::clear_skipped_bits(keys, skipped, &mut self.words[..listed], workers);
+            word_count = skip::clear_skipped_bits(keys, skipped, &mut self.words[..word_count], workers);
         }
-        let (words, ranks) =
-            (&self.words[..listed], cache_aligned_slice(&mut self.ranks, listed * KEYS_PER_WORD));
+        let words = &self.words[..word_count];
+        let ranks = cache_aligned_slice(&mut self.ranks, word_count * KEYS_PER_WORD);
         let keys = AllowedKeys { magnitude: eligibility.magnitude, ..AllowedKeys::all(keys) };
         workers.for_each_part(ranks.as_chunks_mut().0, KEYS_PER_STRIPE / KEYS_PER_WORD, |first, out| {
             dispatch(CopyRanksOp { keys, stride, words: &words[first..], out });
         });
-        // The copy ends with the last key that is allowed.
-        let len = words.last().map_or(0, |last| listed * KEYS_PER_WORD - last.bits.leading_zeros() as usize);
-        // Each word allows a key, so `interior_k` words are enough to know that there are `interior_k` keys.
-        let allowed: usize =
-            words.iter().take(division.interior_k).map(|word| word.bits.count_ones() as usize).sum();
+        // Trim the copy after the last allowed key.
+        let len =
+            words.last().map_or(0, |last| word_count * KEYS_PER_WORD - last.bits.leading_zeros() as usize);
+        // Every word allows at least one key, so the first `interior_k` words decide whether there are enough
+        // keys.
+        let allowed_count: usize =
+            words.iter().take(regions.interior_k).map(|word| word.bits.count_ones() as usize).sum();
         (
             SearchedKeys { ranks: SegmentRanks::new(&ranks[..len], RankOrder::IDENTITY), words },
-            division.interior_k.min(allowed),
+            regions.interior_k.min(allowed_count),
         )
     }
 }
 
-/// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with
-/// the word of the first of these keys.
+/// Writes the mask words that allow at least one key of `interior` to `out`, and returns their number. `mask`
+/// must begin with the word of the interior's first key.
 #[inline(always)]
 fn collect_nonzero_words(
     mask: impl Iterator<Item = u32>,
-    between: Range<usize>,
+    interior: Range<usize>,
     out: &mut [IndexedMaskWord],
 ) -> usize {
-    let (first_word, end, mut count) =
-        (between.start / KEYS_PER_WORD, between.end.div_ceil(KEYS_PER_WORD), 0);
+    let first_word = interior.start / KEYS_PER_WORD;
+    let end = interior.end.div_ceil(KEYS_PER_WORD);
+    let mut count = 0;
     for (word, mut bits) in (first_word..end).zip(mask) {
         if word == first_word || word + 1 == end {
-            bits =
-                abi::Eligibility::clip_mask_word(bits, word as u32, between.start as u32, between.end as u32);
+            bits = abi::Eligibility::clip_mask_word(
+                bits,
+                word as u32,
+                interior.start as u32,
+                interior.end as u32,
+            );
         }
-        // A branch on the bits would often be mispredicted.
+        // Always store the word, and only count it conditionally. A branch would often be mispredicted.
         out[count] = IndexedMaskWord { first_index: (word * KEYS_PER_WORD) as u32, bits };
         count += usize::from(bits != 0);
     }
     count
 }
 
-/// Fills `out` with the keys of the first `words`.
+/// Fills each element of `out` with the ranks of the keys that the corresponding element of `words` covers.
 struct CopyRanksOp<'c, K: Key> {
     keys: AllowedKeys<'c, K>,
     stride: usize,
@@ -131,8 +143,8 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for CopyRanksOp<'_, K> {
     }
 }
 
-/// Stores the ranks of the keys from `start` on whose bit is set, and zero for the others. `start` is within
-/// the buffer.
+/// Stores the ranks of the 32 contiguous keys that begin at `start`, with zero for each key whose bit in
+/// `bits` is clear. `start` must be within the buffer.
 #[inline(always)]
 fn copy_word<S: Simd, R: RankWithScratch, K: Key<Ordered = R>>(
     simd: S,
@@ -142,21 +154,22 @@ fn copy_word<S: Simd, R: RankWithScratch, K: Key<Ordered = R>>(
     out: &mut [R; KEYS_PER_WORD],
 ) {
     keys.prefetch_ahead(start, KEYS_PER_WORD);
-    let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
-    let word: &[R; KEYS_PER_WORD] =
-        if let Some(word) = rest.first_chunk() { word } else { &zero_padded(rest) };
-    let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
+    let keys_to_end: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
+    let word_keys: &[R; KEYS_PER_WORD] =
+        if let Some(word_keys) = keys_to_end.first_chunk() { word_keys } else { &zero_padded(keys_to_end) };
+    let lanes = R::Vector::<S>::LEN;
+    let zero = R::Vector::<S>::splat(simd, R::ZERO);
     for first in (0..KEYS_PER_WORD / lanes).map(|vector| vector * lanes) {
-        let own = R::Vector::<S>::from_slice(simd, &word[first..][..lanes]);
-        let ranks = keys
-            .order
-            .rank_vector::<K, S, _>(magnitude.map_or(own, |magnitude| vector_magnitudes(magnitude, own)));
+        let key_bits = R::Vector::<S>::from_slice(simd, &word_keys[first..][..lanes]);
+        let ranks = keys.order.rank_vector::<K, S, _>(
+            magnitude.map_or(key_bits, |magnitude| vector_magnitudes(magnitude, key_bits)),
+        );
         let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
         allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }
 }
 
-/// Like [`copy_word`], for strided keys. It reads only those whose bit is set.
+/// The strided version of [`copy_word`]. It reads only the keys whose bit is set.
 #[inline(always)]
 fn copy_strided_word<R: RankWithScratch, K: Key<Ordered = R>>(
     keys: AllowedKeys<'_, K>,

@@ -1,4 +1,5 @@
-//! The keys that a selection ran on, and the way back from their positions to indices.
+//! Maps the results of a selection back to the segment, when the selection ran on the segment's interior or
+//! on a [copy](super::copy) of it.
 
 use super::allowed::AllowedKeys;
 use super::{KEYS_PER_WORD, SegmentRegions};
@@ -9,48 +10,50 @@ use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use core::hint::select_unpredictable;
 
-/// A word of the mask that has a set bit.
+/// One word of a mask, together with its location in the segment.
 #[derive(Clone, Copy)]
 pub(crate) struct IndexedMaskWord {
-    /// The index of the key of bit 0.
+    /// The index of the key that bit 0 belongs to.
     pub(super) first_index: u32,
-    /// The bits of keys that are always selected are cleared.
+    /// A set bit marks an allowed key. The bits of keys outside the interior are cleared.
     pub(super) bits: u32,
 }
 
-/// The keys that a selection ran on, for one segment. A *position* is an index into them.
+/// The keys that a selection ran on: a segment's interior, or a copy of it. A *position* is an index into
+/// these keys, as opposed to an index into the segment.
 pub(crate) struct SearchedKeys<'s, K: Key> {
     pub(crate) ranks: SegmentRanks<'s, K>,
-    /// If keys may be absent, a word for every [`KEYS_PER_WORD`] positions. Otherwise none.
+    /// For a copy, the mask word of each run of [`KEYS_PER_WORD`] positions. It is empty if the keys were not
+    /// copied.
     pub(crate) words: &'s [IndexedMaskWord],
 }
 
-/// The k-th key of a segment, and how it stands among the others.
+/// The location of a segment's k-th key.
 pub(crate) struct KthPosition {
-    /// The least position of the selected keys that tie with it.
+    /// The smallest position among the selected keys that have the k-th key's rank.
     pub(crate) position: u32,
-    /// The number of better keys.
+    /// The number of keys with a higher rank.
     pub(crate) better_count: u32,
 }
 
 impl KthPosition {
-    /// The worst of the selected `positions`, if there are any.
+    /// Finds the k-th key as the worst of the selected `positions`. Returns `None` if there are none.
     pub(crate) fn from_selected<K: Key>(keys: AllowedKeys<'_, K>, positions: &[u32]) -> Option<Self> {
         let ranks = positions.iter().map(|&position| keys.rank(position as usize));
-        let worst = ranks.clone().reduce(|one, other| select_unpredictable(other < one, other, one))?;
+        let worst = ranks.clone().reduce(|worst, rank| select_unpredictable(rank < worst, rank, worst))?;
         let ties = ranks.zip(positions).filter(|&(rank, _)| rank == worst);
-        let (position, ties) =
-            ties.fold((u32::MAX, 0), |(least, count), (_, &own)| (least.min(own), count + 1));
-        Some(Self { position, better_count: positions.len() as u32 - ties })
+        let (position, tie_count) =
+            ties.fold((u32::MAX, 0), |(min, count), (_, &position)| (min.min(position), count + 1));
+        Some(Self { position, better_count: positions.len() as u32 - tie_count })
     }
 }
 
 impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
-    /// Replaces positions by their indices in the segment.
+    /// Converts positions to indices in the segment, in place.
     #[inline(always)]
-    pub(crate) fn positions_to_indices(&self, division: &SegmentRegions, positions: &mut [u32]) {
+    pub(crate) fn positions_to_indices(&self, regions: &SegmentRegions, positions: &mut [u32]) {
         if self.words.is_empty() {
-            positions.iter_mut().for_each(|position| *position += division.interior.start as u32);
+            positions.iter_mut().for_each(|position| *position += regions.interior.start as u32);
         } else {
             let index = |position: usize| {
                 self.words[position / KEYS_PER_WORD].first_index + (position % KEYS_PER_WORD) as u32
@@ -59,40 +62,43 @@ impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
         }
     }
 
-    /// Replaces selected positions that the mask excludes. They have rank zero, so they tie with the worst
-    /// keys that it allows.
+    /// Replaces any selected positions of excluded keys by positions of allowed keys.
+    ///
+    /// In a copy, excluded keys have rank zero, so the selection cannot tell them from allowed keys of rank
+    /// zero. This function therefore drops all selected positions of rank zero, and refills their slots with
+    /// the preferred allowed keys of that rank.
     #[inline(always)]
     pub(crate) fn replace_excluded(&self, positions: &mut [u32], ties: PreferredTies) {
-        let is_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
-        if self.words.is_empty() || !positions.iter().any(is_zero) {
+        let has_rank_zero = |position: &u32| self.ranks.rank(*position as usize) == K::Ordered::ZERO;
+        if self.words.is_empty() || !positions.iter().any(has_rank_zero) {
             return;
         }
-        // The other positions move to the front, and keep their order.
-        let mut nonzero = 0;
-        for from in 0..positions.len() {
-            positions[nonzero] = positions[from];
-            nonzero += usize::from(!is_zero(&positions[from]));
+        // Move the positions with a nonzero rank to the front, keeping their order.
+        let mut kept_count = 0;
+        for i in 0..positions.len() {
+            positions[kept_count] = positions[i];
+            kept_count += usize::from(!has_rank_zero(&positions[i]));
         }
-        let mut missing = nonzero..positions.len();
+        let mut free_slots = kept_count..positions.len();
         for step in 0..self.words.len() {
             let word = ties.position_at_step(step, self.words.len());
             let mut bits = u64::from(self.words[word].bits);
             while bits != 0 {
                 let position = (word * KEYS_PER_WORD + ties.pop_preferred_bit(&mut bits)) as u32;
-                if is_zero(&position) {
-                    let offset =
-                        if ties == PreferredTies::First { missing.next() } else { missing.next_back() };
-                    let Some(offset) = offset else { return };
-                    positions[offset] = position;
+                if has_rank_zero(&position) {
+                    let slot =
+                        if ties == PreferredTies::First { free_slots.next() } else { free_slots.next_back() };
+                    let Some(slot) = slot else { return };
+                    positions[slot] = position;
                 }
             }
         }
     }
 
-    /// The number of eligible keys that tie with the k-th, itself among them.
+    /// Returns the number of allowed keys that have the k-th key's rank, including the k-th key itself.
     pub(crate) fn count_ties(&self, kth: &KthPosition) -> u32 {
         let rank = self.ranks.rank(kth.position as usize);
-        // Keys that the mask excludes have rank zero, too.
+        // Excluded keys also have rank zero, so count the allowed keys that are not better instead.
         if rank == K::Ordered::ZERO && !self.words.is_empty() {
             return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better_count;
         }

@@ -1,23 +1,24 @@
-//! Clears the bits of skipped keys in the words of a mask. From there on they are masked keys.
+//! Implements skipping −∞ by clearing the mask bits of those keys. Later steps then treat them like any
+//! masked key.
 
 use super::KEYS_PER_WORD;
 use super::searched::IndexedMaskWord;
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, SimdRank, dispatch};
 use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
 
-/// The keys of a segment, as bytes: this code is then compiled once, and not with the engine for each key
-/// type.
+/// The keys of a segment as bytes. Erasing the key type lets this module be compiled once, instead of once
+/// for each instance of the engine.
 #[derive(Clone, Copy)]
 pub(super) struct RawKeys<'k> {
-    /// From the segment's first key to the end of the buffer.
+    /// The buffer, starting at the segment's first key.
     pub(super) bytes: &'k [u8],
-    /// The bytes of a key, which is a float.
+    /// The size of a key. Only floats are skipped, so it is 2, 4 or 8.
     pub(super) key_bytes: usize,
     pub(super) stride: usize,
 }
 
-/// Clears the bits of the keys that equal `skipped`, and moves the words that still have a set bit to the
-/// front. Returns their number.
+/// Clears the mask bits of the keys whose bit pattern is `skipped`. It then moves the words that are still
+/// nonzero to the front of `words`, and returns their number.
 pub(super) fn clear_skipped_bits(
     keys: RawKeys<'_>,
     skipped: u64,
@@ -41,14 +42,14 @@ pub(super) fn clear_skipped_bits(
         _ => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped, words }),
     });
     let mut count = 0;
-    for from in 0..words.len() {
-        words[count] = words[from];
-        count += usize::from(words[from].bits != 0);
+    for i in 0..words.len() {
+        words[count] = words[i];
+        count += usize::from(words[i].bits != 0);
     }
     count
 }
 
-/// The work of [`clear_skipped_bits`] for some of the words.
+/// The loop of [`clear_skipped_bits`] over one thread's words.
 struct ClearSkippedBitsOp<'c, R> {
     keys: &'c [R],
     stride: usize,
@@ -67,11 +68,11 @@ impl<R: SimdRank> SimdOp for ClearSkippedBitsOp<'_, R> {
             if let (1, Some(keys)) = (stride, keys.first_chunk::<KEYS_PER_WORD>()) {
                 *bits &= !(RankPredicate::Equal(skipped).bitmask(simd, keys) as u32);
             } else {
-                let mut left = *bits;
-                while left != 0 {
-                    let bit = left.trailing_zeros();
+                let mut untested = *bits;
+                while untested != 0 {
+                    let bit = untested.trailing_zeros();
                     *bits ^= u32::from(keys[bit as usize * stride] == skipped) << bit;
-                    left &= left - 1;
+                    untested &= untested - 1;
                 }
             }
         }
