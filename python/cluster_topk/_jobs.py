@@ -38,7 +38,9 @@ class LogSoftmaxTopK(NamedTuple):
     """The result of `log_softmax_topk`: the most likely tokens of each row, best first, and the row's log-sum-exp."""
 
     log_probabilities: Any
-    """The largest log-probabilities, as float32 of shape `(*rows, k)`, padded with -inf."""
+    """The largest log-probabilities, as float32 of shape `(*rows, k)`, padded with -inf.
+
+    They are all NaN for a row with an unmasked NaN."""
     indices: Any
     """Their indices, as int64 of the same shape, padded with -1."""
     log_sum_exps: Any

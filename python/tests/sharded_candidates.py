@@ -6,6 +6,7 @@ from itertools import product
 import numpy as np
 import pytest
 import torch
+from torch import distributed
 from torch.distributed.device_mesh import DeviceMesh
 from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
 from torch.testing import assert_close
@@ -24,6 +25,8 @@ LAYOUTS = {
 }
 ROWS = 5
 SEEDS = {"seed": torch.arange(ROWS) + 3, "position": 2}
+# The option does not change the results, but makes the ranks exchange their whole shards.
+GATHERING_TOPK = partial(topk, always_first=0)
 assert_same = partial(assert_close, rtol=0, atol=0, equal_nan=True)
 
 
@@ -61,8 +64,20 @@ def sent_by(call, x):
     return sent.bytes
 
 
+def collectives_of(mesh, call):
+    """The results of a call, and its number of collectives. A dispatch mode would change the way that it takes."""
+
+    def so_far():
+        groups = {distributed.group.WORLD, *mesh.get_all_groups()}
+        return sum(group._get_sequence_number_for_group() for group in groups)
+
+    before = so_far()
+    results = call()
+    return results, so_far() - before
+
+
 def message_bytes(candidates, itemsize):
-    """The number by which the ranks check their sizes, the values and the ids, each padded to 16 bytes."""
+    """The shard's length with its check number, the values and the columns, each padded to 16 bytes."""
     return 16 + sum(-(-candidates * size // 16) * 16 for size in (itemsize, 4))
 
 
@@ -109,8 +124,13 @@ def selections(layout, _):
     whole = tied(ROWS, 1001)
     wanted = {"values": False, "raw_indices": True, "item_counts": True, "kth_values": True, "better_counts": True}
     assert_sends(partial(select, k=90, **wanted), whole, layout, 90)
-    for options in ({"tie_counts": True}, {"mask": whole > 0, "mask_rows": [0] * ROWS}, {"always_last": 1}, {"k": 400}):
-        assert_sends(partial(select, **{"k": 20, **options}), whole, layout, None)
+    for options in ({"tie_counts": True}, {"mask": whole > 0, "mask_rows": [0] * ROWS}, {"always_last": 1}):
+        assert_sends(partial(select, k=20, **options), whole, layout, None)
+    for k in (400, 1001, 2048):
+        assert_sends(partial(select, k=k, largest=False, item_counts=True), whole, layout, k)
+    # Above 2,048, a rank sends whichever takes fewer bytes.
+    assert_sends(partial(topk, k=2049), tied(2, 5000), layout, None)
+    assert_sends(partial(topk, k=2049), tied(2, 20_000), layout, 2049)
     assert_sends(partial(topk, k=3), torch.arange(ROWS * 300).view(ROWS, 300).to(torch.int8), layout, 3)
 
 
@@ -137,6 +157,9 @@ def draws(layout, _):
             ({"ks": [1, 30, 2, 7, 30], "max_k": 30, "temperature": temperatures, "id_offset": 77}, 30),
             ({"temperature": temperatures}, 1),
             ({"k": -1, "id_offset": 2**31 - 1002}, 1),
+            ({"k": 1001, "top_p": 0.9, "survivors": True}, 1001),
+            ({"ks": [0, 3, -1, 1001, 1200], "max_k": 1200, "survivors": True}, 1200),
+            ({"k": 2049}, 1),
             ({"top_p": 0.9}, None),
             ({"ks": [0, 3, 0, 3, 3]}, None),
             ({"k": 20, "top_p": 0.1, "top_p_among": "vocabulary"}, None),
@@ -183,13 +206,13 @@ def second_derivatives(_):
     whole = torch.randperm(ROWS * 101, generator=torch.manual_seed(0)).view(ROWS, 101).float().requires_grad_()
     x = distribute_tensor(whole.detach(), mesh_of((0, 1, 2, 3)), [Shard(1)]).requires_grad_()
 
-    def second(function, x, k):
-        values = function(x, k).values
+    def second(function, x):
+        values = function(x, 3).values
         (gradient,) = torch.autograd.grad(values.square().sum(), x, create_graph=True)
         return torch.autograd.grad(gradient.square().sum(), x)[0]
 
-    for k in (3, 90):
-        assert_same(second(topk, x, k).full_tensor(), second(torch.topk, whole, k))
+    for function in (topk, GATHERING_TOPK):
+        assert_same(second(function, x).full_tensor(), second(torch.topk, whole))
 
 
 def numpy_scalars(_):
@@ -257,7 +280,7 @@ def compiled(mesh):
 
 def compiled_gradients(mesh):
     def call(x):
-        return topk(x, 3).values, topk(x, 90).values
+        return topk(x, 3).values, GATHERING_TOPK(x, 90).values
 
     whole = torch.randn(ROWS, 101, generator=torch.manual_seed(0), requires_grad=True)
     x = distribute_tensor(whole.detach(), mesh, [Shard(0), Shard(1)]).requires_grad_()

@@ -1,11 +1,10 @@
-"""Cases of `sharded_ranks.py` for unusual layouts: permuted meshes, other shard orders and uneven shards."""
+"""Cases of `sharded_ranks.py` for unusual layouts: permuted meshes and other shard orders."""
 
 from dataclasses import replace
 from functools import partial
 
-import pytest
 import torch
-from sharded_candidates import assert_same, mesh_of, tied
+from sharded_candidates import GATHERING_TOPK, assert_same, mesh_of
 from torch.distributed.tensor import DTensor, Replicate, Shard, distribute_tensor
 
 from cluster_topk import route, sample, select, topk
@@ -17,6 +16,7 @@ LENGTHS = torch.tensor([40, 7, 100, 1])
 CALLS = [
     partial(topk, k=3),
     partial(topk, k=90),
+    partial(GATHERING_TOPK, k=90),
     partial(select, k=3, lengths=LENGTHS, item_counts=True),
     partial(sample, **SEEDS),
     partial(sample, k=5, **SEEDS, temperature=[0.0, 1.0, 0.7, 3.0]),
@@ -34,9 +34,9 @@ def assert_all_calls_as_whole(x, whole):
 def assert_gradients_as_whole(x, whole):
     """The oracle is torch's `topk` of the whole tensor."""
     x, whole = x.requires_grad_(), whole.clone().requires_grad_()
-    for k in (3, 90):
+    for function, k in (topk, 3), (topk, 90), (GATHERING_TOPK, 90):
         (expected,) = torch.autograd.grad(whole.topk(k).values.square().sum(), whole)
-        (found,) = torch.autograd.grad(topk(x, k).values.to_local().square().sum(), x)
+        (found,) = torch.autograd.grad(function(x, k).values.to_local().square().sum(), x)
         assert_same(found.full_tensor(), expected)
 
 
@@ -76,7 +76,7 @@ def compiled(x_of, mesh):
     """With Inductor, which must keep the bytes of a message apart."""
 
     def call(x):
-        return *topk(x, 3), *topk(x, 90), sample(x, 5, **SEEDS).tokens
+        return *topk(x, 3), *GATHERING_TOPK(x, 90), sample(x, 5, **SEEDS).tokens
 
     whole = distinct().bfloat16()
     torch.compiler.reset()
@@ -91,25 +91,6 @@ def one_candidate_by_inductor(mesh):
     assert_same([each.full_tensor() for each in found], list(whole.topk(1)))
 
 
-def uneven_shards(ranks, widths, _):
-    mesh = mesh_of(ranks)
-    if mesh.get_coordinate() is None:
-        return
-    whole = tied(ROWS, COLUMNS)
-    own = whole.split(widths, 1)[mesh.get_local_rank()].contiguous()
-    x = DTensor.from_local(own, mesh, [Shard(1)], shape=whole.shape, stride=whole.stride())
-    # Without a shape each rank takes all shards to be as wide as its own.
-    inferred = DTensor.from_local(own, mesh, [Shard(1)])
-    with_candidates = [CALLS[0], CALLS[3], CALLS[4]]
-    for given, calls in (inferred, with_candidates), (x, CALLS), (x.detach().requires_grad_(), CALLS):
-        for call in calls:
-            with pytest.raises(ValueError, match=r"sizes that torch\.chunk gives"):
-                call(given)
-    torch.compiler.reset()
-    with pytest.raises(RuntimeError, match=r"sizes that torch\.chunk gives"):
-        torch.compile(CALLS[0], fullgraph=True, backend="aot_eager")(x)
-
-
 CASES = {
     "a permuted mesh, along dim": partial(permuted, (0, 1, 3, 2), [Shard(1)]),
     "a permuted mesh, along the batch": partial(permuted, (2, 0, 3, 1), [Shard(0)]),
@@ -118,8 +99,6 @@ CASES = {
         compiled, lambda whole, _: distribute_tensor(whole, mesh_of(((3, 2), (1, 0))), [Shard(0), Shard(1)])
     ),
     "one candidate, by inductor": one_candidate_by_inductor,
-    "uneven shards on two ranks": partial(uneven_shards, (0, 1), [64, 36]),
-    "uneven shards, some of which have the right size": partial(uneven_shards, (0, 1, 2, 3), [25, 30, 25, 20]),
 }
 if torch.__version__ >= "2.10":
     CASES |= {f"another shard order of dimension {dim}": partial(other_shard_order, dim) for dim in (0, 1)}

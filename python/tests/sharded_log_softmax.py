@@ -11,12 +11,12 @@ from torch.testing import assert_close
 
 from cluster_topk import log_softmax_topk, pack_mask, sample, select, topk
 
-INF = torch.inf
+INF, NAN = torch.inf, torch.nan
 # No later shard of two, three or four begins at a multiple of 32. With three or four, the last has only padding.
 VOCABULARY, PADDED = 650, 1020
 REAL = torch.arange(PADDED) < VOCABULARY
 TEMPERATURES = torch.tensor([0.3, 1.0, 0.7, 3.0, 1.5])
-assert_accurate = partial(assert_close, rtol=2**-24, atol=2e-6, check_dtype=False)
+assert_accurate = partial(assert_close, rtol=2**-24, atol=2e-6, check_dtype=False, equal_nan=True)
 
 
 def logits(offset=0.0, length=PADDED):
@@ -44,9 +44,9 @@ def exact(whole, k, temperature=1.0, mask=None):
 
 
 def assert_sends_sums(call, x, items):
-    """The check of sizes, the candidates' logits and ids, and the shard's best logit and its log-probability."""
+    """The header, the candidates' logits and columns, and the shard's best logit and its log-probability."""
     rows, itemsize = len(x.to_local()), x.dtype.itemsize
-    parts = [8, rows * items * itemsize, rows * items * 4, rows * itemsize, rows * 4]
+    parts = [16, rows * items * itemsize, rows * items * 4, rows * itemsize, rows * 4]
     first, *further = sent_by(call, x)
     assert first == sum(-(-part // 16) * 16 for part in parts)
     assert len(further) == sum(each.is_shard(1) for each in x.placements) - 1
@@ -72,13 +72,17 @@ def best_log_probabilities(layout, _):
         call = partial(log_softmax_topk, k=5, mask=mask)
         assert_accurate(gathered(call(x)), exact(whole, 5, mask=allowed))
         assert_sends_sums(call, x, 5)
-    # So many candidates would be more than the shards.
     assert_accurate(gathered(log_softmax_topk(x, 600, mask=REAL)), exact(whole, 600, mask=REAL))
+    # So many candidates would be more than the shards.
+    long = logits(length=3000)
+    assert_accurate(gathered(log_softmax_topk(sharded(long, layout), 2500)), exact(long, 2500))
 
 
 def special_values(_):
-    whole = tied(ROWS, PADDED)
-    whole[0], whole[1, 5:], whole[2, [3, 600]], whole[3] = -INF, torch.nan, INF, whole[3].clamp(max=0)
+    whole = tied(ROWS + 1, PADDED).nan_to_num(nan=-INF, neginf=-INF)
+    whole[0], whole[1, 5:], whole[2, [3, 600]], whole[3] = -INF, -INF, INF, whole[3].clamp(max=0)
+    # The first NaN is masked.
+    whole[4, -1] = whole[5, 300] = NAN
     for temperature in (0, 1e-42, 1, INF):
         call = partial(log_softmax_topk, k=9, temperature=temperature, mask=REAL)
         assert_accurate(gathered(call(sharded(whole, "four ranks"))), list(call(whole)), rtol=2**-23)
@@ -161,10 +165,53 @@ def gradients_of_special_values(_):
         return torch.autograd.grad(best.square().sum() + log_sum_exps.square().sum(), x)[0]
 
     whole = logits()
-    whole[0, 3:], whole[1], whole[2, 300] = -INF, -INF, INF
+    whole[0, 3:], whole[1], whole[2, :VOCABULARY], whole[:, -1] = -INF, -INF, -INF, NAN
     found = gradient(sharded(whole, "four ranks")).full_tensor()
     assert found.nonzero().tolist() == [[0, 0], [0, 1], [0, 2]]
     assert_close(found, gradient(whole))
+
+
+def diverged_rows(layout, _):
+    whole = logits()
+    # Two rows have nothing but -inf beyond the first shard, and the last row's only NaN is masked.
+    whole[0, 300], whole[1, 7], whole[2, 5], whole[2:4, 6:], whole[3, :6], whole[4, -1] = NAN, INF, INF, -INF, NAN, NAN
+    if (x := sharded(whole, layout)) is None:
+        return
+    (expected,) = torch.autograd.grad(exact(whole.requires_grad_(), 2, mask=REAL)[0].sum(), whole)
+    for temperature in (1.0, 0.0):
+        best, _, log_sum_exps = log_softmax_topk(x.requires_grad_(), 2, temperature=temperature, mask=REAL)
+        is_nan = torch.cat([best.full_tensor(), log_sum_exps.full_tensor()[:, None]], 1).isnan()
+        assert is_nan.tolist() == [[row in (0, 3)] * 3 for row in range(ROWS)]
+        (gradient,) = torch.autograd.grad(best.to_local().sum(), x)
+        assert_close(gradient.full_tensor(), expected * temperature, equal_nan=True)
+    for k in (None, 5):
+        call = partial(sample, k=k, mask=REAL, log_probabilities="vocabulary", **SEEDS)
+        tokens, found = gathered(call(x.detach()))
+        assert_same(tokens, call(whole.detach().nan_to_num(-INF, INF, -INF)).tokens)
+        assert found.isnan().tolist() == whole.isnan().any(-1).tolist()
+
+
+def gradients_of_large_logits_and_tiny_temperatures(_):
+    def gradient(row, temperature, result):
+        x = sharded(torch.tensor([[row[0], *[-INF] * 98, row[1]]]), "four ranks").requires_grad_()
+        found = log_softmax_topk(x, 1, temperature=temperature)[result]
+        return torch.autograd.grad(found.to_local().sum(), x)[0].full_tensor()[0, ::99]
+
+    assert_close(gradient([1e7, 1e7 + 1], 3.0, 2), torch.tensor([0, 1 / 3]).softmax(0) / 3)
+    for row, result in ([0, -1], 0), ([1, 0], 0), ([1, 0], 2):
+        assert gradient(row, 1e-39, result).tolist() == [0, 0]
+    assert_close(gradient([100, 100], 1e-37, 0), torch.tensor([0.5e37, -0.5e37]))
+
+
+def arguments_from_inference_mode(_):
+    with torch.inference_mode():
+        options = {"temperature": TEMPERATURES.clone(), "mask": REAL.clone()}
+    whole = logits().requires_grad_()
+    (expected,) = torch.autograd.grad(exact(whole, 2, TEMPERATURES, REAL)[0].sum(), whole)
+    for layout in ("four ranks", "divided rows"):
+        x = sharded(logits(), layout).requires_grad_()
+        (gradient,) = torch.autograd.grad(log_softmax_topk(x, 2, **options)[0].to_local().sum(), x)
+        assert_close(gradient.full_tensor(), expected)
 
 
 def second_derivatives(_):
@@ -223,6 +270,8 @@ def refusals(_):
         with pytest.raises(expected.type) as found:
             log_softmax_topk(sharded(whole, layout), **{"k": 2, **options})
         assert str(found.value) == str(expected.value)
+    with pytest.raises(TypeError, match=r"logits has the dtype .*float64"):
+        log_softmax_topk(sharded(whole.double(), "four ranks").requires_grad_(), 2)
     with pytest.raises(TypeError, match="no gradient"):
         sample(sharded(whole, "four ranks").requires_grad_(), log_probabilities="vocabulary", **SEEDS)
     mesh = mesh_of((0, 1, 2, 3))
@@ -234,8 +283,9 @@ def refusals(_):
 
 
 ON_SEVERAL_LAYOUTS = [best_log_probabilities, log_probabilities_of_draws, masked_draws_and_selections, gradients]
+ON_SEVERAL_LAYOUTS.append(diverged_rows)
 ON_ONE_LAYOUT = [special_values, fewer_allowed_keys_than_k, gradients_of_special_values, compiled, other_layouts]
-ON_ONE_LAYOUT.append(refusals)
+ON_ONE_LAYOUT += [gradients_of_large_logits_and_tiny_temperatures, arguments_from_inference_mode, refusals]
 # In older versions `to_local` may have no second derivative.
 if torch.__version__ >= "2.16":
     ON_ONE_LAYOUT.append(second_derivatives)

@@ -16,7 +16,9 @@ import sharded_candidates
 import sharded_errors
 import sharded_layouts
 import sharded_log_softmax
+import sharded_uneven
 import torch
+from sharded_candidates import collectives_of
 from sharded_views import check_random_views, check_view, loss
 from torch import distributed
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
@@ -24,7 +26,7 @@ from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distrib
 from torch.distributed.tensor.placement_types import _StridedShard
 from torch.testing import assert_close
 
-from cluster_topk import pack_mask, route, select, topk
+from cluster_topk import log_softmax_topk, pack_mask, route, sample, select, topk
 
 RANKS = 4
 # Older versions gather the tensor for such a view, or refuse it.
@@ -41,29 +43,15 @@ def counting(*shape, below):
     return torch.arange(torch.Size(shape).numel()).view(shape) * 3 % below
 
 
-def collectives_of(mesh, call):
-    """The results of a call, and its number of collectives. A dispatch mode would change the way that it takes."""
-
-    def so_far():
-        return sum(
-            group._get_sequence_number_for_group() for group in (distributed.group.WORLD, *mesh.get_all_groups())
-        )
-
-    before = so_far()
-    results = call()
-    return results, so_far() - before
-
-
-def check(mesh, call, shape, placements, *, wanted=None, oracle=None, arrays=None, checked=0):
-    """Compares with the call of the whole tensor. Unless other placements are `wanted`, no rank may communicate,
-    except in the `checked` collectives that gather per-row numbers for the CPU's check."""
+def check(mesh, call, shape, placements, *, wanted=None, oracle=None, arrays=None):
+    """Compares with the call of the whole tensor. Unless other placements are `wanted`, no rank may communicate."""
     whole = keys(*shape).requires_grad_()
     x = distribute_tensor(whole.detach(), mesh, placements).requires_grad_()
     arrays = arrays or {}
     sharded = {name: distribute_tensor(array, mesh, how) for name, (array, how) in arrays.items()}
     expected = (oracle or call)(whole, **{name: array for name, (array, _) in arrays.items()})
     results, collectives = collectives_of(mesh, partial(call, x, **sharded))
-    assert collectives == checked if wanted is None else collectives > 0, collectives
+    assert collectives == 0 if wanted is None else collectives > 0, collectives
     assert list(results[0].placements) == (wanted or placements)
     assert [each is None for each in results] == [each is None for each in expected]
     for ours, theirs in zip(results, expected, strict=True):
@@ -84,10 +72,9 @@ def as_torch(shape, placements, dim=-1, wanted=None):
     return partial(check, call=ours, oracle=theirs, shape=shape, placements=placements, wanted=wanted)
 
 
-def of_rows(function, placements=BY_BOTH, shape=(3, 4, 8), wanted=None, arrays=None, checked=0, **options):
+def of_rows(function, placements=BY_BOTH, shape=(3, 4, 8), wanted=None, arrays=None, **options):
     call = partial(function, k=2, **options)
-    expected = {"wanted": wanted, "checked": checked}
-    return partial(check, call=call, shape=shape, placements=list(placements), arrays=arrays, **expected)
+    return partial(check, call=call, shape=shape, placements=list(placements), arrays=arrays, wanted=wanted)
 
 
 def pending_sum(mesh):
@@ -173,6 +160,14 @@ def outside_the_mesh(_):
             topk(x, 9)
 
 
+def tensors_as_scalars_outside_the_mesh(_):
+    x, one = distribute_tensor(keys(3, 8), DeviceMesh("cpu", [1, 2]), [Shard(1)]), torch.tensor(1)
+    assert log_softmax_topk(x, one, temperature=one / 2).indices.shape == (3, 1)
+    assert route(x, one, activation="sigmoid", groups=one, best_groups=one).experts.shape == (3, 1)
+    assert topk(x, one, always_first=one, fill_index=one, fill_value=one).indices.shape == (3, 1)
+    assert sample(x, one, seed=one, position=one, id_offset=one).tokens.shape == (3,)
+
+
 def without_a_gradient(mesh):
     for mode in (torch.no_grad, torch.inference_mode):
         with mode():
@@ -192,9 +187,9 @@ def gradient_of_a_scale(mesh):
 def refusals(mesh):
     x = distribute_tensor(keys(4, 8), mesh, [Shard(0), WHOLE])
     # The first two would fit the rows of the first ranks.
-    with pytest.raises(ValueError, match=r"lengths has the shape \[3\]: it must begin with \[4\]"):
+    with pytest.raises(ValueError, match=r"lengths has the shape \[3\]: it must be \[4\]"):
         topk(x, 2, lengths=[1, 2, 3])
-    with pytest.raises(ValueError, match=r"lengths has the shape \[1\]: it must begin with \[4\]"):
+    with pytest.raises(ValueError, match=r"lengths has the shape \[1\]: it must be \[4\]"):
         topk(x, 2, lengths=torch.tensor([1]))
     with pytest.raises(ValueError, match=r"mask has the shape \[3, 8\]"):
         topk(x, 2, mask=keys(3, 8) > 0)
@@ -228,11 +223,12 @@ CASES = {
     "strided shards": strided_shards,
     "pending collectives": pending_collectives,
     "outside the mesh": outside_the_mesh,
+    "tensors as scalars outside the mesh": tensors_as_scalars_outside_the_mesh,
     "without a gradient": without_a_gradient,
     "plain arrays": of_rows(
         topk, lengths=COUNTS, ks=(COUNTS % 3).tolist(), mask=ALLOWED, index_offsets=torch.tensor(5)
     ),
-    "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, BY_BOTH), "mask": (ALLOWED, [WHOLE] * 2)}, checked=2),
+    "sharded arrays": of_rows(topk, arrays={"lengths": (COUNTS, BY_BOTH), "mask": (ALLOWED, [WHOLE] * 2)}),
     "a sharded mask": of_rows(topk, arrays={"lengths": (COUNTS, [WHOLE] * 2), "mask": (ALLOWED, BY_BOTH)}),
     "a broadcast mask": of_rows(topk, mask=ALLOWED[:1]),
     "a mask of fewer dimensions": of_rows(topk, mask=ALLOWED[0]),
@@ -242,7 +238,10 @@ CASES = {
         topk, mask=ALLOWED[0], mask_rows=COUNTS % 4, page_table=COUNTS, page_rows=COUNTS % 3, page_size=2
     ),
     "whole groups": of_rows(topk, next_n=2, lengths=COUNTS[:, :2] + 1),
-    "divided groups": of_rows(topk, next_n=4, lengths=COUNTS[:, :1] + 3, wanted=[Shard(0), WHOLE]),
+    "divided groups": of_rows(topk, next_n=4, lengths=COUNTS[:, :1] + 3),
+    "divided groups with ends": of_rows(topk, next_n=4, starts=COUNTS, ends=(COUNTS[:, :1] + 3).tolist()),
+    "sharded groups": of_rows(topk, next_n=2, arrays={"lengths": (COUNTS[:, :2] + 1, BY_BOTH)}),
+    "an array that is sharded along one of two axes": of_rows(topk, arrays={"lengths": (COUNTS, [Shard(0), WHOLE])}),
     "all axes": of_rows(topk, [WHOLE, WHOLE], axis=None, arrays={"mask": (ALLOWED, [WHOLE] * 2)}),
     "ragged": of_rows(topk, [WHOLE, WHOLE], (9,), offsets=[0, 1, 9]),
     "counts": of_rows(select, [Shard(1), Shard(2)], (8, 3, 4), dim=0, lengths=COUNTS, item_counts=True),
@@ -268,7 +267,7 @@ if HAS_STRIDED_VIEWS:
         "random views on three axes": partial(random_views, (2, 1, 2)),
     }
 # Each has a run of its own, which must end within the time limit of one test.
-GROUPS = {"general": CASES, "log-softmax": sharded_log_softmax.CASES}
+GROUPS = {"general": CASES, "log-softmax": sharded_log_softmax.CASES, "uneven": sharded_uneven.CASES}
 
 
 def run_rank(rank, folder, group):

@@ -8,7 +8,7 @@ from oracle import assert_same, words
 
 from cluster_topk import LogSoftmaxTopK, log_softmax_topk, sample
 
-INF, LN2 = math.inf, math.log(2)
+INF, NAN, LN2 = math.inf, math.nan, math.log(2)
 
 
 def exact(x, k, temperature=1.0, allowed=True):
@@ -75,8 +75,11 @@ def test_a_view_gives_the_bits_of_its_rows_alone(kind):
 @pytest.mark.parametrize(
     ("row", "temperature", "best", "indices", "log_sum_exp"),
     [
-        ([np.nan, 3, -INF, 3], 1, [-LN2, -LN2, -INF], [1, 3, -1], 3 + LN2),
-        ([np.nan, -INF], 1, [-INF] * 3, [-1] * 3, -INF),
+        ([-INF, 3, -INF, 3], 1, [-LN2, -LN2, -INF], [1, 3, -1], 3 + LN2),
+        ([-INF, -INF], 1, [-INF] * 3, [-1] * 3, -INF),
+        ([NAN, 3, -INF, 3], 1, [NAN] * 3, [1, 3, -1], NAN),
+        ([NAN, -INF], 1, [NAN] * 3, [-1] * 3, NAN),
+        ([NAN, INF], 0, [NAN] * 3, [1, -1, -1], NAN),
         ([], 1, [-INF] * 3, [-1] * 3, -INF),
         ([1, INF, INF], 1, [-LN2, -LN2, -INF], [1, 2, 0], INF),
         ([1, 2, 2], 0, [-LN2, -LN2, -INF], [1, 2, 0], INF),
@@ -86,6 +89,21 @@ def test_a_view_gives_the_bits_of_its_rows_alone(kind):
 def test_special_values(kind, row, temperature, best, indices, log_sum_exp):
     found = log_softmax_topk(kind.put([row], "float32"), 3, temperature=temperature)
     assert_accurate(kind, found, ([best], [indices], [log_sum_exp]))
+
+
+def test_only_an_unmasked_nan_shows_and_only_in_its_row(kind):
+    x, allowed = logits(3, 70), np.arange(70) != 9
+    expected = exact(x, 4, allowed=allowed)
+    x[0, 9] = x[1, x[1].argmin()] = NAN
+    expected[0][1] = expected[2][1] = NAN
+    assert_accurate(kind, log_softmax_topk(kind.put(x), 4, mask=kind.put(allowed)), expected)
+
+
+def test_sample_reports_a_nan_but_keeps_its_token(kind):
+    x = np.float32([[NAN, 0, -INF], [-INF, 0, -INF], [NAN, -INF, -INF], [-INF] * 3])
+    drawn = sample(kind.put(x), seed=0, position=0, log_probabilities="vocabulary")
+    assert kind.get(drawn.tokens).tolist() == [1, 1, -1, -1]
+    np.testing.assert_array_equal(kind.get(drawn.log_probabilities), [NAN, 0, NAN, -INF])
 
 
 def test_sample_gives_the_same_log_probability(kind):

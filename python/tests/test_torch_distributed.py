@@ -157,12 +157,13 @@ def test_a_gpu_sends_nothing_for_sharded_numbers(kind, first_of_two_ranks):
 
 
 @pytest.mark.only("torch-cuda")
-def test_a_gpu_refuses_its_own_uneven_shard(kind, first_of_two_ranks):
+def test_an_uneven_shard_on_a_gpu(kind, first_of_two_ranks):
     def sharded(width):
         own = torch.arange(float(width)).cuda()
         return DTensor.from_local(own, first_of_two_ranks, [Shard(0)], shape=torch.Size([100]), stride=(1,))
 
     # The rank that does not exist answers with this rank's message.
     assert topk(sharded(50), 1).indices.to_local().tolist() == [49]
-    with pytest.raises(ValueError, match=r"must be cut into \[50, 50\]. Shard 0 has 64"):
-        topk(sharded(64), 1)
+    assert topk(sharded(64), 2).indices.to_local().tolist() == [63, 127]
+    with pytest.raises(ValueError, match=r"torch\.chunk gives.*the size 100, and the shard has the size 64"):
+        sample(sharded(64), seed=0, position=0)

@@ -17,7 +17,7 @@ from torch.utils.flop_counter import FlopCounterMode
 from cluster_topk import log_softmax_topk, pack_mask
 
 pytestmark = pytest.mark.only("torch", "torch-cuda")
-INF = torch.inf
+INF, NAN = torch.inf, torch.nan
 assert_near = partial(assert_close, rtol=1e-5, atol=2e-6, check_dtype=False)
 
 
@@ -88,7 +88,7 @@ def test_a_step_of_distillation(kind, dtype):
 
 def special_rows(kind):
     """Only the first has derivatives, and only for its two finite logits that the mask allows."""
-    rows = [[1, -INF, torch.nan, 2, 9], [-INF] * 5, [1, INF, 2, INF, 0], [1, 2, 3, 4, 5], [1, 2, 3, 4, 5], [0] * 5]
+    rows = [[1, -INF, -INF, 2, NAN], [-INF] * 5, [-INF] * 4 + [INF], [1, 2, 3, 4, 5], [1, 2, 3, 4, 5], [0] * 5]
     options = {"temperature": kind.put([1, 1, 1, 0, INF, 0], "float32"), "mask": kind.put([True] * 4 + [False])}
     return kind.put(rows, "float32"), options
 
@@ -101,6 +101,79 @@ def test_padding_masks_and_special_values_have_the_gradient_0(kind, way):
     of_two = jacobian(lambda x: flat(reference(x, 2)), x[0, [0, 3]])
     expected[0, :, 0][kind.put([0, 1, 7])[:, None], kind.put([0, 3])] = of_two
     assert_near(found, expected)
+
+
+def diverged_rows(kind):
+    """The mask excludes the last token. All rows but the first have an unmasked NaN or +inf."""
+    rows = [[1, 2, 3, NAN], [1, NAN, -INF, 4], [1, INF, -INF, 4], [NAN, NAN, NAN, 4], [INF, INF, NAN, NAN]]
+    return kind.put(rows, "float32"), kind.put([True] * 3 + [False])
+
+
+@pytest.mark.parametrize("way", JACOBIANS)
+@pytest.mark.parametrize("k", [0, 2])
+def test_a_nan_or_an_infinite_logit_gives_nan_derivatives(kind, way, k):
+    x, mask = diverged_rows(kind)
+    for temperature in (1.0, 0.5, 0.0, INF):
+        call = partial(log_softmax_topk, k=k, temperature=temperature, mask=mask)
+        found = JACOBIANS[way](lambda x, call=call: flat(call(x)))(x)
+        # The derivatives of each row's results with respect to the row's own allowed logits.
+        within_rows = found.diagonal(dim1=0, dim2=2).movedim(-1, 0)[..., :3]
+        assert within_rows[1:].isnan().all()
+        expected = jacobian(lambda row, t=temperature: flat(reference(row, k, t)), x[0, :3])
+        assert_near(within_rows[0], expected if 0 < temperature < INF else torch.zeros_like(expected))
+
+
+GRADIENTS = {
+    "backward": lambda loss: partial(jacobian, loss),
+    "compiled": lambda loss: partial(jacobian, compiled(loss, None)),
+    "func.grad": torch.func.grad,
+}
+
+
+@pytest.mark.parametrize("way", GRADIENTS)
+@pytest.mark.parametrize("dtype", [torch.float32, torch.float16])
+def test_the_gradient_of_diverged_rows_is_that_of_torch(kind, way, dtype):
+    x, mask = diverged_rows(kind)
+    x = x.to(dtype)
+    for ours, theirs in (None, None), (mask, mask), (pack_mask(mask), mask):
+        found = GRADIENTS[way](lambda x, ours=ours: log_softmax_topk(x, 2, mask=ours)[0][:, 0].sum())(x)
+        expected = jacobian(lambda x, theirs=theirs: reference(x, 2, mask=theirs)[0][:, 0].sum(), x)
+        assert_close(found, expected, equal_nan=True)
+
+
+def test_a_gradient_scaler_skips_a_step_with_an_overflowed_logit(kind):
+    weights = kind.put([1, 300], "float32").requires_grad_()
+    scaler, optimizer = torch.amp.GradScaler(kind.device, init_scale=4), torch.optim.SGD([weights], lr=1)
+    scaler.scale(-log_softmax_topk((weights * 300).half(), 1).log_probabilities.sum()).backward()
+    scaler.step(optimizer)
+    scaler.update()
+    assert scaler.get_scale() == 2
+
+
+@pytest.mark.parametrize("way", JACOBIANS)
+def test_gradients_of_large_logits_and_tiny_temperatures(kind, way):
+    def derivatives(row, temperature, result):
+        call = partial(log_softmax_topk, k=1, temperature=temperature)
+        return JACOBIANS[way](lambda x: call(x)[result].sum())(kind.put(row, "float32"))
+
+    assert_near(derivatives([1e7, 1e7 + 1], 3.0, 2), kind.put([0, 1 / 3]).softmax(0) / 3)
+    assert derivatives([0, -1], 1e-39, 0).tolist() == [0, 0]
+    # The log-sum-exps of these rows overflow.
+    for row in ([1, 0], [-1, -2]):
+        assert [derivatives(row, 1e-39, result).tolist() for result in (0, 2)] == [[0, 0]] * 2
+    assert_near(derivatives([100, 100], 1e-37, 0), kind.put([0.5e37, -0.5e37]))
+
+
+# Compiled code saves its own inputs, so there such arguments fail for torch's functions, too.
+@pytest.mark.parametrize("way", [way for way in JACOBIANS if way != "compiled"])
+def test_arguments_from_inference_mode(kind, way):
+    x, allowed = logits(kind, 2, 40), logits(kind, 40) > -1
+    expected = jacobian(lambda x: flat(reference(x, 3, [0.5, 2], allowed)), x)
+    with torch.inference_mode():
+        temperature, masks = kind.put([0.5, 2], "float32"), [allowed.clone(), pack_mask(allowed)]
+    for mask in masks:
+        call = partial(log_softmax_topk, k=3, temperature=temperature, mask=mask)
+        assert_near(JACOBIANS[way](lambda x, call=call: flat(call(x)))(x), expected)
 
 
 def test_no_nan_comes_back_from_an_infinite_result(kind):
@@ -135,10 +208,10 @@ def test_gradients_of_degenerate_shapes(kind, transform, shape, k):
 
 
 def test_a_derivative_keeps_the_bits_of_the_results(kind):
-    x, options = special_rows(kind)
-    call = partial(log_softmax_topk, k=7, **options)
-    for found in (call(x.clone().requires_grad_()), torch.func.vjp(lambda x: call(x)[::2], x)[0]):
-        assert_close([found[0], found[-1]], list(call(x)[::2]), rtol=0, atol=0)
+    for x, options in special_rows(kind), (diverged_rows(kind)[0], {}):
+        call = partial(log_softmax_topk, k=7, **options)
+        for found in (call(x.clone().requires_grad_()), torch.func.vjp(lambda x, call=call: call(x)[::2], x)[0]):
+            assert_close([found[0], found[-1]], list(call(x)[::2]), rtol=0, atol=0, equal_nan=True)
 
 
 @pytest.mark.parametrize("use_reentrant", [False, True])
@@ -177,3 +250,7 @@ def test_a_step_compiled_by_inductor(kind):
         arguments = x, temperature, x[0].detach() < 4
         found, expected = program(*arguments), loss(reference, *arguments)
         assert_near([found, *torch.autograd.grad(found, x)], [expected, *torch.autograd.grad(expected, x)], atol=1e-4)
+    with torch.no_grad():
+        x[1, arguments[2].int().argmax()] = INF
+    (gradient,) = torch.autograd.grad(program(*arguments), x)
+    assert gradient.isnan().tolist() == [[False] * length, arguments[2].tolist()]

@@ -33,6 +33,11 @@ def ragged_rows(framework: Framework, like: Any, options: Mapping[str, Any]) -> 
     return integers(framework, like, "begins", options["begins"]), integers(framework, like, "ends", options["ends"])
 
 
+def sizes_of_grouped_rows(framework: Framework, sizes: Any, next_n: int, rows: Sequence[int]) -> Any:
+    """Returns the length or end of each row, given the int64 `sizes` of the last row in each group of `next_n`."""
+    return (sizes.clip(0, _FAR)[..., None] - (next_n - 1) + framework.counting(sizes, next_n)).reshape(tuple(rows))
+
+
 def _windows(framework: Framework, x: Any, options: Mapping[str, Any], rows: Sequence[int]) -> tuple[Any, Any]:
     """The begin and the length of each row, in whichever form the call has them. Only ragged rows need the first."""
     if options.get("offsets") is not None or options.get("begins") is not None:
@@ -46,7 +51,7 @@ def _windows(framework: Framework, x: Any, options: Mapping[str, Any], rows: Seq
     lengths = integers(framework, x, name, options[name]).clip(0, _FAR)
     next_n = int(options.get("next_n") or 1)
     if next_n > 1:
-        lengths = (lengths[..., None] - (next_n - 1) + framework.counting(x, next_n)).reshape(tuple(rows))
+        lengths = sizes_of_grouped_rows(framework, lengths, next_n, rows)
     if name == "ends":
         lengths = lengths - integers(framework, x, "starts", options["starts"]).clip(0, _FAR)
     return None, lengths

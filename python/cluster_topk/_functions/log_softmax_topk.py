@@ -20,9 +20,9 @@ def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any =
     >>> indices.tolist(), np.exp(best).round(3).tolist(), round(float(np.exp(log_sum_exp)))
     ([1, 2], [0.5, 0.25], 8)
 
-    No result is NaN. Masked tokens, and tokens whose logit is -inf or NaN, have probability 0 and are never returned,
-    so a row may be padded with -inf and the index -1. `docs/python/sampling.md` gives the error bound and the rules for
-    other special values.
+    Masked tokens, and tokens whose logit is -inf or NaN, are never returned, so a row may be padded with -inf and the
+    index -1. An unmasked NaN makes all log-probabilities of its row, the log-sum-exp and the gradient NaN. An unmasked
+    +inf makes the row's gradient NaN. `docs/python/sampling.md` gives the error bound and the other special cases.
 
     Args:
         logits: A float32, float16 or bfloat16 array of shape `(*rows, vocabulary)`. It may be a `DTensor`.

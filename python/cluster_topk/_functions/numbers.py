@@ -54,14 +54,14 @@ def _array(framework: Framework, name: str, given: Any) -> tuple[list[int], list
     return shape_of(given), None if name == "mask" else _numbers(given)
 
 
-def _check(framework: Framework, x: Any, index_dtype: str, described: Described) -> None:
+def _check(framework: Framework, x: Any, shape: Sequence[int], index_dtype: str, described: Described) -> None:
     has_tensors = any(is_tensor(numbers) for _, numbers in described.values())
     if is_tensor(x) and (is_compiling() or has_tensors or framework.way(x, None) == "operator"):
         from .._torch.operators import check_in_trace
 
-        check_in_trace(list(x.shape), index_dtype, described)
+        check_in_trace(list(shape), index_dtype, described)
     else:
-        _native.check_numbers(list(x.shape), index_dtype, described)
+        _native.check_numbers(list(shape), index_dtype, described)
 
 
 def check_selection(
@@ -82,7 +82,7 @@ def check_selection(
     except TypeError:
         # The native module says what is wrong with it.
         return
-    _check(framework, x, name, {**described, **(known or {})})
+    _check(framework, x, x.shape, name, {**described, **(known or {})})
 
 
 def check_filters(
@@ -93,13 +93,17 @@ def check_filters(
     def has_numbers(name: str) -> bool:
         return name in of_tensors or isinstance(arguments.get(name), (list, tuple))
 
-    def check(index_dtype: str, names: Sequence[str]) -> None:
+    def check(index_dtype: str, names: Sequence[str], shape: Sequence[int] = logits.shape) -> None:
         described = {
             name: of_tensors[name] if name in of_tensors else _array(framework, name, arguments[name]) for name in names
         }
-        _check(framework, logits, index_dtype, described)
+        _check(framework, logits, shape, index_dtype, described)
 
-    floats = [name for name in FLOATS if has_numbers(name)]
+    # A scalar is checked as the argument of a single row.
+    scalars = [name for name in FLOATS if name in of_tensors and not of_tensors[name][0]]
+    if scalars:
+        check("", scalars, logits.shape[-1:])
+    floats = [name for name in FLOATS if has_numbers(name) and name not in scalars]
     if floats:
         check("", floats)
     if has_numbers("ks") and arguments.get("max_k") is not None:

@@ -113,7 +113,7 @@ def sample(
             slow.
         log_probabilities: Also returns the log-probability of each sampled token, as float32. "survivors" uses the
             distribution that was sampled from. "vocabulary" uses the softmax of the raw logits, and ignores the mask,
-            the temperature and the filters.
+            the temperature and the filters. It gives NaN for a row that has a NaN.
 
     Returns:
         A `Sampled`, or a `Scored` if `log_probabilities` is given.

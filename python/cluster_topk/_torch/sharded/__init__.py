@@ -2,6 +2,12 @@
 
 That call takes the way that a plain tensor would, and torch's conversions carry the gradients. A sharding rule for the
 operators would not do: the derivatives mix their results with plain tensors, such as those of `arange`.
+
+Three rules keep the ranks in step:
+
+* A call that is sharded only along the batch makes no collective (`rows.py`).
+* An argument that every rank holds is checked whole on every rank (`rows.py` for shapes, `numbers.py` for values).
+* Candidates carry local indices and their shard's length, and get their offsets after the exchange (`shards.py`).
 """
 
 from .log_softmax import log_softmax_topk

@@ -2,56 +2,101 @@
 
 from typing import Any
 
-import torch
 from torch import Tensor
 from torch.distributed.tensor import DTensor
 
 from ..._arguments.parameters import FLOATS
+from ..._arguments.rows import integers, sizes_of_grouped_rows
+from ..._arguments.scalars import integer, wrong_dtype
 from ..calls.operands import array, is_array
 from ..calls.sampling import PARAMETERS
 from ..calls.selection import SELECT_ARRAYS
+from ..framework import TORCH
 from .outside import AbsentRows
-from .rows import Rows
+from .rows import Rows, is_sharded
 from .split import SplitRows
 
 # With the second option, the first is a table that all rows share.
 _ROW_MAPS = {"mask": "mask_rows", "page_table": "page_rows"}
+# With `next_n`, these options have one entry for each group of rows.
+_GROUPED = ("lengths", "ends")
 
 
-def rows_of(x: Any, dim: int, next_n: int = 1) -> Rows:
+def rows_of(x: Any, dim: int) -> Rows:
     is_in_mesh = x.device_mesh.get_coordinate() is not None
-    return Rows(x, dim, next_n) if is_in_mesh else AbsentRows(x, dim, next_n)
+    return Rows(x, dim) if is_in_mesh else AbsentRows(x, dim)
 
 
 def tensor_of(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
-    """`array`, which would refuse a `DTensor`."""
+    """Converts an argument as `array` does, but also accepts a `DTensor`."""
     return value if isinstance(value, DTensor) else array(name, value, rows.keys, dtype)
 
 
-def own_option(rows: Rows, name: str, options: dict[str, Any], next_n: int = 1) -> Any:
+def plain_scalar(value: Any) -> Any:
+    """Returns an argument that is no array. A tensor may stand for its number, so it stays readable on every rank."""
+    return value.full_tensor() if isinstance(value, DTensor) else value
+
+
+def own_options(rows: Rows, options: dict[str, Any]) -> dict[str, Any]:
+    """Returns the options of a selection for this rank's rows."""
+    # The local call rejects a `next_n` below 1.
+    next_n = 1 if options.get("next_n") is None else max(integer("next_n", options["next_n"]), 1)
+    if next_n > 1 and rows.are_divided:
+        options, next_n = _without_divided_groups(rows, options, next_n)
+    return {name: _own_option(rows, name, options, next_n if name in _GROUPED else 1) for name in options}
+
+
+def _without_divided_groups(rows: Rows, options: dict[str, Any], next_n: int) -> tuple[dict[str, Any], int]:
+    """Gives each row a length or end of its own, since the rows of a group may be on different ranks.
+
+    Sharded lengths or ends stay as they are, because each rank's shard describes that rank's own groups.
+    """
+    name = "ends" if options.get("lengths") is None else "lengths"
+    if not is_array(options.get(name)):
+        return options, next_n
+    if rows.shape[-1] % next_n:
+        raise ValueError(f"next_n is {next_n}: it must divide the last dimension of the rows, {rows.shape[-1]}")
+    if is_sharded(options[name]):
+        return options, next_n
+    sizes = rows.whole(tensor_of(rows, name, options[name]))
+    rows.expect_shape(name, sizes, group_size=next_n)
+    if "int" not in TORCH.dtype_name(sizes.dtype):
+        raise wrong_dtype(name, sizes, "an integer dtype")
+    sizes = sizes_of_grouped_rows(TORCH, integers(TORCH, sizes, name, sizes), next_n, rows.shape)
+    return {**options, name: sizes, "next_n": None}, 1
+
+
+def _own_option(rows: Rows, name: str, options: dict[str, Any], group_size: int = 1) -> Any:
     value = options[name]
-    is_for_rows = name in SELECT_ARRAYS and isinstance(value, (Tensor, list, tuple))
+    if name not in SELECT_ARRAYS or not is_array(value):
+        return plain_scalar(value)
     is_table = name in _ROW_MAPS and options.get(_ROW_MAPS[name]) is not None
-    if name == "mask" and is_for_rows and isinstance(rows, SplitRows):
-        return rows.mask_of_shard(tensor_of(rows, name, value))
-    if not rows.are_divided or not is_for_rows or is_table:
+    is_cut = rows.are_divided or (name == "mask" and isinstance(rows, SplitRows))
+    if is_table or not is_cut:
         return rows.whole(value)
     given = tensor_of(rows, name, value)
-    if name == "mask" and given.dtype == torch.bool:
-        return rows.own_booleans(given, rows.of_items)
-    if (name == "mask" and given.dim() == 1) or (name == "index_offsets" and given.dim() == 0):
+    if name == "mask":
+        return rows.own_mask(given, options.get("max_length"))
+    if name == "index_offsets" and given.dim() == 0:
         return rows.whole(given)
-    return rows.own(name, given, next_n if name in ("lengths", "ends") else 1)
+    return rows.own(name, given, given.shape[-1:] if name == "page_table" else (), group_size)
 
 
-def own_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
-    """`own_option` for an argument of sampling."""
+def own_parameters(rows: Rows, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments of `sample` or `log_softmax_topk` for this rank's rows."""
+    return {name: _own_parameter(rows, name, arguments) for name in arguments}
+
+
+def _own_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
     value = arguments[name]
-    if name not in (*PARAMETERS, "ids") or not rows.are_divided or not is_array(value):
-        return own_option(rows, name, arguments)
+    if name not in (*PARAMETERS, "ids") or not is_array(value):
+        return _own_option(rows, name, arguments)
+    if not rows.are_divided:
+        return rows.whole(value)
     given = tensor_of(rows, name, value, "float32" if name in FLOATS else "int64")
-    is_shared = given.dim() < (2 if name == "ids" else 1)
-    return rows.whole(given) if is_shared else rows.own(name, given)
+    entry_shape = [rows.x.shape[-1]] if name == "ids" else []
+    is_shared = given.dim() <= len(entry_shape)
+    return rows.whole(given) if is_shared else rows.own(name, given, entry_shape)
 
 
 def refuse_given_results(outputs: dict[str, Any]) -> None:

@@ -1,26 +1,52 @@
 """`log_softmax_topk` of a `DTensor`, and the log-softmax of rows that are split over ranks."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
 
-from ..._arguments.float_mode import in_default_float_mode
 from ..._arguments.scalars import is_integer, plain_integer
 from ..calls.operands import from_front
 from ..calls.refusals import is_followed
-from ..calls.sampling import temperatures
-from ..derivatives.log_probabilities import Results, divided, smooth_rows, variation, varied
+from ..calls.sampling import parsed_parameter, temperatures
+from ..derivatives.log_probabilities import (
+    Results,
+    has_diverged,
+    is_default_temperature,
+    is_regular,
+    logits_gradient,
+    savable,
+    with_variations,
+)
+from ..framework import TORCH
 from ..probes import holds, is_compiling
-from .arguments import own_parameter, rows_of
-from .numbers import Check, check_all_rows
+from .arguments import own_parameters, rows_of
+from .numbers import Check, check_replicated
 from .order import in_default_order
-from .split import SplitRows, are_candidates_less, logits_at
+from .shards import Shards
+from .split import SplitRows, logits_at, sends_candidates
 from .strided import is_strided, outside_the_graph
 
 # Runs a job, by its name, for plain logits.
 Run = Callable[[str, Tensor, dict[str, Any]], Any]
+
+
+class ShardSums(NamedTuple):
+    """The sums of exponentials of one or all shards. One float32 log-sum-exp would be too coarse for large logits."""
+
+    best_logits: Tensor
+    # The log-probability of the best logit within its shard. It is -inf for an empty shard, and NaN for one with a NaN.
+    best_log_probabilities: Tensor
+
+
+class Combined(NamedTuple):
+    """The log-softmax of full rows."""
+
+    log_probabilities: Tensor
+    log_sum_exps: Tensor
+    # Each shard's fraction of the row's probability mass.
+    shard_fractions: Tensor
 
 
 def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits: Any, arguments: dict[str, Any]) -> Any:
@@ -28,66 +54,102 @@ def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits:
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(log_softmax_topk, run, select, check, logits, arguments))
     logits, dim, k = in_default_order(logits), from_front(logits, -1), plain_integer(arguments["k"])
-    # The sum of a shard is sent relative to its best token.
+    arguments = {**arguments, "temperature": parsed_parameter("temperature", arguments["temperature"])}
+    # The sum of a shard is sent relative to its best token, so every shard needs a candidate.
     count = 1 if is_integer(k) and holds(k == 0) else k
-    rows = SplitRows(logits, dim) if are_candidates_less(logits, dim, count) else rows_of(logits, dim)
-    check_all_rows(check, rows, arguments, ["temperature"])
-    own = {name: own_parameter(rows, name, arguments) for name in arguments}
+    rows = SplitRows(logits, dim) if sends_candidates(logits, dim, count) else rows_of(logits, dim)
+    check_replicated(check, rows, arguments, ["temperature"])
+    own = own_parameters(rows, arguments)
     if isinstance(rows, SplitRows):
-        # The two gradients of a selected logit nearly cancel, so they must be added before they are rounded.
-        shard = rows.keys.float() if rows.keys.requires_grad else rows.keys
-        # Ask the shard, because older versions of the compiler do not see that the joined values need a gradient.
-        varies = is_followed(shard)
-        values, columns, sums = best_of_shard(run, shard, {**own, "k": count})
-        ids = (columns + rows.shards.start).where(columns >= 0, -1).int()
-        values, ids, *sums = rows.shards.joined(values, ids, *sums)
-        values, places = select(values, k, nans="last")[:2]
-        results = log_softmax_of(values, ids.gather(-1, places).long(), sums, own["temperature"], varies=varies)
+        results = _from_candidates(run, select, rows, k, {**own, "k": count})
     else:
         results = run("log_softmax_topk", rows.keys, own)
     return [rows.joined(results[0]), rows.joined(results[1]), rows.joined(results[2], has_items=False)]
 
 
-def best_of_shard(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor, list[Tensor]]:
-    """The best logits, their columns, and the shard's sum of exponentials.
+def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: int, own: dict[str, Any]) -> Results:
+    shard, shards, temperature = rows.keys, rows.shards, own["temperature"]
+    own_logits, columns, own_sums = summarize_shard(run, shard, own)
+    candidates = shards.exchange_candidates(own_logits, columns, *own_sums)
+    logits, slots = select(candidates.keys, k, nans="last")[:2]
+    sums = ShardSums(*candidates.extras)
+    log_probabilities, log_sum_exps, shard_fractions = combine(run, logits, sums, temperature)
+    results = log_probabilities, candidates.indices.gather(-1, slots), log_sum_exps
+    if not is_followed(shard):
+        return results
+    is_diverged = has_diverged(log_sum_exps.isnan().unsqueeze(-1), sums.best_logits.amax(-1, keepdim=True))
+    divisors = None if is_default_temperature(temperature) else temperatures(temperature, shard)
+    item_variations, sum_variations = _Variations.apply(shard, shards, own["mask"], divisors, is_diverged, columns)
+    return with_variations(results, item_variations.gather(-1, slots), sum_variations, shard_fractions)
 
-    That sum has two parts: the best logit, and its log-probability within the shard. One float32 log-sum-exp would be
-    too coarse for large logits.
-    """
+
+def summarize_shard(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor, ShardSums]:
+    """Returns a shard's best logits, their columns, and its sum of exponentials, all without a gradient."""
+    shard = shard.detach()
     log_probabilities, columns, _ = run("log_softmax_topk", shard, arguments)
-    values = logits_at(shard, columns).masked_fill(columns < 0, -torch.inf)
-    return values, columns, [values[..., :1], log_probabilities[..., :1]]
+    logits = logits_at(shard, columns)
+    return logits, columns, ShardSums(logits[..., :1], log_probabilities[..., :1])
 
 
-def log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any, *, varies: bool) -> Results:
-    """The results for the tokens with these logits and ids, with derivatives if it `varies`.
-
-    `sums` are those of `best_of_shard`, joined.
-    """
-    results: Results = in_default_float_mode(_log_softmax_of, values, ids, sums, temperature, varies)
-    return results
-
-
-def _log_softmax_of(values: Tensor, ids: Tensor, sums: list[Tensor], temperature: Any, varies: bool) -> Results:
-    bests, of_bests = sums
-    temperature = temperatures(temperature, values)
-    # A GPU does not check a tensor, and takes a negative or NaN temperature for 0.
-    divisor = temperature.double().where(temperature > 0, 0)[..., None]
-    best = bests.detach().double().amax(-1, keepdim=True)
-
-    def exponents(logits: Tensor) -> Tensor:
-        """With the engines' limits for infinite logits, and for a temperature of 0 or inf."""
-        logits = logits.detach().double()
-        found = ((logits - best) / divisor).where(logits != best, 0)
-        return found.masked_fill(found.isnan() | logits.isneginf(), -torch.inf)
-
-    terms = exponents(bests) - of_bests.detach().nan_to_num(neginf=0)
+def combine(run: Run, logits: Tensor, sums: ShardSums, temperature: Any) -> Combined:
+    """Returns the log-softmax for the tokens with these `logits`, given the sums of all shards."""
+    count = sums.best_logits.shape[-1]
+    exponents, offsets = _shifted_exponents(run, TORCH.concatenated([sums.best_logits, logits], -1), temperature)
+    # A shard's NaN propagates from here to all results of its row.
+    terms = exponents[..., :count] - sums.best_log_probabilities.nan_to_num(nan=torch.nan, neginf=0)
     # The sum is at least 1, unless the row has no token at all.
     log_sum = terms.logsumexp(-1, keepdim=True).clamp(min=0)
-    log_sum_exps = (best / divisor).where(best.isfinite() & (best != 0), best) + log_sum
-    results = (exponents(values) - log_sum).float(), ids, log_sum_exps.squeeze(-1).float()
-    if not varies:
-        return results
-    is_smooth, divisors = smooth_rows(temperature, results[2])
-    of_terms = divided(variation(bests), divisors) - variation(of_bests)
-    return varied(results, is_smooth, divided(variation(values), divisors), of_terms, (terms - log_sum).exp().float())
+    log_sum_exps = (offsets + log_sum).squeeze(-1)
+    return Combined((exponents[..., count:] - log_sum).float(), log_sum_exps.float(), (terms - log_sum).exp().float())
+
+
+def _shifted_exponents(run: Run, logits: Tensor, temperature: Any) -> tuple[Tensor, Tensor]:
+    """Returns `(logits - best) / temperature` and `best / temperature` in float64, for each row's `best` logit.
+
+    Where these have only a limit, such as at a temperature of 0, they are read off the engine's log-softmax of the same
+    logits. Regular rows are divided here, because rounding to float32 twice would exceed the documented error bound.
+    """
+    count = logits.shape[-1]
+    arguments = {"k": count, "temperature": temperature, "mask": None}
+    log_probabilities, columns, log_sum_exps = run("log_softmax_topk", logits, arguments)
+    best_log_probability = log_probabilities[..., :1].double().nan_to_num(neginf=0)
+    # This undoes the sort. Padding has the column -1, and lands in an extra first slot.
+    limits = logits.new_full((*logits.shape[:-1], count + 1), -torch.inf, dtype=torch.float64)
+    limits = limits.scatter(-1, columns + 1, log_probabilities - best_log_probability)[..., 1:]
+
+    best, divisors = logits.amax(-1, keepdim=True).double(), temperatures(temperature, logits).unsqueeze(-1)
+    is_formula = is_regular(best, divisors)
+    exponents = ((logits.double() - best) / divisors).where(is_formula, limits)
+    return exponents, (best / divisors).where(is_formula, log_sum_exps.unsqueeze(-1) + best_log_probability)
+
+
+class _Variations(torch.autograd.Function):  # type: ignore[misc]
+    """Zeros that have the derivatives of the exponents of all candidates, and of the log-sum-exps of all shards.
+
+    Both gradients reach this rank's logits in one step, as in a plain call. They can nearly cancel, so they must be
+    added before they are divided by the temperature, and before they are rounded to the dtype of the logits.
+    """
+
+    @staticmethod
+    def forward(
+        ctx: Any,
+        shard: Tensor,
+        shards: Shards,
+        mask: Tensor | None,
+        divisors: Tensor | None,
+        is_diverged: Tensor,
+        columns: Tensor,
+    ) -> tuple[Tensor, Tensor]:
+        ctx.shards = shards
+        ctx.save_for_backward(shard, savable(mask), savable(divisors), is_diverged, columns)
+        *rows, k = columns.shape
+        item_variations = shard.new_zeros((*rows, shards.count * k), dtype=torch.float32)
+        return item_variations, item_variations.new_zeros((*rows, shards.count))
+
+    @staticmethod
+    def backward(ctx: Any, grad_exponents: Tensor, grad_log_sums: Tensor) -> tuple[Tensor | None, ...]:
+        shard, mask, divisors, is_diverged, columns = ctx.saved_tensors
+        temperature = 1.0 if divisors is None else divisors
+        own_gradients = ctx.shards.own_gradient(grad_exponents), ctx.shards.own_gradient(grad_log_sums)
+        gradient = logits_gradient(shard, mask, temperature, is_diverged, columns, *own_gradients)
+        return gradient.to(shard.dtype), None, None, None, None, None

@@ -1,8 +1,9 @@
-"""The per-row numbers of all ranks, for the library's check.
+"""Checks the values of the arguments that every rank holds.
 
-The CPU engine refuses a number outside its range, but sees only this rank's rows. The other ranks would go on, and wait
-for this one in their next collective. So every rank checks all rows first. A GPU clamps such numbers, and needs none of
-this.
+The CPU engine rejects a value that is out of range, but it sees only this rank's rows. The other ranks would go on, and
+wait for this one in their next collective. So every rank checks such an argument for all rows first. A sharded argument
+is left to the local call, because checking it everywhere would take a collective. A GPU clamps the values of its
+arrays, and needs no check.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -10,57 +11,52 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.distributed.tensor import DTensor, Replicate, Shard
+from torch.distributed.tensor import DTensor
 
 from ..._arguments.lists import Described
 from ..framework import TORCH
-from .rows import Rows
+from .rows import Rows, is_sharded
 
-# The check of a call. It gets the arguments, and what is known of their tensors.
+# The check of a call. It gets the arguments, and the values of those among them that are tensors or floats.
 Check = Callable[[Mapping[str, Any], Described], None]
 
 
-def check_all_rows(check: Check, rows: Rows, arguments: Mapping[str, Any], names: Sequence[str]) -> None:
-    """`names` are the arguments whose numbers have a range."""
-    if not rows.are_divided or rows.x.device.type != "cpu":
+def check_replicated(check: Check, rows: Rows, arguments: Mapping[str, Any], names: Sequence[str]) -> None:
+    """Checks those of the arguments in `names` that are not sharded."""
+    if rows.x.device.type != "cpu" or (rows.is_in_mesh and not rows.are_divided):
         return
-    given = [name for name in names if isinstance(arguments.get(name), (Tensor, list, tuple))]
+    given = {name: arguments[name] for name in names if arguments.get(name) is not None}
+    if rows.is_in_mesh:
+        # The local call checks a float even if it has no rows. Outside the mesh, it runs on meta tensors and does not.
+        given = {name: value for name, value in given.items() if not isinstance(value, float)}
     if given:
-        known = [name for name in given if _has_numbers(arguments[name])]
-        check(arguments, {name: _described(name, arguments[name]) for name in known})
+        check(arguments, {name: _described(name, value) for name, value in given.items() if _is_readable(value)})
 
 
-def _has_numbers(value: Any) -> bool:
-    """The local call refuses any other tensor on every rank."""
-    if isinstance(value, DTensor) and value.device_mesh.get_coordinate() is None:
+def _is_readable(value: Any) -> bool:
+    """Returns whether an argument is a float, or a tensor that this rank can read whole."""
+    if isinstance(value, DTensor) and (is_sharded(value) or value.device_mesh.get_coordinate() is None):
         return False
+    # The local call rejects any other tensor on every rank.
     is_dense = isinstance(value, Tensor) and value.layout == torch.strided and not value.is_nested
-    return is_dense and value.device.type == "cpu" and value.dtype != torch.bool
+    return isinstance(value, float) or (is_dense and value.device.type == "cpu" and value.dtype != torch.bool)
 
 
 def _described(name: str, given: Any) -> tuple[list[int], Any]:
-    numbers = given.detach()
-    if name == "ids":
-        numbers = _extremes(numbers)
-    elif isinstance(numbers, DTensor):
-        numbers = numbers.full_tensor()
+    if isinstance(given, float):
+        return [], [given]
+    numbers = given.detach().to_local() if isinstance(given, DTensor) else given.detach()
     TORCH.expect_readable(name, numbers)
-    numbers = numbers.reshape(-1)
+    numbers = _extremes(numbers) if name == "ids" else numbers.reshape(-1)
     return list(given.shape), numbers.tolist() if TORCH.is_plain_on_cpu(numbers) else numbers
 
 
-def _extremes(ids: Any) -> Tensor:
-    """The least and the greatest id of each rank, which decide whether all ids are valid."""
-    own = ids.to_local() if isinstance(ids, DTensor) else ids
-    TORCH.expect_readable("ids", own)
+def _extremes(ids: Tensor) -> Tensor:
+    """Returns the smallest and the largest id, which decide whether all ids are valid."""
     # A row that is broadcast is read only once.
-    own = own[tuple(slice(1) if stride == 0 else slice(None) for stride in own.stride())]
-    if own.dtype in (torch.uint16, torch.uint32):
-        own = TORCH.signed_ids(own)
-    # The local call refuses the other dtypes on every rank.
-    has_ids = own.numel() > 0 and "int" in str(own.dtype) and own.dtype != torch.uint64
-    extremes = torch.stack([own.min(), own.max()]).long() if has_ids else own.new_zeros(2, dtype=torch.int64)
-    if not isinstance(ids, DTensor):
-        return extremes
-    placements = [Replicate() if each.is_replicate() else Shard(0) for each in ids.placements]
-    return DTensor.from_local(extremes, ids.device_mesh, placements, run_check=False).full_tensor()
+    ids = ids[tuple(slice(1) if stride == 0 else slice(None) for stride in ids.stride())]
+    if ids.dtype in (torch.uint16, torch.uint32):
+        ids = TORCH.signed_ids(ids)
+    # The local call rejects the other dtypes on every rank.
+    has_ids = ids.numel() > 0 and "int" in str(ids.dtype) and ids.dtype != torch.uint64
+    return torch.stack([ids.min(), ids.max()]).long() if has_ids else ids.new_zeros(2, dtype=torch.int64)

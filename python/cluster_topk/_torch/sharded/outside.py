@@ -8,7 +8,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from .rows import Rows, of_shape
+from .rows import Rows, from_local
 from .strided import is_strided, placed_like
 
 
@@ -26,19 +26,19 @@ class _Dependent(torch.autograd.Function):  # type: ignore[misc]
 
 
 class AbsentRows(Rows):
-    def _part(self, whole: Any, placements: list[Any]) -> Tensor:
-        return torch.empty(whole.shape, dtype=whole.dtype, device="meta", requires_grad=whole.requires_grad)
+    is_in_mesh = False
+
+    def _part(self, array: Any, placements: list[Any]) -> Tensor:
+        return torch.empty(array.shape, dtype=array.dtype, device="meta", requires_grad=array.requires_grad)
 
     def whole(self, value: Any) -> Any:
-        # Those without dimensions may stand for numbers, which are read.
-        is_number = type(value) is Tensor and value.is_floating_point() and not value.dim()
-        return self._part(value, []) if isinstance(value, Tensor) and not is_number else value
+        return self._part(value, []) if isinstance(value, Tensor) else value
 
     def joined(self, part: Tensor, *, has_items: bool = True) -> Any:
         mesh = self.x.device_mesh
-        placements = self.of_items if has_items else self.of_rows
+        placements = self.item_placements if has_items else self.row_placements
         nothing = torch.empty((), dtype=part.dtype, device=self.x.device)
-        result = of_shape(nothing, mesh, placements, part.shape)
+        result = from_local(nothing, mesh, placements, part.shape)
         if is_strided(placements):
             result = placed_like(result, placements, self.x)
         return _Dependent.apply(self.x, result) if part.requires_grad else result

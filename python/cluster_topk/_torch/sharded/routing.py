@@ -9,10 +9,12 @@ from torch import Tensor
 
 from ..calls.operands import from_front
 from ..probes import is_compiling
-from .arguments import refuse_given_results, rows_of, tensor_of
+from .arguments import plain_scalar, refuse_given_results, rows_of, tensor_of
 from .order import in_default_order
 from .rows import Rows
 from .strided import is_strided, outside_the_graph
+
+_ARRAYS = ("bias", "padding", "unpadded_tokens")
 
 
 def _own_count(rows: Rows, count: Tensor) -> Tensor:
@@ -27,13 +29,14 @@ def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, argume
         return list(outside_the_graph(route, function, logits, arguments))
     refuse_given_results({"out": arguments["out"]})
     rows = rows_of(in_default_order(logits), from_front(logits, -1))
-    own = {name: rows.whole(value) for name, value in arguments.items() if name != "padding"}
+    own = {name: plain_scalar(value) for name, value in arguments.items() if name not in _ARRAYS}
+    own["bias"] = rows.whole(arguments["bias"])
     padding = arguments["padding"]
     if rows.are_divided and padding is not None:
         own["padding"] = rows.own("padding", tensor_of(rows, "padding", padding, "bool"))
     else:
         own["padding"] = rows.whole(padding)
-    count = own["unpadded_tokens"]
+    count = own["unpadded_tokens"] = rows.whole(arguments["unpadded_tokens"])
     # The local call refuses any other form.
     if rows.are_divided and isinstance(count, Tensor) and count.dim() == 0:
         own["unpadded_tokens"] = _own_count(rows, count)

@@ -9,12 +9,13 @@ from torch import Tensor
 from ..._arguments.parameters import FLOATS
 from ..calls.operands import from_front, is_array, length_along
 from ..calls.sampling import options_in_use, parsed_sample
-from ..probes import is_compiling
-from .arguments import own_parameter, rows_of
-from .log_softmax import Run, best_of_shard, log_softmax_of
-from .numbers import Check, check_all_rows
+from ..framework import TORCH
+from ..probes import holds, is_compiling
+from .arguments import own_parameters, rows_of
+from .log_softmax import Run, ShardSums, combine, summarize_shard
+from .numbers import Check, check_replicated
 from .order import in_default_order
-from .split import SplitRows, are_candidates_less, logits_at
+from .split import MAX_K_FOR_ANY_SHARDS, SplitRows, logits_at, sends_candidates
 from .strided import is_strided, outside_the_graph
 
 # With only these options, the token is the winner among the winners of the shards.
@@ -34,45 +35,53 @@ def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, argu
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(sample, run, select, check, logits, arguments))
     logits, dim, call = in_default_order(logits), from_front(logits, -1), parsed_sample(arguments)
-    in_use = options_in_use(call, length_along(logits, dim))
+    # A small `k` counts as a top-k even if it exceeds the vocabulary, whose size the ranks may disagree about.
+    in_use = options_in_use(call, TORCH.larger(length_along(logits, dim), MAX_K_FOR_ANY_SHARDS + 1))
     sends_winners = all(option in _OF_WINNERS for option in in_use)
     k = 1 if sends_winners else _bound_of_candidates(call, in_use)
-    is_split = are_candidates_less(logits, dim, k, call["id_offset"])
+    is_split = sends_candidates(logits, dim, k, call["id_offset"])
     rows = SplitRows(logits, dim) if is_split else rows_of(logits, dim)
 
     seed = call["seed"]
     is_divided = any(
-        not each.is_replicate() and logits.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.of_rows)
+        not each.is_replicate() and logits.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.row_placements)
     )
     if is_divided and (not is_array(seed) or (isinstance(seed, Tensor) and seed.dim() == 0)):
         raise ValueError(
             "seed is one number, which also counts the rows, but those of logits are divided among the ranks: "
             f"pass an array of seeds with the shape {rows.shape}"
         )
-    check_all_rows(check, rows, call, _CHECKED)
-    own = {name: own_parameter(rows, name, call) for name in call}
+    check_replicated(check, rows, call, _CHECKED)
+    own = own_parameters(rows, call)
     if isinstance(rows, SplitRows):
-        results = _of_candidates(run, select, rows, None if sends_winners else k, own)
+        results = _from_candidates(run, select, rows, None if sends_winners else k, own)
     else:
         results = run("sample", rows.keys, own)
     return [rows.joined(part, has_items=part.dim() == logits.dim()) for part in results]
 
 
-def _of_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: Any, own: dict[str, Any]) -> list[Tensor]:
-    """Draws among the best `k` tokens of each shard, or with None among the shards' winners."""
-    shard, first_id = rows.keys, own["id_offset"] + rows.shards.start
+def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: Any, own: dict[str, Any]) -> Any:
+    """Samples among the best `k` tokens of each shard, or among the shards' winners if `k` is None."""
+    shard = rows.keys
     if k is None:
-        candidates = _winners(run, shard, {**own, "id_offset": first_id})
+        own_candidates = _winners(run, rows, own)
     else:
-        options = {"mask": own["mask"], "nans": "last", "index_offsets": first_id, "index_dtype": torch.int32}
-        candidates = select(shard, k, **options)[:2]
-    sums: list[Tensor] = []
+        own_candidates = select(shard, k, mask=own["mask"], nans="last", index_dtype=torch.int32)[:2]
+    own_sums: Any = ()
     if own["log_probabilities"] == "vocabulary":
-        sums = best_of_shard(run, shard.detach(), {"k": 1, "temperature": 1.0, "mask": None})[2]
-    keys, ids, *sums = rows.shards.joined(*candidates, *sums)
-    results = list(run("sample", keys, {**own, "mask": None, "ids": ids, "id_offset": 0}))
+        own_sums = summarize_shard(run, shard, {"k": 1, "temperature": 1.0, "mask": None})[2]
+    logits, ids, sums, _ = rows.shards.exchange_candidates(*own_candidates, *own_sums)
+
+    # A `max_k` that covers the vocabulary lets `ks` turn top-k off. For the padded candidates it would not.
+    covers_all = own["max_k"] is not None and holds(own["max_k"] >= rows.x.shape[-1])
+    arguments = {**own, "mask": None, "ids": ids, "max_k": None if covers_all else own["max_k"]}
+    results = list(run("sample", logits, arguments))
+    if covers_all and own["survivors"]:
+        results[-2:] = [each[..., :k].contiguous() for each in results[-2:]]
     if sums:
-        results[1] = _log_probabilities(results[0], keys, ids, sums)
+        is_sampled = (ids + own["id_offset"] == results[0][..., None]) & (ids >= 0)
+        sampled_logits = logits.where(is_sampled, -torch.inf).amax(-1, keepdim=True)
+        results[1] = combine(run, sampled_logits, ShardSums(*sums), 1.0).log_probabilities.squeeze(-1)
     return results
 
 
@@ -83,14 +92,10 @@ def _bound_of_candidates(call: dict[str, Any], in_use: list[str]) -> Any:
     return call["k"] if "k" in in_use else call["max_k"]
 
 
-def _winners(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
-    """Their logits and ids. A row without a winner has the id -1, beside any logit."""
-    ids = run("sample", shard, {**arguments, "log_probabilities": None})[0][..., None]
-    return logits_at(shard, ids.long() - arguments["id_offset"]), ids
-
-
-def _log_probabilities(tokens: Tensor, keys: Tensor, ids: Tensor, sums: list[Tensor]) -> Tensor:
-    """Those of the drawn tokens over the whole vocabulary. `keys` and `ids` are the candidates of all ranks."""
-    tokens = tokens[..., None]
-    drawn = keys.where((ids == tokens) & (tokens >= 0), -torch.inf).amax(-1, keepdim=True)
-    return log_softmax_of(drawn, tokens, sums, 1.0, varies=False)[0].squeeze(-1)
+def _winners(run: Run, rows: SplitRows, own: dict[str, Any]) -> tuple[Tensor, Tensor]:
+    """Returns the logit and the column of the token that each row samples from this rank's shard alone."""
+    # A token's random number depends on its id, so this step needs the shard's offset before the exchange.
+    first_id = own["id_offset"] + rows.shards.assume_chunks()
+    ids = run("sample", rows.keys, {**own, "id_offset": first_id, "log_probabilities": None})[0][..., None]
+    columns = ids.long() - first_id
+    return logits_at(rows.keys, columns), columns

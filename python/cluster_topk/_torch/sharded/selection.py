@@ -7,22 +7,25 @@ import torch
 from torch import Tensor
 
 from ..._arguments.scalars import integer, plain_integer
-from ..calls.operands import from_front
+from .. import private
+from ..calls.operands import TOPK_LIMIT, expect_k, from_front
 from ..calls.repeating import repeating
 from ..calls.selection import RESULTS
+from ..framework import TORCH
 from ..probes import is_compiling
-from .arguments import own_option, refuse_given_results, rows_of
-from .numbers import Check, check_all_rows
+from .arguments import own_options, refuse_given_results, rows_of
+from .numbers import Check, check_replicated
 from .order import in_default_order
-from .split import SplitRows, are_candidates_less
+from .split import SplitRows, sends_candidates
 from .strided import is_strided, outside_the_graph
 
+_assert = private.ASSERT.get()
 # These results have a dimension for the items of a row. The others have one element for each row.
 _OF_ITEMS = ("values", "indices", "raw_indices")
 # With only these options, the results follow from the best `k` of each shard. The count of ties does not.
 _OF_CANDIDATES = ("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype", "mask")
 # Their numbers have a range, which the CPU engine checks.
-_CHECKED = ("lengths", "starts", "ends", "ks", "mask_rows", "index_offsets", "page_rows")
+_CHECKED = ("lengths", "starts", "ends", "ks", "mask_rows", "index_offsets", "page_table", "page_rows")
 
 
 def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
@@ -38,12 +41,19 @@ def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
     return options
 
 
-def _indices_at(indices: Tensor, dim: int, places: Tensor, *, may_be_padded: bool) -> Tensor:
-    """In the dtype of `places`. Their padding, which has all bits set in any dtype, stays."""
-    if not may_be_padded:
-        return indices.gather(dim, places.long()).to(places.dtype)
-    narrow = places.int()
-    return indices.gather(dim, narrow.clamp(min=0).long()).where(narrow >= 0, -1).to(places.dtype)
+def _indices_at(indices: Tensor, dim: int, slots: Tensor) -> Tensor:
+    """Returns the `indices` in these slots, in the dtype of `slots`. Padding, which has all bits set, stays."""
+    signed = slots.int()
+    return indices.gather(dim, signed.clamp(min=0).long()).where(signed >= 0, -1).to(slots.dtype)
+
+
+def _expect_k_within_rows(k: int, shard_lengths: Tensor, length_in_shape: int) -> None:
+    """Raises the error of `topk` for a `k` above the length of the rows, which the tensor's shape may misstate."""
+    length = shard_lengths.sum()
+    # Only a call that would otherwise raise waits for a GPU. A trace cannot read the length at all.
+    is_read = TORCH.is_plain_on_cpu(length) or (TORCH.is_plain_on_gpu(length) and k > length_in_shape)
+    expect_k(k, int(length) if is_read else length_in_shape, TOPK_LIMIT)
+    _assert(length >= k, "k must be at most the length of a row")
 
 
 def select(
@@ -67,28 +77,26 @@ def select(
         return list(outside_the_graph(select, *arguments))
     refuse_given_results(outputs)
     x, k, dim = in_default_order(x), plain_integer(k), from_front(x, integer("dim", dim))
-    # The local call refuses one below 1.
-    next_n = 1 if options.get("next_n") is None else max(integer("next_n", options["next_n"]), 1)
     needs_all = any(options[name] is not None for name in options if name not in _OF_CANDIDATES)
-    is_split = not needs_all and outputs.get("tie_counts", False) is False and are_candidates_less(x, dim, k)
-    rows = SplitRows(x, dim) if is_split else rows_of(x, dim, next_n)
-    check_all_rows(check, rows, {**options, "k": k, "dim": dim}, _CHECKED)
-    options = {name: own_option(rows, name, options, next_n) for name in options}
+    is_split = not needs_all and outputs.get("tie_counts", False) is False and sends_candidates(x, dim, k)
+    rows = SplitRows(x, dim) if is_split else rows_of(x, dim)
+    check_replicated(check, rows, {**options, "k": k, "dim": dim}, _CHECKED)
+    options = own_options(rows, options)
     # Ranks with the same rows must get the same results.
-    if any(each.is_replicate() and x.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.of_items)):
+    if any(each.is_replicate() and x.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.item_placements)):
         sorted, options = repeating(rows.keys, k, sorted, _alike_on_all_devices(options))
     if isinstance(rows, SplitRows):
         # In the order of their indices, so that ties and any order come out as in the whole row.
-        own = {**options, "order": "sorted_by_index", "index_offsets": rows.shards.start, "index_dtype": torch.int32}
-        keys, indices = rows.shards.joined(*select_plain(rows.keys, k, dim, largest, **own)[:2])
-        is_masked = options.get("mask") is not None
-        if is_masked:
-            # The mask may have left a shard with fewer than `k` keys.
-            options["mask"] = indices >= 0
-        results = list(function(keys, k, dim, largest, sorted, **outputs, **options))
+        own = {**options, "order": "sorted_by_index", "index_dtype": torch.int32}
+        candidates = rows.shards.exchange_candidates(*select_plain(rows.keys, k, dim, largest, **own)[:2])
+        if function is not select_plain:
+            _expect_k_within_rows(k, candidates.shard_lengths, x.shape[dim])
+        # A short or masked shard has sent padding, which must not tie with the worst keys.
+        options["mask"] = candidates.indices >= 0
+        results = list(function(candidates.keys, k, dim, largest, sorted, **outputs, **options))
         for place, part in enumerate(results):
             if part is not None and RESULTS[place] in ("indices", "raw_indices"):
-                results[place] = _indices_at(indices, dim, part, may_be_padded=is_masked)
+                results[place] = _indices_at(candidates.indices, dim, part)
     else:
         results = function(rows.keys, k, dim, largest, sorted, **outputs, **options)
     return [

@@ -1,7 +1,7 @@
 """The shards of the dimension that a call selects along, and the one collective by which ranks exchange their parts."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
@@ -13,107 +13,178 @@ from ..probes import is_compiling, run_by_tracer
 from .strided import is_strided
 
 _assert = private.ASSERT.get()
-# Each part of a message is padded to a multiple of so many bytes. The receiver can then read it in place, and no part
+# Each part of a message is padded to a multiple of this many bytes. The receiver can then read it in place, and no part
 # has a single element, whose bytes Inductor cannot view.
 _ALIGNMENT = 16
-_NOT_CHUNKS = "the shards of a DTensor must have the sizes that torch.chunk gives, and the same total on all ranks"
+_NOT_CHUNKS = (
+    "this call needs to know where each shard of the DTensor begins, so the shards must have the sizes that "
+    "torch.chunk gives, and all ranks must agree on the tensor's shape. If the shards are unequal, pass the full "
+    "tensor's shape and stride to DTensor.from_local"
+)
+_MASK_DOES_NOT_FIT = "a sharded mask must have the same shard sizes as the tensor that it applies to"
 
 
-def _axes(x: Any, dim: int) -> list[int]:
+def sharding_axes(x: Any, dim: int) -> list[int]:
+    """Returns the axes of the mesh along which `dim` is sharded."""
     return [axis for axis, each in enumerate(x.placements) if each.is_shard(dim)]
 
 
 # The compiler of older versions of torch cannot trace it.
 @run_by_tracer
-def place_on_axis(mesh: Any, axis: int) -> int:
-    """The place of this rank's shard in a collective. On a permuted mesh it differs from the rank's coordinate."""
+def rank_on_axis(mesh: Any, axis: int) -> int:
+    """Returns this rank's position in a collective. On a permuted mesh it differs from the rank's coordinate."""
     return int(mesh.get_local_rank(axis))
 
 
-def chunk_range(length: int, count: int, nth: int) -> tuple[int, int]:
-    """The start and the length of one of `count` pieces, as `torch.chunk` cuts them. The last ones may be empty."""
-    full = (length + count - 1) // count
-    start = min(nth * full, length)
-    return start, min(full, length - start)
+def shard_index(x: Any, dim: int) -> int:
+    """Returns the position of this rank's shard among the shards of `dim`."""
+    index = 0
+    for axis in sharding_axes(x, dim):
+        index = index * x.device_mesh.size(axis) + rank_on_axis(x.device_mesh, axis)
+    return index
 
 
-def shard_lengths(x: Any, dim: int) -> list[int]:
-    """In the order of the shards. Each axis of the mesh cuts those of the axes before it."""
-    lengths = [x.shape[dim]]
-    for axis in _axes(x, dim):
+def chunk_lengths(x: Any, dim: int, total: int) -> list[int]:
+    """Returns the lengths into which `torch.chunk` cuts `total` elements for the shards of `dim`.
+
+    Each axis of the mesh cuts the shards of the axes before it. The last shards may be empty.
+    """
+    lengths = [total]
+    for axis in sharding_axes(x, dim):
         count = x.device_mesh.size(axis)
-        lengths = [chunk_range(length, count, nth)[1] for length in lengths for nth in range(count)]
+        lengths = [_chunk_length(length, count, index) for length in lengths for index in range(count)]
     return lengths
 
 
+def _chunk_length(total: int, count: int, index: int) -> int:
+    full = (total + count - 1) // count
+    return min(full, total - min(index * full, total))
+
+
 def has_shards(x: Any, dim: int) -> bool:
-    """Whether this rank has one of several contiguous shards of the dimension."""
+    """Returns whether this rank has one of several contiguous shards of the dimension."""
     is_in_mesh = x.device_mesh.get_coordinate() is not None
-    has_several = any(x.device_mesh.size(axis) > 1 for axis in _axes(x, dim))
+    has_several = any(x.device_mesh.size(axis) > 1 for axis in sharding_axes(x, dim))
     return is_in_mesh and has_several and not is_strided(x.placements)
 
 
+class Candidates(NamedTuple):
+    """What the ranks have sent for their shards, concatenated in the order of the shards."""
+
+    keys: Tensor
+    # The keys' columns in the full row as int64, and -1 for padding.
+    indices: Tensor
+    extras: list[Tensor]
+    # The number of columns in each shard.
+    shard_lengths: Tensor
+
+
 class Shards:
-    """The shards of `x` along `dim`. This rank has the `nth`, which has `own_length` columns from `start` on."""
+    """The shards of `x` along `dim`. This rank has the shard number `index`, with `own_length` columns.
+
+    `DTensor.from_local` accepts shards of any size, and without `shape` each rank infers a shape from its own shard.
+    So a rank knows neither where its shard begins nor how long the rows are until the ranks have exchanged their
+    lengths. A call that cannot wait for that assumes the sizes of `torch.chunk`, and the exchange verifies them.
+    """
 
     def __init__(self, x: Any, dim: int, own_length: int) -> None:
         self.mesh, self.dim, self.total, self.own_length = x.device_mesh, dim, x.shape[dim], own_length
-        self.lengths = shard_lengths(x, dim)
-        self.axes = _axes(x, dim)
-        self.nth = 0
-        for axis in self.axes:
-            self.nth = self.nth * self.mesh.size(axis) + place_on_axis(self.mesh, axis)
-        self.start = sum(self.lengths[: self.nth])
+        self.axes = sharding_axes(x, dim)
+        self.index = shard_index(x, dim)
+        self.chunk_lengths = chunk_lengths(x, dim, self.total)
+        self.count = len(self.chunk_lengths)
+        self._assumes_chunks = False
+        # Whether this rank's shard is as long as the call has assumed. The error waits for the exchange, because the
+        # other ranks would otherwise wait there for this one.
+        self._fits = True
+        self._error: Exception | None = None
 
-    def whole(self, shard: Tensor) -> Tensor:
-        """The whole rows."""
-        return self.joined(resized(shard, self.dim, self.lengths[0]))[0]
+    def assume_chunks(self) -> int:
+        """Returns the column at which this rank's shard begins if the shards are cut like `torch.chunk`."""
+        self._assumes_chunks = True
+        self.assume_length(self.chunk_lengths[self.index])
+        return sum(self.chunk_lengths[: self.index])
 
-    def joined(self, *parts: Tensor) -> list[Tensor]:
-        """Concatenates each part with those of the other shards along `dim`, and carries its gradient.
+    def assume_length(self, length: int) -> None:
+        """Makes the exchange raise on every rank unless this rank's shard has `length` columns."""
+        self._fits = self._fits and self.own_length == length
 
-        A part has the same shape on all ranks. If it is longer than a shard, the surplus is padding and is left out.
+    def raise_after_exchange(self, error: Exception) -> None:
+        """Postpones an error that follows from the tensor's shape. The exchange shows whether that shape is right."""
+        self.assume_chunks()
+        self._fits, self._error = False, error
+
+    def gather_rows(self, shard: Tensor) -> Tensor:
+        """Returns the full rows."""
+        # A collective needs messages of one size, so the longest shard must be known in advance.
+        self.assume_chunks()
+        padded = resized(shard, self.dim, self.chunk_lengths[0])
+        _, (stacked,) = self._exchange([padded])
+        return self._joined(padded, stacked, self.chunk_lengths)
+
+    def exchange_candidates(self, keys: Tensor, columns: Tensor, *extras: Tensor) -> Candidates:
+        """Sends this rank's candidates to the other ranks, and receives theirs. Only the keys keep their gradient.
+
+        Each tensor has the same shape on all ranks. `columns` counts from the start of this rank's shard, and is
+        negative for padding.
         """
-        is_chunk = self.own_length == self.lengths[self.nth]
-        # The ranks check each other's sizes by this number, so that the check needs no collective of its own.
-        total = parts[0].new_full((1,), self.total if is_chunk else -1, dtype=torch.int64)
-        totals, *received = self._gathered([total, *[part.detach() for part in parts]])
-        self._expect_chunks(totals, is_chunk)
-        return [
-            _Joined.apply(part, of_all, self) if part.requires_grad else self.concatenated(of_all)
-            for part, of_all in zip(parts, received, strict=True)
-        ]
+        lengths, (all_keys, all_columns, *all_extras) = self._exchange([keys, columns.int(), *extras])
+        starts = (lengths.cumsum(0) - lengths).view(self.count, *[1] * columns.dim())
+        indices = (all_columns + starts).where(all_columns >= 0, -1)
+        return Candidates(
+            self._joined(keys, all_keys, self._equal_widths(keys)),
+            self.concatenated(indices, self._equal_widths(columns)),
+            [self.concatenated(each, self._equal_widths(own)) for own, each in zip(extras, all_extras, strict=True)],
+            lengths,
+        )
 
-    def concatenated(self, of_all: Tensor) -> Tensor:
-        """`of_all` has a first dimension for the shards."""
-        counts = self.counts(of_all.shape[self.dim + 1])
-        return TORCH.concatenated([of_all[nth].narrow(self.dim, 0, each) for nth, each in enumerate(counts)], self.dim)
+    def own_gradient(self, gradient: Tensor) -> Tensor:
+        """Returns this rank's part of the gradient of concatenated candidates or extras."""
+        return _OwnPart.apply(gradient, self, [gradient.shape[self.dim] // self.count] * self.count)
 
-    def counts(self, width: int) -> list[int]:
-        """How many of the `width` columns of its part each shard fills."""
-        return [min(width, length) for length in self.lengths]
+    def concatenated(self, stacked: Tensor, widths: list[int]) -> Tensor:
+        """Concatenates the first `widths` columns of the shards' parts, which `stacked` has in its first dimension."""
+        parts = [stacked[index].narrow(self.dim, 0, width) for index, width in enumerate(widths)]
+        return TORCH.concatenated(parts, self.dim)
 
-    def _gathered(self, parts: Sequence[Tensor]) -> list[Tensor]:
-        """Each part of all shards, stacked."""
-        own = [_bytes(part) for part in parts]
+    def all_gather(self, parts: Sequence[Tensor]) -> list[Tensor]:
+        """Returns each part of all shards, stacked along a new first dimension."""
+        own = [_bytes(part.detach()) for part in parts]
         # The other axes count as replicated, so that no collective runs along them.
         placements = [Shard(0) if axis in self.axes else Replicate() for axis in range(self.mesh.ndim)]
         messages = DTensor.from_local(torch.cat(own)[None], self.mesh, placements, run_check=False).full_tensor()
         return [
-            of_all.view(part.dtype)[:, : part.numel()].view(len(self.lengths), *part.shape)
-            for of_all, part in zip(messages.split([each.numel() for each in own], 1), parts, strict=True)
+            stacked.view(part.dtype)[:, : part.numel()].view(self.count, *part.shape)
+            for stacked, part in zip(messages.split([each.numel() for each in own], 1), parts, strict=True)
         ]
 
-    def _expect_chunks(self, totals: Tensor, is_chunk: bool) -> None:
-        """`DTensor.from_local` takes shards of any size, but every offset here assumes those of `torch.chunk`."""
-        are_chunks = (totals == self.total).all()
-        # Reading it would wait for a GPU, and a trace cannot. There a rank knows only its own size.
-        if not is_compiling() and not (are_chunks if TORCH.is_plain_on_cpu(are_chunks) else is_chunk):
+    def _equal_widths(self, part: Tensor) -> list[int]:
+        return [part.shape[self.dim]] * self.count
+
+    def _joined(self, part: Tensor, stacked: Tensor, widths: list[int]) -> Tensor:
+        return _Joined.apply(part, stacked, self, widths) if part.requires_grad else self.concatenated(stacked, widths)
+
+    def _exchange(self, parts: Sequence[Tensor]) -> tuple[Tensor, list[Tensor]]:
+        """Returns the lengths of the shards and the stacked parts, after verifying the assumptions of all ranks."""
+        # Every rank must send the same check number. It travels with the parts, so it needs no collective of its own.
+        check_number = self.total if self._assumes_chunks else 0
+        numbers = self.own_length, check_number if self._fits else -1
+        header = torch.cat([parts[0].new_full((1,), number, dtype=torch.int64) for number in numbers])
+        headers, *stacked = self.all_gather([header, *parts])
+        lengths = headers[:, 0]
+        # The postponed error stands, unless the lengths can be read and contradict the shape.
+        if self._error is not None and (TORCH.way(lengths, None) != "direct" or lengths.sum() == self.total):
+            raise self._error
+        all_fit = (headers[:, 1] == check_number).all()
+        cause = _NOT_CHUNKS if self._assumes_chunks else _MASK_DOES_NOT_FIT
+        # Reading `all_fit` would wait for a GPU, and a trace cannot read it. There a rank knows only its own shard.
+        if not is_compiling() and not (all_fit if TORCH.is_plain_on_cpu(all_fit) else self._fits):
             raise ValueError(
-                f"{_NOT_CHUNKS}: the {self.total} elements of dimension {self.dim} must be cut into {self.lengths}. "
-                f"Shard {self.nth} has {self.own_length}"
+                f"{cause}. On this rank, the shape gives dimension {self.dim} the size {self.total}, and the shard has "
+                f"the size {self.own_length}"
             )
-        _assert(are_chunks, _NOT_CHUNKS)
+        _assert(all_fit, cause)
+        return lengths, stacked
 
 
 class _Joined(torch.autograd.Function):  # type: ignore[misc]
@@ -123,30 +194,31 @@ class _Joined(torch.autograd.Function):  # type: ignore[misc]
     """
 
     @staticmethod
-    def forward(ctx: Any, part: Tensor, of_all: Tensor, shards: Shards) -> Tensor:
-        ctx.shards, ctx.width = shards, part.shape[shards.dim]
-        return shards.concatenated(of_all)
+    def forward(ctx: Any, part: Tensor, stacked: Tensor, shards: Shards, widths: list[int]) -> Tensor:
+        ctx.shards, ctx.widths = shards, widths
+        return shards.concatenated(stacked, widths)
 
     @staticmethod
-    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None]:
-        return _OwnPart.apply(gradient, ctx.shards, ctx.width), None, None
+    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None, None]:
+        return _OwnPart.apply(gradient, ctx.shards, ctx.widths), None, None, None
 
 
 class _OwnPart(torch.autograd.Function):  # type: ignore[misc]
-    """The inverse of `Shards.joined`, for derivatives of higher order."""
+    """The inverse of `_Joined`, for derivatives of higher order. Every part is padded to the width of the first."""
 
     @staticmethod
-    def forward(ctx: Any, joined: Tensor, shards: Shards, width: int) -> Tensor:
-        ctx.shards, counts = shards, shards.counts(width)
-        return resized(joined.narrow(shards.dim, sum(counts[: shards.nth]), counts[shards.nth]), shards.dim, width)
+    def forward(ctx: Any, joined: Tensor, shards: Shards, widths: list[int]) -> Tensor:
+        ctx.shards, ctx.widths = shards, widths
+        own = joined.narrow(shards.dim, sum(widths[: shards.index]), widths[shards.index])
+        return resized(own, shards.dim, widths[0])
 
     @staticmethod
     def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None]:
-        return ctx.shards.joined(gradient)[0], None, None
+        return _Joined.apply(gradient, ctx.shards.all_gather([gradient])[0], ctx.shards, ctx.widths), None, None
 
 
 def resized(x: Tensor, dim: int, length: int) -> Tensor:
-    """Cut, or padded with zeros."""
+    """Returns `x` cut to `length` along `dim`, or padded with zeros."""
     if x.shape[dim] == length:
         return x
     if x.shape[dim] > length:

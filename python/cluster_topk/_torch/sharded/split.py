@@ -1,55 +1,83 @@
-"""Rows that are split over ranks. Each rank sends only its candidates, and then all make the call for these."""
+"""Rows that are split over ranks. Each rank sends only its candidates, and then all ranks make the call for those."""
 
 from typing import Any
 
 import torch
 from torch import Tensor
 
-from ..._arguments.masks import expect_words, has_words
+from ..._arguments.masks import has_words
 from ..._arguments.scalars import MOST_K, is_integer
 from ..._arguments.shifted import words_of_slice
 from ..framework import TORCH
-from ..probes import holds
+from ..probes import holds, is_compiling
 from .rows import Rows
-from .shards import Shards, has_shards, resized, shard_lengths
+from .shards import Shards, chunk_lengths, has_shards, resized
 
-# Those of an id, which is sent as int32.
-_ID_BYTES = 4
+# Up to this `k`, ranks send candidates even if their shards would take fewer bytes. The choice then does not depend on
+# the tensor's shape, about which the ranks may disagree (see `Shards`). Ranks that choose differently would abort.
+MAX_K_FOR_ANY_SHARDS = 2048
+# A candidate's column is sent as int32.
+_COLUMN_BYTES = 4
 
 
-def are_candidates_less(x: Any, dim: int, k: Any, id_offset: int = 0) -> bool:
-    """Whether `k` candidates take fewer bytes than a shard. A call with wrong numbers gathers the shards, so that all
-    ranks refuse it alike."""
+def sends_candidates(x: Any, dim: int, k: Any, id_offset: int = 0) -> bool:
+    """Returns whether the ranks exchange `k` candidates per row instead of their shards.
+
+    A call with an invalid `k` or `id_offset` gathers the shards, so that every rank raises the plain call's error.
+    """
     if not (has_shards(x, dim) and is_integer(k) and holds(k > 0) and holds(id_offset >= 0)):
         return False
-    size = x.dtype.itemsize
-    return holds(id_offset + x.shape[dim] <= MOST_K) and holds(k * (size + _ID_BYTES) < shard_lengths(x, dim)[0] * size)
+    if not holds(id_offset + x.shape[dim] <= MOST_K):
+        return False
+    key_bytes = x.dtype.itemsize
+    return holds(k <= MAX_K_FOR_ANY_SHARDS) or holds(
+        k * (key_bytes + _COLUMN_BYTES) < chunk_lengths(x, dim, x.shape[dim])[0] * key_bytes
+    )
 
 
 def logits_at(shard: Tensor, columns: Tensor) -> Tensor:
-    """Those in these columns of the last dimension. A negative column gives any number."""
+    """Returns the logits in these columns of the last dimension. A negative column gives -inf."""
     if shard.shape[-1] == 0:
         shard = shard.sum(-1, keepdim=True)
-    return shard.gather(-1, columns.clamp(min=0))
+    return shard.gather(-1, columns.clamp(min=0)).masked_fill(columns < 0, -torch.inf)
 
 
 class SplitRows(Rows):
-    """Its `keys` are this rank's shard of the rows. `shards` joins what the ranks compute from them."""
+    """Rows whose `keys` are only this rank's shard. `shards` exchanges what the ranks compute from them."""
 
-    def _keys_of(self, shard: Tensor, shards: Shards) -> Tensor:
+    def _keys_from(self, shard: Tensor, shards: Shards) -> Tensor:
         self.shards = shards
         return shard
 
-    def mask_of_shard(self, mask: Tensor) -> Tensor:
-        """The part of a mask for `keys`. It fits a shard of any size, so that all ranks get to the check of sizes."""
+    def assume_chunks(self, dim: int) -> None:
+        if dim == self.dim:
+            self.shards.assume_chunks()
+        else:
+            super().assume_chunks(dim)
+
+    def own_mask(self, mask: Tensor, max_length: Any = None) -> Any:
+        """Returns the part of a mask for `keys`. It fits a shard of any size, so that all ranks reach the exchange."""
+        try:
+            return self._mask_of_shard(mask, max_length)
+        except (TypeError, ValueError) as error:
+            if is_compiling():
+                raise
+            # If the ranks disagree about the tensor's shape, the mask may fit on some of them.
+            self.shards.raise_after_exchange(error)
+            return None
+
+    def _mask_of_shard(self, mask: Tensor, max_length: Any) -> Tensor:
         shards = self.shards
         if mask.dtype == torch.bool:
-            own = self.own_booleans(mask, self.x.placements)
-            return own if own.shape[self.dim] == 1 else resized(own, self.dim, shards.own_length)
-        if not has_words(TORCH, mask):
-            # The local call refuses it on every rank.
-            return self.whole(mask)
-        expect_words(list(mask.shape), list(self.x.shape), self.dim, None)
-        words = self.own("mask", mask) if self.are_divided and mask.dim() > 1 else self.whole(mask)
-        words = words_of_slice(TORCH, words, shards.start, shards.own_length)
+            mask = self._aligned_booleans(mask)
+            own = self._own_booleans(mask, self.x.placements)
+            if mask.shape[self.dim] == 1 and shards.total != 1:
+                return own
+            shards.assume_length(own.shape[self.dim])
+            return resized(own, self.dim, shards.own_length)
+        words = super().own_mask(mask, max_length)
+        if not has_words(TORCH, words):
+            # The local call rejects it on every rank.
+            return words
+        words = words_of_slice(TORCH, words, shards.assume_chunks(), shards.own_length)
         return resized(words, words.dim() - 1, (shards.own_length + 31) // 32)
