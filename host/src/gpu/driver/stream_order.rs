@@ -17,12 +17,12 @@ use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaEvent, CudaStream, DriverError, SyncOnDrop};
 use std::sync::Arc;
 
-/// The maximum number of buffers that a selection writes: keys, indices or values, raw indices, item counts,
-/// three outputs about the k-th keys, and the workspace.
+/// The maximum number of buffers that any call writes. A selection has the most: keys, indices or values, raw
+/// indices, item counts, three outputs about the k-th keys, and the workspace.
 pub(crate) const MAX_WRITTEN_BUFFERS: usize = 8;
-/// The maximum number of buffers that a selection reads: the keys, `k`, a mask and its row map, two buffers
-/// that delimit the segments, and either the values or the index offsets, a page table and its row map.
-pub(crate) const MAX_READ_BUFFERS: usize = 9;
+/// The maximum number of buffers that any call reads. Sampling has the most: the logits and their starts, the
+/// ids, a mask and its row map, `k`, the temperature, min-p, top-p, the seed and the position.
+pub(crate) const MAX_READ_BUFFERS: usize = 11;
 
 const MAX_BUFFERS: usize = MAX_READ_BUFFERS + MAX_WRITTEN_BUFFERS;
 

@@ -7,7 +7,7 @@ use crate::args::{ArgSource, IntView, LoweredArg};
 use crate::call::{Call, EnvSpec};
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::Function;
-use crate::gpu::driver::stream_order::{LaunchMode, StreamOrder};
+use crate::gpu::driver::stream_order::{LaunchMode, MAX_READ_BUFFERS, MAX_WRITTEN_BUFFERS, StreamOrder};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu};
 use crate::key::Key;
 use crate::plan::{Backend, GpuPlan, KernelPath};
@@ -32,11 +32,10 @@ pub(crate) struct KernelLaunch<'s> {
     gpu: &'s Gpu,
     function: Function,
     streams: StreamOrder<'s>,
-    /// The bound inputs, as `(name, address, bytes)`. Sampling has the most: `k`, five other parameters, the
-    /// logits, the starts, the mask and its row map.
-    inputs: ArrayVec<(BufferName, u64, u64), 10>,
-    /// The bound outputs, as `(name, address, bytes)`. Sampling has the most: four results and the workspace.
-    outputs: ArrayVec<(BufferName, u64, u64), 5>,
+    /// The bound inputs, as `(name, address, bytes)`.
+    inputs: ArrayVec<(BufferName, u64, u64), MAX_READ_BUFFERS>,
+    /// The bound outputs, as `(name, address, bytes)`.
+    outputs: ArrayVec<(BufferName, u64, u64), MAX_WRITTEN_BUFFERS>,
 }
 
 impl Gpu {

@@ -5,9 +5,10 @@ use super::whole_rows::engines;
 use super::{captured, download, env, upload};
 use crate::harness::Tests;
 use crate::hostile::are_changing;
-use cluster_topk::Gpu;
+use cluster_topk::args::DeferredSequence;
+use cluster_topk::{Gpu, Mask};
 use cluster_topk::prelude::*;
-use cluster_topk::sampling::{Among, Draw, sample_all};
+use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, unweighed};
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::Kind;
@@ -17,6 +18,7 @@ use half::bf16;
 pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_with_ids", |device| as_the_whole_row(device.runner.gpu()));
     tests.add("small::draws_with_shared_ids", |device| shared_ids(device.runner.gpu()));
+    tests.add("small::draws_with_every_input_in_a_buffer", |device| every_input_in_a_buffer(device.runner.gpu()));
     tests.add("small::draws_with_repeated_ids", |device| repeated_ids(device.runner.gpu()));
     tests.add("small::draws_with_ids_and_each_filter", |device| {
         reach_every_kernel_with_ids(device.runner.gpu())
@@ -109,4 +111,24 @@ fn shared_ids(gpu: &Gpu) {
         graph.launch().unwrap();
         assert_eq!(download(gpu, &tokens), [token; 2]);
     }
+}
+
+/// No call reads more buffers than this one.
+fn every_input_in_a_buffer(gpu: &Gpu) {
+    let (logits, starts) = (upload(gpu, &[9f32, 1.0, 3.0, 2.0]), upload(gpu, &[1u32]));
+    let (ids, mask, mask_rows) = (upload(gpu, &[10i64, 20, 30]), upload(gpu, &[0b101u32]), upload(gpu, &[0i32]));
+    let (ks, seeds, positions) = (upload(gpu, &[0i32]), upload(gpu, &[5u64]), upload(gpu, &[0u64]));
+    let [temperatures, min_ps, top_ps] = [0f32, 0.0, 1.0].map(|value| upload(gpu, &[value]));
+    let mut tokens = upload(gpu, &[-7]);
+    let draw = Draw { seed: DeferredSequence::new(&seeds), position: DeferredSequence::new(&positions) };
+    let rows = Segments::rows(&logits, 1, 3).pitch(4).starts(&starts);
+    sample(rows, DeferredSequence::new(&ks).bounds(0..=3), draw, &mut tokens)
+        .ids(&ids)
+        .mask(Mask::rows(&mask, 1).row_map(&mask_rows))
+        .temperature(DeferredSequence::new(&temperatures))
+        .min_p(DeferredSequence::new(&min_ps))
+        .top_p(DeferredSequence::new(&top_ps))
+        .run(&env(gpu))
+        .unwrap();
+    assert_eq!(download(gpu, &tokens), [30]);
 }
