@@ -1,24 +1,26 @@
-//! A hash over sources, by which what was built from them is told from what was not. It stands alone, so that
-//! the build script and `xtask` can include it.
+//! Hashes source files, to detect whether the prebuilt device code is out of date. This file depends only on
+//! the standard library, so that both the build script and `xtask` can include it.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What device code is made of, relative to the workspace's root.
+/// The files and folders from which the device code is built, relative to the workspace's root.
 const DEVICE_SOURCE_PATHS: &[&str] = &["abi/Cargo.toml", "abi/src", "device/Cargo.toml", "device/src"];
 
-/// The folder of `abi` that no hash covers. The device build leaves it out, so no kernel can use it.
+/// The planner's folder in `abi`, which all hashes skip. The device build leaves the planner out, so changing
+/// it cannot change a kernel.
 pub(crate) const PLANNER_DIR: &str = "src/plan/";
 
-/// The hash of what device code is made of; `root` is the workspace's.
+/// Returns the hash of the device code's sources. `root` is the workspace's root.
 pub(crate) fn source_hash(root: &Path) -> io::Result<String> {
     hash_paths(root, DEVICE_SOURCE_PATHS)
 }
 
-/// The hash of files and folders under `root`, as 16 hexadecimal digits: 64-bit FNV-1a over every file in the
-/// order of the paths; of each the path (with `/`), a zero byte, the length as 8 little-endian bytes, and the
-/// contents.
+/// Returns the 64-bit FNV-1a hash of the files and folders `sources` under `root`, as 16 hexadecimal digits.
+///
+/// The files are hashed in the order of their relative paths. Each file contributes its path (with `/` as the
+/// separator), a zero byte, its length as 8 little-endian bytes, and its contents.
 pub(crate) fn hash_paths(root: &Path, sources: &[&str]) -> io::Result<String> {
     let mut files = Vec::new();
     for source in sources {
@@ -43,6 +45,8 @@ fn fnv1a_update(hash: &mut u64, bytes: &[u8]) {
     }
 }
 
+/// Appends the file `relative`, or all files under that folder, to `files`. Each entry is the path relative
+/// to `root`, with `/` as the separator, and the full path.
 fn collect_files(root: &Path, relative: &Path, files: &mut Vec<(String, PathBuf)>) -> io::Result<()> {
     let path = root.join(relative);
     if !path.is_dir() {

@@ -1,5 +1,5 @@
-//! A call as plain data: what [`request`](crate::request) and [`env`](crate::env) lower their types to, and
-//! what an engine gets.
+//! A call as plain data. [`request`](crate::request) and [`env`](crate::env) lower their generic types to the
+//! types in this module, which are then passed to an engine.
 
 mod fill;
 
@@ -16,36 +16,37 @@ use cluster_topk_abi::key_order::{KeyKind, Magnitude};
 use cluster_topk_abi::params::{RouterConfig, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
 
-/// The buffers and numbers of a request.
+/// The buffers, arguments and options of a selection. They have not been validated yet.
 pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) keys: M::View<'i, K>,
     pub(crate) layout: SegmentLayout<'i, M>,
+    /// The distance between adjacent keys of a segment, in elements.
     pub(crate) element_stride: usize,
     pub(crate) direction: Direction,
     pub(crate) k: LoweredArg<'i, M>,
     pub(crate) keys_out: Option<M::ViewMut<'o, K>>,
     pub(crate) payload: PayloadOut<'i, 'o, M>,
-    /// The indices before `index_map` applies. The payload is then an index of the same type, and has the
-    /// same pitch and fill.
+    /// The output for the indices before `index_map` is applied. If it is set, `payload` is an index output
+    /// with the same type, pitch and fill.
     pub(crate) raw_indices: Option<IndexOut<'o, M>>,
-    /// How many items each segment has. It is written for every segment.
+    /// The output for the number of items selected from each segment. It is written even for empty segments.
     pub(crate) item_counts: Option<M::ViewMut<'o, u32>>,
     pub(crate) kth_out: KthOut<'o, K, M>,
     pub(crate) eligibility: EligibilityOptions<'i, M>,
     pub(crate) index_map: IndexMap<'i, M>,
-    /// Elements from an output row to the next; the upper bound of `k` if none is given.
+    /// The row stride of the outputs, in elements. `None` means the upper bound of `k`.
     pub(crate) output_pitch: Option<usize>,
-    /// The same for the keys, if it is not that of the other output.
+    /// The row stride of `keys_out`, in elements. `None` means that it equals `output_pitch`.
     pub(crate) keys_pitch: Option<usize>,
     pub(crate) fill_mode: FillMode<K>,
-    /// Whether the rows of each output are filled up to its pitch, and not up to the segment's `k`. Without
-    /// a fill this is an error.
+    /// Whether output rows are padded up to their pitch, instead of up to the segment's `k`. It is an error
+    /// to combine this with [`FillMode::None`].
     pub(crate) fills_to_pitch: bool,
     pub(crate) workspace: Option<M::ViewMut<'o, u8>>,
 }
 
 impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
-    /// A call without outputs or options.
+    /// Creates a call without outputs or options.
     pub(crate) const fn new(
         keys: M::View<'i, K>,
         layout: SegmentLayout<'i, M>,
@@ -73,17 +74,24 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
         }
     }
 
-    /// What is needed of the `contract` for the outputs that the call has. The k-th keys alone need no order;
-    /// but which of equal keys are selected may decide about the sign of a zero.
+    /// Returns whether the call writes the selected keys, indices or payloads, as opposed to only k-th keys
+    /// and counts.
+    pub(crate) const fn writes_items(&self) -> bool {
+        self.keys_out.is_some() || !matches!(self.payload, PayloadOut::None)
+    }
+
+    /// Returns `contract` without its output order if the call writes no items.
+    ///
+    /// Such a call still needs the determinism and the tie-break, because they can decide whether a k-th key
+    /// is −0.0 or +0.0.
     pub(crate) fn effective_contract(&self, contract: Contract) -> Contract {
-        let writes_items = self.keys_out.is_some() || !matches!(self.payload, PayloadOut::None);
-        let ordering = if writes_items { contract.ordering } else { OutputOrdering::Unsorted };
+        let ordering = if self.writes_items() { contract.ordering } else { OutputOrdering::Unsorted };
         Contract { ordering, ..contract }
     }
 }
 
 impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
-    /// The same call, which borrows the outputs of this one.
+    /// Returns a copy of the call that borrows its outputs, so that `self` can be used again afterwards.
     #[cfg(feature = "gpu")]
     pub(crate) fn reborrow(&mut self) -> Call<'i, '_, K, HostMemory> {
         Call {
@@ -107,11 +115,12 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
         }
     }
 
-    /// The same call with the bits of all keys held as a type of the same width.
+    /// Reinterprets the bits of all input, output and fill keys as `T`, which must be as wide as `K`.
     #[inline(always)]
     pub(crate) fn reinterpret_keys<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
-        // The worst key depends on the type.
+        // Resolve the default fill now, because the worst key of `T` may have other bits than the worst key
+        // of `K`.
         let fill_mode =
             FillMode::from(self.effective_fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
         Call {
@@ -140,17 +149,19 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     }
 }
 
-/// What is written beside, or instead of, the keys.
+/// What a call writes for each selected item, in addition to its key or instead of it.
 pub(crate) enum PayloadOut<'i, 'o, M: Memory> {
-    /// Nothing.
+    /// The call writes neither indices nor values.
     None,
     /// The index of each item within its segment.
     Index(IndexOut<'o, M>),
-    /// The item's payload; both buffers as bytes, `width` of them a payload.
+    /// The value that belongs to each item. Both buffers are viewed as bytes, and one value has `width`
+    /// bytes.
     Values { width: usize, input: M::View<'i, u8>, output: M::ViewMut<'o, u8> },
 }
 
-/// What is written of the k-th key of each segment: itself, and how many keys are better or tie with it.
+/// The outputs that describe the k-th key of each segment: the key itself, the number of better keys, and the
+/// number of keys that tie with it.
 pub(crate) struct KthOut<'o, K: Key, M: Memory> {
     pub(crate) keys: Option<M::ViewMut<'o, K>>,
     pub(crate) better_counts: Option<M::ViewMut<'o, u32>>,
@@ -158,31 +169,30 @@ pub(crate) struct KthOut<'o, K: Key, M: Memory> {
 }
 
 impl<K: Key, M: Memory> KthOut<'_, K, M> {
-    /// Nothing.
     pub(crate) const NONE: Self = Self { keys: None, better_counts: None, tie_counts: None };
 
-    /// Whether nothing is written.
+    /// Returns whether the call has none of these outputs.
     pub(crate) const fn is_none(&self) -> bool {
         self.keys.is_none() && self.better_counts.is_none() && self.tie_counts.is_none()
     }
 }
 
-/// Which keys may be selected, which are in any case, and how they compare.
+/// The options that say which keys may be selected, which keys must be selected, and how keys compare.
 #[derive(Clone, Copy)]
 pub(crate) struct EligibilityOptions<'i, M: Memory> {
     pub(crate) mask: Option<Mask<'i, M>>,
-    /// Keys at the front of each segment that are always selected.
+    /// The number of keys at the start of each segment that are always selected.
     pub(crate) always_first: usize,
-    /// Keys at its end.
+    /// The number of keys at the end of each segment that are always selected.
     pub(crate) always_last: usize,
     pub(crate) nan_order: NanOrder,
-    /// Whether keys equal to −∞ are absent, as if the mask excluded them.
+    /// Whether keys that equal −∞ are treated as masked.
     pub(crate) skips_negative_infinity: bool,
     pub(crate) by_magnitude: bool,
 }
 
 impl<M: Memory> EligibilityOptions<'_, M> {
-    /// All keys, in their usual order.
+    /// The default: every key may be selected, and keys compare in the default order.
     pub(crate) const ALL_KEYS: Self = Self {
         mask: None,
         always_first: 0,
@@ -192,64 +202,70 @@ impl<M: Memory> EligibilityOptions<'_, M> {
         by_magnitude: false,
     };
 
-    /// All keys, with that order of NaNs.
+    /// Returns the default options, except that NaNs rank as `nan_order` says.
     pub(crate) const fn with_nan_order(nan_order: NanOrder) -> Self {
         Self { nan_order, ..Self::ALL_KEYS }
     }
 
-    /// What becomes of keys of type `key` before they compare, if anything does.
-    pub(crate) fn magnitude_transform(&self, key: KeyType) -> Option<Magnitude> {
-        (self.by_magnitude && key.kind() != KeyKind::Unsigned).then(|| Magnitude::of(key))
+    /// Returns the map from keys to their absolute values, or `None` if the keys are compared unchanged.
+    pub(crate) fn magnitude_transform(&self, key_type: KeyType) -> Option<Magnitude> {
+        (self.by_magnitude && key_type.kind() != KeyKind::Unsigned).then(|| Magnitude::of(key_type))
     }
 
-    /// The bits of the keys of type `key` that are skipped, if any are.
-    pub(crate) const fn skipped_key_bits(&self, key: KeyType) -> Option<u64> {
-        // −∞ has all bits but those of the mantissa. Integers have no NaNs.
-        match key.nans_of_a_sign() {
-            mantissa @ 1.. if self.skips_negative_infinity => Some(key.width().mask() & !mantissa),
+    /// Returns the bit pattern of −∞ if the call skips that key, and otherwise `None`.
+    pub(crate) const fn skipped_key_bits(&self, key_type: KeyType) -> Option<u64> {
+        // The number of NaNs of one sign equals the mask of the mantissa, and is 0 for integers. In −∞, all
+        // bits outside the mantissa are set.
+        match key_type.nans_of_a_sign() {
+            mantissa_mask @ 1.. if self.skips_negative_infinity => {
+                Some(key_type.width().mask() & !mantissa_mask)
+            }
             _ => None,
         }
     }
 
-    /// The keys that are always selected, as kernels have them: no segment is longer than 2^31 − 1.
+    /// Returns `(always_first, always_last)` as `u32`, for the kernels. Clamping them to 2^31 − 1 does not
+    /// change the result, because no segment is longer.
     pub(crate) fn always_selected_counts(&self) -> (u32, u32) {
-        let cut = |keys: usize| keys.min(LIMIT as usize) as u32;
-        (cut(self.always_first), cut(self.always_last))
+        let clamp = |count: usize| count.min(LIMIT as usize) as u32;
+        (clamp(self.always_first), clamp(self.always_last))
     }
 }
 
-/// What an index becomes before it is written: a number is added to it, and a page table translates the sum.
+/// How an index is translated before it is written: first an offset is added, and then a page table is
+/// applied.
 #[derive(Clone, Copy)]
 pub(crate) struct IndexMap<'i, M: Memory> {
     pub(crate) offset: Option<LoweredArg<'i, M>>,
     pub(crate) pages: Option<PageMapping<'i, M>>,
-    /// Whether the output holds no negative index. Engines write a `u64` as an `i64`.
+    /// Whether the index output has an unsigned type. [`IndexOut`] does not show this for `u64`, which the
+    /// engines write as `i64`.
     pub(crate) is_unsigned: bool,
 }
 
 impl<M: Memory> IndexMap<'_, M> {
-    /// Indices count from the start of their segment.
+    /// The identity map, which leaves indices relative to the start of their segment.
     pub(crate) const NONE: Self = Self { offset: None, pages: None, is_unsigned: false };
 
-    /// Whether indices stay as they are.
+    /// Returns whether the map leaves indices unchanged.
     pub(crate) const fn is_none(&self) -> bool {
         self.offset.is_none() && self.pages.is_none()
     }
 }
 
-/// Page `p` of a segment holds the keys from `row[p] * page_size` on, where `row` is the segment's row of the
-/// table.
+/// A page table and its page size. Index `i` becomes `row[i / page_size] * page_size + i % page_size`, where
+/// `row` is the segment's row of the table.
 #[derive(Clone, Copy)]
 pub(crate) struct PageMapping<'i, M: Memory> {
     pub(crate) table: PageTable<'i, M>,
     pub(crate) page_size: usize,
 }
 
-/// How the key buffer is cut into segments.
+/// How the key buffer is divided into segments.
 #[derive(Clone, Copy)]
 pub(crate) enum SegmentLayout<'a, M: Memory> {
-    /// Rows at a common pitch (that of the size's upper bound where none is given). With `starts`, key `j` of
-    /// row `i` is element `i * pitch + (starts[i] + j) * element_stride`.
+    /// `count` rows that start `pitch` elements apart. The pitch defaults to the upper bound of `size`. With
+    /// `starts`, key `j` of row `i` is element `i * pitch + (starts[i] + j) * element_stride`.
     Rows {
         count: i128,
         size: LoweredArg<'a, M>,
@@ -257,43 +273,47 @@ pub(crate) enum SegmentLayout<'a, M: Memory> {
         starts: Option<IntView<'a, M>>,
         size_rule: SizeRule,
     },
-    /// The lines of an array of shape [outer, length, inner] along its middle axis, with `element_stride`
-    /// elements from one to the next. The length is declared to be at most `max_length`.
+    /// The segments run along the middle axis of a row-major array of shape `[outer, length, inner]`.
+    /// Adjacent elements of the array are `element_stride` apart in the buffer. `max_length` is the declared
+    /// upper bound of `length`.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },
-    /// Segment i lies between offsets i and i + 1.
+    /// Segment `i` consists of the keys `offsets[i]..offsets[i + 1]`.
     Ragged { offsets: IntView<'a, M>, max_length: Option<i128> },
-    /// Segment i lies between begin i and end i.
+    /// Segment `i` consists of the keys `begins[i]..ends[i]`.
     Windows { begins: IntView<'a, M>, ends: IntView<'a, M>, max_length: Option<i128> },
 }
 
 impl<M: Memory> SegmentLayout<'_, M> {
-    /// The largest value of the lengths' type states nothing.
+    /// Returns what the layout declares about the segment lengths, without reading any buffer.
     pub(crate) fn declared_lengths(&self) -> DeclaredLengths {
-        let keys = |length: i128| usize::try_from(length).unwrap_or(0);
+        let to_usize = |length: i128| usize::try_from(length).unwrap_or(0);
         match *self {
             Self::Axis { length, .. }
             | Self::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. } => {
-                DeclaredLengths::Exactly(keys(length))
+                DeclaredLengths::Exactly(to_usize(length))
             }
             Self::Rows {
                 size: LoweredArg { source: ArgSource::Deferred(view) | ArgSource::Sequence(view), hi, .. },
                 ..
             } => {
+                // A narrow integer type without declared bounds gets its maximum as the bound, so that value
+                // declares nothing.
                 if hi == view.type_max().into() {
                     DeclaredLengths::Unknown
                 } else {
-                    DeclaredLengths::AtMost(keys(hi))
+                    DeclaredLengths::AtMost(to_usize(hi))
                 }
             }
             Self::Ragged { max_length, .. } | Self::Windows { max_length, .. } => {
-                max_length.map_or(DeclaredLengths::Unknown, |most| DeclaredLengths::AtMost(keys(most)))
+                max_length.map_or(DeclaredLengths::Unknown, |bound| DeclaredLengths::AtMost(to_usize(bound)))
             }
         }
     }
 }
 
 impl<'a> SegmentLayout<'a, HostMemory> {
-    /// The same form, borrowed for less time.
+    /// Returns the layout with a shorter lifetime. See [`LoweredArg::shorten_lifetime`] for why this is
+    /// needed.
     pub(crate) fn shorten_lifetime<'s>(self) -> SegmentLayout<'s, HostMemory>
     where
         'a: 's,
@@ -318,50 +338,52 @@ impl<'a> SegmentLayout<'a, HostMemory> {
     }
 }
 
-/// How the lengths of rows follow from the sizes that are given.
+/// How the length of each row is derived from the `size` argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SizeRule {
-    /// Whether the start of a row is subtracted.
+    /// Whether the sizes are end positions, so that a row's length is its size minus its start.
     pub(crate) are_ends: bool,
-    /// So many adjacent rows share a size. It is that of the last, and each has a key more than the one
-    /// before.
+    /// The number of adjacent rows that share one size. The size applies to the last of these rows, and each
+    /// earlier row is one key shorter than the next.
     pub(crate) next_n: usize,
-    /// The keys within which a row with a start lies, if not those of its pitch.
+    /// For rows with starts, the limit on start plus length, in keys. `None` means the number of keys that
+    /// fit in the pitch.
     pub(crate) span: Option<usize>,
 }
 
 impl SizeRule {
-    /// Each row has a size, which is its length.
+    /// The default: each row has its own size, which is its length.
     pub(crate) const PLAIN: Self = Self { are_ends: false, next_n: 1, span: None };
 
-    /// What errors call the sizes.
+    /// Returns the name that errors use for the buffer of sizes.
     pub(crate) const fn buffer_name(self) -> BufferName {
         if self.are_ends { BufferName::Ends } else { BufferName::Sizes }
     }
 }
 
-/// Tokens that are routed to experts; the numbers and the buffers are checked.
+/// A call that routes tokens to experts. Its arguments and buffer lengths have already been validated.
 pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) shape: RouterShape,
+    /// The number of tokens, including any padding.
     pub(crate) tokens: u32,
-    /// Scores or logits of type `score_type`.
+    /// The bytes of the scores or logits, whose type is `score_type`.
     pub(crate) scores: M::View<'i, u8>,
     pub(crate) score_type: KeyType,
     pub(crate) bias: Option<M::View<'i, f32>>,
     pub(crate) experts: M::ViewMut<'o, u32>,
     pub(crate) weights: M::ViewMut<'o, f32>,
     pub(crate) config: RouterConfig,
-    /// Its first number is that of the tokens before the padding.
+    /// A buffer whose first element is the number of real tokens. All later tokens are padding.
     pub(crate) unpadded_token_count: Option<IntView<'i, M>>,
-    /// Not 0 for each token that is padding.
+    /// One flag per token, which is nonzero if the token is padding.
     pub(crate) padding_flags: Option<M::View<'i, u8>>,
-    /// Elements from a token's experts, and weights, to the next one's.
+    /// The row stride of `experts` and of `weights`, in elements.
     pub(crate) output_pitch: usize,
-    /// For the softmax of all experts. Only a call in host memory has it.
+    /// The output for each token's softmax over all experts. Only calls in host memory support it.
     pub(crate) softmax_out: Option<&'o mut [f32]>,
 }
 
-/// What the types of the environment say.
+/// The contract and the backend choice of an [`Env`](crate::Env), without its type parameters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EnvSpec {
     pub(crate) contract: Contract,

@@ -1,6 +1,6 @@
 //! Shorthands for [`select`] with a fixed direction.
 //!
-//! Each returns a [`Request`]: `.run(&env)` runs it, `.plan(&env)` shows what would run.
+//! Each function returns a [`Request`]. Call `.run(&env)` to run it, or `.plan(&env)` to see what would run.
 
 use crate::args::KArg;
 use crate::key::Direction;
@@ -37,9 +37,9 @@ pub fn max_keys<'i, 'o, G: IntoSegments<'i>>(
 /// ```
 /// use cluster_topk::prelude::*;
 /// let (keys, values) = ([0.5, 0.25, 0.75], [10u64, 20, 30]);
-/// let (mut best, mut theirs) = ([0.0; 2], [0; 2]);
-/// max_pairs(&keys, &values, 2, &mut best, &mut theirs).run(&Env::cpu())?;
-/// assert_eq!((best, theirs), ([0.75, 0.5], [30, 10]));
+/// let (mut best, mut payloads) = ([0.0; 2], [0; 2]);
+/// max_pairs(&keys, &values, 2, &mut best, &mut payloads).run(&Env::cpu())?;
+/// assert_eq!((best, payloads), ([0.75, 0.5], [30, 10]));
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 pub fn max_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(
@@ -120,9 +120,9 @@ pub fn min_keys<'i, 'o, G: IntoSegments<'i>>(
 /// ```
 /// use cluster_topk::prelude::*;
 /// let (keys, values) = ([0.5, 0.25, 0.75], [10u64, 20, 30]);
-/// let (mut best, mut theirs) = ([0.0; 2], [0; 2]);
-/// min_pairs(&keys, &values, 2, &mut best, &mut theirs).run(&Env::cpu())?;
-/// assert_eq!((best, theirs), ([0.25, 0.5], [20, 10]));
+/// let (mut best, mut payloads) = ([0.0; 2], [0; 2]);
+/// min_pairs(&keys, &values, 2, &mut best, &mut payloads).run(&Env::cpu())?;
+/// assert_eq!((best, payloads), ([0.25, 0.5], [20, 10]));
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 pub fn min_pairs<'i, 'o, G: IntoSegments<'i>, V: Payload>(

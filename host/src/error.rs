@@ -1,4 +1,5 @@
-//! One variant per cause: what was required, what was given, and of which argument.
+//! The error type. It has one variant per cause, which names the argument, the requirement and the given
+//! value.
 
 use cluster_topk_abi::policy::PolicyError;
 use cluster_topk_abi::requirement::Contract;
@@ -426,15 +427,18 @@ impl PartialEq for ThreadPoolError {
 }
 impl Eq for ThreadPoolError {}
 
+/// Formats a version in the driver's encoding, so that 12040 becomes "12.4".
 fn format_cuda_version(version: u32) -> String {
     format!("{}.{}", version / 1000, version % 1000 / 10)
 }
 
+/// Returns the words that name a row in an error message, or an empty string if the error concerns all rows.
 fn row_suffix(segment: Option<usize>) -> String {
     segment.map(|segment| format!(" of row {segment}")).unwrap_or_default()
 }
 
-/// Why fewer segments are allowed than on the CPU.
+/// Returns the words that explain why a launch with clusters allows fewer than 2^31 − 1 segments, or an empty
+/// string if the launch has no clusters.
 fn cluster_width_suffix(cluster_width: u32) -> String {
     if cluster_width > 1 { format!(" at cluster width {cluster_width}") } else { String::new() }
 }

@@ -1,4 +1,4 @@
-//! Calls in CUDA graphs.
+//! Captures a request into a CUDA graph.
 
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
@@ -20,7 +20,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// use cluster_topk::{Gpu, prelude::*};
     ///
     /// let stream = CudaContext::new(0)?.new_stream()?;
-    /// // SAFETY: there is one stream, so nothing needs cudarc's events, for which a capture could not wait.
+    /// // SAFETY: with a single stream, nothing needs cudarc's events. A capture cannot wait for them.
     /// unsafe { stream.context().disable_event_tracking() };
     /// let env = Env::gpu(Gpu::on(stream.clone())?);
     /// let mut scores = stream.alloc_zeros::<f32>(64 * 4096)?;
@@ -28,12 +28,12 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     ///
     /// let request = max_indices(Segments::rows(&scores, 64, 4096), 8, &mut best);
     /// let mut workspace = stream.alloc_zeros::<u8>(request.workspace_bytes(&env)?.max(1))?;
-    /// let request = request.workspace(&mut workspace); // first, since the choice of kernels depends on it
+    /// let request = request.workspace(&mut workspace); // first, because it affects the choice of kernels
     /// request.prepare(&env)?;
     /// stream.begin_capture(sys::CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL)?;
-    /// // SAFETY: `env` and the buffers live until the graph has been launched for the last time, and only this stream uses them.
+    /// // SAFETY: `env` and the buffers outlive the last launch of the graph, and only this stream uses them.
     /// unsafe { request.capture(&env) }?;
-    /// let graph = stream.end_capture(sys::CUgraphInstantiate_flags(0))?.expect("it holds a call");
+    /// let graph = stream.end_capture(sys::CUgraphInstantiate_flags(0))?.expect("the graph is not empty");
     ///
     /// stream.memcpy_htod(&vec![0.5; 64 * 4096], &mut scores)?;
     /// graph.launch()?;
@@ -58,7 +58,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// * All buffers of the call stay alive, including the workspace.
     /// * While the graph is running, nothing else writes the inputs, or reads or writes the outputs or the
     ///   workspace.
-    #[allow(unsafe_code, reason = "nothing can check what becomes of a graph")]
+    #[allow(unsafe_code, reason = "the library cannot check when a graph is launched")]
     pub unsafe fn capture<R, A, D, B>(self, env: &Env<Gpu, R, A, D, B>) -> Result<(), Error>
     where
         R: Requirements,
@@ -67,7 +67,8 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         B: BackendChoice,
     {
         let spec = Self::spec(env);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the engine and the buffers outlive the last launch of the graph,
+        // and that nothing else makes a conflicting access to the buffers while the graph is running.
         unsafe { env.engine().capture(self.call, &spec) }
     }
 }

@@ -25,9 +25,11 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// The run-time tag of this type.
     const TYPE: KeyType;
 
-    /// Unsigned bits of the key's width that compare as the key does.
+    /// The unsigned integer type that is as wide as the key.
     #[doc(hidden)]
     type Ordered: RankBits;
+    /// Maps the key to an unsigned integer of the same order. −0.0 and +0.0 get the same integer. Negative
+    /// NaNs get the smallest integers, and positive NaNs the largest.
     #[doc(hidden)]
     fn to_ordered_bits(self) -> Self::Ordered;
 
@@ -41,13 +43,16 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// assert_eq!(f32::INFINITY.key_cmp(f32::NAN), Less);
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
-        let shift = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
-        let place =
-            |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
-        place(self).cmp(&place(other))
+        // Adding this offset wraps the negative NaNs around, so that all NaNs are larger than all numbers.
+        let nan_offset = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
+        let rank =
+            |key: Self| key.to_ordered_bits().to_u64().wrapping_add(nan_offset) & Self::TYPE.width().mask();
+        rank(self).cmp(&rank(other))
     }
 }
 
+/// Implements [`Key`]. Each line has the key type, its [`KeyType`], the unsigned type of the same width, and
+/// an expression for the bit pattern of a key.
 macro_rules! impl_key {
     ($($t:ty, $type:ident, $bits:ty, $key:ident => $to_bits:expr;)*) => {$(
         impl sealed::Sealed for $t {}
@@ -78,23 +83,25 @@ impl_key! {
     f64, F64, u64, key => key.to_bits();
 }
 
-/// Ordered bits, and the word that holds them together with an index.
+/// An unsigned integer type that holds a *rank*: a key that the CPU engine has mapped to an integer of the
+/// same width, such that a better key has a larger rank.
 #[doc(hidden)]
 pub trait RankBits: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
-    /// Holds `unpack_rank << 32 | index`, so that it compares by rank first and index second.
+    /// A wider integer that holds `rank << 32 | index`, so that it compares by rank first and by index
+    /// second.
     type Packed: Copy + Default + Ord + Send + Sync;
     fn pack_with_index(self, index: u32) -> Self::Packed;
-    /// The rank half of a packed word.
     fn unpack_rank(packed: Self::Packed) -> Self;
-    /// The index half of a packed word.
     fn unpack_index(packed: Self::Packed) -> u32;
-    /// A packed word with the index half inverted.
+    /// Inverts the bits of the index in `packed`, which reverses the order among equal ranks.
     fn flip_index(packed: Self::Packed) -> Self::Packed;
-    /// The larger of two; written out so that it compiles to a vector instruction where there is one.
+    /// Returns the larger of two ranks, in a form that compiles to a vector instruction if the target has
+    /// one.
     fn vectorizable_max(self, other: Self) -> Self;
-    /// Converts sign and magnitude to offset binary, in which −0 and +0 are one number.
+    /// Converts the bits of a float from sign and magnitude to *offset binary*: the midpoint of the integer
+    /// range, plus or minus the magnitude. −0.0 and +0.0 both map to the midpoint.
     fn to_offset_binary(self) -> Self;
-    /// The inverse of [`to_offset_binary`](Self::to_offset_binary); it gives +0 for both zeros.
+    /// Reverses [`to_offset_binary`](Self::to_offset_binary). A zero is always returned as +0.0.
     fn to_sign_magnitude(self) -> Self;
 }
 

@@ -6,13 +6,13 @@
 //! ```
 //! use cluster_topk::prelude::*;
 //!
-//! // Two rows of four scores; the best two of each, and where they are.
+//! // Select the best two scores, and their indices, from each of two rows of four.
 //! let scores = [0.1f32, 0.9, 0.4, 0.9, 0.7, 0.2, 0.8, 0.3];
 //! let (mut best, mut indices) = ([0.0; 4], [0u32; 4]);
 //! max_keys_and_indices(Segments::rows(&scores, 2, 4), 2, &mut best, &mut indices).run(&Env::cpu())?;
 //!
 //! assert_eq!(best, [0.9, 0.9, 0.8, 0.7]);
-//! assert_eq!(indices, [1, 3, 2, 0]); // equal scores by smaller index: the default contract pins them
+//! assert_eq!(indices, [1, 3, 2, 0]); // by default, ties go to the smaller index
 //! # Ok::<(), cluster_topk::Error>(())
 //! ```
 //!
@@ -104,7 +104,8 @@ pub mod sharded;
 pub mod sparsity;
 mod table;
 #[cfg(feature = "gpu")]
-// It lies with the rest of the tuner, but stands above `request`, which `gpu` does not know.
+// This file is stored with the rest of the tuner. It cannot be a submodule of `gpu`, because it uses
+// `request`, which is in a higher layer.
 #[path = "gpu/tuning/request.rs"]
 mod tune;
 mod validate;
@@ -158,7 +159,7 @@ pub mod prelude {
     pub use crate::segments::Segments;
 }
 
-// Engines, environments and plans are shared between threads.
+// Users may share these types between threads.
 static_assertions::assert_impl_all!(Env: Send, Sync);
 #[cfg(feature = "gpu")]
 static_assertions::assert_impl_all!(Env<Gpu>: Send, Sync);
@@ -166,6 +167,7 @@ static_assertions::assert_impl_all!(Env<env::Cpu>: Send, Sync);
 static_assertions::assert_impl_all!(Plan: Send, Sync);
 static_assertions::assert_impl_all!(Error: Send, Sync);
 
+/// Runs the examples in the README as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,4 +1,4 @@
-//! The types that logits may have.
+//! The supported logit types, and helpers that process logits on the CPU.
 
 use crate::key::{Key, KeyType};
 use cluster_topk_abi::logits::logit_from_bits;
@@ -26,33 +26,38 @@ impl Logit for bf16 {
     const NEG_INFINITY_LOGIT: Self = Self::NEG_INFINITY;
 }
 
-/// Converts the bytes of logits of a type, as many as `to` has room for.
+/// Converts logits of type `logit_type`, given as `bytes`, to `f32`. `out` must have one element per logit.
 #[inline(always)]
-pub(crate) fn convert_logits_to_f32(logits: &[u8], of: KeyType, to: &mut [f32]) {
-    match of {
-        KeyType::F16 => bytemuck::cast_slice::<_, f16>(logits).convert_to_f32_slice(to),
-        // That of `half` is not compiled for the caller's vector unit.
+pub(crate) fn convert_logits_to_f32(bytes: &[u8], logit_type: KeyType, out: &mut [f32]) {
+    match logit_type {
+        KeyType::F16 => bytemuck::cast_slice::<_, f16>(bytes).convert_to_f32_slice(out),
+        // This loop is inlined, so it is compiled with the caller's SIMD features. The `half` crate's
+        // conversion of a slice is not.
         KeyType::BF16 => {
-            for (to, &bits) in to.iter_mut().zip(bytemuck::cast_slice::<_, u16>(logits)) {
-                *to = logit_from_bits(bits.into(), 2, true);
+            let (bytes_per_logit, is_bf16) = (2, true);
+            for (logit, &bits) in out.iter_mut().zip(bytemuck::cast_slice::<_, u16>(bytes)) {
+                *logit = logit_from_bits(bits.into(), bytes_per_logit, is_bf16);
             }
         }
-        _ => to.copy_from_slice(bytemuck::cast_slice(logits)),
+        _ => out.copy_from_slice(bytemuck::cast_slice(bytes)),
     }
 }
 
-/// The largest logit that is no NaN, or −∞. Of the two zeros it may be either.
+/// Returns the largest logit, ignoring NaNs, or −∞ if there is none. If both −0.0 and +0.0 are the largest,
+/// either may be returned.
 #[inline(always)]
 pub(crate) fn find_max_logit(logits: &[f32]) -> f32 {
     let larger = |best: f32, &logit: &f32| if logit > best { logit } else { best };
-    // The compiler would not reorder one chain of comparisons, so each lane of a vector has its own.
-    let mut lanes = [f32::NEG_INFINITY; 16];
-    let (chunks, rest) = logits.as_chunks::<16>();
+    // The compiler would not vectorise a single chain of float comparisons, so keep one maximum per SIMD
+    // lane.
+    let mut lane_maxima = [f32::NEG_INFINITY; 16];
+    let (chunks, remainder) = logits.as_chunks::<16>();
     for chunk in chunks {
-        lanes.iter_mut().zip(chunk).for_each(|(best, logit)| *best = larger(*best, logit));
+        lane_maxima.iter_mut().zip(chunk).for_each(|(best, logit)| *best = larger(*best, logit));
     }
-    for half in [8, 4, 2, 1] {
-        (0..half).for_each(|lane| lanes[lane] = larger(lanes[lane], &lanes[lane + half]));
+    for distance in [8, 4, 2, 1] {
+        (0..distance)
+            .for_each(|lane| lane_maxima[lane] = larger(lane_maxima[lane], &lane_maxima[lane + distance]));
     }
-    rest.iter().fold(lanes[0], larger)
+    remainder.iter().fold(lane_maxima[0], larger)
 }

@@ -28,7 +28,8 @@ pub trait Memory: sealed::Sealed + Copy + core::fmt::Debug + 'static {
     fn bytes<'a, T: bytemuck::Pod + 'a>(view: Self::View<'a, T>) -> Self::View<'a, u8>;
     /// Reinterprets a mutable view as bytes.
     fn bytes_mut<'a, T: bytemuck::Pod + 'a>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, u8>;
-    /// An exclusive view as one of another type of the same layout.
+    /// Reinterprets a mutable view as elements of type `U`, which must have the same size and alignment as
+    /// `T`.
     #[doc(hidden)]
     fn cast_mut<'a, T: bytemuck::Pod, U: bytemuck::Pod>(view: Self::ViewMut<'a, T>) -> Self::ViewMut<'a, U>;
 }

@@ -1,4 +1,4 @@
-//! What is written beside a selected key: its payload, or its index.
+//! The types of the payloads and indices that can be written with the selected keys.
 
 use crate::memory::{HostMemory, Memory};
 
@@ -14,11 +14,11 @@ use crate::memory::{HostMemory, Memory};
     note = "for anything else select indices (`max_indices`, `max_keys_and_indices`) and look the values up"
 )]
 pub trait Payload: bytemuck::Pod {}
-// Otherwise the compiler reports bytemuck's requirements instead of the notes above.
+// Without this attribute, the compiler would report bytemuck's requirements instead of the notes above.
 #[diagnostic::do_not_recommend]
 impl<T: bytemuck::Pod> Payload for T {}
 
-/// The width of a payload in bytes; 0 or more than 16 does not compile.
+/// Returns the size of `V` in bytes. It is a compile error if the size is not between 1 and 16.
 pub(crate) const fn payload_width<V: Payload>() -> usize {
     const {
         assert!(
@@ -45,8 +45,9 @@ mod sealed {
     note = "give an output buffer of u32, i32, u64, i64 or usize; u32 holds every index, there are at most 2^31 - 1 keys in a row"
 )]
 pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
+    /// Wraps an output of this type in the enum that can hold any index type.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn to_index_out<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M>;
     #[doc(hidden)]
     fn widen(self) -> i64;
@@ -54,7 +55,8 @@ pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
     const IS_UNSIGNED: bool;
 }
 
-/// An index output of any type.
+/// An index output whose type is only known at run time. A `u64` output is stored as `I64`, and so is a
+/// `usize` output on a 64-bit target.
 pub(crate) enum IndexOut<'a, M: Memory> {
     U32(M::ViewMut<'a, u32>),
     I32(M::ViewMut<'a, i32>),
@@ -72,7 +74,7 @@ impl<M: Memory> IndexOut<'_, M> {
 }
 
 impl<'a> IndexOut<'a, HostMemory> {
-    /// The same output, borrowed from this one.
+    /// Returns a copy of the output that borrows its buffer, so that `self` can be used again afterwards.
     #[cfg(feature = "gpu")]
     pub(crate) fn reborrow(&mut self) -> IndexOut<'_, HostMemory> {
         match self {
@@ -95,7 +97,7 @@ macro_rules! impl_index {
     ($($t:ty => $variant:ident),*) => {$(
         impl sealed::Sealed for $t {}
         impl Index for $t {
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn to_index_out<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M> {
                 IndexOut::$variant(M::cast_mut::<Self, _>(view))
             }

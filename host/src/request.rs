@@ -64,13 +64,13 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// use cluster_topk::{Gpu, cudarc::driver::CudaContext, prelude::*};
     ///
     /// let stream = CudaContext::new(0)?.new_stream()?;
-    /// let env = Env::gpu(Gpu::on(stream.clone())?); // the default contract: stable-sorted
+    /// let env = Env::gpu(Gpu::on(stream.clone())?); // the default contract sorts the output
     /// let scores = stream.clone_htod(&vec![0.5f32; 8 * 100_000])?;
     /// let mut best = stream.alloc_zeros::<u32>(8 * 5000)?;
     ///
     /// let request = max_indices(Segments::rows(&scores, 8, 100_000), 5000, &mut best);
     /// let bytes = request.workspace_bytes(&env)?.max(1); // a buffer of 0 bytes cannot be allocated
-    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // once, for many calls
+    /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?; // allocate it once, and reuse it for many calls
     /// request.workspace(&mut workspace).run(&env)?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -137,7 +137,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         B: BackendChoice,
     {
         let bytes = env.engine.workspace_bytes(&self.call, &Self::spec(env))?;
-        // More than can be addressed is more than any buffer has.
+        // Saturate, because no buffer can be larger than `usize::MAX` anyway.
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
@@ -210,7 +210,10 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         env.engine.prepare(&self.call, &Self::spec(env))
     }
 
-    /// The types of the environment and of the request, checked against each other and lowered to plain data.
+    /// Returns the contract and the backend choice of `env` as plain data.
+    ///
+    /// In a strict environment that may use a GPU, it is a compile error if the request is unsupported on any
+    /// of the target architectures.
     pub(crate) fn spec<
         E: Engine<M>,
         R: Requirements,
@@ -242,11 +245,11 @@ impl<K: Key, M: Memory, S, O> Request<'_, '_, K, M, S, O> {
     ///
     /// ```
     /// use cluster_topk::prelude::*;
-    /// let (mut best, mut place) = ([0.0f32; 2], [0i32; 2]);
-    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut place).without_fill().run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([0.1, 0.0], [0, 0]));
-    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut place).run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([0.1, f32::INFINITY], [0, -1]));
+    /// let (mut best, mut indices) = ([0.0f32; 2], [0i32; 2]);
+    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut indices).without_fill().run(&Env::cpu())?;
+    /// assert_eq!((best, indices), ([0.1, 0.0], [0, 0]));
+    /// min_keys_and_indices(&[0.1], 2, &mut best, &mut indices).run(&Env::cpu())?;
+    /// assert_eq!((best, indices), ([0.1, f32::INFINITY], [0, -1]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///

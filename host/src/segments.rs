@@ -46,11 +46,13 @@ pub struct Segments<'a, K: Key, M: Memory, S> {
     keys: M::View<'a, K>,
     layout: DeclaredLayout<'a, M>,
     element_stride: usize,
+    /// `S` carries the compile-time bound on the segment length.
     marker: PhantomData<S>,
 }
 
 impl<'a, K: Key, S> Segments<'a, K, HostMemory, S> {
-    /// The same segments, borrowed for less time. The compiler cannot tell that for every memory.
+    /// Returns the segments with a shorter lifetime. See [`LoweredArg::shorten_lifetime`] for why this is
+    /// needed.
     pub(crate) fn shorten_lifetime<'s>(self) -> Segments<'s, K, HostMemory, S>
     where
         'a: 's,
@@ -58,20 +60,21 @@ impl<'a, K: Key, S> Segments<'a, K, HostMemory, S> {
         let layout = match self.layout {
             DeclaredLayout::Single { max_length } => DeclaredLayout::Single { max_length },
             DeclaredLayout::Axis { shape, max_length } => DeclaredLayout::Axis { shape, max_length },
-            DeclaredLayout::Lowered(form) => DeclaredLayout::Lowered(form.shorten_lifetime()),
+            DeclaredLayout::Lowered(lowered) => DeclaredLayout::Lowered(lowered.shorten_lifetime()),
         };
         Segments { keys: self.keys, layout, element_stride: self.element_stride, marker: PhantomData }
     }
 }
 
-/// How a buffer is cut into segments, as its user says it.
+/// The layout as the user has described it. `Single` and `Axis` depend on the element stride, which can be
+/// set later, so they only become a [`SegmentLayout`] in [`Segments::lower`].
 #[derive(Clone, Copy)]
 enum DeclaredLayout<'a, M: Memory> {
-    /// One segment, as long as the buffer, whose stride may still change.
+    /// One segment that spans the whole buffer.
     Single { max_length: Option<i128> },
-    /// Lines of an array.
+    /// Segments along the middle axis of an array of shape `[outer, length, inner]`.
     Axis { shape: [usize; 3], max_length: Option<i128> },
-    /// Anything else.
+    /// Rows, ragged segments or windows, which are already in their final form.
     Lowered(SegmentLayout<'a, M>),
 }
 
@@ -82,7 +85,7 @@ pub struct WholeBuffer(());
 impl crate::args::Sealed for WholeBuffer {}
 impl<'a, M: Memory> Argument<'a, M> for WholeBuffer {
     const STATIC_MAX: i64 = LIMIT;
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower(self) -> LoweredArg<'a, M> {
         LoweredArg { source: ArgSource::Immediate(LIMIT.into()), lo: 0, hi: LIMIT.into() }
     }
@@ -104,7 +107,7 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     ///
     /// ```
     /// use cluster_topk::prelude::*;
-    /// // The distances of three lists of candidates, one behind the other.
+    /// // The distances of three lists of candidates, concatenated.
     /// let (distances, offsets) = ([0.5f32, 0.1, 0.3, 0.7, 0.2], [0u32, 3, 3, 5]);
     /// let mut nearest = [0u32; 6];
     /// let lists = Segments::ragged(&distances, &offsets).max_length(3); // no list is longer
@@ -137,11 +140,11 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// ```
     /// use cluster_topk::prelude::*;
     /// let scores = [3, 1, 4, 1, 5, 9, 2, 6];
-    /// // Each query sees other keys: the last four, the first five, none.
+    /// // Three queries, which see the last four keys, the first five keys, and no keys.
     /// let (begins, ends) = ([4u32, 0, 2], [8u32, 5, 2]);
-    /// let (mut best, mut place) = ([0; 6], [0u32; 6]);
-    /// max_keys_and_indices(Segments::windows(&scores, &begins, &ends), 2, &mut best, &mut place).run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([9, 6, 5, 4, i32::MIN, i32::MIN], [1, 3, 4, 2, u32::MAX, u32::MAX]));
+    /// let (mut best, mut indices) = ([0; 6], [0u32; 6]);
+    /// max_keys_and_indices(Segments::windows(&scores, &begins, &ends), 2, &mut best, &mut indices).run(&Env::cpu())?;
+    /// assert_eq!((best, indices), ([9, 6, 5, 4, i32::MIN, i32::MIN], [1, 3, 4, 2, u32::MAX, u32::MAX]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -175,11 +178,11 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     ///
     /// ```
     /// use cluster_topk::prelude::*;
-    /// // Three rows of two columns: the two largest of each column.
+    /// // Select the two largest keys of each column of a 3 × 2 array.
     /// let array = [3, 8, /**/ 9, 1, /**/ 4, 7];
-    /// let (mut best, mut place) = ([0; 4], [0u32; 4]);
-    /// max_keys_and_indices(Segments::axis(&array, [1, 3, 2]), 2, &mut best, &mut place).run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([9, 8, 4, 7], [1, 0, 2, 2]));
+    /// let (mut best, mut indices) = ([0; 4], [0u32; 4]);
+    /// max_keys_and_indices(Segments::axis(&array, [1, 3, 2]), 2, &mut best, &mut indices).run(&Env::cpu())?;
+    /// assert_eq!((best, indices), ([9, 8, 4, 7], [1, 0, 2, 2]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -220,13 +223,14 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
     /// use cluster_topk::env::{ForceBaseline, targets::{Sm80, Sm90}};
     /// use cluster_topk::prelude::*;
     /// let (keys, mut best) = (vec![0.5f32; 1000], [0.0; 8]);
-    /// // The baseline serves segments of at most 16384 keys. Where it is forced, the compiler checks that against this bound.
+    /// // The baseline supports up to 16,384 keys per segment. Forcing it makes the compiler check that.
     /// let env = Env::best_available().targets((Sm80, Sm90)).backend(ForceBaseline);
     /// max_keys(Segments::single(&keys).static_max_length::<16384>(), 8, &mut best).run(&env)?;
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     #[must_use]
     pub fn static_max_length<const MAX: i32>(self) -> Segments<'a, K, M, Constant<MAX>> {
+        // Creating the constant makes a negative `MAX` a compile error.
         let _checked = Constant::<MAX>::new();
         let Self { keys, layout, element_stride, .. } = self.max_length(MAX);
         Segments { keys, layout, element_stride, marker: PhantomData }
@@ -277,9 +281,9 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// use cluster_topk::prelude::*;
     /// let scores = [9, 1, 4, 2, /**/ 5, 9, 2, 6];
     /// let rows = Segments::rows(&scores, 2, DeferredSequence::new(&[3, 2]).bounds(0..=4)).starts(&[1, 2]);
-    /// let (mut best, mut place) = ([0; 2], [0u32; 2]);
-    /// max_keys_and_indices(rows, 1, &mut best, &mut place).run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([4, 6], [1, 1]));
+    /// let (mut best, mut indices) = ([0; 2], [0u32; 2]);
+    /// max_keys_and_indices(rows, 1, &mut best, &mut indices).run(&Env::cpu())?;
+    /// assert_eq!((best, indices), ([4, 6], [1, 1]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -291,14 +295,14 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// affects segments that were created with `rows`.
     #[must_use]
     pub fn starts<T: Integer>(mut self, starts: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        if let DeclaredLayout::Lowered(SegmentLayout::Rows { starts: of_rows, .. }) = &mut self.layout {
-            *of_rows = Some(T::int_view::<M>(starts.into_view()));
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { starts: row_starts, .. }) = &mut self.layout {
+            *row_starts = Some(T::int_view::<M>(starts.into_view()));
         }
         self
     }
 
-    /// For the Python package, whose views may have rows that overlap: each row with a
-    /// [start](Self::starts) lies within so many keys, whatever the pitch is.
+    /// Requires each row with a [start](Self::starts) to end within `keys` keys, instead of within the pitch.
+    /// This is for the Python package, whose array views may have overlapping rows.
     #[doc(hidden)]
     #[must_use]
     pub fn starts_within(mut self, keys: usize) -> Self {
@@ -317,9 +321,9 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// ```
     /// use cluster_topk::prelude::*;
     /// let rows = Segments::rows(&[9, 1, 4, 2, /**/ 5, 2, 6, 9], 2, 4).starts(&[1, 0]).ends(&[4, 3]);
-    /// let mut place = [0u32; 2];
-    /// max_indices(rows, 1, &mut place).run(&Env::cpu())?;
-    /// assert_eq!(place, [1, 2]);
+    /// let mut indices = [0u32; 2];
+    /// max_indices(rows, 1, &mut indices).run(&Env::cpu())?;
+    /// assert_eq!(indices, [1, 2]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -332,7 +336,9 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
             let mut hi = size.hi;
             if let ArgSource::Immediate(length) = size.source {
                 hi = length.max(0);
-                // A plain length states the pitch. One that is too large is refused as a bound.
+                // An immediate size is also the default pitch, so record the pitch before the size is
+                // replaced. The cast may truncate a huge size, but validation then rejects that size as a
+                // bound.
                 pitch.get_or_insert(hi as usize);
             }
             *size = LoweredArg { source: ArgSource::Sequence(T::int_view::<M>(ends.into_view())), lo: 0, hi };
@@ -350,7 +356,7 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// ```
     /// use cluster_topk::prelude::*;
     /// let lengths = DeferredSequence::new(&[4, 1]).bounds(0..=4);
-    /// let rows = Segments::rows(&[1, 2, 3, 4], 4, lengths).pitch(0).next_n(2); // of 3, 4, 0 and 1 keys
+    /// let rows = Segments::rows(&[1, 2, 3, 4], 4, lengths).pitch(0).next_n(2); // rows of 3, 4, 0 and 1 keys
     /// let mut best = [0; 4];
     /// max_keys(rows, 1, &mut best).fill_with(-1).run(&Env::cpu())?;
     /// assert_eq!(best, [3, 4, -1, 1]);
@@ -389,49 +395,45 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
         self
     }
 
-    /// The same segments, whose type states no bound.
+    /// Removes the compile-time bound on the segment length from the type.
     pub(crate) fn erase_static_bound(self) -> Segments<'a, K, M, WholeBuffer> {
         let Self { keys, layout, element_stride, .. } = self;
         Segments { keys, layout, element_stride, marker: PhantomData }
     }
 
-    /// The keys, how they are cut, and the distance between neighbouring ones.
+    /// Returns the key buffer, its layout, and the distance in elements between adjacent keys of a segment.
     pub(crate) fn lower(self) -> (M::View<'a, K>, SegmentLayout<'a, M>, usize) {
         let Self { keys, layout, element_stride, .. } = self;
-        let form = match layout {
-            DeclaredLayout::Lowered(form) => form,
-            DeclaredLayout::Axis { shape: [outer, length, inner], max_length } => {
-                let max_length = max_length.unwrap_or(LIMIT.into());
-                if inner == 1 {
-                    // Ordinary rows.
-                    let pitch = Some(length.saturating_mul(element_stride));
-                    let (lo, hi) = (0, max_length);
-                    let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo, hi };
-                    return (
-                        keys,
-                        SegmentLayout::Rows {
-                            count: outer as i128,
-                            size,
-                            pitch,
-                            starts: None,
-                            size_rule: SizeRule::PLAIN,
-                        },
-                        element_stride,
-                    );
-                }
-                let [outer, length, inner] = [outer, length, inner].map(|count| count as i128);
-                let form = SegmentLayout::Axis { outer, length, inner, element_stride, max_length };
-                return (keys, form, element_stride.saturating_mul(inner.max(1) as usize));
-            }
-            DeclaredLayout::Single { max_length } => {
-                // A stride of 0 is refused later, whatever the length.
-                let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
-                let hi = max_length.unwrap_or(LIMIT.into());
-                let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo: 0, hi };
-                SegmentLayout::Rows { count: 1, size, pitch: None, starts: None, size_rule: SizeRule::PLAIN }
+        let plain_rows = |count: usize, length: usize, pitch, max_length: Option<i128>| {
+            let hi = max_length.unwrap_or(LIMIT.into());
+            let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo: 0, hi };
+            SegmentLayout::Rows {
+                count: count as i128,
+                size,
+                pitch,
+                starts: None,
+                size_rule: SizeRule::PLAIN,
             }
         };
-        (keys, form, element_stride)
+        match layout {
+            DeclaredLayout::Lowered(layout) => (keys, layout, element_stride),
+            // The last axis consists of ordinary rows.
+            DeclaredLayout::Axis { shape: [outer, length, 1], max_length } => {
+                let pitch = length.saturating_mul(element_stride);
+                (keys, plain_rows(outer, length, Some(pitch), max_length), element_stride)
+            }
+            DeclaredLayout::Axis { shape: [outer, length, inner], max_length } => {
+                let key_stride = element_stride.saturating_mul(inner.max(1));
+                let [outer, length, inner] = [outer, length, inner].map(|size| size as i128);
+                let max_length = max_length.unwrap_or(LIMIT.into());
+                (keys, SegmentLayout::Axis { outer, length, inner, element_stride, max_length }, key_stride)
+            }
+            DeclaredLayout::Single { max_length } => {
+                // Avoid a division by zero. Validation rejects a stride of 0 later.
+                let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
+                (keys, plain_rows(1, length, None, max_length), element_stride)
+            }
+        }
     }
 }
 

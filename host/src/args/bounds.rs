@@ -1,4 +1,4 @@
-//! Bounds an argument may carry.
+//! The bounds that can be declared for a length or for `k`.
 
 use super::LIMIT;
 use core::ops::RangeInclusive;
@@ -48,11 +48,11 @@ impl<const LO: i32, const HI: i32> Default for StaticBounds<LO, HI> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeBounds(pub(super) RangeInclusive<i128>);
 
-/// What the three kinds of bounds have in common. Sealed by being unnameable outside.
+/// The common interface of the three kinds of bounds. Other crates cannot name this trait, so it is sealed.
 pub trait Bounds {
-    /// The bounds that the type system knows.
+    /// The bounds `(lo, hi)`, if they are known at compile time.
     const STATIC_RANGE: Option<(i64, i64)>;
-    /// The bounds at run time, if any were stated.
+    /// Returns the bounds `(lo, hi)`, if any were declared, whether at compile time or at run time.
     fn range(&self) -> Option<(i128, i128)>;
 }
 
@@ -77,7 +77,8 @@ impl Bounds for RuntimeBounds {
     }
 }
 
-/// The largest value that the type of the number and its static bounds admit, at most [`LIMIT`].
+/// Returns the largest value that an argument can have, given the maximum of its integer type and its static
+/// `bounds`. The result is at most [`LIMIT`].
 pub(super) const fn static_max(type_max: i128, bounds: Option<(i64, i64)>) -> i64 {
     let limit = match bounds {
         Some((_, hi)) => hi,

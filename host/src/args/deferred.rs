@@ -1,4 +1,4 @@
-//! Numbers that live in the engine's memory.
+//! Deferred arguments, whose values are read from a buffer in the engine's memory when the work runs.
 
 use super::bounds::{self, Bounds, RuntimeBounds, StaticBounds, Unbounded};
 use super::{
@@ -7,6 +7,7 @@ use super::{
 use crate::memory::{Input, Memory};
 use core::ops::RangeInclusive;
 
+/// Defines the deferred argument type `$name`, which is lowered to the variant `$source` of [`ArgSource`].
 macro_rules! deferred {
     ($(#[$doc:meta])* $name:ident, $source:ident, $(#[$new_doc:meta])*) => {
         $(#[$doc])*
@@ -52,12 +53,13 @@ macro_rules! deferred {
         impl<T: Integer, M: Memory, B> sealed::Sealed for $name<'_, T, M, B> {}
 
         impl<'a, T: Integer, M: Memory> OffsetArg<'a, M> for $name<'a, T, M> {
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn lower_offset(self) -> LoweredArg<'a, M> {
                 LoweredArg::unbounded(ArgSource::$source(T::int_view::<M>(self.view)))
             }
         }
 
+        // Only the narrow integer types can be used without bounds, because they cannot exceed `LIMIT`.
         deferred!(@impl $name, $source, Unbounded, NarrowInteger,);
         deferred!(@impl $name, $source, RuntimeBounds, Integer,);
         deferred!(@impl $name, $source, StaticBounds<LO, HI>, Integer, const LO: i32, const HI: i32);
@@ -65,7 +67,7 @@ macro_rules! deferred {
     (@impl $name:ident, $source:ident, $bounds:ty, $integer:ident, $($generics:tt)*) => {
         impl<'a, T: $integer, M: Memory, $($generics)*> Argument<'a, M> for $name<'a, T, M, $bounds> {
             const STATIC_MAX: i64 = bounds::static_max(T::MAX, <$bounds as Bounds>::STATIC_RANGE);
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn lower(self) -> LoweredArg<'a, M> {
                 let (lo, hi) = self.bounds.range().unwrap_or((0, T::MAX.min(LIMIT.into())));
                 LoweredArg { source: ArgSource::$source(T::int_view::<M>(self.view)), lo, hi }

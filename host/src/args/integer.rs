@@ -1,4 +1,4 @@
-//! The integer types that an argument may be made of.
+//! The integer types that arguments may have.
 
 use super::{ArgSource, Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, sealed};
 use crate::args::lowered::IntView;
@@ -15,8 +15,9 @@ pub trait Integer: sealed::Sealed + Copy + Send + Sync + core::fmt::Debug + 'sta
     const MAX: i128;
     /// Converts the value to `i128` without loss.
     fn widen(self) -> i128;
+    /// Wraps a buffer of this type in the enum that can hold any integer type.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn int_view<'a, M: Memory>(view: M::View<'a, Self>) -> IntView<'a, M>;
 }
 
@@ -50,14 +51,14 @@ macro_rules! impl_integer {
             fn widen(self) -> i128 {
                 self as i128
             }
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn int_view<'a, M: Memory>(view: M::View<'a, Self>) -> IntView<'a, M> {
                 IntView::$variant(view)
             }
         }
         impl<'a, M: Memory> Argument<'a, M> for $t {
             const STATIC_MAX: i64 = <Immediate<$t> as Argument<'a, M>>::STATIC_MAX;
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn lower(self) -> LoweredArg<'a, M> {
                 Immediate::new(self).lower()
             }
@@ -65,7 +66,7 @@ macro_rules! impl_integer {
         impl<M: Memory> SizeArg<'_, M> for $t {}
         impl<M: Memory> KArg<'_, M> for $t {}
         impl<'a, M: Memory> OffsetArg<'a, M> for $t {
-            #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+            #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
             fn lower_offset(self) -> LoweredArg<'a, M> {
                 LoweredArg::unbounded(ArgSource::Immediate(Integer::widen(self)))
             }

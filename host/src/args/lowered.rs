@@ -1,27 +1,28 @@
-//! What every form of a number comes down to.
+//! The plain form to which every kind of integer argument is lowered, and a view of integers of any type.
 
 use super::{Argument, KArg, LIMIT, OffsetArg, SizeArg, sealed};
 use crate::memory::{HostMemory, Memory};
 
-/// A numeric argument in one type, whatever its form. It implements [`Argument`] so that the tests compile a
-/// request once instead of once per form.
+/// An integer argument whose form, integer type and bounds are run-time data instead of type parameters.
+///
+/// It implements [`Argument`] itself, so that the tests and the Python package can compile a request once,
+/// instead of once for each form.
 #[derive(Clone, Copy, Debug)]
 pub struct LoweredArg<'a, M: Memory> {
-    /// Where the number is.
     pub(crate) source: ArgSource<'a, M>,
-    /// The smallest value stated.
+    /// The declared lower bound.
     pub(crate) lo: i128,
-    /// The largest value stated.
+    /// The declared upper bound.
     pub(crate) hi: i128,
 }
 
 impl<'a, M: Memory> LoweredArg<'a, M> {
-    /// A number of any value.
+    /// Creates an argument that may have any value.
     pub(crate) const fn unbounded(source: ArgSource<'a, M>) -> Self {
         Self { source, lo: i128::MIN, hi: i128::MAX }
     }
 
-    /// A count that the host knows.
+    /// Creates an immediate argument with the bounds `0..=count`.
     pub(crate) const fn from_count(count: i128) -> Self {
         Self { source: ArgSource::Immediate(count), lo: 0, hi: count }
     }
@@ -46,20 +47,22 @@ impl<'a, M: Memory> OffsetArg<'a, M> for LoweredArg<'a, M> {
     }
 }
 
-/// Where a number is.
+/// Where the value of an argument comes from.
 #[derive(Clone, Copy)]
 pub(crate) enum ArgSource<'a, M: Memory> {
-    /// The host knows it.
+    /// A scalar that the host knows.
     Immediate(i128),
-    /// One number in memory.
+    /// One value for all segments, which is the first element of a buffer.
     Deferred(IntView<'a, M>),
-    /// One number per segment in memory.
+    /// A buffer with one value per segment.
     Sequence(IntView<'a, M>),
 }
 
 impl<M: Memory> ArgSource<'_, M> {
-    /// The largest value that the number may have, where `bound` is the largest stated: a type may hold less.
-    /// (What the type system checks a request against counts on that.)
+    /// Lowers the declared upper `bound` to the maximum of the buffer's integer type, if that is smaller.
+    ///
+    /// [`Argument::STATIC_MAX`] is clamped in the same way. Without this step, a request that has passed the
+    /// compile-time check could be planned for longer segments than were checked.
     pub(crate) fn clamp_bound_to_type(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,
@@ -69,7 +72,10 @@ impl<M: Memory> ArgSource<'_, M> {
 }
 
 impl<'a> LoweredArg<'a, HostMemory> {
-    /// The same number, borrowed for less time. The compiler cannot tell that for every memory.
+    /// Returns the argument with a shorter lifetime.
+    ///
+    /// The compiler does not do this implicitly, because a type that contains the associated type
+    /// [`Memory::View`] is invariant in its lifetime.
     pub(crate) const fn shorten_lifetime<'s>(self) -> LoweredArg<'s, HostMemory>
     where
         'a: 's,
@@ -84,7 +90,7 @@ impl<'a> LoweredArg<'a, HostMemory> {
 }
 
 impl ArgSource<'_, HostMemory> {
-    /// The number of segment `i`; `None` where its buffer is too short.
+    /// Returns the value for segment `i`, or `None` if the buffer is too short.
     #[inline]
     pub(crate) fn get(&self, i: usize) -> Option<i128> {
         match self {
@@ -107,7 +113,7 @@ impl<M: Memory> core::fmt::Debug for ArgSource<'_, M> {
 
 macro_rules! define_int_view {
     ($($variant:ident($t:ty)),*) => {
-        /// A run of integers of any type.
+        /// A borrowed buffer of integers, whose type is only known at run time.
         pub(crate) enum IntView<'a, M: Memory> {
             $(#[allow(missing_docs)] $variant(M::View<'a, $t>),)*
         }
@@ -119,14 +125,13 @@ macro_rules! define_int_view {
         impl<M: Memory> Copy for IntView<'_, M> {}
 
         impl<M: Memory> IntView<'_, M> {
-            /// The number of integers.
             pub(crate) fn len(&self) -> usize {
                 match self {
                     $(Self::$variant(view) => M::view_len::<$t>(view),)*
                 }
             }
 
-            /// The largest value of their type.
+            /// Returns the largest value that the element type can hold.
             pub(crate) const fn type_max(&self) -> u64 {
                 match self {
                     $(Self::$variant(_) => <$t>::MAX as u64,)*
@@ -134,13 +139,15 @@ macro_rules! define_int_view {
             }
         }
         impl<'a> IntView<'a, HostMemory> {
+            /// Returns the view with a shorter lifetime. See [`LoweredArg::shorten_lifetime`] for why this is
+            /// needed.
             pub(crate) const fn shorten_lifetime<'s>(self) -> IntView<'s, HostMemory> where 'a: 's {
                 match self {
                     $(Self::$variant(view) => IntView::$variant(view),)*
                 }
             }
 
-            /// The `i`-th integer, exactly; `None` past the end.
+            /// Returns element `i`, or `None` if it is out of range.
             #[inline]
             pub(crate) fn get(&self, i: usize) -> Option<i128> {
                 match self {
@@ -148,26 +155,29 @@ macro_rules! define_int_view {
                 }
             }
 
-            /// The least and the greatest of the integers at `positions`, which exist.
-            pub(crate) fn extremes(&self, positions: core::ops::RangeInclusive<usize>) -> [i128; 2] {
+            /// Returns the minimum and the maximum of the elements at `positions`, which must be in range.
+            pub(crate) fn min_max(&self, positions: core::ops::RangeInclusive<usize>) -> [i128; 2] {
                 match self {
                     $(Self::$variant(view) => {
-                        let wider = |[least, greatest]: [$t; 2], &value: &$t| [least.min(value), greatest.max(value)];
-                        view[positions].iter().fold([<$t>::MAX, <$t>::MIN], wider).map(|value| value as i128)
+                        let include = |[min, max]: [$t; 2], &value: &$t| [min.min(value), max.max(value)];
+                        view[positions].iter().fold([<$t>::MAX, <$t>::MIN], include).map(|value| value as i128)
                     })*
                 }
             }
 
-            /// The bitwise or of the integers at `positions`, which must exist. Unless it is negative, it is
-            /// an upper bound of them. Unlike their maximum, it compiles to vector instructions.
-            pub(crate) fn union(&self, positions: core::ops::Range<usize>) -> i128 {
+            /// Returns the bitwise OR of the elements at `positions`, which must be in range.
+            ///
+            /// The result is negative if any element is, and otherwise it is an upper bound of all elements.
+            /// Unlike a maximum, it compiles to vector instructions.
+            pub(crate) fn bitwise_or(&self, positions: core::ops::Range<usize>) -> i128 {
                 match self {
-                    $(Self::$variant(view) => view[positions].iter().fold(0, |all, value| all | value) as i128,)*
+                    $(Self::$variant(view) => view[positions].iter().fold(0, |bits, value| bits | value) as i128,)*
                 }
             }
 
-            /// Calls `visit` with the position and the value of each integer at `positions`, until it fails. Unlike a loop over
-            /// [`get`](Self::get), it branches on the type once.
+            /// Calls `visit` with the position and the value of each element at `positions`, and stops at the
+            /// first error or at the end of the buffer. Unlike a loop over [`get`](Self::get), it branches on
+            /// the element type only once.
             #[inline(always)]
             pub(crate) fn try_for_each<E>(
                 &self,

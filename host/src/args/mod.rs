@@ -66,8 +66,9 @@ pub trait Argument<'a, M: Memory>: sealed::Sealed {
     /// The largest value that the type allows, which compile-time checks use. It is at most [`LIMIT`].
     const STATIC_MAX: i64;
 
+    /// Converts the argument to the plain form that the engines use.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower(self) -> LoweredArg<'a, M>;
 }
 
@@ -104,8 +105,9 @@ pub trait KArg<'a, M: Memory>: Argument<'a, M> {}
     note = "a deferred number lies where the keys do, here in `{M}`"
 )]
 pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
+    /// Converts the offset to the plain form that the engines use.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower_offset(self) -> LoweredArg<'a, M>;
 }
 
@@ -158,7 +160,7 @@ pub const fn constant<const V: i32>() -> Constant<V> {
 impl<const V: i32> sealed::Sealed for Constant<V> {}
 impl<'a, const V: i32, M: Memory> Argument<'a, M> for Constant<V> {
     const STATIC_MAX: i64 = V as i64;
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower(self) -> LoweredArg<'a, M> {
         LoweredArg { source: ArgSource::Immediate(V.into()), lo: V.into(), hi: V.into() }
     }
@@ -201,7 +203,7 @@ impl<T: Integer> Immediate<T> {
 impl<T, B> sealed::Sealed for Immediate<T, B> {}
 impl<'a, T: Integer, B: Bounds, M: Memory> Argument<'a, M> for Immediate<T, B> {
     const STATIC_MAX: i64 = bounds::static_max(T::MAX, B::STATIC_RANGE);
-    #[allow(private_interfaces, reason = "a sealed trait's link to the engines")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower(self) -> LoweredArg<'a, M> {
         let (lo, hi) = self.bounds.range().unwrap_or((0, LIMIT.into()));
         LoweredArg { source: ArgSource::Immediate(self.value.widen()), lo, hi }
@@ -220,18 +222,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_the_numbers_given() {
+    fn segment_count_returns_the_given_value() {
         assert_eq!((constant::<3>().count(), constant::<0>().count()), (3, 0));
         assert_eq!((Immediate::new(7u8).count(), Immediate::new(-2i64).count()), (7, -2));
     }
 
     #[test]
-    fn the_least_of_type_limit_and_bound_counts() {
-        let max = bounds::static_max;
-        assert_eq!((max(255, None), max(i64::MAX.into(), None)), (255, LIMIT));
-        assert_eq!(
-            (max(255, Some((0, 9))), max(255, Some((0, 256))), max(i128::MAX, Some((-1, LIMIT)))),
-            (9, 255, LIMIT)
-        );
+    fn static_max_is_the_smallest_of_type_max_bound_and_limit() {
+        use bounds::static_max;
+        assert_eq!(static_max(255, None), 255);
+        assert_eq!(static_max(i64::MAX.into(), None), LIMIT);
+        assert_eq!(static_max(255, Some((0, 9))), 9);
+        assert_eq!(static_max(255, Some((0, 256))), 255);
+        assert_eq!(static_max(i128::MAX, Some((-1, LIMIT))), LIMIT);
     }
 }

@@ -1,4 +1,4 @@
-//! What stands in an output row behind its last item.
+//! The *fill*: the values that pad an output row after its last item.
 
 use super::{Call, PayloadOut, SegmentLayout};
 use crate::args::{ArgSource, LoweredArg};
@@ -7,12 +7,15 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 
-/// What a call asks for. Engines get the outcome, from [`Call::fill`].
+/// The padding that a call requests. Engines use [`Call::effective_fill`], which resolves it to actual
+/// values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FillMode<K> {
+    /// The unused part of each output row is left unchanged.
     None,
-    /// The worst key, and an index or value with all bits set.
+    /// Rows are padded with the worst key, and with an index or a value that has all bits set.
     Default,
+    /// Rows are padded with values that the user has chosen.
     With(Fill<K>),
 }
 
@@ -22,16 +25,17 @@ impl<K> From<Option<Fill<K>>> for FillMode<K> {
     }
 }
 
-/// What the rest of a short output row is filled with. Zero for what the call does not write.
+/// The values that pad an output row. A field is zero if the call has no such output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fill<K> {
     pub(crate) key: K,
+    /// The bytes of a payload, followed by zeros.
     pub(crate) value: [u8; 16],
     pub(crate) index: i64,
 }
 
 impl<K: Copy> Fill<K> {
-    /// One of keys alone.
+    /// Creates a fill whose value and index are zero.
     pub(crate) const fn from_key(key: K) -> Self {
         Self { key, value: [0; 16], index: 0 }
     }
@@ -42,7 +46,8 @@ impl<K: Copy> Fill<K> {
 }
 
 impl<K: Key, M: Memory> Call<'_, '_, K, M> {
-    /// The fill, unless the call has none or needs none. The call need not be valid.
+    /// Returns the padding values, or `None` if the call does not pad. The default fill is also dropped if no
+    /// row can need it. This method may be called before validation.
     #[inline]
     pub(crate) fn effective_fill(&self) -> Option<Fill<K>> {
         match self.fill_mode {
@@ -53,7 +58,7 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         }
     }
 
-    /// Whether the call states that each row has `k` items.
+    /// Returns whether the arguments alone guarantee that every segment yields `k` items.
     #[inline]
     fn has_full_rows(&self) -> bool {
         let (SegmentLayout::Axis { length, .. }
@@ -82,21 +87,25 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         fill
     }
 
-    /// A number, and not a NaN.
+    /// Returns the key that would be selected last, not counting NaNs. For floats it is an infinity, unless
+    /// the call selects the largest magnitudes.
     fn worst_key(&self) -> K {
         if self.eligibility.by_magnitude && self.direction == Direction::Largest {
             return K::zeroed();
         }
-        let (all, sign) = (K::TYPE.width().mask(), K::TYPE.width().sign_bit());
-        let [least, greatest] = match K::TYPE.kind() {
-            KeyKind::Unsigned => [0, all],
-            KeyKind::Signed => [sign, sign - 1],
-            KeyKind::Float => [all, sign - 1].map(|bits| bits & !K::TYPE.nans_of_a_sign()),
+        let all_bits = K::TYPE.width().mask();
+        let sign_bit = K::TYPE.width().sign_bit();
+        let [min_bits, max_bits] = match K::TYPE.kind() {
+            KeyKind::Unsigned => [0, all_bits],
+            KeyKind::Signed => [sign_bit, sign_bit - 1],
+            KeyKind::Float => {
+                // The number of NaNs of one sign equals the mask of the mantissa. Clearing it gives −∞ and
+                // +∞.
+                let mantissa_mask = K::TYPE.nans_of_a_sign();
+                [all_bits, sign_bit - 1].map(|bits| bits & !mantissa_mask)
+            }
         };
-        bytemuck::cast(K::Ordered::from_u64(if self.direction == Direction::Largest {
-            least
-        } else {
-            greatest
-        }))
+        let worst_bits = if self.direction == Direction::Largest { min_bits } else { max_bits };
+        bytemuck::cast(K::Ordered::from_u64(worst_bits))
     }
 }

@@ -1,4 +1,4 @@
-//! The choice of the GPU engine's backend, and the compile-time check that it serves a request.
+//! The types that choose a GPU backend, and the compile-time check that the backend supports a request.
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::selector::{BASELINE_MAX_SEGMENT_SIZE, UnsupportedRequest, check_all_supported};
@@ -70,10 +70,11 @@ const FORCED_CLUSTER_MESSAGE: &str = "the cluster backend is forced, and one of 
 const NO_BACKEND_MESSAGE: &str = "no backend serves this request on one of the target architectures; drop the target, or make the environment \
      `.lenient()`";
 
-// The messages above state this number.
+// `FORCED_BASELINE_MESSAGE` quotes this limit.
 const _: () = assert!(BASELINE_MAX_SEGMENT_SIZE == 16_384);
 
-/// Why some of the architectures cannot serve the request; `None` if all can.
+/// Returns the compile error to report if any of the `architectures` does not support the request, or `None`
+/// if all of them do.
 pub(crate) const fn unserved(
     architectures: &[ComputeCapability],
     static_max_segment_size: i64,
@@ -96,30 +97,30 @@ mod tests {
     const HOPPER: ComputeCapability = ComputeCapability::new(9, 0);
     const BLACKWELL: ComputeCapability = ComputeCapability::new(12, 0);
 
-    /// Every list of one to three, capable and not, against what each of its members alone says.
+    /// Tries all lists of one to three architectures. Of these, only Ampere has no clusters.
     #[test]
-    fn a_list_is_served_where_each_of_it_is() {
-        let ccs = [AMPERE, HOPPER, BLACKWELL];
-        for (a, b, c) in (0..27).map(|i| (ccs[i / 9], ccs[i / 3 % 3], ccs[i % 3])) {
+    fn request_must_be_supported_on_every_listed_architecture() {
+        let all = [AMPERE, HOPPER, BLACKWELL];
+        for (a, b, c) in (0..27).map(|i| (all[i / 9], all[i / 3 % 3], all[i % 3])) {
             for list in [&[a][..], &[a, b], &[a, b, c]] {
-                let all_capable = list.iter().all(|&cc| cc != AMPERE);
-                let unserved = |size, backend| unserved(list, size, backend);
+                let all_have_clusters = !list.contains(&AMPERE);
+                let error_for = |size, backend| unserved(list, size, backend);
                 for size in [0, 16_384, 16_385, i64::from(i32::MAX)] {
-                    let short = size <= 16_384;
-                    assert_eq!(unserved(size, Automatic), None, "{list:?} {size}");
-                    assert_eq!(unserved(size, Grid), None, "{list:?} {size}");
-                    let expected = (!short).then_some(FORCED_BASELINE_MESSAGE);
-                    assert_eq!(unserved(size, Baseline), expected, "{list:?} {size}");
-                    let expected = (!all_capable).then_some(FORCED_CLUSTER_MESSAGE);
-                    assert_eq!(unserved(size, Cluster), expected, "{list:?} {size}");
+                    let fits_baseline = size <= 16_384;
+                    assert_eq!(error_for(size, Automatic), None, "{list:?} {size}");
+                    assert_eq!(error_for(size, Grid), None, "{list:?} {size}");
+                    let expected = (!fits_baseline).then_some(FORCED_BASELINE_MESSAGE);
+                    assert_eq!(error_for(size, Baseline), expected, "{list:?} {size}");
+                    let expected = (!all_have_clusters).then_some(FORCED_CLUSTER_MESSAGE);
+                    assert_eq!(error_for(size, Cluster), expected, "{list:?} {size}");
                 }
-                assert_eq!(unserved(1 << 31, Automatic), Some(NO_BACKEND_MESSAGE));
+                assert_eq!(error_for(1 << 31, Automatic), Some(NO_BACKEND_MESSAGE));
             }
         }
     }
 
     #[test]
-    fn tokens_are_what_they_say() {
+    fn only_tokens_choose_a_backend_at_compile_time() {
         assert_eq!((ForceBaseline.choice(), ForceBaseline::STATIC), (Baseline, Baseline));
         assert_eq!((ForceCluster.choice(), ForceCluster::STATIC), (Cluster, Cluster));
         assert_eq!((ForceGrid.choice(), ForceGrid::STATIC), (Grid, Grid));

@@ -1,5 +1,5 @@
-//! The GPU engine, and the engine that uses a GPU where there is one. `no_gpu.rs` has the latter for a build
-//! without the feature `gpu`.
+//! Implements [`Engine`] for the GPU engine, and defines [`BestAvailable`], which uses a GPU if it can.
+//! Builds without the `gpu` feature use `no_gpu.rs` instead of this file.
 
 use super::Env;
 use super::engine::{Engine, Sealed};
@@ -27,22 +27,22 @@ impl Sealed for Gpu {}
 impl Engine<DeviceMemory> for Gpu {
     const USES_GPU: bool = true;
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
         Self::run(self, call, spec)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn plan<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         Self::plan(self, call, spec, "the input is in the GPU's memory")
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn prepare<K: Key>(&self, call: &Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
         Self::prepare(self, call, spec)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -51,10 +51,10 @@ impl Engine<DeviceMemory> for Gpu {
         Self::workspace_bytes(self, call, spec)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
-    #[allow(unsafe_code, reason = "`enqueue_routing` is unsafe because of captures")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
+    #[allow(unsafe_code, reason = "`enqueue_routing` is unsafe because it also supports graph capture")]
     fn route(&self, call: RouteCall<'_, '_, DeviceMemory>) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
+        // SAFETY: `enqueue_routing` has preconditions only for a graph capture, and this launch is eager.
         unsafe { self.enqueue_routing(call, LaunchMode::Eager) }
     }
 
@@ -76,6 +76,7 @@ impl Engine<DeviceMemory> for Gpu {
 #[derive(Clone, Debug)]
 pub struct BestAvailable {
     cpu: Cpu,
+    /// The GPU engine, or the reason why there is none.
     gpu: Result<Gpu, Arc<str>>,
 }
 
@@ -89,11 +90,11 @@ impl BestAvailable {
     /// Uses the given GPU, or the CPU if `gpu` is an error. Plans then show that error as the reason.
     #[must_use]
     pub fn with(gpu: Result<Gpu, Error>) -> Self {
-        Self { cpu: Cpu::new(), gpu: gpu.map_err(|why_not| why_not.to_string().into()) }
+        Self { cpu: Cpu::new(), gpu: gpu.map_err(|error| error.to_string().into()) }
     }
 
-    /// The GPU and what serves the request on it, with the kernels loaded, or why it is not the best
-    /// available for this request.
+    /// Plans the call on the GPU and loads its kernels. If the call has to run on the CPU instead, returns
+    /// the reason as text for the plan.
     fn try_plan_on_gpu<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
@@ -101,22 +102,23 @@ impl BestAvailable {
         spec: &EnvSpec,
     ) -> Result<(&Gpu, PlannedCall), String> {
         let gpu = self.gpu.as_ref().map_err(ToString::to_string)?;
-        let planned = gpu.plan_host_call(call, shape, spec).map_err(|why_not| why_not.to_string())?;
+        let planned = gpu.plan_host_call(call, shape, spec).map_err(|error| error.to_string())?;
         match gpu.load_kernels(&planned) {
-            Err(why_not) if why_not.is_jit_error() => Err(why_not.to_string()),
-            // Any other error comes again, to a caller who returns it.
+            Err(error) if error.is_jit_error() => Err(error.to_string()),
+            // Any other error is no reason to use the CPU. `run` and `prepare` load the kernels again, and
+            // report it then.
             _ => Ok((gpu, planned)),
         }
     }
 }
 
 impl Error {
-    /// Whether the driver would have had to compile a kernel, and cannot or must not.
+    /// Returns whether a kernel had to be JIT-compiled, and the driver's compiler is unavailable or faulty.
     pub(crate) const fn is_jit_error(&self) -> bool {
         matches!(self, Self::Jit { .. } | Self::FaultyCompiler { .. })
     }
 
-    /// Whether the device had no memory left.
+    /// Returns whether the device has run out of memory.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         matches!(self, Self::Driver { source, .. } if source.0 == CUresult::CUDA_ERROR_OUT_OF_MEMORY)
     }
@@ -132,20 +134,21 @@ impl Sealed for BestAvailable {}
 impl Engine<HostMemory> for BestAvailable {
     const USES_GPU: bool = true;
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn run<K: Key>(&self, mut call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         let shape = HostShape::resolve(&call)?;
         if let Ok((gpu, _)) = self.try_plan_on_gpu(&call, &shape, spec) {
-            let done = run_staged(gpu, call.reborrow(), &shape, spec);
-            if !matches!(&done, Err(error) if error.is_out_of_memory()) {
-                return done;
+            let result = run_staged(gpu, call.reborrow(), &shape, spec);
+            if !matches!(&result, Err(error) if error.is_out_of_memory()) {
+                return result;
             }
-            // The outputs are as they were: results are copied to them at the end.
+            // The device is out of memory, so use the CPU. The outputs are still unchanged, because results
+            // are only copied back at the end.
         }
         cpu::run_checked(&self.cpu, call, &shape, spec)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         let shape = HostShape::resolve(call)?;
         match self.try_plan_on_gpu(call, &shape, spec) {
@@ -153,11 +156,11 @@ impl Engine<HostMemory> for BestAvailable {
                 let reason = "best available: this GPU serves the request; buffers are copied there and back";
                 Ok(gpu.describe(&planned, spec, reason))
             }
-            Err(why_not) => cpu::plan(&self.cpu, call, spec, &format!("best available: {why_not}")),
+            Err(reason) => cpu::plan(&self.cpu, call, spec, &format!("best available: {reason}")),
         }
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn prepare<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         let shape = HostShape::resolve(call)?;
         match self.try_plan_on_gpu(call, &shape, spec) {
@@ -166,17 +169,17 @@ impl Engine<HostMemory> for BestAvailable {
         }
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn workspace_bytes<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
         _spec: &EnvSpec,
     ) -> Result<u64, Error> {
-        // The workspace is allocated with the copies of the buffers.
+        // This engine allocates its own workspace, along with the device copies of the buffers.
         HostShape::resolve(call).map(|_| 0)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     #[inline]
     fn route(&self, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
         cpu::route(&self.cpu, call)

@@ -51,7 +51,7 @@ impl Strictness for Lenient {
 /// ```
 /// use cluster_topk::prelude::*;
 ///
-/// let strongest = Env::cpu(); // the same items in the same places, on every engine, every time
+/// let strongest = Env::cpu(); // the same items in the same order, on every engine and in every run
 /// let fastest = Env::cpu().require((NotGuaranteed, Unspecified, Unsorted));
 /// let reproducible_set = Env::cpu().require((RunToRun, Unspecified, Unsorted));
 /// # let _ = (strongest, fastest, reproducible_set);
@@ -80,7 +80,7 @@ impl Strictness for Lenient {
 /// }
 /// let sorted = std::env::args().any(|word| word == "--sorted");
 /// let ordering = if sorted { OutputOrdering::Sorted } else { OutputOrdering::Unsorted };
-/// // The second GPU, or the CPU where there is none.
+/// // Use the second GPU, or the CPU if that GPU does not exist.
 /// let env = Env::new(BestAvailable::with(Gpu::new(1)));
 /// let ranker = Ranker { env: env.require_contract(Contract { ordering, ..Contract::WEAKEST })? };
 /// # let _ = ranker.env;
@@ -178,7 +178,8 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// runs on every GPU from sm_80 on.
     #[must_use]
     pub fn targets<T: TargetArchitectures>(self, architectures: T) -> Env<E, R, T, S, B> {
-        let _list_is_in_the_type = architectures;
+        // The list of architectures is carried by the type `T`, so its value is not needed.
+        let _ = architectures;
         self.cast_type_params()
     }
 
@@ -204,7 +205,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     /// let (keys, mut best) = ([3, 1, 2, 5, 4, 6], [0; 4]);
     /// let rows = || Segments::rows(&keys, 2, constant::<3>());
     /// max_keys(rows(), 2, &mut best).run(&Env::best_available().backend(ForceBaseline))?;
-    /// // From the command line.
+    /// // Or choose the backend at run time, here from the command line.
     /// let choice = if std::env::args().any(|word| word == "--baseline") {
     ///     BackendOverride::ForceBaseline
     /// } else {
@@ -229,6 +230,7 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
         &self.engine
     }
 
+    /// Changes the type parameters of the environment, and keeps all its values.
     fn cast_type_params<R2, A2, S2, B2>(self) -> Env<E, R2, A2, S2, B2> {
         Env { engine: self.engine, contract: self.contract, backend: self.backend, types: PhantomData }
     }
@@ -239,17 +241,19 @@ mod tests {
     use super::*;
     use crate::requirement::{Determinism, OutputOrdering, TieBreak};
 
-    /// As among the types: a tie-break toward an index goes with `GpuToGpu`.
+    /// The rule is the same as for the tokens of `require`: a tie-break by index needs `GpuToGpu`.
     #[test]
-    fn a_contract_of_the_run_time_is_checked() {
-        for (determinism, tie_break) in
-            Determinism::ALL.into_iter().flat_map(|d| TieBreak::ALL.map(|tie_break| (d, tie_break)))
-        {
-            let contract = Contract { determinism, tie_break, ordering: OutputOrdering::Sorted };
-            let legal = tie_break == TieBreak::Unspecified || determinism == Determinism::GpuToGpu;
-            match Env::cpu().require_contract(contract) {
-                Ok(env) => assert!(legal && env.contract == contract, "{contract}"),
-                Err(error) => assert!(!legal && error == Error::IllegalContract { contract }, "{error}"),
+    fn require_contract_rejects_illegal_contracts() {
+        for determinism in Determinism::ALL {
+            for tie_break in TieBreak::ALL {
+                let contract = Contract { determinism, tie_break, ordering: OutputOrdering::Sorted };
+                let is_legal = tie_break == TieBreak::Unspecified || determinism == Determinism::GpuToGpu;
+                match Env::cpu().require_contract(contract) {
+                    Ok(env) => assert!(is_legal && env.contract == contract, "{contract}"),
+                    Err(error) => {
+                        assert!(!is_legal && error == Error::IllegalContract { contract }, "{error}")
+                    }
+                }
             }
         }
     }

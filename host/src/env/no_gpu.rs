@@ -1,4 +1,4 @@
-//! The best available engine of a build without the feature `gpu`: the CPU.
+//! Defines [`BestAvailable`] for builds without the `gpu` feature, in which it always uses the CPU.
 
 use super::engine::{Engine, Sealed};
 use crate::call::{Call, EnvSpec, RouteCall};
@@ -31,17 +31,17 @@ impl Engine<HostMemory> for BestAvailable {
     // and without it.
     const USES_GPU: bool = true;
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn run<K: Key>(&self, call: Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<(), Error> {
         cpu::run(&self.cpu, call, spec)
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn plan<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>, spec: &EnvSpec) -> Result<Plan, Error> {
         cpu::plan(&self.cpu, call, spec, "best available: this build has no feature `gpu`")
     }
 
-    #[allow(private_interfaces, reason = "a sealed trait's link to the request")]
+    #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     #[inline]
     fn route(&self, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
         cpu::route(&self.cpu, call)

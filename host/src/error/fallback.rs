@@ -1,4 +1,4 @@
-//! Why the driver compiles the kernels.
+//! The reasons for falling back from a precompiled cubin to JIT compilation.
 
 use core::fmt;
 
@@ -20,7 +20,7 @@ pub enum Fallback {
 }
 
 impl Fallback {
-    /// What to do if the driver must not compile.
+    /// Returns the advice for a user whose driver would miscompile the kernels.
     pub(super) const fn remedy(self) -> &'static str {
         match self {
             Self::Forced => "unset that variable, or install driver 555 or newer",

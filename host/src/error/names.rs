@@ -1,5 +1,6 @@
-//! The names by which errors call buffers and arguments.
+//! The names of buffers and arguments in error messages.
 
+/// Defines an enum whose `Display` implementation prints the text that is given for each variant.
 macro_rules! define_name_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)* }) => {
         $(#[$doc])*
@@ -165,10 +166,12 @@ define_name_enum! {
     }
 }
 
-/// What follows the message about an output or its pitch, which may be too short only for the fill.
+/// The hint that is appended to an error about a short output or a small output pitch, because the extra
+/// space may be needed only for padding.
 const FILL_ADVICE: &str = "; a `Request` fills each row up to `k`, unless it has `without_fill`";
 
 impl BufferName {
+    /// Returns [`FILL_ADVICE`] for an output that is padded, and otherwise an empty string.
     pub(super) const fn fill_advice(self) -> &'static str {
         match self {
             Self::KeysOut | Self::ValuesOut | Self::IndicesOut | Self::RawIndices => FILL_ADVICE,
@@ -178,6 +181,7 @@ impl BufferName {
 }
 
 impl ArgumentName {
+    /// Returns [`FILL_ADVICE`] for an output pitch, and otherwise an empty string.
     pub(super) const fn fill_advice(self) -> &'static str {
         if matches!(self, Self::OutputPitch | Self::KeysPitch) { FILL_ADVICE } else { "" }
     }

@@ -1,4 +1,4 @@
-//! What can go wrong between the ranks of a sharded call.
+//! The errors of sharded calls.
 
 use super::ArgumentName;
 use super::names::define_name_enum;

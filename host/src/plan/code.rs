@@ -1,4 +1,4 @@
-//! In which form the driver gets a kernel.
+//! The part of a plan that says whether a kernel is loaded as a cubin or as PTX.
 
 use crate::error::Fallback;
 use core::fmt;

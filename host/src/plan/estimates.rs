@@ -1,9 +1,9 @@
-//! The times by which the planner has chosen a launch.
+//! The planner's time estimates, as shown in a printed plan.
 
 use cluster_topk_abi::plan::{Choice, Variant};
 use core::fmt;
 
-/// The launch that selects and its fastest rival, each with its estimate in nanoseconds.
+/// The chosen variant of the selection kernel and the runner-up, each with its estimated time in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Estimates {
     chosen: (Variant, u64),
@@ -15,7 +15,7 @@ impl Estimates {
     pub(crate) fn new(chosen: &Choice, next_best: Option<Choice>) -> Self {
         Self {
             chosen: (chosen.variant, chosen.time_ns),
-            next_best: next_best.map(|rival| (rival.variant, rival.time_ns)),
+            next_best: next_best.map(|choice| (choice.variant, choice.time_ns)),
         }
     }
 }
@@ -39,17 +39,17 @@ mod tests {
     use cluster_topk_abi::plan::Family;
 
     #[test]
-    fn they_are_printed_in_microseconds() {
+    fn estimates_are_printed_in_microseconds() {
         let [warp, network] =
             [Family::Warp, Family::Network].map(|family| Variant::for_family(family).next().unwrap());
-        let both = Estimates { chosen: (warp, 2449), next_best: Some((network, 13_060)) };
+        let with_runner_up = Estimates { chosen: (warp, 2449), next_best: Some((network, 13_060)) };
         assert_eq!(
-            both.to_string(),
+            with_runner_up.to_string(),
             "2.4 µs to select by warp; next best: 13.1 µs by network (times fitted to an H200)"
         );
-        let alone = Estimates { next_best: None, ..both };
+        let without_runner_up = Estimates { next_best: None, ..with_runner_up };
         assert_eq!(
-            alone.to_string(),
+            without_runner_up.to_string(),
             "2.4 µs to select by warp; no other launch competes (times fitted to an H200)"
         );
     }

@@ -63,13 +63,14 @@ pub struct GpuPlan {
     /// Whether the keys are copied to the workspace before the selection.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) copies_keys: bool,
-    /// Whether the wanted workspace is for such a copy.
+    /// Whether `wanted_workspace` would be used for a copy of the keys.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) wants_copy: bool,
-    /// None if the planner has had no choice among launches.
+    /// The planner's time estimates, or `None` if the planner did not choose this launch.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) estimates: Option<Estimates>,
-    /// The engine's limit on cooperative kernels, whether or not the call uses one.
+    /// The engine's limit on the number of blocks of a grid kernel. It is set whether or not the call uses
+    /// such a kernel, and is `None` if there is no limit.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) max_cooperative_blocks: Option<u32>,
     /// The number of blocks in the widest cluster of any of the call's launches, or 1 if none uses clusters.
@@ -157,7 +158,7 @@ pub struct GridPlan {
     pub blocks_per_segment: u32,
     /// The number of segments that are processed at the same time.
     pub segments_at_once: u32,
-    /// The word "sample", which belongs to the form of a serialized plan.
+    /// Always "sample". This field exists only to keep the serialized format stable.
     pub(crate) method: &'static str,
     /// The maximum number of items per segment that the selection kernel sorts itself. It is 0 if the output
     /// is unsorted or a separate launch sorts it.
@@ -201,13 +202,13 @@ impl fmt::Display for GpuPlan {
             write!(f, "{grid}")?;
         }
         if let Some(order) = &self.order {
-            let how = match order.blocks_per_segment {
+            let location = match order.blocks_per_segment {
                 1 if order.in_shared_memory => "in shared memory",
                 _ => "in shared memory, once they are distributed",
             };
             write!(
                 f,
-                "\norder     {} per row, {how}: {} x {} threads, {} bytes of shared memory a block, kernel {}",
+                "\norder     {} per row, {location}: {} x {} threads, {} bytes of shared memory a block, kernel {}",
                 format_block_count(order.blocks_per_segment),
                 order.blocks,
                 order.threads_per_block,
@@ -228,10 +229,10 @@ impl fmt::Display for GpuPlan {
         match self.max_cooperative_blocks {
             None => {}
             Some(0 | 1) => f.write_str("\nlimit     no grid-wide kernel")?,
-            Some(most) => write!(f, "\nlimit     a grid-wide kernel takes at most {most} SMs")?,
+            Some(max_blocks) => write!(f, "\nlimit     a grid-wide kernel takes at most {max_blocks} SMs")?,
         }
         if let Some(bytes) = self.wanted_workspace {
-            let gain = match self.backend {
+            let benefit = match self.backend {
                 _ if self.wants_copy => {
                     "the interleaved rows could be copied, and then read by whole sectors"
                 }
@@ -241,7 +242,7 @@ impl fmt::Display for GpuPlan {
                 }
                 _ => "all SMs could work on a row",
             };
-            write!(f, "\nfaster    with a workspace of {bytes} bytes: {gain}")?;
+            write!(f, "\nfaster    with a workspace of {bytes} bytes: {benefit}")?;
         }
         match self.workspace_bytes {
             0 => Ok(()),
@@ -255,8 +256,11 @@ impl fmt::Display for ClusterPlan {
         let Self { waves, chunk_bytes, chunks_per_block, resident_chunks, reread_chunks, .. } = self;
         match waves {
             Some(Waves { clusters, count }) => {
-                let s = if *count == 1 { "" } else { "s" };
-                write!(f, "\nwaves     {count} wave{s} of up to {clusters} clusters at once\nkeys      ")?;
+                let plural_suffix = if *count == 1 { "" } else { "s" };
+                write!(
+                    f,
+                    "\nwaves     {count} wave{plural_suffix} of up to {clusters} clusters at once\nkeys      "
+                )?;
             }
             None => f.write_str("\nwaves     unknown: the driver was not asked\nkeys      ")?,
         }
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_plan_says_everything() {
+    fn cluster_plan_is_printed_with_all_its_parts() {
         let mut cluster = ClusterPlan {
             width_reason: WidthReason::LeastTime,
             waves: Some(Waves { clusters: 8, count: 2 }),
@@ -360,7 +364,7 @@ mod tests {
              waves     2 waves of up to 8 clusters at once\n\
              keys      up to 16 chunks of 16384 bytes a block: 13 resident, 3 read from global memory"
         );
-        let ordered = GpuPlan {
+        let with_sort_launch = GpuPlan {
             order: Some(OrderPlan {
                 kernel: "sort_block_32",
                 blocks: 8,
@@ -374,22 +378,22 @@ mod tests {
             ..example_plan(Some(cluster.clone()))
         };
         assert_eq!(
-            ordered.to_string(),
+            with_sort_launch.to_string(),
             example_plan(Some(cluster.clone())).to_string()
                 + "\norder     1 thread block per row, in shared memory: 8 x 1024 threads, 1500 bytes of shared memory a \
                    block, kernel sort_block_32\nworkspace 2048 bytes"
         );
-        for (blocks_per_segment, in_shared_memory, how) in [
+        for (blocks_per_segment, in_shared_memory, location) in [
             (1, false, "in shared memory, once they are distributed"),
             (8, true, "in shared memory, once they are distributed"),
         ] {
-            let order = ordered.order.clone().map(|order| OrderPlan {
+            let order = with_sort_launch.order.clone().map(|order| OrderPlan {
                 blocks_per_segment,
                 in_shared_memory,
                 ..order
             });
-            let text = GpuPlan { order, ..ordered.clone() }.to_string();
-            assert!(text.contains(&format!(" per row, {how}: ")), "{text}");
+            let text = GpuPlan { order, ..with_sort_launch.clone() }.to_string();
+            assert!(text.contains(&format!(" per row, {location}: ")), "{text}");
         }
         let text = example_plan(Some(ClusterPlan { streams: true, ..cluster.clone() })).to_string();
         assert!(
@@ -402,9 +406,10 @@ mod tests {
             reread_chunks: 0,
             ..cluster
         };
-        let sorting = example_plan(Some(ClusterPlan { sorted_items: 2048, ..cluster.clone() })).to_string();
+        let with_fused_sort =
+            example_plan(Some(ClusterPlan { sorted_items: 2048, ..cluster.clone() })).to_string();
         assert!(
-            sorting.ends_with(
+            with_fused_sort.ends_with(
                 "\norder     by one block of the cluster, in shared memory: up to 2048 items a row"
             )
         );
@@ -417,8 +422,8 @@ mod tests {
     }
 
     #[test]
-    fn a_grid_plan_says_how_many_blocks_work_on_a_segment() {
-        let grid = |sorted_items| {
+    fn grid_plan_is_printed_with_its_blocks_per_segment() {
+        let print_grid_plan = |sorted_items| {
             let grid = Some(GridPlan {
                 blocks_per_segment: 33,
                 segments_at_once: 4,
@@ -429,19 +434,19 @@ mod tests {
             GpuPlan { backend: Backend::Grid, why: "forced", grid, ..example_plan(None) }.to_string()
         };
         assert_eq!(
-            grid(0),
+            print_grid_plan(0),
             "backend   grid: 33 thread blocks per row (forced)\n\
              path      fast: the prefill kernel\n\
              code      the cubin for sm_90\n\
              launch    128 x 512 threads, 221808 bytes of shared memory a block, kernel radix_resident_32\n\
              rows      up to 4 at once"
         );
-        let order = "\norder     by one block of a row, in shared memory: up to 1 items a row";
-        assert_eq!(grid(1), grid(0) + order);
+        let order_line = "\norder     by one block of a row, in shared memory: up to 1 items a row";
+        assert_eq!(print_grid_plan(1), print_grid_plan(0) + order_line);
     }
 
     #[test]
-    fn a_baseline_plan_stays_as_it_is() {
+    fn baseline_plan_is_printed_without_cluster_or_grid_lines() {
         let (worker, why) = ("a warp per row", "forced");
         let plan = GpuPlan { worker, why, keys_per_worker: 64, ..example_plan(None) };
         assert_eq!(

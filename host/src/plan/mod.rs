@@ -63,7 +63,7 @@ pub struct Plan {
 }
 
 /// The engine-specific part of a plan.
-#[allow(clippy::large_enum_variant, reason = "a plan is made to be read, and there is one at a time")]
+#[allow(clippy::large_enum_variant, reason = "plans are only diagnostics, and are not stored in bulk")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
@@ -191,8 +191,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_reads_as_its_parts() {
-        let cpu = |threads, splits_segments| CpuPlan {
+    fn cpu_plan_is_printed_with_all_its_parts() {
+        let cpu_plan = |threads, splits_segments| CpuPlan {
             threads,
             splits_segments,
             strategy: CpuStrategy::Delegates { group: 16 },
@@ -212,7 +212,7 @@ mod tests {
         };
         let contract = Contract::WEAKEST;
         assert_eq!(
-            plan(1, cpu(1, false)).to_string(),
+            plan(1, cpu_plan(1, false)).to_string(),
             format!(
                 "request   3 largest of 1 row of up to 1000 keys, f32\ncontract  {contract}\n\
                  engine    CPU, 1 thread (asked for)\n\
@@ -221,14 +221,14 @@ mod tests {
                  scratch   at most 640 bytes of memory for each thread"
             )
         );
-        let text = plan(2, cpu(8, true)).to_string();
+        let text = plan(2, cpu_plan(8, true)).to_string();
         assert!(
             text.contains("2 rows of up to 1000 keys")
                 && text.contains("CPU, 8 threads")
                 && text.contains("long rows are split among threads"),
             "{text}"
         );
-        let text = Plan { max_length_assumed: true, ..plan(1, cpu(1, false)) }.to_string();
+        let text = Plan { max_length_assumed: true, ..plan(1, cpu_plan(1, false)) }.to_string();
         assert!(text.contains("\nlengths   ") && text.contains("`max_length`"), "{text}");
     }
 }

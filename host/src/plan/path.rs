@@ -1,4 +1,4 @@
-//! Whether a call takes the fast path, and which argument keeps it from that.
+//! The part of a plan that says whether a call takes the fast path, or which argument prevents that.
 
 use core::fmt;
 
@@ -50,13 +50,14 @@ impl KernelPath {
 
 #[cfg(feature = "gpu")]
 impl Obstacle {
-    /// That of the first condition which does not hold. Each comes with its argument, and what it needs.
+    /// Returns the obstacle for the first condition that is not met, or `None` if all are met. Each condition
+    /// is a tuple `(is_met, argument, needed)`.
     pub(crate) fn first_unmet<const N: usize>(
         conditions: [(bool, &'static str, &'static str); N],
     ) -> Option<Self> {
         conditions
             .into_iter()
-            .find(|&(holds, ..)| !holds)
+            .find(|&(is_met, ..)| !is_met)
             .map(|(_, argument, needed)| Self { argument, needed })
     }
 }

@@ -1,17 +1,20 @@
-//! Plans for logs and tools (feature `serde`): structures by the names of their fields, and what the plan
-//! prints as a word as text. The names and the order of fields and variants are a stored form. The
-//! sentences in `why`, `worker` and `width_reason` are not.
+//! Helpers that serialize plans for logs and tools (feature `serde`).
+//!
+//! Structs are serialized with their field names, and values such as the key type as the text that a printed
+//! plan shows. The names and the order of fields and variants are a stable format. The wording of `why`,
+//! `worker` and `width_reason` is not.
 
 use super::Waves;
 use core::fmt::Display;
 use serde::{Serialize, Serializer};
 
-/// Serializes a field as it is printed.
+/// Serializes a field as its `Display` text.
 pub(super) fn text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
 }
 
-/// `abi` does not depend on serde.
+/// Serializes [`Waves`] as a struct. That type cannot derive `Serialize`, because `abi` does not depend on
+/// serde.
 pub(super) fn waves<S: Serializer>(waves: &Option<Waves>, serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(rename = "Waves")]
@@ -30,7 +33,7 @@ mod tests {
     use serde_json::{json, to_value};
 
     #[test]
-    fn a_plan_is_a_structure() {
+    fn plan_is_serialized_as_nested_objects() {
         let mut best = [0; 3];
         let plan = max_keys(&vec![7u8; 1000], 3, &mut best).plan(&Env::cpu()).unwrap();
         let value = to_value(&plan).unwrap();
@@ -41,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_keep_their_form() {
+    fn serialized_plans_match_the_stored_fixture() {
         let cluster = ClusterPlan {
             width_reason: WidthReason::SingleBlock,
             waves: Some(Waves { clusters: 8, count: 2 }),
@@ -101,8 +104,9 @@ mod tests {
             (plan.engine, plan.reason) = (engine, "asked for".into());
         }
         let text = serde_json::to_string_pretty(&plans).unwrap();
-        let without_sentences = |text: &str| {
-            let field = |line: &str| match line.split_once(": ") {
+        // The wording of three fields is not part of the format, so compare only their names.
+        let without_free_text = |text: &str| {
+            let strip_free_text = |line: &str| match line.split_once(": ") {
                 Some((name, _))
                     if ["why", "worker", "width_reason"].contains(&name.trim_matches([' ', '"'])) =>
                 {
@@ -110,11 +114,11 @@ mod tests {
                 }
                 _ => line.to_owned(),
             };
-            Vec::from_iter(text.lines().map(field))
+            Vec::from_iter(text.lines().map(strip_free_text))
         };
         assert_eq!(
-            without_sentences(&text),
-            without_sentences(include_str!("../../tests/fixtures/plans.json"))
+            without_free_text(&text),
+            without_free_text(include_str!("../../tests/fixtures/plans.json"))
         );
     }
 }

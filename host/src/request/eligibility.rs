@@ -1,4 +1,4 @@
-//! Masks, keys that are skipped or always selected, and the order of magnitudes and of NaNs.
+//! The options that exclude keys, force keys to be selected, or change how keys compare.
 
 use super::Request;
 use crate::key::{Key, NanOrder};
@@ -99,13 +99,13 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// ```
     /// use cluster_topk::{NanOrder, prelude::*};
     /// let keys = [1.0, f32::NAN, 3.0, -f32::NAN, 2.0];
-    /// let place = |nans| {
-    ///     let mut place = [0u32; 5];
-    ///     max_indices(&keys, 5, &mut place).nan_order(nans).run(&Env::cpu()).map(|()| place)
+    /// let ranking = |nan_order| {
+    ///     let mut indices = [0u32; 5];
+    ///     max_indices(&keys, 5, &mut indices).nan_order(nan_order).run(&Env::cpu()).map(|()| indices)
     /// };
-    /// assert_eq!(place(NanOrder::BySignAndPayload)?, [1, 2, 4, 0, 3]);
-    /// assert_eq!(place(NanOrder::Largest)?, [3, 1, 2, 4, 0]); // the default
-    /// assert_eq!(place(NanOrder::Last)?, [2, 4, 0, 3, 1]);
+    /// assert_eq!(ranking(NanOrder::BySignAndPayload)?, [1, 2, 4, 0, 3]);
+    /// assert_eq!(ranking(NanOrder::Largest)?, [3, 1, 2, 4, 0]); // the default
+    /// assert_eq!(ranking(NanOrder::Last)?, [2, 4, 0, 3, 1]);
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -115,8 +115,8 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// positive NaNs. `Last` is equivalent to `Smallest` for `max_*`, and to `Largest` for `min_*`. NaNs of
     /// the same sign are ordered by their payload bits. A larger payload makes a positive NaN larger and a
     /// negative NaN smaller. NaNs with different bit patterns therefore never tie.
-    pub fn nan_order(mut self, nans: NanOrder) -> Self {
-        self.call.eligibility.nan_order = nans;
+    pub fn nan_order(mut self, nan_order: NanOrder) -> Self {
+        self.call.eligibility.nan_order = nan_order;
         self
     }
 }

@@ -1,4 +1,4 @@
-//! Index offsets, page tables, and the indices before these.
+//! The options that translate the output indices by offsets or a page table, or also write them untranslated.
 
 use super::{Indices, KeysAndIndices, Request};
 use crate::args::OffsetArg;
@@ -39,11 +39,11 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// use cluster_topk::prelude::*;
     /// let scores = [3, 1, 4, 1, 5, 9, 2, 6];
     /// let (begins, ends) = ([4u32, 0], [8u32, 5]);
-    /// let mut place = [0i64; 4];
-    /// max_indices(Segments::windows(&scores, &begins, &ends), 2, &mut place)
+    /// let mut indices = [0i64; 4];
+    /// max_indices(Segments::windows(&scores, &begins, &ends), 2, &mut indices)
     ///     .index_offsets(DeferredSequence::new(&begins))
     ///     .run(&Env::cpu())?;
-    /// assert_eq!(place, [5, 7, 4, 2]); // 9, 6 and 5, 4
+    /// assert_eq!(indices, [5, 7, 4, 2]); // the keys 9 and 6, and the keys 5 and 4
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -73,10 +73,10 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// ```
     /// use cluster_topk::{PageTable, prelude::*};
     /// let scores = [3, 1, 4, 1, 5, 9, 2, 6];
-    /// // The keys and values of the eight tokens lie in two pages of four: 7 and 2.
+    /// // The eight tokens are stored in pages 7 and 2, which hold four tokens each.
     /// let mut slots = [0u32; 3];
     /// max_indices(&scores, 3, &mut slots).paged(PageTable::rows(&[7, 2], 2), 4).run(&Env::cpu())?;
-    /// assert_eq!(slots, [2 * 4 + 1, 2 * 4 + 3, 2 * 4]); // 9, 6 and 5
+    /// assert_eq!(slots, [2 * 4 + 1, 2 * 4 + 3, 2 * 4]); // the keys 9, 6 and 5
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
@@ -87,7 +87,7 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// use cluster_topk::{Direction::Largest, PageTable, prelude::*};
     /// let scores = [0.2f32, 0.9, 0.4, 0.0, /**/ 0.0, 0.0, f32::NEG_INFINITY, 0.7]; // two queries
     /// let (starts, lengths, sequences) = ([0, 2], [3, 2], [1, 0]);
-    /// let pages = [5, 6, /**/ 8, 3]; // two for each sequence, of two tokens each
+    /// let pages = [5, 6, /**/ 8, 3]; // two pages per sequence, with two tokens per page
     /// let rows = Segments::rows(&scores, 2, DeferredSequence::new(&lengths).bounds(0..=4)).starts(&starts);
     /// let (mut slots, mut tokens, mut counts) = ([0i32; 4], [0; 4], [0; 2]);
     /// select(Largest, rows, 2)

@@ -1,4 +1,5 @@
-//! The k-th key of each segment, and the numbers of better keys, of equal keys and of items.
+//! The optional outputs with one element per segment: the k-th key, and the counts of better keys, tied keys
+//! and selected items.
 
 use super::Request;
 use crate::key::Key;

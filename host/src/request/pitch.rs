@@ -1,8 +1,7 @@
-//! The distance between output rows.
+//! The options that set the row stride of the outputs.
 
 use super::{KeysAndIndices, Pairs, Request};
 use crate::args::Argument;
-use crate::call::PayloadOut;
 use crate::key::Key;
 use crate::memory::Memory;
 use crate::payload::{Index, Payload};
@@ -33,8 +32,8 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// The pitch does not apply to k-th keys, which always take one element per segment.
     pub fn output_pitch(mut self, elements: usize) -> Self {
-        // Without items there are no rows.
-        if self.call.keys_out.is_some() || !matches!(self.call.payload, PayloadOut::None) {
+        // A request that only writes k-th keys has no output rows.
+        if self.call.writes_items() {
             self.call.output_pitch = Some(elements);
         }
         self
@@ -45,12 +44,12 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// ```
     /// use cluster_topk::prelude::*;
     /// let scores = [0.1f32, 0.9, 0.4, 0.9, /**/ 0.7, 0.2, 0.8, 0.3]; // two rows
-    /// let (mut best, mut place) = ([0.0; 4], [0u32; 6]);
-    /// max_keys_and_indices(Segments::rows(&scores, 2, 4), 2, &mut best, &mut place)
+    /// let (mut best, mut indices) = ([0.0; 4], [0u32; 6]);
+    /// max_keys_and_indices(Segments::rows(&scores, 2, 4), 2, &mut best, &mut indices)
     ///     .output_pitch(4)
     ///     .keys_pitch(2)
     ///     .run(&Env::cpu())?;
-    /// assert_eq!((best, place), ([0.9, 0.9, 0.8, 0.7], [1, 3, 0, 0, 2, 0]));
+    /// assert_eq!((best, indices), ([0.9, 0.9, 0.8, 0.7], [1, 3, 0, 0, 2, 0]));
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///

@@ -1,4 +1,5 @@
-//! Rows of a view whose leading dimensions are cropped or permuted.
+//! Runs a request on rows that are not evenly spaced, as in a view whose leading dimensions are sliced or
+//! permuted.
 
 use super::Request;
 use crate::args::Argument;
@@ -10,15 +11,17 @@ use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
 impl<'i, K: Key, S: Argument<'i, HostMemory>, O> Request<'i, '_, K, HostMemory, S, O> {
-    /// [`run`](Self::run) for rows of one length that have no common pitch. It is for the Python package, and
-    /// may change.
+    /// Works like [`run`](Self::run), for rows of equal length that are not evenly spaced. This method is for
+    /// the Python package, and may change.
     ///
-    /// The rows are numbered by `dimensions`: the count and the pitch of each, the innermost first. These
-    /// take the place of the request's own pitch, which should be 0.
+    /// The rows form a multidimensional grid. `dimensions` has the `[size, stride]` of each of its
+    /// dimensions, innermost first, with the strides in elements. They replace the request's own pitch, which
+    /// should be 0.
     ///
     /// # Errors
     ///
-    /// Those of `run`, and [`Error::NotRows`] unless the request has exactly those rows.
+    /// Returns the errors of `run`. Also returns [`Error::NotRows`] unless the request consists of non-empty
+    /// rows of equal length, and their number is the product of the sizes.
     #[doc(hidden)]
     pub fn run_on_row_grid(self, env: &Env<Cpu>, dimensions: &'i [[usize; 2]]) -> Result<(), Error> {
         let shape = HostShape::resolve(&self.call)?.with_row_grid(&self.call, dimensions)?;

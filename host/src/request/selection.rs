@@ -1,4 +1,4 @@
-//! The entry point: what is selected, and then what is written of each item.
+//! The entry point [`select`], and the builder that adds the output buffers.
 
 use super::{Indices, Keys, KeysAndIndices, Kth, Pairs, Request};
 use crate::args::{KArg, LoweredArg};
@@ -16,10 +16,10 @@ use core::marker::PhantomData;
 ///
 /// ```
 /// use cluster_topk::{Direction, prelude::*, select};
-/// let mut places = [0u32; 2];
+/// let mut indices = [0u32; 2];
 /// for (direction, expected) in [(Direction::Largest, [4, 2]), (Direction::Smallest, [1, 3])] {
-///     select(direction, &[3, 1, 4, 1, 5], 2).indices(&mut places).run(&Env::cpu())?;
-///     assert_eq!(places, expected);
+///     select(direction, &[3, 1, 4, 1, 5], 2).indices(&mut indices).run(&Env::cpu())?;
+///     assert_eq!(indices, expected);
 /// }
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
@@ -98,21 +98,18 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         self.into_request(None, PayloadOut::None).kth_keys(kth_keys)
     }
 
+    /// Creates the request with the given outputs. The caller chooses the marker type `O` to match them.
     pub(crate) fn into_request<'o, O>(
         self,
         keys_out: Option<M::ViewMut<'o, K>>,
         payload: PayloadOut<'i, 'o, M>,
     ) -> Request<'i, 'o, K, M, S, O> {
-        let (keys, form, element_stride) = self.segments.lower();
-        let has_rows = keys_out.is_some() || !matches!(payload, PayloadOut::None);
-        let fill_mode = if has_rows { FillMode::Default } else { FillMode::None };
-        let call = Call {
-            element_stride,
-            keys_out,
-            payload,
-            fill_mode,
-            ..Call::new(keys, form, self.direction, self.k)
-        };
+        let (keys, layout, element_stride) = self.segments.lower();
+        let mut call =
+            Call { element_stride, keys_out, payload, ..Call::new(keys, layout, self.direction, self.k) };
+        if call.writes_items() {
+            call.fill_mode = FillMode::Default;
+        }
         Request { call, marker: PhantomData }
     }
 }

@@ -1,9 +1,12 @@
-//! The fold that turns a tuple of tokens into one contract.
+//! Folds a tuple of requirement tokens into one contract, at compile time.
 //!
-//! Each token is inserted into a state of three slots, one for each axis, so the order of the tokens does not
-//! matter and a second token of the same axis is an error. The legal pairs of determinism and tie-break are
-//! listed one by one: rustc reports the deepest bound that fails, and with a blanket implementation that
-//! would be another one.
+//! A contract has three *axes*: determinism, tie-break and output ordering. The fold's state, [`Given`], has
+//! one slot per axis, and each token is inserted into its own slot. The order of the tokens therefore does
+//! not matter, and a second token for the same axis is a compile error.
+//!
+//! The legal pairs of determinism and tie-break are listed one by one, instead of in a blanket
+//! implementation. rustc reports the deepest bound that fails, and that must be [`PairsWith`] for its error
+//! message to appear.
 
 use super::axis::{Determinism, OutputOrdering, TieBreak};
 use super::sealed::Sealed;
@@ -11,13 +14,13 @@ use super::token_types as token;
 use cluster_topk_abi::requirement::{self as plain, Contract};
 use core::marker::PhantomData;
 
-/// The slot of the determinism axis when no token named it.
+/// The content of the determinism slot if the tuple has no determinism token.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoDeterminism;
-/// The slot of the tie-break axis when no token named it.
+/// The content of the tie-break slot if the tuple has no tie-break token.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoTieBreak;
-/// The slot of the ordering axis when no token named it.
+/// The content of the ordering slot if the tuple has no ordering token.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoOrdering;
 
@@ -33,7 +36,8 @@ impl Sealed for NoOrdering {}
 impl<D, T, O> Sealed for Given<D, T, O> {}
 
 mod tuples {
-    /// Implemented for every tuple that could be one of tokens; the bounds of `Requirements` do the rest.
+    /// Seals `Requirements`. It accepts any tuple of up to three elements, because the implementations of
+    /// `Requirements` check that the elements are tokens.
     pub trait Sealed {}
     impl Sealed for () {}
     impl<A> Sealed for (A,) {}
@@ -41,9 +45,11 @@ mod tuples {
     impl<A, B, C> Sealed for (A, B, C) {}
 }
 
+/// The initial state of the fold, in which all slots are empty.
 type Nothing = Given<NoDeterminism, NoTieBreak, NoOrdering>;
 
-/// The axes that a tuple names. Determinism and tie-break change together, so a legal contract stays legal.
+/// The parts of a contract that a tuple of tokens sets. Determinism and tie-break are only set together, so
+/// applying the overrides to a legal contract always gives a legal contract.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ContractOverrides {
@@ -120,12 +126,14 @@ pub trait PairsWith<T: Sealed>: Sealed {
 
 /// Implemented for each set of slots that forms a valid contract. This trait is sealed.
 pub trait Selection: Sealed {
-    // With a default, a foreign type is told that the trait is sealed, and not to write a hidden item.
+    // This default improves the error for a user who tries to implement the trait. The compiler then only
+    // says that the trait is sealed, and does not ask for the hidden constant.
     #[doc(hidden)]
     const OVERRIDES: ContractOverrides =
         ContractOverrides { determinism_and_tie_break: None, ordering: None };
 }
 
+/// The content of the ordering slot: an ordering token, or [`NoOrdering`].
 #[doc(hidden)]
 pub trait OrderingSlot: Sealed {
     const ORDERING: Option<plain::OutputOrdering>;
@@ -135,6 +143,7 @@ impl OrderingSlot for NoOrdering {
     const ORDERING: Option<plain::OutputOrdering> = None;
 }
 
+/// Lets each ordering token be inserted into an empty ordering slot.
 macro_rules! orderings {
     ($($token:ident)*) => {$(
         impl OrderingSlot for token::$token {
@@ -147,6 +156,7 @@ macro_rules! orderings {
 }
 orderings!(Unsorted Sorted StableSorted SortedByIndex);
 
+/// Lets each determinism token be inserted into an empty determinism slot.
 macro_rules! determinisms {
     ($($token:ident)*) => {$(
         impl<T, O> Insert<Given<NoDeterminism, T, O>> for token::$token {
@@ -156,6 +166,7 @@ macro_rules! determinisms {
 }
 determinisms!(NotGuaranteed RunToRun GpuToGpu);
 
+/// Lets each tie-break token be inserted into an empty tie-break slot.
 macro_rules! tie_breaks {
     ($($token:ident)*) => {$(
         impl<D, O> Insert<Given<D, NoTieBreak, O>> for token::$token {
@@ -165,6 +176,7 @@ macro_rules! tie_breaks {
 }
 tie_breaks!(Unspecified PreferSmallerIndex PreferLargerIndex);
 
+/// Declares the legal pairs of a determinism token and a tie-break token.
 macro_rules! pairs {
     ($(($d:ident, $t:ident))*) => {$(
         impl PairsWith<token::$t> for token::$d {
@@ -204,7 +216,8 @@ macro_rules! impl_requirements_for_tokens {
         }
     )*};
 }
-// A lone determinism or tie-break token is never legal, so only the orderings can stand without a tuple.
+// A determinism or tie-break token is never legal on its own, so only an ordering may be passed without a
+// tuple.
 impl_requirements_for_tokens!(Unsorted Sorted StableSorted SortedByIndex);
 
 #[doc(hidden)]

@@ -13,7 +13,7 @@ pub mod text;
 use cluster_topk_abi::requirement as plain;
 
 pub use fold::{Given, Insert, PairsWith, Requirements, Selection};
-// Public because compiler messages name them, by a private path otherwise.
+// These types appear in compiler messages. Without this export, the messages would show a private path.
 #[doc(hidden)]
 pub use fold::{NoDeterminism, NoOrdering, NoTieBreak};
 pub use plain::{Contract, Determinism, OutputOrdering, TieBreak};

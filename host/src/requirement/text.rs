@@ -43,10 +43,10 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Contrac
     })
 }
 
-/// Every legal contract.
 fn legal_contracts() -> impl Iterator<Item = Contract> {
-    let selections = Determinism::ALL.into_iter().flat_map(|d| TieBreak::ALL.map(|tie_break| (d, tie_break)));
-    selections
+    Determinism::ALL
+        .into_iter()
+        .flat_map(|determinism| TieBreak::ALL.map(|tie_break| (determinism, tie_break)))
         .flat_map(|(determinism, tie_break)| {
             OutputOrdering::ALL.map(|ordering| Contract { determinism, tie_break, ordering })
         })
@@ -62,14 +62,14 @@ mod tests {
     }
 
     #[test]
-    fn every_contract_is_read_as_it_was_written() {
+    fn legal_contracts_round_trip_and_illegal_ones_are_rejected() {
         for contract in legal_contracts() {
             let mut text = Vec::new();
             serialize(&contract, &mut serde_json::Serializer::new(&mut text)).unwrap();
             assert_eq!(parse_json(&String::from_utf8(text).unwrap()).unwrap(), contract);
         }
         assert_eq!(legal_contracts().count(), 20);
-        let refused = parse_json(r#""run_to_run, prefer_smaller_index, sorted""#).unwrap_err();
-        assert!(refused.to_string().contains("write for example `gpu_to_gpu, "), "{refused}");
+        let error = parse_json(r#""run_to_run, prefer_smaller_index, sorted""#).unwrap_err();
+        assert!(error.to_string().contains("write for example `gpu_to_gpu, "), "{error}");
     }
 }

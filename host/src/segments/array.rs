@@ -1,4 +1,4 @@
-//! Arrays of the crate ndarray as segments (feature `ndarray`).
+//! Creates segments from ndarray arrays (feature `ndarray`).
 
 use super::Segments;
 use crate::error::Error;
@@ -14,12 +14,12 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// use ndarray::{Array2, array};
     ///
     /// let scores = array![[0.1f32, 0.9, 0.4, 0.9], [0.7, 0.2, 0.8, 0.3]];
-    /// let mut places = vec![0u32; 2 * 3];
-    /// max_indices(Segments::array(&scores)?, 3, &mut places).run(&Env::cpu())?;
-    /// let places = Array2::from_shape_vec((2, 3), places)?;
-    /// assert_eq!(places, array![[1, 3, 2], [2, 0, 3]]);
+    /// let mut indices = vec![0u32; 2 * 3];
+    /// max_indices(Segments::array(&scores)?, 3, &mut indices).run(&Env::cpu())?;
+    /// let indices = Array2::from_shape_vec((2, 3), indices)?;
+    /// assert_eq!(indices, array![[1, 3, 2], [2, 0, 3]]);
     ///
-    /// // The best row of each column: nothing is copied.
+    /// // Select the best row of each column. The transposed view is not copied.
     /// let mut best = vec![0u32; 4];
     /// max_indices(Segments::array(&scores.t())?, 1, &mut best).run(&Env::cpu())?;
     /// assert_eq!(best, [1, 0, 1, 0]);
@@ -45,7 +45,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// use cluster_topk::prelude::*;
     /// use ndarray::{array, s};
     ///
-    /// // The logits of two sequences at two positions; those of the last position count.
+    /// // The logits of two sequences at two positions. Only the last position is used.
     /// let logits = array![[[9.0f32, 0.0, 0.0], [0.1, 0.2, 0.7]], [[9.0, 0.0, 0.0], [0.3, 0.6, 0.1]]];
     /// let mut tokens = [0usize; 2];
     /// max_indices(Segments::array_slice(&logits, s![.., -1, ..])?, 1, &mut tokens).run(&Env::cpu())?;
@@ -61,7 +61,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
         array: &'a ArrayRef<K, D>,
         slice: impl SliceArg<D>,
     ) -> Result<Self, Error> {
-        // ndarray panics for a slice that does not fit.
+        // Check the slice here, because ndarray would panic if it did not fit.
         if slice.in_ndim() != array.ndim() || !slice_fits_shape(slice.as_ref(), array.shape()) {
             let slice = Vec::from_iter(slice.as_ref().iter().map(ToString::to_string)).join(", ");
             return Err(Error::BadSlice { slice: format!("[{slice}]"), shape: array.shape().to_vec() });
@@ -69,37 +69,43 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
         Self::from_view(array.as_slice_memory_order(), array.slice(slice))
     }
 
-    /// The rows of a view whose elements lie in `memory`.
+    /// Describes the last axis of `view` as rows. `memory` is the contiguous block that contains the view, or
+    /// `None` if the array has gaps.
     fn from_view<D: Dimension>(memory: Option<&'a [K]>, view: ArrayView<'_, K, D>) -> Result<Self, Error> {
         let shape = view.shape();
-        let (&length, outer) = shape.split_last().unwrap_or((&1, &[]));
-        let count = outer.iter().product::<usize>();
+        let (&length, outer_shape) = shape.split_last().unwrap_or((&1, &[]));
+        let row_count = outer_shape.iter().product::<usize>();
         if view.is_empty() {
-            return Ok(Segments::rows(&[], count, length));
+            return Ok(Segments::rows(&[], row_count, length));
         }
-        let refused = || Error::ArrayLayout { shape: shape.to_vec() };
-        let (mut stride, mut pitch, mut rows) = (1, length, 1);
-        // The distance along an axis of one element is not used, and may be anything.
+        let layout_error = || Error::ArrayLayout { shape: shape.to_vec() };
+        let last_axis = outer_shape.len();
+        let mut element_stride = 1;
+        let mut pitch = length;
+        // The outer axes are merged from the inside out, and must form evenly spaced rows.
+        let mut merged_rows = 1;
+        // Skip the axes of size 1, whose strides are never used and may have any value.
         for axis in (0..shape.len()).rev().filter(|&axis| shape[axis] > 1) {
-            let distance = usize::try_from(view.strides()[axis]).map_err(|_| refused())?;
-            if axis == outer.len() {
-                stride = distance;
+            let axis_stride = usize::try_from(view.strides()[axis]).map_err(|_| layout_error())?;
+            if axis == last_axis {
+                element_stride = axis_stride;
                 continue;
             }
-            if rows == 1 {
-                pitch = distance;
-            } else if distance != pitch * rows {
-                return Err(refused());
+            if merged_rows == 1 {
+                pitch = axis_stride;
+            } else if axis_stride != pitch * merged_rows {
+                return Err(layout_error());
             }
-            rows *= shape[axis];
+            merged_rows *= shape[axis];
         }
-        let memory = memory.ok_or_else(refused)?;
-        let first = (view.as_ptr().addr() - memory.as_ptr().addr()) / size_of::<K>();
-        Ok(Segments::rows(&memory[first..], count, length).pitch(pitch).element_stride(stride))
+        let memory = memory.ok_or_else(layout_error)?;
+        let start = (view.as_ptr().addr() - memory.as_ptr().addr()) / size_of::<K>();
+        Ok(Segments::rows(&memory[start..], row_count, length).pitch(pitch).element_stride(element_stride))
     }
 }
 
-/// Whether all indices of a slice lie within the axes, which are as many as it takes.
+/// Returns whether every index and range of `slice` is valid for its axis of `shape`. The caller must check
+/// that the numbers of axes match.
 #[inline]
 fn slice_fits_shape(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
     slice.iter().filter(|element| !element.is_new_axis()).zip(shape).all(|(element, &length)| {
@@ -107,7 +113,7 @@ fn slice_fits_shape(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
         match *element {
             SliceInfoElem::Index(index) => (-length..length).contains(&index),
             SliceInfoElem::Slice { start, end, step } => {
-                step != 0 && [start, end.unwrap_or(0)].iter().all(|end| (-length..=length).contains(end))
+                step != 0 && [start, end.unwrap_or(0)].iter().all(|index| (-length..=length).contains(index))
             }
             SliceInfoElem::NewAxis => true,
         }

@@ -1,4 +1,4 @@
-//! Which keys of a segment may be selected.
+//! Masks, which say which keys of a segment may be selected.
 
 use super::{Spacing, TableLayout, table_row_index};
 use crate::args::{IntView, Integer};
@@ -27,23 +27,25 @@ use crate::memory::{HostMemory, Input, Memory};
 pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
     pub(crate) rows: TableLayout,
-    /// The row of each segment; a negative one stands for no mask. Without a map, segment `i` has row `i`.
+    /// The mask row of each segment, where a negative entry means that the segment is not masked. Without a
+    /// map, segment `i` uses row `i`.
     pub(crate) row_map: Option<IntView<'a, M>>,
-    /// Known if a [`MaskBits`](crate::MaskBits) has made it.
+    /// The range of segment lengths that the rows were built for. It is only known for a mask that comes from
+    /// [`MaskBits`](crate::MaskBits).
     pub(crate) length_range: Option<MaskLengthRange>,
-    /// The keys that each of its rows was made for. Empty unless they are known, and borrowed with the
-    /// words.
+    /// For each row, the segment length that it was built for. It is empty if the lengths are unknown, or if
+    /// the mask has one shared row.
     pub(crate) row_lengths: &'a [usize],
 }
 
-/// The least and the most keys that a row of a mask was made for.
+/// The smallest and the largest segment length that any row of a mask was built for, in keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MaskLengthRange {
     pub(crate) min_len: usize,
     pub(crate) max_len: usize,
 }
 
-/// What a call states about the lengths of its segments.
+/// What the arguments of a call declare about its segment lengths.
 #[derive(Clone, Copy)]
 pub(crate) enum DeclaredLengths {
     Exactly(usize),
@@ -51,7 +53,7 @@ pub(crate) enum DeclaredLengths {
     Unknown,
 }
 
-/// The length of a mask, and the other one that its call states.
+/// The error of a mask that was built for `mask_len` keys, in a call that declares `segment_len` keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MaskLengthMismatch {
     mask_len: usize,
@@ -65,36 +67,41 @@ impl From<MaskLengthMismatch> for Error {
 }
 
 impl<'a> Mask<'a, HostMemory> {
-    /// The words.
+    /// Returns the words of all rows.
     #[inline]
     pub(crate) fn words(&self) -> &'a [u32] {
         match self.words {
             IntView::U32(words) => words,
             IntView::I32(words) => bytemuck::must_cast_slice(words),
-            // A `MaskWord` is one of the two.
+            // This cannot happen, because `MaskWord` is only implemented for `u32` and `i32`.
             _ => &[],
         }
     }
 
-    /// The words from the row of a segment on, unless it has no mask. The row was checked.
+    /// Returns the words from the start of the row of `segment` to the end of the buffer, or `None` if the
+    /// segment is not masked. The row map must have been validated.
     #[inline]
     pub(crate) fn words_for_segment(&self, segment: usize) -> Option<&'a [u32]> {
-        let (words, row) = (self.words(), usize::try_from(table_row_index(&self.row_map, segment)).ok()?);
-        Some(&words[row * self.rows.pitch()..])
+        let row = usize::try_from(table_row_index(&self.row_map, segment)).ok()?;
+        Some(&self.words()[row * self.rows.pitch()..])
     }
 
-    /// Refuses a mask whose row for a `segment` was made for fewer than its `keys`.
-    pub(crate) fn check_covers_segment(&self, segment: usize, keys: usize) -> Result<(), Error> {
-        let (Some(lengths), Ok(row)) =
-            (self.length_range, usize::try_from(table_row_index(&self.row_map, segment)))
-        else {
-            return Ok(());
-        };
-        let mask = *self.row_lengths.get(row).unwrap_or(&lengths.max_len);
-        (mask >= keys).ok_or(Error::MaskLength { segment: Some(segment), mask, keys })
+    /// Checks that the mask row of `segment` was built for at least `segment_len` keys, if its length is
+    /// known.
+    pub(crate) fn check_covers_segment(&self, segment: usize, segment_len: usize) -> Result<(), Error> {
+        let Some(length_range) = self.length_range else { return Ok(()) };
+        // A negative row means that the segment is not masked.
+        let Ok(row) = usize::try_from(table_row_index(&self.row_map, segment)) else { return Ok(()) };
+        let mask_len = *self.row_lengths.get(row).unwrap_or(&length_range.max_len);
+        (mask_len >= segment_len).ok_or(Error::MaskLength {
+            segment: Some(segment),
+            mask: mask_len,
+            keys: segment_len,
+        })
     }
 
-    /// The same mask, borrowed for less time. The compiler cannot tell that for every memory.
+    /// Returns the mask with a shorter lifetime. See
+    /// [`LoweredArg::shorten_lifetime`](crate::args::LoweredArg::shorten_lifetime) for why this is needed.
     pub(crate) fn shorten_lifetime<'s>(self) -> Mask<'s, HostMemory>
     where
         'a: 's,
@@ -115,17 +122,19 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self { words, rows, row_map: None, length_range: None, row_lengths: &[] }
     }
 
-    /// Refuses a mask that was made for other lengths. Every engine can tell that without reading a buffer.
-    pub(crate) fn check_declared_lengths(&self, stated: DeclaredLengths) -> Result<(), MaskLengthMismatch> {
+    /// Checks that the mask was built for the segment lengths that the call declares. This check reads no
+    /// buffer, so it works on every engine.
+    pub(crate) fn check_declared_lengths(&self, declared: DeclaredLengths) -> Result<(), MaskLengthMismatch> {
         let Some(MaskLengthRange { min_len, max_len }) = self.length_range else { return Ok(()) };
-        match stated {
+        match declared {
             DeclaredLengths::Exactly(segment_len) if min_len != segment_len => {
                 Err(MaskLengthMismatch { mask_len: min_len, segment_len })
             }
             DeclaredLengths::Exactly(segment_len) if max_len != segment_len => {
                 Err(MaskLengthMismatch { mask_len: max_len, segment_len })
             }
-            // A shared row may meet a segment of any length up to the bound.
+            // No row may exceed the bound. A shared row must also reach the bound, because it applies to
+            // segments of any length up to it.
             DeclaredLengths::AtMost(segment_len)
                 if max_len > segment_len || (max_len < segment_len && self.rows == TableLayout::Shared) =>
             {
@@ -149,8 +158,9 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self::rows_with_pitch(words, pitch, pitch)
     }
 
-    /// Rows of `width` words that begin `pitch` words apart, so they may have gaps or overlap. The buffer may
-    /// end with the last row. This is for the Python package, whose arrays may be views.
+    /// Creates a mask whose rows have `width` words and start `pitch` words apart, so they may have gaps or
+    /// overlap. The buffer needs no gap after the last row. This is for the Python package, whose arrays may
+    /// be strided views.
     #[doc(hidden)]
     #[must_use]
     pub fn rows_with_pitch<W: MaskWord>(
@@ -186,7 +196,8 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self { rows: self.rows.with_row_map(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 
-    /// The mask of a call, for another call whose segments have the `rows` that it names.
+    /// Returns the mask for a derived call, in which segment `i` uses mask row `rows[i]`. A mask that is the
+    /// same for all segments is returned unchanged.
     pub(crate) fn remap_rows(self, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
         if self.rows == TableLayout::Shared && self.row_map.is_none() { self } else { self.row_map(rows) }
     }

@@ -1,4 +1,4 @@
-//! Tables with a row for each segment: masks and page tables.
+//! Masks and page tables. Both are *tables*: buffers of rows, of which each segment uses one.
 
 mod mask;
 mod pages;
@@ -9,18 +9,18 @@ pub(crate) use mask::{DeclaredLengths, MaskLengthMismatch, MaskLengthRange};
 pub use mask::{Mask, MaskWord};
 pub use pages::PageTable;
 
-/// How the buffer of a table is cut into rows.
+/// How the buffer of a table is divided into rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TableLayout {
-    /// The buffer is one row, which all segments share.
+    /// The whole buffer is one row, which all segments share.
     Shared,
-    /// Each segment has a row. More may follow.
+    /// Segment `i` uses row `i`. The buffer may have more rows than there are segments.
     Pitched(Spacing),
-    /// As many rows as fit. The table has a row map.
+    /// A *row map* gives the row of each segment. The table has as many rows as fit in the buffer.
     Mapped(Spacing),
 }
 
-/// Rows of `width` elements, each of which begins `pitch` elements behind the one before.
+/// The geometry of a table's rows: each row has `width` elements, and the rows start `pitch` elements apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Spacing {
     pub(crate) width: usize,
@@ -28,48 +28,50 @@ pub(crate) struct Spacing {
 }
 
 impl Spacing {
-    /// Rows that follow each other without a gap.
+    /// Returns the spacing of rows that have no gaps between them.
     pub(crate) const fn dense(width: usize) -> Self {
         Self { width, pitch: width }
     }
 }
 
 impl TableLayout {
-    /// The elements of a row, in a buffer of `elements`.
-    pub(crate) const fn width(self, elements: usize) -> usize {
+    /// Returns the number of elements per row, for a buffer of `buffer_len` elements.
+    pub(crate) const fn width(self, buffer_len: usize) -> usize {
         match self {
-            Self::Shared => elements,
-            Self::Pitched(rows) | Self::Mapped(rows) => rows.width,
+            Self::Shared => buffer_len,
+            Self::Pitched(spacing) | Self::Mapped(spacing) => spacing.width,
         }
     }
 
-    /// The elements from one row to the next.
+    /// Returns the row stride in elements, which is 0 for a shared row.
     pub(crate) const fn pitch(self) -> usize {
         match self {
             Self::Shared => 0,
-            Self::Pitched(rows) | Self::Mapped(rows) => rows.pitch,
+            Self::Pitched(spacing) | Self::Mapped(spacing) => spacing.pitch,
         }
     }
 
-    /// The number of rows that a row map may name.
-    pub(crate) fn row_count(self, elements: usize, segments: usize) -> usize {
+    /// Returns the number of rows that segments can refer to, for a buffer of `buffer_len` elements.
+    pub(crate) fn row_count(self, buffer_len: usize, segment_count: usize) -> usize {
         match self {
             Self::Shared => 1,
             Self::Mapped(Spacing { width, pitch }) => {
-                let behind_first = elements.checked_sub(width).and_then(|rest| rest.checked_div(pitch));
-                behind_first.map_or(0, |rows| rows + 1)
+                let last_row =
+                    buffer_len.checked_sub(width).and_then(|max_start| max_start.checked_div(pitch));
+                last_row.map_or(0, |row| row + 1)
             }
-            Self::Pitched(_) => segments,
+            Self::Pitched(_) => segment_count,
         }
     }
 
-    /// The rows of a table that gets a row map.
+    /// Returns the layout that the table has once a row map is added.
     const fn with_row_map(self) -> Self {
-        if let Self::Pitched(rows) = self { Self::Mapped(rows) } else { self }
+        if let Self::Pitched(spacing) = self { Self::Mapped(spacing) } else { self }
     }
 }
 
-/// The number of a segment's row, which may be outside the table.
+/// Returns the index of the table row that `segment` uses. The index is not checked, so it may be negative or
+/// beyond the last row.
 #[inline]
 pub(crate) fn table_row_index(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
     row_map.and_then(|map| map.get(segment)).unwrap_or(segment as i128)

@@ -1,4 +1,4 @@
-//! Where the pages of each segment lie.
+//! Page tables, which translate the indices of a segment to slots of a paged cache.
 
 use super::{Spacing, TableLayout};
 use crate::args::{IntView, Integer};
@@ -11,7 +11,7 @@ use crate::memory::{Input, Memory};
 pub struct PageTable<'a, M: Memory> {
     pub(crate) entries: IntView<'a, M>,
     pub(crate) rows: TableLayout,
-    /// The row of each segment. Without a map, segment `i` has row `i`.
+    /// The table row of each segment. Without a map, segment `i` uses row `i`.
     pub(crate) row_map: Option<IntView<'a, M>>,
 }
 

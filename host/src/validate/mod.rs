@@ -1,7 +1,7 @@
-//! Checks of what the host knows, as pure functions over plain numbers.
+//! Validation of the arguments that the host can read, as pure functions of plain numbers.
 //!
-//! An engine calls them before it writes anything. Sums and products have 128 bits, so that no argument
-//! overflows them.
+//! An engine runs these checks before it writes anything. Sizes are computed with 128 bits, so that no
+//! argument can make them overflow. A function named `checked_…` returns the value that it has validated.
 
 pub(crate) mod filters;
 mod host;
@@ -17,7 +17,8 @@ use crate::args::LIMIT;
 use crate::error::{ArgumentName, BufferName, Error};
 use cluster_topk_abi::params::AxisStrides;
 
-/// The bounds of an argument: 0 ≤ hi ≤ 2^31 − 1 and lo ≤ hi. A lower bound below 0 is no fault.
+/// Checks the declared bounds of an argument, and returns the upper bound. They must satisfy
+/// 0 ≤ `hi` ≤ 2^31 − 1 and `lo` ≤ `hi`. The lower bound may be negative.
 pub(crate) fn check_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result<u64, Error> {
     if (0..=i128::from(LIMIT)).contains(&hi) && lo <= hi {
         Ok(hi as u64)
@@ -26,7 +27,9 @@ pub(crate) fn check_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result
     }
 }
 
-/// How many sizes `segments` rows need, `next_n` of which share one.
+/// Validates `next_n`, the number of adjacent rows that share one size, and returns how many sizes `segments`
+/// rows need. `is_sequence` says whether the sizes are a deferred sequence, which a `next_n` above 1
+/// requires.
 #[inline]
 pub(crate) fn required_size_count(segments: u64, next_n: usize, is_sequence: bool) -> Result<u64, Error> {
     let (argument, value) = (ArgumentName::NextN, next_n as i128);
@@ -43,19 +46,22 @@ pub(crate) fn required_size_count(segments: u64, next_n: usize, is_sequence: boo
     }
 }
 
-/// The pitch of `rows` rows of deferred length that state none: the upper `bound` of their lengths. A wrong
-/// one would go unnoticed, so the buffer must have exactly the `elements` that follow from it.
+/// Returns the default pitch of rows with deferred lengths, which is the upper `bound` of the lengths.
+///
+/// A wrong guess would silently select from the wrong keys. So if there are several rows, the length of the
+/// key buffer, `elements`, must be exactly `rows * bound`.
 pub(crate) fn implied_pitch(rows: u64, bound: u64, elements: usize) -> Result<u64, Error> {
-    let is_borne_out = rows < 2 || elements as u64 == rows * bound;
-    if is_borne_out { Ok(bound) } else { Err(Error::PitchMissing { elements, rows, bound }) }
+    let matches_buffer = rows < 2 || elements as u64 == rows * bound;
+    if matches_buffer { Ok(bound) } else { Err(Error::PitchMissing { elements, rows, bound }) }
 }
 
-/// The bound of the longest segment: that declared, else the largest there may be.
+/// Returns the declared maximum segment length, or 2^31 − 1 if none was declared.
 pub(crate) fn checked_max_length(max_length: Option<i128>) -> Result<u64, Error> {
     max_length.map_or(Ok(LIMIT as u64), |bound| check_bounds(ArgumentName::SegmentSize, 0, bound))
 }
 
-/// A number of segments, for a launch that spends `cluster_width` thread blocks on each.
+/// Checks the number of segments for a launch with `cluster_width` thread blocks per segment. Pass a width of
+/// 1 to check only the general limit of 2^31 − 1.
 pub(crate) fn checked_segment_count(count: i128, cluster_width: u32) -> Result<u64, Error> {
     let limit = LIMIT as u64 / u64::from(cluster_width.max(1));
     match u64::try_from(count) {
@@ -71,7 +77,8 @@ pub(crate) fn checked_segment_count(count: i128, cluster_width: u32) -> Result<u
     }
 }
 
-/// A size the host knows: at most its bound; a negative one is an empty segment.
+/// Checks a segment length against its upper bound `hi`. A negative length is valid, and is returned as 0.
+/// `segment` and `lo` are only used in the error.
 pub(crate) fn checked_segment_size(
     segment: Option<usize>,
     value: i128,
@@ -84,7 +91,7 @@ pub(crate) fn checked_segment_size(
     Ok(usize::try_from(value.max(0)).unwrap_or(0))
 }
 
-/// A `k` the host knows: within its bounds and not negative.
+/// Checks that a value of `k` is within `lo..=hi`, and is not negative. `segment` is only used in the error.
 #[inline]
 pub(crate) fn checked_k(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
     let lo = lo.max(0);
@@ -95,13 +102,15 @@ pub(crate) fn checked_k(segment: Option<usize>, value: i128, lo: i128, hi: i128)
     }
 }
 
-/// A buffer of at least `required` elements.
+/// Checks that a buffer of `given` elements has at least `required` elements.
 pub(crate) fn check_buffer_len(buffer: BufferName, required: u128, given: usize) -> Result<(), Error> {
     let given = given as u128;
     (required <= given).ok_or(Error::BufferTooShort { buffer, required, given })
 }
 
-/// The elements of the key buffer up to the last key of `rows` rows of `size` keys; 0 where there is no key.
+/// Returns the buffer length that `rows` rows of `size` keys need, which is one more than the offset of the
+/// last key, or 0 if there are no keys. Rows start `pitch` elements apart, and keys are `stride` elements
+/// apart.
 pub(crate) fn elements_spanned_by_rows(rows: u64, pitch: u64, size: u64, stride: usize) -> u128 {
     if rows == 0 || size == 0 {
         return 0;
@@ -109,7 +118,8 @@ pub(crate) fn elements_spanned_by_rows(rows: u64, pitch: u64, size: u64, stride:
     u128::from(rows - 1) * u128::from(pitch) + u128::from(size - 1) * stride as u128 + 1
 }
 
-/// The elements of an output whose `rows` get `length` each.
+/// Returns the buffer length that an output with `rows` rows of `length` elements needs. Also checks that the
+/// `pitch` keeps the rows from overlapping.
 pub(crate) fn required_output_len(rows: usize, length: usize, pitch: usize) -> Result<u128, Error> {
     let [rows, required, given] = [rows, length, pitch].map(|count| count as u64);
     if rows > 1 && given < required {
@@ -118,109 +128,110 @@ pub(crate) fn required_output_len(rows: usize, length: usize, pitch: usize) -> R
     Ok(elements_spanned_by_rows(rows, given, required, 1))
 }
 
-/// The output rows of a request.
+/// The validated geometry of the rows of an output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutputRows {
-    /// The most items that are selected or filled in a row.
+    /// The maximum number of elements that are written to one row, including padding.
     pub(crate) row_len: u64,
     pub(crate) pitch: u64,
-    /// The elements that every output must hold.
+    /// The minimum length of the output buffer.
     pub(crate) required_elements: u128,
 }
 
-/// The output rows by the declared bounds, so that they do not depend on numbers in device memory. `name` is
-/// that of the pitch.
+/// Checks the output pitch, which defaults to `max_k`, and returns the geometry of the output rows.
+///
+/// `max_k` and `max_size` are the declared bounds of `k` and of the segment length, so the result does not
+/// depend on values in device memory. `is_filled` says whether short rows are padded up to `k`.
 pub(crate) fn checked_output_rows(
     segments: u64,
     max_k: u64,
     max_size: u64,
-    name: ArgumentName,
+    pitch_name: ArgumentName,
     pitch: Option<usize>,
     is_filled: bool,
 ) -> Result<OutputRows, Error> {
-    let row = if is_filled { max_k } else { max_k.min(max_size) };
+    let row_len = if is_filled { max_k } else { max_k.min(max_size) };
     let pitch = pitch.map_or(max_k, |pitch| pitch as u64);
-    if segments > 1 && pitch < row {
-        return Err(Error::PitchTooSmall { argument: name, required: row, given: pitch });
+    if segments > 1 && pitch < row_len {
+        return Err(Error::PitchTooSmall { argument: pitch_name, required: row_len, given: pitch });
     }
-    let required_elements = match (segments, row) {
-        (0, _) | (_, 0) => 0,
-        _ => u128::from(segments - 1) * u128::from(pitch) + u128::from(row),
-    };
-    Ok(OutputRows { row_len: row, pitch, required_elements })
+    let required_elements = elements_spanned_by_rows(segments, pitch, row_len, 1);
+    Ok(OutputRows { row_len, pitch, required_elements })
 }
 
-/// The number of lines of an array of that shape along its middle axis, and how they lie, `element_stride`
-/// elements from one to the next. They are declared to have at most `max_length` keys.
+/// Validates segments that run along the middle axis of an array, and returns their number and their strides.
+/// Adjacent elements of the array are `element_stride` apart, and `max_length` is the declared bound of
+/// `length`.
 pub(crate) fn resolve_axis(
     [outer, length, inner]: [i128; 3],
     element_stride: usize,
     max_length: i128,
 ) -> Result<(u64, AxisStrides), Error> {
-    let lines = checked_segment_count(outer.saturating_mul(inner), 1)?;
+    let segments = checked_segment_count(outer.saturating_mul(inner), 1)?;
     check_bounds(ArgumentName::SegmentSize, 0, max_length)?;
     checked_segment_size(None, length, 0, max_length)?;
     let outer_stride = length.saturating_mul(inner).saturating_mul(element_stride as i128);
     let outer_stride = u64::try_from(outer_stride).unwrap_or(u64::MAX);
-    // Not more than there are lines, unless there are none.
+    // `inner` is at most the number of segments, so it fits. The exception is an empty array, whose strides
+    // are not used.
     let inner_size = u32::try_from(inner.max(1)).unwrap_or(1);
-    Ok((lines, AxisStrides { outer_stride, inner_stride: element_stride as u64, inner_size, reserved: 0 }))
+    Ok((segments, AxisStrides { outer_stride, inner_stride: element_stride as u64, inner_size, reserved: 0 }))
 }
 
-/// The elements of the key buffer up to the last key of `lines` lines of `length` keys along an axis.
-pub(crate) fn elements_spanned_by_axis(axis: AxisStrides, lines: u64, length: u64) -> u128 {
-    if lines == 0 || length == 0 {
+/// Returns the buffer length that `segments` segments of `length` keys along an axis need.
+pub(crate) fn elements_spanned_by_axis(axis: AxisStrides, segments: u64, length: u64) -> u128 {
+    if segments == 0 || length == 0 {
         return 0;
     }
-    // The last line ends behind all others.
-    u128::from(lines) * u128::from(length) * u128::from(axis.inner_stride) - u128::from(axis.inner_stride) + 1
+    // The segments cover the whole array, so the last key is the array's last element.
+    let array_len = u128::from(segments) * u128::from(length);
+    (array_len - 1) * u128::from(axis.inner_stride) + 1
 }
 
-/// [`checked_output_rows`] along an axis: `pitch` items lie between lines that are [`AxisStrides::inner`] apart.
+/// Like [`checked_output_rows`], for an output of shape `[outer, pitch, inner]`, where `inner` is
+/// [`AxisStrides::inner_size`]. With [`AxisStrides::NONE`], the two functions give the same result.
 pub(crate) fn checked_axis_output_rows(
     axis: AxisStrides,
     segments: u64,
     max_k: u64,
     max_size: u64,
-    name: ArgumentName,
+    pitch_name: ArgumentName,
     pitch: Option<usize>,
     is_filled: bool,
 ) -> Result<OutputRows, Error> {
     let inner = u64::from(axis.inner_size);
-    let rows = checked_output_rows(segments.div_ceil(inner), max_k, max_size, name, pitch, is_filled)?;
+    let rows = checked_output_rows(segments.div_ceil(inner), max_k, max_size, pitch_name, pitch, is_filled)?;
     Ok(OutputRows { required_elements: rows.required_elements * u128::from(inner), ..rows })
 }
 
-/// The rows of an output that is filled up to its pitch, along an axis or not. `name` is that of the pitch.
+/// Like [`checked_output_rows`], for an output whose rows are padded up to the full pitch. The result also
+/// holds for segments along an axis.
 pub(crate) fn checked_full_pitch_rows(
     segments: u64,
     max_k: u64,
-    name: ArgumentName,
+    pitch_name: ArgumentName,
     pitch: Option<usize>,
 ) -> Result<OutputRows, Error> {
     let pitch = pitch.map_or(max_k, |pitch| pitch as u64);
     if segments > 0 && pitch < max_k {
-        return Err(Error::PitchTooSmall { argument: name, required: max_k, given: pitch });
+        return Err(Error::PitchTooSmall { argument: pitch_name, required: max_k, given: pitch });
     }
     Ok(OutputRows { row_len: pitch, pitch, required_elements: u128::from(segments) * u128::from(pitch) })
 }
 
-/// Checks that no output shares bytes with an input or another output. Each entry is a name, an address and a
-/// length in bytes.
-pub(crate) fn check_no_overlap(
-    written: &[(BufferName, u64, u64)],
-    read: &[(BufferName, u64, u64)],
-) -> Result<(), Error> {
-    let overlap = |a: &(BufferName, u64, u64), b: &(BufferName, u64, u64)| {
-        a.2 > 0
-            && b.2 > 0
-            && u128::from(a.1) < u128::from(b.1) + u128::from(b.2)
-            && u128::from(b.1) < u128::from(a.1) + u128::from(a.2)
-    };
-    for (i, first) in written.iter().enumerate() {
-        let others = written[i + 1..].iter().chain(read);
-        if let Some(second) = others.into_iter().find(|second| overlap(first, second)) {
-            return Err(Error::Overlap { first: first.0, second: second.0 });
+/// A buffer's name, its address, and its length in bytes.
+type BufferSpan = (BufferName, u64, u64);
+
+/// Checks that no output overlaps an input or another output. Inputs may overlap each other.
+pub(crate) fn check_no_overlap(outputs: &[BufferSpan], inputs: &[BufferSpan]) -> Result<(), Error> {
+    let byte_range = |address: u64, len: u64| u128::from(address)..u128::from(address) + u128::from(len);
+    for (i, &(first, address, len)) in outputs.iter().enumerate() {
+        let output = byte_range(address, len);
+        for &(second, address, len) in outputs[i + 1..].iter().chain(inputs) {
+            let other = byte_range(address, len);
+            if output.start.max(other.start) < output.end.min(other.end) {
+                return Err(Error::Overlap { first, second });
+            }
         }
     }
     Ok(())
@@ -233,33 +244,33 @@ mod tests {
     const MAX_COUNT: i128 = i32::MAX as i128;
 
     #[test]
-    fn bounds_lie_within_the_limit() {
-        let k = |lo, hi| check_bounds(ArgumentName::K, lo, hi);
+    fn bounds_must_be_ordered_and_within_the_limit() {
+        let check_k_bounds = |lo, hi| check_bounds(ArgumentName::K, lo, hi);
         for (lo, hi) in [(0, 0), (-9, 0), (5, 5), (0, MAX_COUNT), (MAX_COUNT, MAX_COUNT)] {
-            assert_eq!(k(lo, hi), Ok(hi as u64));
+            assert_eq!(check_k_bounds(lo, hi), Ok(hi as u64));
         }
         for (lo, hi) in [(0, -1), (-9, -1), (6, 5), (0, MAX_COUNT + 1), (MAX_COUNT + 1, MAX_COUNT + 1)] {
-            assert_eq!(k(lo, hi), Err(Error::BadBounds { argument: ArgumentName::K, lo, hi }));
+            assert_eq!(check_k_bounds(lo, hi), Err(Error::BadBounds { argument: ArgumentName::K, lo, hi }));
         }
     }
 
-    /// A grid has 2^31 − 1 blocks at most.
+    /// A launch can have at most 2^31 − 1 blocks.
     #[test]
-    fn segments_share_the_blocks_of_a_grid() {
+    fn segment_limit_is_divided_by_the_cluster_width() {
         for (cluster_width, limit) in [(0, MAX_COUNT), (1, MAX_COUNT), (2, (1 << 30) - 1), (8, (1 << 28) - 1)]
         {
             for count in [0, 1, limit] {
                 assert_eq!(checked_segment_count(count, cluster_width), Ok(count as u64));
             }
             for given in [limit + 1, i64::MAX.into(), i128::MAX] {
-                let refused =
+                let error =
                     Error::TooManySegments { given: given as u128, limit: limit as u64, cluster_width };
-                assert_eq!(checked_segment_count(given, cluster_width), Err(refused));
+                assert_eq!(checked_segment_count(given, cluster_width), Err(error));
             }
             for value in [-1, i128::MIN] {
                 let argument = ArgumentName::SegmentCount;
-                let refused = Error::OutOfBounds { argument, segment: None, lo: 0, hi: limit, value };
-                assert_eq!(checked_segment_count(value, cluster_width), Err(refused));
+                let error = Error::OutOfBounds { argument, segment: None, lo: 0, hi: limit, value };
+                assert_eq!(checked_segment_count(value, cluster_width), Err(error));
             }
         }
     }
@@ -269,115 +280,132 @@ mod tests {
         for (value, size) in [(-3, 0), (0, 0), (7, 7), (9, 9)] {
             assert_eq!(checked_segment_size(Some(4), value, 5, 9), Ok(size));
         }
-        let outside =
+        let out_of_bounds =
             |argument, lo, value| Error::OutOfBounds { argument, segment: Some(4), lo, hi: 9, value };
-        assert_eq!(checked_segment_size(Some(4), 10, 5, 9), Err(outside(ArgumentName::SegmentSize, 5, 10)));
+        assert_eq!(
+            checked_segment_size(Some(4), 10, 5, 9),
+            Err(out_of_bounds(ArgumentName::SegmentSize, 5, 10))
+        );
         for k in [5, 9] {
             assert_eq!(checked_k(Some(4), k, 5, 9), Ok(k as usize));
         }
         for k in [-1, 4, 10] {
-            assert_eq!(checked_k(Some(4), k, 5, 9), Err(outside(ArgumentName::K, 5, k)));
+            assert_eq!(checked_k(Some(4), k, 5, 9), Err(out_of_bounds(ArgumentName::K, 5, k)));
         }
         assert_eq!(checked_k(Some(4), 0, -5, 9), Ok(0));
-        assert_eq!(checked_k(Some(4), -1, -5, 9), Err(outside(ArgumentName::K, 0, -1)));
+        assert_eq!(checked_k(Some(4), -1, -5, 9), Err(out_of_bounds(ArgumentName::K, 0, -1)));
     }
 
     #[test]
-    fn empty_buffers_share_no_bytes() {
+    fn empty_buffers_never_overlap() {
         let buffer = |address, bytes| (BufferName::Keys, address, bytes);
-        for (written, read, overlaps) in
+        for (output, input, overlaps) in
             [((100, 8), (104, 8), true), ((100, 0), (96, 8), false), ((96, 8), (100, 0), false)]
         {
-            let [written, read] = [written, read].map(|(address, bytes)| buffer(address, bytes));
-            assert_eq!(check_no_overlap(&[written], &[read]).is_err(), overlaps, "{written:?} {read:?}");
+            let [output, input] = [output, input].map(|(address, bytes)| buffer(address, bytes));
+            assert_eq!(check_no_overlap(&[output], &[input]).is_err(), overlaps, "{output:?} {input:?}");
         }
     }
 
     #[test]
-    fn buffers_may_be_longer() {
-        let given = |given| check_buffer_len(BufferName::Keys, 5, given);
-        assert_eq!((given(5), given(6)), (Ok(()), Ok(())));
-        assert_eq!(given(4), Err(Error::BufferTooShort { buffer: BufferName::Keys, required: 5, given: 4 }));
+    fn buffer_may_be_longer_than_required() {
+        let check_len = |len| check_buffer_len(BufferName::Keys, 5, len);
+        assert_eq!((check_len(5), check_len(6)), (Ok(()), Ok(())));
+        assert_eq!(
+            check_len(4),
+            Err(Error::BufferTooShort { buffer: BufferName::Keys, required: 5, given: 4 })
+        );
     }
 
-    /// Along the middle axis of an array of shape [2, 5, 3], every second element of the buffer.
+    /// The array has the shape `[2, 5, 3]`, and occupies every second element of the buffer.
     #[test]
-    fn lines_of_an_array() {
-        let (lines, axis) = resolve_axis([2, 5, 3], 2, MAX_COUNT).unwrap();
+    fn strides_and_buffer_sizes_along_an_axis() {
+        let (segments, axis) = resolve_axis([2, 5, 3], 2, MAX_COUNT).unwrap();
         assert_eq!(
-            (lines, axis),
+            (segments, axis),
             (6, AxisStrides { outer_stride: 30, inner_stride: 2, inner_size: 3, reserved: 0 })
         );
-        let last = (0..lines).map(|line| axis.first_key_offset(line) + 4 * 3 * 2).max().unwrap();
-        assert_eq!(elements_spanned_by_axis(axis, lines, 5), u128::from(last + 1));
+        let last_key_offset =
+            (0..segments).map(|segment| axis.first_key_offset(segment) + 4 * 3 * 2).max().unwrap();
+        assert_eq!(elements_spanned_by_axis(axis, segments, 5), u128::from(last_key_offset + 1));
         let argument = ArgumentName::OutputPitch;
-        let rows = |pitch, filled| checked_axis_output_rows(axis, lines, 7, 5, argument, pitch, filled);
+        let rows =
+            |pitch, is_filled| checked_axis_output_rows(axis, segments, 7, 5, argument, pitch, is_filled);
         assert_eq!(rows(None, false), Ok(OutputRows { row_len: 5, pitch: 7, required_elements: 3 * 12 }));
         assert_eq!(rows(Some(5), false), Ok(OutputRows { row_len: 5, pitch: 5, required_elements: 3 * 10 }));
         assert_eq!(rows(Some(5), true), Err(Error::PitchTooSmall { argument, required: 7, given: 5 }));
         assert_eq!(resolve_axis([2, 0, 3], 1, MAX_COUNT).unwrap().0, 6);
         assert_eq!(resolve_axis([0, 5, 3], 1, MAX_COUNT).unwrap().0, 0);
-        for (shape, most) in [([1, 1 << 31, 1], MAX_COUNT), ([1 << 31, 1, 1], MAX_COUNT), ([2, 5, 3], 4)] {
-            assert!(resolve_axis(shape, 1, most).is_err());
-        }
-    }
-
-    /// One more than the largest element that a key has.
-    #[test]
-    fn rows_reach_their_last_key() {
-        for (rows, size, pitch, stride) in (0..4)
-            .flat_map(|rows| (0..4).flat_map(move |size| (0..9).map(move |i| (rows, size, i / 3, i % 3 + 1))))
+        for (shape, max_length) in
+            [([1, 1 << 31, 1], MAX_COUNT), ([1 << 31, 1, 1], MAX_COUNT), ([2, 5, 3], 4)]
         {
-            let elements = (0..rows).flat_map(|row| (0..size).map(move |key| row * pitch + key * stride));
-            let expected = elements.max().map_or(0, |last| u128::from(last + 1));
-            assert_eq!(
-                elements_spanned_by_rows(rows, pitch, size, stride as usize),
-                expected,
-                "{rows} {size} {pitch} {stride}"
-            );
+            assert!(resolve_axis(shape, 1, max_length).is_err());
         }
-        let most = u128::from(u64::MAX);
-        assert_eq!(elements_spanned_by_rows(3, u64::MAX, 5, usize::MAX), 6 * most + 1);
     }
 
     #[test]
-    fn output_rows_hold_what_is_selected_or_filled() {
+    fn span_of_rows_ends_just_after_the_last_key() {
+        for (rows, size) in (0..4).flat_map(|rows| (0..4).map(move |size| (rows, size))) {
+            for (pitch, stride) in (0..3).flat_map(|pitch| (1..=3).map(move |stride| (pitch, stride))) {
+                let offsets = (0..rows).flat_map(|row| (0..size).map(move |key| row * pitch + key * stride));
+                let expected = offsets.max().map_or(0, |last| u128::from(last + 1));
+                assert_eq!(
+                    elements_spanned_by_rows(rows, pitch, size, stride as usize),
+                    expected,
+                    "{rows} {size} {pitch} {stride}"
+                );
+            }
+        }
+        // The largest pitch and stride do not overflow.
+        assert_eq!(elements_spanned_by_rows(3, u64::MAX, 5, usize::MAX), 6 * u128::from(u64::MAX) + 1);
+    }
+
+    #[test]
+    fn output_rows_have_room_for_items_and_padding() {
         let argument = ArgumentName::KeysPitch;
-        let rows = |segments, pitch, filled| checked_output_rows(segments, 7, 4, argument, pitch, filled);
+        let rows =
+            |segments, pitch, is_filled| checked_output_rows(segments, 7, 4, argument, pitch, is_filled);
         let expected =
-            |len, pitch, required_elements| Ok(OutputRows { row_len: len, pitch, required_elements });
-        // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
+            |row_len, pitch, required_elements| Ok(OutputRows { row_len, pitch, required_elements });
+        // With k = 7 and segments of 4 keys, a row needs 4 elements without padding, and 7 with padding.
         assert_eq!(rows(3, None, false), expected(4, 7, 18));
         assert_eq!(rows(3, None, true), expected(7, 7, 21));
         assert_eq!(rows(3, Some(4), false), expected(4, 4, 12));
         assert_eq!(rows(3, Some(3), false), Err(Error::PitchTooSmall { argument, required: 4, given: 3 }));
         assert_eq!(rows(2, Some(6), true), Err(Error::PitchTooSmall { argument, required: 7, given: 6 }));
-        // A pitch lies between rows.
+        // With fewer than two rows, any pitch is valid.
         assert_eq!(rows(1, Some(0), false), expected(4, 0, 4));
         assert_eq!(rows(0, Some(0), true), expected(7, 0, 0));
         assert_eq!(checked_output_rows(3, 0, 4, argument, None, false), expected(0, 0, 0));
         assert_eq!(checked_output_rows(3, 7, 0, argument, Some(0), false), expected(0, 0, 0));
     }
 
-    /// Every pair of places of two buffers of up to three bytes, in every pair of roles.
+    /// Slides a buffer of 0 to 3 bytes across an output of 2 bytes, first as an output and then as an input.
     #[test]
-    fn outputs_share_memory_with_nothing() {
+    fn only_overlaps_with_an_output_are_rejected() {
         use BufferName::{IndicesOut, Keys, KeysOut, Offsets};
-        for (at, len) in (0..24u64).map(|i| (i / 4, i % 4)) {
-            // Between others, so that the order of the buffers does not matter.
-            let (far, near) = ((Keys, 100, 9), |name| (name, 1000, 2));
-            let other = |name| (name, 998 + at, len);
-            let shared = (at..at + len).any(|byte| byte == 2 || byte == 3);
+        // The distant buffers overlap nothing. They show that the check goes beyond the first entry of a
+        // list.
+        let distant_input = (Keys, 100, 9);
+        let fixed = |name| (name, 1000, 2);
+        for (address, len) in (998..1004u64).flat_map(|address| (0..4).map(move |len| (address, len))) {
+            let sliding = |name| (name, address, len);
+            let overlaps = (address..address + len).any(|byte| byte == 1000 || byte == 1001);
             let expected =
-                |first, second| if shared { Err(Error::Overlap { first, second }) } else { Ok(()) };
-            let outputs = [near(KeysOut), other(IndicesOut)];
-            assert_eq!(check_no_overlap(&outputs, &[far]), expected(KeysOut, IndicesOut), "{at} {len}");
-            let outputs = [(IndicesOut, 50, 8), near(KeysOut)];
-            let inputs = [far, other(Offsets)];
-            assert_eq!(check_no_overlap(&outputs, &inputs), expected(KeysOut, Offsets), "{at} {len}");
-            // Inputs are only read.
-            assert_eq!(check_no_overlap(&[(KeysOut, 50, 8)], &[near(Keys), other(Offsets)]), Ok(()));
+                |first, second| if overlaps { Err(Error::Overlap { first, second }) } else { Ok(()) };
+            let outputs = [fixed(KeysOut), sliding(IndicesOut)];
+            assert_eq!(
+                check_no_overlap(&outputs, &[distant_input]),
+                expected(KeysOut, IndicesOut),
+                "{address} {len}"
+            );
+            let outputs = [(IndicesOut, 50, 8), fixed(KeysOut)];
+            let inputs = [distant_input, sliding(Offsets)];
+            assert_eq!(check_no_overlap(&outputs, &inputs), expected(KeysOut, Offsets), "{address} {len}");
+            // Two inputs may overlap, because they are only read.
+            assert_eq!(check_no_overlap(&[(KeysOut, 50, 8)], &[fixed(Keys), sliding(Offsets)]), Ok(()));
         }
+        // A buffer at the end of the address space does not wrap around to address 0.
         assert_eq!(check_no_overlap(&[(KeysOut, u64::MAX - 3, 4), (IndicesOut, 0, 4)], &[]), Ok(()));
     }
 }

@@ -1,4 +1,4 @@
-//! Checks of masks, page tables, and the indices that offsets and page tables lead to.
+//! Validation of the sizes of masks and page tables, and of the range of translated indices.
 
 use super::{check_buffer_len, elements_spanned_by_rows};
 use crate::args::LIMIT;
@@ -6,33 +6,38 @@ use crate::error::{ArgumentName, BufferName, Error};
 use crate::table::{Spacing, TableLayout};
 use core::ops::RangeInclusive;
 
-/// The elements of a row of a table, which must be `needed` at least. `names` are those of its buffer and its
-/// pitch.
+/// Checks that each row of a mask or page table has at least `min_width` elements, and that its buffer is
+/// long enough for `segments` segments. Returns the number of elements per row.
 fn checked_table_width(
     buffer: BufferName,
-    argument: ArgumentName,
-    (elements, rows): (usize, TableLayout),
+    pitch_name: ArgumentName,
+    (buffer_len, layout): (usize, TableLayout),
     segments: u64,
-    needed: u64,
+    min_width: u64,
 ) -> Result<u64, Error> {
-    let required = match rows {
-        TableLayout::Shared => u128::from(segments.min(1) * needed),
+    let required = match layout {
+        TableLayout::Shared => u128::from(segments.min(1) * min_width),
         TableLayout::Pitched(Spacing { width, .. }) | TableLayout::Mapped(Spacing { width, .. })
-            if segments > 0 && (width as u64) < needed =>
+            if segments > 0 && (width as u64) < min_width =>
         {
-            return Err(Error::PitchTooSmall { argument, required: needed, given: width as u64 });
+            return Err(Error::PitchTooSmall {
+                argument: pitch_name,
+                required: min_width,
+                given: width as u64,
+            });
         }
         TableLayout::Pitched(Spacing { width, pitch }) => {
             elements_spanned_by_rows(segments, pitch as u64, width as u64, 1)
         }
-        // The row map says which rows are needed.
+        // Which rows are needed depends on the row map, whose entries are checked separately.
         TableLayout::Mapped(_) => 0,
     };
-    check_buffer_len(buffer, required, elements)?;
-    Ok(rows.width(elements) as u64)
+    check_buffer_len(buffer, required, buffer_len)?;
+    Ok(layout.width(buffer_len) as u64)
 }
 
-/// The entries of a row of a page table. The longest segment has `length` keys as far as the host knows.
+/// Checks the page size, and that the rows of a page table cover `length` keys. Returns the number of entries
+/// per row. `table` is the length of the buffer and its layout.
 pub(crate) fn checked_page_table_width(
     table: (usize, TableLayout),
     page_size: usize,
@@ -41,12 +46,13 @@ pub(crate) fn checked_page_table_width(
 ) -> Result<u64, Error> {
     IndexRange { argument: ArgumentName::PageSize, range: 1..=LIMIT.into() }
         .check_contains(None, page_size as i128)?;
-    // One entry at least: an engine reads the last one for an index beyond.
-    let needed = length.div_ceil(page_size as u64).max(1);
-    checked_table_width(BufferName::PageTable, ArgumentName::PageTablePitch, table, segments, needed)
+    // A row needs at least one entry, because the engine uses the last entry for any index beyond the row.
+    let min_width = length.div_ceil(page_size as u64).max(1);
+    checked_table_width(BufferName::PageTable, ArgumentName::PageTablePitch, table, segments, min_width)
 }
 
-/// The words of a row of a mask. The longest segment has `length` keys as far as the host knows.
+/// Checks that the rows of a mask cover `length` keys, and returns the number of words per row. `mask` is the
+/// length of the buffer and its layout.
 pub(crate) fn checked_mask_width(
     mask: (usize, TableLayout),
     segments: u64,
@@ -55,9 +61,11 @@ pub(crate) fn checked_mask_width(
     checked_table_width(BufferName::Mask, ArgumentName::MaskPitch, mask, segments, length.div_ceil(32))
 }
 
-/// The values that an index may have on its way to the output.
+/// The valid range of an index: either the values that the output type can hold, or the indices that a page
+/// table can translate.
 #[derive(Clone, Debug)]
 pub(crate) struct IndexRange {
+    /// The name of the index in error messages.
     argument: ArgumentName,
     pub(crate) range: RangeInclusive<i128>,
 }
@@ -65,6 +73,7 @@ pub(crate) struct IndexRange {
 impl IndexRange {
     pub(crate) const U32: Self = Self::for_output(0, u32::MAX as i128);
     pub(crate) const I32: Self = Self::for_output(i32::MIN as i128, i32::MAX as i128);
+    /// The range ends at `i64::MAX`, because the engines write a `u64` index as an `i64`.
     pub(crate) const U64: Self = Self::for_output(0, i64::MAX as i128);
     pub(crate) const I64: Self = Self::for_output(i64::MIN as i128, i64::MAX as i128);
 
@@ -72,12 +81,14 @@ impl IndexRange {
         Self { argument: ArgumentName::OutputIndex, range: lo..=hi }
     }
 
-    /// What a row of a page table translates. Engines hold the sum of index and offset as an `i64`.
+    /// Returns the indices that a row of `pages` entries can translate. The range ends at `i64::MAX` at the
+    /// latest, because the engines compute the sum of an index and its offset as an `i64`.
     pub(crate) fn for_page_table(pages: u64, page_size: usize) -> Self {
         let last = (i128::from(pages) * page_size as i128 - 1).min(i64::MAX.into());
         Self { argument: ArgumentName::PagedIndex, range: 0..=last }
     }
 
+    /// Checks that `value` is in the range. `segment` is only used in the error.
     pub(crate) fn check_contains(&self, segment: Option<usize>, value: i128) -> Result<(), Error> {
         let (argument, lo, hi) = (self.argument, *self.range.start(), *self.range.end());
         if self.range.contains(&value) {
@@ -87,14 +98,14 @@ impl IndexRange {
         }
     }
 
-    /// The same for the indices of a segment of so many `keys`, which count from the `first`. It names the
-    /// least that is outside.
-    pub(crate) fn check_contains_range(&self, segment: usize, first: i128, keys: u64) -> Result<(), Error> {
-        if keys == 0 {
+    /// Checks that the `count` indices from `first` on are all in the range. The error reports the first
+    /// index that is not.
+    pub(crate) fn check_contains_range(&self, segment: usize, first: i128, count: u64) -> Result<(), Error> {
+        if count == 0 {
             return Ok(());
         }
         self.check_contains(Some(segment), first)?;
-        self.check_contains(Some(segment), (first + i128::from(keys - 1)).min(self.range.end() + 1))
+        self.check_contains(Some(segment), (first + i128::from(count - 1)).min(self.range.end() + 1))
     }
 }
 
@@ -109,36 +120,40 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_row_covers_the_longest_segment() {
-        let mask = |words, length| checked_mask_width((words, Shared), 3, length);
-        assert_eq!((mask(7, 224), mask(0, 0)), (Ok(7), Ok(0)));
-        assert_eq!(mask(7, 225), too_short(BufferName::Mask, 8, 7));
+    fn a_shared_row_must_cover_the_longest_segment() {
+        let mask_width = |words, length| checked_mask_width((words, Shared), 3, length);
+        assert_eq!((mask_width(7, 224), mask_width(0, 0)), (Ok(7), Ok(0)));
+        assert_eq!(mask_width(7, 225), too_short(BufferName::Mask, 8, 7));
     }
 
     #[test]
-    fn the_last_row_needs_no_gap_behind_it() {
-        let rows = Spacing { width: 2, pitch: 5 };
-        assert_eq!(checked_mask_width((12, Pitched(rows)), 3, 64), Ok(2));
-        assert_eq!(checked_mask_width((11, Pitched(rows)), 3, 64), too_short(BufferName::Mask, 12, 11));
-        assert_eq!([1, 2, 11, 12].map(|words| TableLayout::Mapped(rows).row_count(words, 9)), [0, 1, 2, 3]);
+    fn the_last_row_needs_no_trailing_gap() {
+        let spacing = Spacing { width: 2, pitch: 5 };
+        assert_eq!(checked_mask_width((12, Pitched(spacing)), 3, 64), Ok(2));
+        assert_eq!(checked_mask_width((11, Pitched(spacing)), 3, 64), too_short(BufferName::Mask, 12, 11));
+        assert_eq!(
+            [1, 2, 11, 12].map(|words| TableLayout::Mapped(spacing).row_count(words, 9)),
+            [0, 1, 2, 3]
+        );
     }
 
     #[test]
-    fn a_stated_pitch_covers_the_longest_segment() {
-        let narrow = |argument, required, given| Err(Error::PitchTooSmall { argument, required, given });
-        let mask = |words, length| checked_mask_width((words, Pitched(Spacing::dense(2))), 3, length);
-        assert_eq!([mask(6, 64), mask(7, 64), mask(600, 1)], [Ok(2), Ok(2), Ok(2)]);
-        assert_eq!(mask(5, 1), too_short(BufferName::Mask, 6, 5));
-        assert_eq!(mask(600, 65), narrow(ArgumentName::MaskPitch, 3, 2));
-        let pages = |pitch, segments, length| {
+    fn a_pitched_row_must_cover_the_longest_segment() {
+        let pitch_too_small =
+            |argument, required, given| Err(Error::PitchTooSmall { argument, required, given });
+        let mask_width = |words, length| checked_mask_width((words, Pitched(Spacing::dense(2))), 3, length);
+        assert_eq!([mask_width(6, 64), mask_width(7, 64), mask_width(600, 1)], [Ok(2), Ok(2), Ok(2)]);
+        assert_eq!(mask_width(5, 1), too_short(BufferName::Mask, 6, 5));
+        assert_eq!(mask_width(600, 65), pitch_too_small(ArgumentName::MaskPitch, 3, 2));
+        let page_table_width = |pitch, segments, length| {
             checked_page_table_width((100, Pitched(Spacing::dense(pitch))), 10, segments, length)
         };
-        assert_eq!([pages(4, 3, 40), pages(0, 0, 40)], [Ok(4), Ok(0)]);
-        assert_eq!(pages(4, 3, 41), narrow(ArgumentName::PageTablePitch, 5, 4));
-        assert_eq!(pages(0, 3, 0), narrow(ArgumentName::PageTablePitch, 1, 0));
+        assert_eq!([page_table_width(4, 3, 40), page_table_width(0, 0, 40)], [Ok(4), Ok(0)]);
+        assert_eq!(page_table_width(4, 3, 41), pitch_too_small(ArgumentName::PageTablePitch, 5, 4));
+        assert_eq!(page_table_width(0, 3, 0), pitch_too_small(ArgumentName::PageTablePitch, 1, 0));
         for page_size in [0, 1 << 31] {
-            let refused = checked_page_table_width((12, Pitched(Spacing::dense(4))), page_size, 3, 1);
-            assert_matches!(refused, Err(Error::OutOfBounds { lo: 1, .. }));
+            let result = checked_page_table_width((12, Pitched(Spacing::dense(4))), page_size, 3, 1);
+            assert_matches!(result, Err(Error::OutOfBounds { lo: 1, .. }));
         }
     }
 }

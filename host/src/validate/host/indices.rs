@@ -1,4 +1,5 @@
-//! Checks that offsets and page tables lead to indices that the output holds.
+//! Checks that the indices of a call are still valid after index offsets and a page table are applied. The
+//! page table must cover every index, and every result must fit the output type.
 
 use super::{HostSegment, HostShape};
 use crate::args::{ArgSource, IntView};
@@ -11,17 +12,19 @@ use crate::table::table_row_index;
 use crate::validate::IndexRange;
 use cluster_topk_abi::key_order::KeyBits;
 
-/// What becomes of the indices of a call, as far as the host has the numbers.
+/// The index translation of a call, as far as the host knows it.
 pub(super) struct HostIndexMap<'a> {
+    /// The index offsets, or `None` if they are unknown. A call without offsets has an immediate offset of 0.
     pub(super) offsets: Option<ArgSource<'a, HostMemory>>,
     pub(super) page_table: Option<HostPageTable<'a>>,
+    /// The values that the output type can hold.
     pub(super) output_range: IndexRange,
 }
 
-/// A page table of `rows` rows with `pitch` entries each.
+/// A page table with `row_count` rows of `pitch` entries each.
 #[derive(Clone, Copy)]
 pub(super) struct HostPageTable<'a> {
-    /// None unless the host has them, and knows the row of each segment.
+    /// The entries, or `None` if the host does not know them, or does not know which row each segment uses.
     pub(super) entries: Option<IntView<'a, HostMemory>>,
     pub(super) row_map: Option<IntView<'a, HostMemory>>,
     pub(super) row_count: usize,
@@ -30,38 +33,51 @@ pub(super) struct HostPageTable<'a> {
 }
 
 impl HostPageTable<'_> {
-    /// Checks the slots of `keys` keys from the `first` on, all of which the row of the `segment` covers.
+    /// Checks that the page table translates each key of `segment` to an index within `output_range`.
+    ///
+    /// The segment has `len` keys and the index offset `offset`. The caller must have checked that its table
+    /// row exists and covers those keys. `may_select` says whether the key with a given index can be
+    /// selected.
     fn check_translated_indices(
         &self,
         segment: usize,
-        [first, keys]: [usize; 2],
-        output: &IndexRange,
+        offset: usize,
+        len: usize,
+        output_range: &IndexRange,
         may_select: impl Fn(usize) -> bool,
     ) -> Result<(), Error> {
         let Some(entries) = self.entries else { return Ok(()) };
-        let row = table_row_index(&self.row_map, segment) as usize * self.pitch;
-        let (place, size) = (|key: usize| row + (first + key) / self.page_size, self.page_size as i128);
-        let [least, greatest] = entries.extremes(place(0)..=place(keys - 1));
-        if output.range.contains(&(least * size)) && output.range.contains(&(greatest * size + size - 1)) {
+        let row_start = table_row_index(&self.row_map, segment) as usize * self.pitch;
+        let entry_position = |index: usize| row_start + (offset + index) / self.page_size;
+        let page_size = self.page_size as i128;
+        // If the lowest and the highest page fit entirely, the keys need not be checked one by one.
+        let [min_page, max_page] = entries.min_max(entry_position(0)..=entry_position(len - 1));
+        let fits = |slot: i128| output_range.range.contains(&slot);
+        if fits(min_page * page_size) && fits((max_page + 1) * page_size - 1) {
             return Ok(());
         }
-        (0..keys).try_for_each(|key| {
-            let slot = entries.get(place(key)).unwrap_or(0) * size + ((first + key) % self.page_size) as i128;
-            // Caches mark a page that they have freed by a negative entry, and mask its keys.
-            if slot < 0 && !may_select(key) { Ok(()) } else { output.check_contains(Some(segment), slot) }
+        (0..len).try_for_each(|index| {
+            let page = entries.get(entry_position(index)).unwrap_or(0);
+            let slot = page * page_size + ((offset + index) % self.page_size) as i128;
+            // A KV cache may mark a freed page with a negative entry. That is valid if its keys are excluded.
+            if slot < 0 && !may_select(index) {
+                Ok(())
+            } else {
+                output_range.check_contains(Some(segment), slot)
+            }
         })
     }
 }
 
 impl HostShape<'_> {
-    /// Refuses a call in which a key has no place in the page table, or gets an index that the output cannot
-    /// hold. `bound` is the declared one of the lengths.
+    /// Checks that the page table covers every key, and that every translated index fits the output type.
+    /// `length_bound` is the declared bound of the segment length.
     pub(super) fn check_indices<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
-        bound: u64,
+        length_bound: u64,
     ) -> Result<(), Error> {
-        let (map, eligible) = (&call.index_map, &call.eligibility);
+        let (map, eligibility) = (&call.index_map, &call.eligibility);
         let output_range = match &call.payload {
             _ if map.is_none() => return Ok(()),
             PayloadOut::Index(IndexOut::U32(_)) => IndexRange::U32,
@@ -77,96 +93,110 @@ impl HostShape<'_> {
             page_size,
         });
         let offsets = Some(map.offset.map_or(ArgSource::Immediate(0), |offset| offset.source));
-        // A GPU cannot tell that all rows are empty, so on both engines one offset must suit a first key.
-        // Beside a page table it cuts the rows to that instead.
+        // The GPU engine may not see that all segments are empty, so it checks an immediate offset as if a
+        // segment had one key. Do the same here, so that both engines reject the same calls. With a page
+        // table there is no such check, because the GPU engine truncates the segments to the table instead.
         if let Some(ArgSource::Immediate(offset)) = map.offset.map(|offset| offset.source)
             && page_table.is_none()
             && self.max_segment_size == 0
             && self.num_segments > 0
-            && bound > 0
+            && length_bound > 0
         {
             output_range.check_contains_range(0, offset, 1)?;
         }
-        let skipped = eligible.skipped_key_bits(K::TYPE);
-        self.check_index_map(&HostIndexMap { offsets, page_table, output_range }, &|segment, key| {
+        let skipped_bits = eligibility.skipped_key_bits(K::TYPE);
+        let may_select = |segment: usize, index: usize| {
             let HostSegment { start, len, .. } = self.segment(segment);
-            let words = eligible.mask.and_then(|mask| mask.words_for_segment(segment));
-            let bits: K::Ordered = bytemuck::cast(call.keys[start + key * call.element_stride]);
-            let is_allowed = words.is_none_or(|words| words[key / 32] >> (key % 32) & 1 == 1);
-            key < eligible.always_first
-                || len - key <= eligible.always_last
-                || is_allowed && skipped != Some(bits.to_u64())
-        })
+            let words = eligibility.mask.and_then(|mask| mask.words_for_segment(segment));
+            let key_bits: K::Ordered = bytemuck::cast(call.keys[start + index * call.element_stride]);
+            let is_allowed = words.is_none_or(|words| words[index / 32] >> (index % 32) & 1 == 1);
+            index < eligibility.always_first
+                || len - index <= eligibility.always_last
+                || is_allowed && skipped_bits != Some(key_bits.to_u64())
+        };
+        self.check_index_map(&HostIndexMap { offsets, page_table, output_range }, &may_select)
     }
 
-    /// Whether bounds of all numbers show that every index is right. To check a short segment takes longer
-    /// than to select from it.
+    /// Returns `true` if cheap upper bounds on the offsets and on the page table's entries show that all
+    /// indices are valid. `false` only means that the segments must be checked one by one, which for short
+    /// segments takes longer than the selection itself.
     fn bounds_prove_indices_valid(
         &self,
         HostIndexMap { offsets, page_table, output_range }: &HostIndexMap<'_>,
     ) -> bool {
-        let segments = 0..self.num_segments;
-        let offset = match *offsets {
+        // A bitwise OR is an upper bound of its operands, and is negative if any of them is.
+        let offset_bound = match *offsets {
             Some(ArgSource::Immediate(offset)) => offset,
-            Some(ArgSource::Sequence(each)) => each.union(segments.clone()),
+            Some(ArgSource::Sequence(offsets)) => offsets.bitwise_or(0..self.num_segments),
             _ => return false,
         };
-        let are_within = |range: &IndexRange, most: i128| most >= 0 && range.range.contains(&most);
-        let last = if offset < 0 { offset } else { offset + i128::from(self.max_segment_size) - 1 };
-        let Some(HostPageTable { entries, row_map, pitch, page_size, .. }) = *page_table else {
-            return are_within(output_range, last);
-        };
-        // Of a larger table the rows use too little to read it all.
-        let (Some(entries), None, true) = (
-            entries,
-            row_map,
-            pitch.saturating_mul(page_size) as u64 <= 4 * self.max_segment_size + page_size as u64,
-        ) else {
+        if offset_bound < 0 {
             return false;
+        }
+        let index_bound = offset_bound + i128::from(self.max_segment_size) - 1;
+        let covers_zero_to = |range: &IndexRange, bound: i128| bound >= 0 && range.range.contains(&bound);
+        let Some(HostPageTable { entries, row_map, pitch, page_size, .. }) = *page_table else {
+            return covers_zero_to(output_range, index_bound);
         };
-        let entry = entries.union(0..self.num_segments * pitch);
-        are_within(&IndexRange::for_page_table(pitch as u64, page_size), last)
-            && are_within(output_range, (entry + 1) * page_size as i128 - 1)
+        let (Some(entries), None) = (entries, row_map) else { return false };
+        // Reading all entries is only worthwhile if the longest segment uses about a quarter of a row or
+        // more.
+        let keys_per_table_row = pitch.saturating_mul(page_size) as u64;
+        if keys_per_table_row > 4 * self.max_segment_size + page_size as u64 {
+            return false;
+        }
+        let page_bound = entries.bitwise_or(0..self.num_segments * pitch);
+        covers_zero_to(&IndexRange::for_page_table(pitch as u64, page_size), index_bound)
+            && covers_zero_to(output_range, (page_bound + 1) * page_size as i128 - 1)
     }
 
-    /// The part that is compiled once for all key types. `may_select` gets a segment and the index of a key.
+    /// Checks the index offsets, the row map and the page table's entries for every segment.
+    ///
+    /// `may_select(segment, index)` says whether a key can be selected. It is a trait object, so that this
+    /// function is compiled once for all key types.
     pub(super) fn check_index_map(
         &self,
-        mapping @ HostIndexMap { offsets, page_table, output_range }: &HostIndexMap<'_>,
+        index_map @ HostIndexMap { offsets, page_table, output_range }: &HostIndexMap<'_>,
         may_select: &dyn Fn(usize, usize) -> bool,
     ) -> Result<(), Error> {
-        if self.bounds_prove_indices_valid(mapping) {
+        if self.bounds_prove_indices_valid(index_map) {
             return Ok(());
         }
-        // Segments that are empty, or all alike, may be billions.
-        let has_tables = page_table.as_ref().is_some_and(|pages| pages.entries.or(pages.row_map).is_some());
-        let are_alike = self.is_uniform() && !has_tables && !matches!(offsets, Some(ArgSource::Sequence(_)));
-        let segments = if self.max_segment_size == 0 {
+        // A call can have billions of segments if they are all empty or all identical, so do not loop over
+        // those.
+        let reads_page_table =
+            page_table.as_ref().is_some_and(|pages| pages.entries.or(pages.row_map).is_some());
+        let are_identical =
+            self.is_uniform() && !reads_page_table && !matches!(offsets, Some(ArgSource::Sequence(_)));
+        let segments_to_check = if self.max_segment_size == 0 {
             0
-        } else if are_alike {
+        } else if are_identical {
             1
         } else {
             self.num_segments
         };
-        let covered =
+        let page_table_range =
             page_table.as_ref().map(|pages| IndexRange::for_page_table(pages.pitch as u64, pages.page_size));
-        for segment in 0..segments.min(self.num_segments) {
+        for segment in 0..segments_to_check.min(self.num_segments) {
             let HostSegment { len, k, .. } = self.segment(segment);
             let offset = offsets.and_then(|offsets| offsets.get(segment));
             if let Some(offset) = offset {
-                covered.as_ref().unwrap_or(output_range).check_contains_range(segment, offset, len as u64)?;
+                // An index plus its offset goes to the page table if there is one, and otherwise to the
+                // output.
+                let valid_range = page_table_range.as_ref().unwrap_or(output_range);
+                valid_range.check_contains_range(segment, offset, len as u64)?;
             }
             let Some(pages) = page_table.as_ref().filter(|_| len > 0 && k > 0) else { continue };
             if let Some(value) = pages.row_map.and_then(|map| map.get(segment)) {
-                let (argument, segment, hi) =
-                    (ArgumentName::PageTableRow, Some(segment), pages.row_count as i128 - 1);
+                let hi = pages.row_count as i128 - 1;
                 if !(0..=hi).contains(&value) {
-                    return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value });
+                    let argument = ArgumentName::PageTableRow;
+                    return Err(Error::OutOfBounds { argument, segment: Some(segment), lo: 0, hi, value });
                 }
             }
             if let Some(offset) = offset {
-                pages.check_translated_indices(segment, [offset as usize, len], output_range, |key| {
-                    may_select(segment, key)
+                pages.check_translated_indices(segment, offset as usize, len, output_range, |index| {
+                    may_select(segment, index)
                 })?;
             }
         }

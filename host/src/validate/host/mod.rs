@@ -1,4 +1,5 @@
-//! A call whose numbers all lie in host memory, resolved segment by segment.
+//! [`HostShape`], the validated shape of a call whose buffers are all in host memory. The host can read every
+//! length, offset and `k` of such a call, so it checks each segment, and can then look up where each one is.
 
 mod indices;
 pub mod partial_checks;
@@ -12,35 +13,40 @@ use crate::memory::{HostMemory, Memory};
 use cluster_topk_abi::params::AxisStrides;
 use row_grid::RowGrid;
 
-/// The checked shape of a call: every segment lies within the key buffer, every row within the outputs.
+/// The shape of a validated call. Every segment is inside the key buffer, and every output row is inside its
+/// output buffer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostShape<'a> {
     pub(crate) num_segments: usize,
-    /// The keys of the longest segment.
+    /// The actual length of the longest segment, which may be less than the declared bound.
     pub(crate) max_segment_size: u64,
+    /// The upper bound of `k`.
     pub(crate) max_k: u64,
-    /// The keys of all segments together.
+    /// The sum of the segment lengths.
     pub(crate) total_keys: u128,
+    /// The geometry of the index or payload output.
     pub(crate) output_rows: OutputRows,
-    /// The rows of keys, which may have a pitch of their own.
+    /// The geometry of the key output, which may have its own pitch.
     pub(crate) key_output_rows: OutputRows,
-    /// How segments and output rows lie, if along an axis.
+    /// The strides of segments that run along an axis, and otherwise [`AxisStrides::NONE`].
     pub(crate) axis: AxisStrides,
     layout: ResolvedLayout<'a>,
     k: SegmentValues<'a>,
 }
 
-/// One segment of a checked call.
+/// One segment of a validated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HostSegment {
-    /// The element of the key buffer that holds its first key.
+    /// The offset of the first key in the key buffer, in elements.
     pub(crate) start: usize,
     /// The number of keys.
     pub(crate) len: usize,
-    /// The number of items asked for.
+    /// The number of items requested, which may exceed `len`.
     pub(crate) k: usize,
 }
 
+/// A validated [`SegmentLayout`]. `pitch` is the distance between rows, and `stride` is the distance between
+/// adjacent keys, both in elements.
 #[derive(Clone, Copy)]
 enum ResolvedLayout<'a> {
     Axis { axis: AxisStrides, length: usize },
@@ -73,7 +79,7 @@ impl core::fmt::Debug for ResolvedLayout<'_> {
     }
 }
 
-/// One number for all segments, or one per segment.
+/// The validated lengths or values of `k`: one for all segments, or one per segment.
 #[derive(Clone, Copy)]
 enum SegmentValues<'a> {
     Uniform(usize),
@@ -81,25 +87,30 @@ enum SegmentValues<'a> {
     Derived(DerivedLengths<'a>),
 }
 
-/// Lengths that follow from the sizes by a [`SizeRule`](crate::call::SizeRule).
+/// Row lengths that are computed from the `size` argument, as a [`SizeRule`](crate::call::SizeRule)
+/// describes.
 #[derive(Clone, Copy)]
 struct DerivedLengths<'a> {
     sizes: IntView<'a, HostMemory>,
+    /// The number of adjacent rows that share one size.
     next_n: usize,
-    /// If the sizes are ends.
+    /// The starts to subtract. They are only set if the sizes are end positions.
     starts: Option<IntView<'a, HostMemory>>,
 }
 
 impl DerivedLengths<'_> {
+    /// Returns the length of row `i`, which may be negative.
     fn get(&self, i: usize) -> i128 {
-        let fewer = (self.next_n - 1 - i % self.next_n) as i128;
+        // The size applies to the last row that shares it, and each earlier row is one key shorter.
+        let later_rows = (self.next_n - 1 - i % self.next_n) as i128;
         let start = self.starts.and_then(|starts| starts.get(i)).unwrap_or(0);
-        self.sizes.get(i / self.next_n).unwrap_or(0) - fewer - start.max(0)
+        self.sizes.get(i / self.next_n).unwrap_or(0) - later_rows - start.max(0)
     }
 }
 
 impl SegmentValues<'_> {
-    /// The number of segment `i`; a negative one is 0. Checked before: it fits and exists.
+    /// Returns the value for segment `i`, or 0 if it is negative. Validation has ensured that the value
+    /// exists and fits a `usize`.
     fn get(&self, i: usize) -> usize {
         match self {
             Self::Uniform(value) => *value,
@@ -119,44 +130,46 @@ impl core::fmt::Debug for SegmentValues<'_> {
 }
 
 impl HostShape<'_> {
-    /// `form` with the bounds that were found instead of those declared: launches are planned by them.
-    pub(crate) fn tighten_bounds<'f, M: Memory>(&self, form: SegmentLayout<'f, M>) -> SegmentLayout<'f, M> {
-        let longest = i128::from(self.max_segment_size);
-        match (form, self.layout) {
+    /// Returns `layout` with the actual maximum segment length in place of the declared bound, so that a GPU
+    /// launch is planned for the real lengths. The pitch of rows is made explicit, because it defaults to the
+    /// bound.
+    pub(crate) fn tighten_bounds<'f, M: Memory>(&self, layout: SegmentLayout<'f, M>) -> SegmentLayout<'f, M> {
+        let max_len = i128::from(self.max_segment_size);
+        match (layout, self.layout) {
             (
                 SegmentLayout::Rows { count, size, starts, size_rule, .. },
                 ResolvedLayout::Rows { pitch, .. } | ResolvedLayout::RowsWithStarts { pitch, .. },
             ) => {
-                let size = LoweredArg { lo: size.lo.min(longest), hi: longest, ..size };
+                let size = LoweredArg { lo: size.lo.min(max_len), hi: max_len, ..size };
                 SegmentLayout::Rows { count, size, pitch: Some(pitch), starts, size_rule }
             }
             (SegmentLayout::Ragged { offsets, .. }, _) => {
-                SegmentLayout::Ragged { offsets, max_length: Some(longest) }
+                SegmentLayout::Ragged { offsets, max_length: Some(max_len) }
             }
             (SegmentLayout::Windows { begins, ends, .. }, _) => {
-                SegmentLayout::Windows { begins, ends, max_length: Some(longest) }
+                SegmentLayout::Windows { begins, ends, max_length: Some(max_len) }
             }
-            (form, _) => form,
+            (layout, _) => layout,
         }
     }
 
-    /// Whether an output row may get an item or be filled. If not, the counts of items are all 0, and nothing
-    /// else is written.
+    /// Returns whether any output row may receive an item or padding. If not, all item counts are 0, and
+    /// nothing else is written.
     pub(crate) const fn writes_rows(&self) -> bool {
         self.output_rows.required_elements > 0 || self.key_output_rows.required_elements > 0
     }
 
-    /// Whether the call has one `k` for all segments.
+    /// Returns whether the call has one `k` for all segments.
     pub(crate) const fn has_uniform_k(&self) -> bool {
         matches!(self.k, SegmentValues::Uniform(_))
     }
 
-    /// That `k`.
+    /// Returns `k`, if the call has one `k` for all segments.
     pub(crate) const fn uniform_k(&self) -> Option<usize> {
         if let SegmentValues::Uniform(k) = self.k { Some(k) } else { None }
     }
 
-    /// Whether all segments have one length and one `k`.
+    /// Returns whether the call has one length and one `k` for all segments, and no per-segment starts.
     pub(crate) const fn is_uniform(&self) -> bool {
         self.has_uniform_k()
             && matches!(
@@ -167,24 +180,26 @@ impl HostShape<'_> {
             )
     }
 
-    /// Whether they are the rows of a grid, and most lie far from the row before.
+    /// Returns whether the segments form a [`RowGrid`] in which adjacent rows start more than two row lengths
+    /// apart.
     pub(crate) const fn has_scattered_rows(&self) -> bool {
         matches!(self.layout, ResolvedLayout::RowGrid { grid, length } if grid.inner_pitch() > 2 * length)
     }
 
-    /// The start of segment `first`, if the `count` segments from it on equal the first `count` of the call,
-    /// moved by that many elements.
+    /// Returns the start of segment `first`, if the `count` segments from `first` on are identical to the
+    /// call's first `count` segments except for that offset. The caller can then reuse the segments that it
+    /// has looked up.
     #[inline]
     pub(crate) fn offset_if_layout_repeats(&self, first: usize, count: usize) -> Option<usize> {
         match self.layout {
             ResolvedLayout::Rows { pitch, .. } if self.is_uniform() => Some(first.saturating_mul(pitch)),
             ResolvedLayout::RowGrid { grid, .. } if self.is_uniform() => {
-                let (start, in_run) = grid.locate_row(first);
-                (count <= in_run).then_some(start)
+                let (start, rows_left_in_run) = grid.locate_row(first);
+                (count <= rows_left_in_run).then_some(start)
             }
             ResolvedLayout::Axis { axis, .. } if self.is_uniform() => {
-                let place = first % axis.inner_size as usize;
-                if place == 0 || place + count <= axis.inner_size as usize {
+                let inner_index = first % axis.inner_size as usize;
+                if inner_index == 0 || inner_index + count <= axis.inner_size as usize {
                     Some(axis.first_key_offset(first as u64) as usize)
                 } else {
                     None
@@ -194,7 +209,10 @@ impl HostShape<'_> {
         }
     }
 
-    /// Stores the segments from `first` on in `out`. The call must have that many.
+    /// Fills `out` with the segments from `first` on, all of which must exist.
+    ///
+    /// The result is that of calling [`segment`](Self::segment) for each one. The special cases are faster,
+    /// because they avoid a branch on the integer type, or a division, for every segment.
     pub(crate) fn look_up_segments(&self, first: usize, out: &mut [HostSegment]) {
         if let ResolvedLayout::Rows { pitch, size: SegmentValues::PerSegment(sizes) } = self.layout {
             let Ok(()) = sizes.try_for_each::<!>(first..first + out.len(), |i, size| {
@@ -219,20 +237,23 @@ impl HostShape<'_> {
             return;
         }
         if let ResolvedLayout::RowGrid { grid, length } = self.layout {
-            let (mut start, mut in_run) = (0, 0);
-            for (i, to) in (first..).zip(out) {
-                (start, in_run) =
-                    if in_run > 1 { (start + grid.inner_pitch(), in_run - 1) } else { grid.locate_row(i) };
-                *to = HostSegment { start, len: length, k: self.k.get(i) };
+            let (mut start, mut rows_left_in_run) = (0, 0);
+            for (i, slot) in (first..).zip(out) {
+                (start, rows_left_in_run) = if rows_left_in_run > 1 {
+                    (start + grid.inner_pitch(), rows_left_in_run - 1)
+                } else {
+                    grid.locate_row(i)
+                };
+                *slot = HostSegment { start, len: length, k: self.k.get(i) };
             }
             return;
         }
         let ResolvedLayout::Ragged { offsets, stride } = self.layout else {
-            return (first..).zip(out).for_each(|(i, to)| *to = self.segment(i));
+            return (first..).zip(out).for_each(|(i, slot)| *slot = self.segment(i));
         };
         let mut start = offsets.get(first).unwrap_or(0) as usize;
-        let Ok(()) = offsets.try_for_each::<!>(first + 1..first + 1 + out.len(), |next, end| {
-            let (i, end) = (next - 1, end as usize);
+        let Ok(()) = offsets.try_for_each::<!>(first + 1..first + 1 + out.len(), |offset_index, end| {
+            let (i, end) = (offset_index - 1, end as usize);
             out[i - first] =
                 HostSegment { start: start.saturating_mul(stride), len: end - start, k: self.k.get(i) };
             start = end;
@@ -240,7 +261,7 @@ impl HostShape<'_> {
         });
     }
 
-    /// Segment `i`, `i` < number of segments.
+    /// Returns segment `i`, which must exist.
     pub(crate) fn segment(&self, i: usize) -> HostSegment {
         let k = self.k.get(i);
         match self.layout {
@@ -248,19 +269,28 @@ impl HostShape<'_> {
                 HostSegment { start: axis.first_key_offset(i as u64) as usize, len: length, k }
             }
             ResolvedLayout::Rows { pitch, size } => {
-                // An empty row may lie anywhere, even where the product overflows.
+                // The product can only overflow for an empty row, whose start is never used.
                 HostSegment { start: i.saturating_mul(pitch), len: size.get(i), k }
             }
             ResolvedLayout::RowGrid { grid, length } => {
                 HostSegment { start: grid.locate_row(i).0, len: length, k }
             }
             ResolvedLayout::RowsWithStarts { pitch, size, starts, stride } => {
-                let within = SegmentValues::PerSegment(starts).get(i).saturating_mul(stride);
-                HostSegment { start: i.saturating_mul(pitch).saturating_add(within), len: size.get(i), k }
+                let start_in_row = SegmentValues::PerSegment(starts).get(i).saturating_mul(stride);
+                HostSegment {
+                    start: i.saturating_mul(pitch).saturating_add(start_in_row),
+                    len: size.get(i),
+                    k,
+                }
             }
             ResolvedLayout::Ragged { offsets, stride } => {
-                let at = |i| offsets.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0);
-                HostSegment { start: at(i).saturating_mul(stride), len: at(i + 1) - at(i), k }
+                let offset_at =
+                    |i| offsets.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0);
+                HostSegment {
+                    start: offset_at(i).saturating_mul(stride),
+                    len: offset_at(i + 1) - offset_at(i),
+                    k,
+                }
             }
             ResolvedLayout::Windows { begins, ends, stride } => {
                 let window = window_range(&begins, &ends, i);
@@ -270,15 +300,15 @@ impl HostShape<'_> {
     }
 }
 
-/// The keys of segment `i`; 0..0 where it is empty. Checked before: it lies within the keys.
+/// Returns the range of keys in window `i`, or `0..0` if it is empty. The windows must have been validated.
 fn window_range(
     begins: &IntView<'_, HostMemory>,
     ends: &IntView<'_, HostMemory>,
     i: usize,
 ) -> core::ops::Range<usize> {
-    let at = |view: &IntView<'_, HostMemory>| {
+    let position_in = |view: &IntView<'_, HostMemory>| {
         view.get(i).and_then(|offset| usize::try_from(offset).ok()).unwrap_or(0)
     };
-    let (begin, end) = (at(begins), at(ends));
+    let (begin, end) = (position_in(begins), position_in(ends));
     if begin < end { begin..end } else { 0..0 }
 }

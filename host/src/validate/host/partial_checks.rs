@@ -1,7 +1,9 @@
-//! The CPU engine's checks for a call of which the host has only some numbers. They are for the Python
-//! package, which has the numbers of a list before it copies them to a GPU, and has no keys in a trace.
+//! Runs the CPU engine's validation on a call of which the host knows only some arguments.
 //!
-//! A call is refused only if the CPU engine would refuse it whatever the other numbers are.
+//! This is for the Python package. It can check an argument that was passed as a list before copying it to a
+//! GPU, and it can check a call that is being traced, for which there are no keys yet.
+//!
+//! A call is rejected only if the CPU engine would reject it for all values of the unknown arguments.
 
 use super::HostShape;
 use super::indices::{HostIndexMap, HostPageTable};
@@ -17,38 +19,40 @@ use crate::validate::{
     checked_segment_count,
 };
 
-/// The integers of an argument, unless they lie on a device.
+/// The values of an integer array argument, if the host knows them.
 #[derive(Clone, Copy)]
 pub struct MaybeKnownIntegers<'a>(Option<IntView<'a, HostMemory>>);
 
 impl core::fmt::Debug for MaybeKnownIntegers<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Integers").field("known", &self.0.map(|each| each.len())).finish()
+        f.debug_struct("Integers").field("known", &self.0.map(|values| values.len())).finish()
     }
 }
 
 impl<'a> MaybeKnownIntegers<'a> {
-    /// Only a device has them.
+    /// An argument whose values the host cannot read, for example because they are in device memory.
     pub const UNKNOWN: Self = Self(None);
 
-    /// The host has them.
+    /// Wraps values that the host knows.
     #[must_use]
-    pub fn known<T: Integer>(numbers: &'a [T]) -> Self {
-        Self(Some(T::int_view::<HostMemory>(numbers)))
+    pub fn known<T: Integer>(values: &'a [T]) -> Self {
+        Self(Some(T::int_view::<HostMemory>(values)))
     }
 
+    /// Checks that all values are within `lo..=hi`, if they are known. The error always shows 0 as the lower
+    /// limit.
     fn check_all_in_range(self, argument: ArgumentName, [lo, hi]: [i128; 2]) -> Result<(), Error> {
-        let Some(each) = self.0 else { return Ok(()) };
-        each.try_for_each(0..each.len(), |segment, value| match (lo..=hi).contains(&value) {
+        let Some(values) = self.0 else { return Ok(()) };
+        values.try_for_each(0..values.len(), |segment, value| match (lo..=hi).contains(&value) {
             true => Ok(()),
             false => Err(Error::OutOfBounds { argument, segment: Some(segment), lo: 0, hi, value }),
         })
     }
 }
 
-/// How the keys are cut into rows. [`Segments`](crate::Segments) says what the numbers mean.
+/// How the keys are divided into rows. [`Segments`](crate::Segments) explains each layout.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "the arguments of `Segments`")]
+#[allow(missing_docs, reason = "the fields are the arguments of `Segments`, which documents them")]
 pub enum LayoutToCheck<'a> {
     FullRows,
     Padded {
@@ -66,76 +70,79 @@ pub enum LayoutToCheck<'a> {
     },
 }
 
-/// Where the rows of a call lie.
+/// The rows of a call.
 #[derive(Clone, Copy, Debug)]
 pub struct RowsToCheck<'a> {
     /// The number of rows.
     pub count: usize,
-    /// The keys that each row has room for, or that ragged rows and windows share.
+    /// The number of keys that each row has room for. For ragged rows and windows, it is the total number of
+    /// keys.
     pub length: usize,
-    /// The bound that the call states.
+    /// The declared maximum row length, if any.
     pub max_length: Option<usize>,
-    /// The numbers that say more.
+    /// The lengths, offsets or windows of the rows.
     pub layout: LayoutToCheck<'a>,
 }
 
-/// A mask, or a page table.
+/// The shape and the row map of a mask or a page table.
 #[derive(Clone, Copy, Debug)]
 pub struct TableToCheck<'a> {
-    /// The number of its rows.
+    /// The number of rows in the table.
     pub row_count: usize,
-    /// The elements of a row.
+    /// The number of words or entries per row.
     pub width: usize,
-    /// Its row for each row of the keys.
+    /// The table row that each row of keys uses, if the call has a row map.
     pub row_map: Option<MaybeKnownIntegers<'a>>,
 }
 
-/// What the host has of a selection. Each array has the number of elements that the rows need.
+/// What the host knows about a selection. Each array must already have the length that the rows require.
 #[derive(Clone, Copy, Debug)]
 pub struct SelectionToCheck<'a> {
-    /// Where the keys lie.
+    /// The rows to select from.
     pub rows: RowsToCheck<'a>,
-    /// The most items of a row.
+    /// The value of `k`, or its upper bound if `ks` is set.
     pub max_k: usize,
-    /// The items of each row.
+    /// The `k` of each row, if the call has one per row.
     pub ks: Option<MaybeKnownIntegers<'a>>,
-    /// Its bits are not known.
+    /// The shape of the mask. The bits of the mask are never known.
     pub mask: Option<TableToCheck<'a>>,
-    /// Whether keys of −∞ are left out.
+    /// Whether keys that equal −∞ are skipped.
     pub skips_negative_infinity: bool,
-    /// One for each row, or a single one for all.
+    /// The index offsets: one per row, or a single one for all rows.
     pub index_offsets: Option<MaybeKnownIntegers<'a>>,
-    /// With its entries, and the size of a page.
+    /// The shape of the page table, its entries, and the page size.
     pub page_table: Option<(TableToCheck<'a>, MaybeKnownIntegers<'a>, usize)>,
-    /// The type of the indices.
+    /// The type of the output indices.
     pub index_type: KeyType,
-    /// The items that packed results have room for.
+    /// The number of items that the output has room for, if the results are packed.
     pub packed_capacity: Option<usize>,
 }
 
-/// Refuses more rows, or longer ones, than any call takes.
+/// Checks that the number of rows and their length are at most 2^31 − 1.
 ///
 /// # Errors
 ///
-/// Those of the call.
+/// Returns the error that a call of this shape would return.
 pub fn check_shape_limits(count: usize, length: usize) -> Result<(), Error> {
     check_bounds(ArgumentName::SegmentSize, 0, length as i128)?;
     checked_segment_count(count as i128, 1).map(drop)
 }
 
 impl<'a> RowsToCheck<'a> {
-    /// Refuses rows that leave their keys or their bound, and offsets that decrease.
+    /// Checks that the rows stay within their keys and their maximum length, and that offsets do not
+    /// decrease.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// Returns the error that a call with these rows would return.
     pub fn check(self) -> Result<(), Error> {
         self.resolve(&LoweredArg::from_count(0)).map(drop)
     }
 
-    /// Rows whose lengths only a device has count as empty.
+    /// Validates the rows and `k`. Rows whose lengths the host does not know are treated as empty.
     fn resolve(self, k: &LoweredArg<'a, HostMemory>) -> Result<HostShape<'a>, Error> {
-        let (length, max_length) = (self.length as i128, self.max_length.map(|most| most as i128));
+        let length = self.length as i128;
+        let max_length = self.max_length.map(|bound| bound as i128);
         let rows = |size, starts, size_rule| SegmentLayout::Rows {
             count: self.count as i128,
             size,
@@ -143,21 +150,22 @@ impl<'a> RowsToCheck<'a> {
             starts,
             size_rule,
         };
-        let empty = rows(LoweredArg::from_count(0), None, SizeRule::PLAIN);
-        let form = match self.layout {
+        let empty_rows = rows(LoweredArg::from_count(0), None, SizeRule::PLAIN);
+        let layout = match self.layout {
             LayoutToCheck::FullRows => rows(LoweredArg::from_count(length), None, SizeRule::PLAIN),
             LayoutToCheck::Padded { sizes, starts, sizes_are_ends, next_n } => {
-                match (sizes.0, starts.and_then(|each| each.0)) {
+                match (sizes.0, starts.and_then(|starts| starts.0)) {
                     (Some(sizes), starts) if starts.is_some() || !sizes_are_ends => {
-                        let hi = max_length.map_or(length, |most| most.min(length));
+                        let hi = max_length.map_or(length, |bound| bound.min(length));
                         let size = LoweredArg { source: ArgSource::Sequence(sizes), lo: 0, hi };
                         rows(size, starts, SizeRule { are_ends: sizes_are_ends, next_n, span: None })
                     }
                     (ends, starts) => {
+                        // The lengths are unknown, so check the starts or the ends on their own.
                         MaybeKnownIntegers(starts).check_all_in_range(ArgumentName::Start, [0, length])?;
                         MaybeKnownIntegers(ends.filter(|_| next_n == 1))
                             .check_all_in_range(ArgumentName::End, [i128::MIN, length])?;
-                        empty
+                        empty_rows
                     }
                 }
             }
@@ -168,72 +176,81 @@ impl<'a> RowsToCheck<'a> {
                 begins: MaybeKnownIntegers(Some(begins)),
                 ends: MaybeKnownIntegers(Some(ends)),
             } => SegmentLayout::Windows { begins, ends, max_length },
-            LayoutToCheck::Ragged { .. } | LayoutToCheck::Windows { .. } => empty,
+            LayoutToCheck::Ragged { .. } | LayoutToCheck::Windows { .. } => empty_rows,
         };
-        HostShape::resolve_segments(&form, k, self.length, 1).map(|(shape, _)| shape)
+        let element_stride = 1;
+        HostShape::resolve_segments(&layout, k, self.length, element_stride).map(|(shape, _)| shape)
     }
 }
 
 impl TableToCheck<'_> {
-    /// Its buffer, as if it had a row map: that the table has a row for each segment is a matter of shapes.
+    /// Returns the length of the table's buffer and its layout.
+    ///
+    /// The layout is `Mapped` even if there is no row map. That skips the check that each segment has a row,
+    /// which the caller can make from the array shapes alone.
     const fn len_and_layout(self) -> (usize, TableLayout) {
         (self.row_count.saturating_mul(self.width), TableLayout::Mapped(Spacing::dense(self.width)))
     }
 }
 
 impl SelectionToCheck<'_> {
-    /// Checks in the order of the CPU engine.
+    /// Validates the selection. The checks run in the same order as on the CPU engine, so they report the
+    /// same error.
     ///
     /// # Errors
     ///
-    /// Those of the CPU engine.
+    /// Returns the error that the CPU engine would return.
     pub fn check(&self) -> Result<(), Error> {
         let source = match self.ks {
             None => ArgSource::Immediate(self.max_k as i128),
             Some(MaybeKnownIntegers(Some(ks))) => ArgSource::Sequence(ks),
+            // Unknown values of `k` are treated as 0, which passes every check.
             Some(MaybeKnownIntegers(None)) => ArgSource::Immediate(0),
         };
         let shape = self.rows.resolve(&LoweredArg { source, lo: 0, hi: self.max_k as i128 })?;
-        let count = shape.num_segments;
+        let row_count = shape.num_segments;
         if let Some((table, _, page_size)) = self.page_table {
-            // With an offset the indices may lie anywhere.
+            // With index offsets, the segment length alone does not say which pages are used.
+            // `check_index_map` checks that case.
             let length = if self.index_offsets.is_none() { shape.max_segment_size } else { 0 };
-            checked_page_table_width(table.len_and_layout(), page_size, count as u64, length)?;
+            checked_page_table_width(table.len_and_layout(), page_size, row_count as u64, length)?;
         }
         if let Some(mask) = self.mask {
-            checked_mask_width(mask.len_and_layout(), count as u64, shape.max_segment_size)?;
+            checked_mask_width(mask.len_and_layout(), row_count as u64, shape.max_segment_size)?;
             if let Some(MaybeKnownIntegers(Some(map))) = &mask.row_map {
                 shape.check_mask_rows(map, mask.row_count)?;
             }
         }
-        let leaves_keys_out = self.mask.is_some() || self.skips_negative_infinity;
+        // The host knows neither the keys nor the bits of the mask. If the call can exclude keys, assume that
+        // it excludes all of them, so that no valid call is rejected.
+        let may_exclude_keys = self.mask.is_some() || self.skips_negative_infinity;
         if self.index_offsets.is_some() || self.page_table.is_some() {
-            shape.check_index_map(&self.index_map(), &|_, _| !leaves_keys_out)?;
+            shape.check_index_map(&self.index_map(), &|_, _| !may_exclude_keys)?;
         }
-        let Some(size) = self.packed_capacity.filter(|_| !leaves_keys_out) else { return Ok(()) };
-        let items = (0..count).map(|row| shape.segment(row)).map(|row| row.k.min(row.len) as u128);
-        check_buffer_len(BufferName::KeysOut, items.sum(), size)
+        let Some(capacity) = self.packed_capacity.filter(|_| !may_exclude_keys) else { return Ok(()) };
+        let item_counts = (0..row_count).map(|row| shape.segment(row)).map(|row| row.k.min(row.len) as u128);
+        check_buffer_len(BufferName::KeysOut, item_counts.sum(), capacity)
     }
 
+    /// Returns the known parts of the index offsets and of the page table.
     fn index_map(&self) -> HostIndexMap<'_> {
-        let offsets =
-            self.index_offsets.map_or(Some(ArgSource::Immediate(0)), |MaybeKnownIntegers(known)| {
-                let each = known?.shorten_lifetime();
-                Some(if each.len() == 1 { ArgSource::Deferred(each) } else { ArgSource::Sequence(each) })
-            });
-        let page_table = self.page_table.map(
-            |(TableToCheck { row_count, width, row_map }, MaybeKnownIntegers(entries), page_size)| {
-                HostPageTable {
-                    entries: entries
-                        .filter(|_| row_map.is_none_or(|map| map.0.is_some()))
-                        .map(IntView::shorten_lifetime),
-                    row_map: row_map.and_then(|map| map.0).map(IntView::shorten_lifetime),
-                    row_count,
-                    pitch: width,
-                    page_size,
-                }
-            },
-        );
+        let offsets = match self.index_offsets {
+            None => Some(ArgSource::Immediate(0)),
+            Some(MaybeKnownIntegers(known)) => known.map(IntView::shorten_lifetime).map(|offsets| {
+                if offsets.len() == 1 { ArgSource::Deferred(offsets) } else { ArgSource::Sequence(offsets) }
+            }),
+        };
+        let page_table = self.page_table.map(|(table, MaybeKnownIntegers(entries), page_size)| {
+            // The entries can only be checked if the table row of each segment is known too.
+            let are_rows_known = table.row_map.is_none_or(|map| map.0.is_some());
+            HostPageTable {
+                entries: entries.filter(|_| are_rows_known).map(IntView::shorten_lifetime),
+                row_map: table.row_map.and_then(|map| map.0).map(IntView::shorten_lifetime),
+                row_count: table.row_count,
+                pitch: table.width,
+                page_size,
+            }
+        });
         let output_range = match self.index_type {
             KeyType::I32 => IndexRange::I32,
             KeyType::U32 => IndexRange::U32,

@@ -1,4 +1,4 @@
-//! The checks of a call whose numbers all lie in host memory.
+//! Validates a call whose buffers are all in host memory, and builds its [`HostShape`].
 
 use super::{DerivedLengths, HostSegment, HostShape, ResolvedLayout, RowGrid, SegmentValues, window_range};
 use crate::args::{ArgSource, IntView, LoweredArg};
@@ -15,7 +15,10 @@ use crate::validate::{
 };
 use cluster_topk_abi::params::AxisStrides;
 
-/// Checks one argument's values with `check` and says where they are.
+/// Validates the values of a length or `k` argument for `segments` segments, and returns them.
+///
+/// `check` receives the segment's index (if there is one value per segment), the value, and its lower and
+/// upper bounds. `buffer` is the argument's name in errors.
 fn resolve_values<'a>(
     argument: &LoweredArg<'a, HostMemory>,
     segments: usize,
@@ -38,20 +41,20 @@ fn resolve_values<'a>(
     }
 }
 
-/// The same for the lengths of rows.
+/// Validates the row lengths that follow from `size` under `rule`, and returns them.
 fn resolve_sizes<'a>(
     size: &LoweredArg<'a, HostMemory>,
     rule: SizeRule,
     starts: Option<IntView<'a, HostMemory>>,
     segments: usize,
 ) -> Result<SegmentValues<'a>, Error> {
-    let needed =
+    let required_sizes =
         required_size_count(segments as u64, rule.next_n, matches!(size.source, ArgSource::Sequence(_)))?;
     let sizes = match size.source {
         ArgSource::Sequence(sizes) if rule.are_ends || rule.next_n != 1 => sizes,
         _ => return resolve_values(size, segments, BufferName::Sizes, checked_segment_size),
     };
-    check_buffer_len(rule.buffer_name(), needed.into(), sizes.len())?;
+    check_buffer_len(rule.buffer_name(), required_sizes.into(), sizes.len())?;
     check_buffer_len(BufferName::Starts, segments as u128, starts.map_or(segments, |starts| starts.len()))?;
     let lengths = DerivedLengths { sizes, next_n: rule.next_n, starts: starts.filter(|_| rule.are_ends) };
     (0..segments)
@@ -60,42 +63,46 @@ fn resolve_sizes<'a>(
 }
 
 impl<'a> HostShape<'a> {
-    /// Checks where the segments lie among so many `keys`, and their `k`. The shape has no output rows yet.
-    /// It comes with the keys that a segment may hold as declared: by these the outputs are measured, so that
-    /// their lengths do not depend on the data.
+    /// Validates the segments and their `k`, for a key buffer of `buffer_len` elements.
+    ///
+    /// Returns the shape, whose output rows and `total_keys` are not set yet, and the declared bound of the
+    /// segment length. Outputs are checked against that bound, so that their required size does not depend on
+    /// the data.
     #[inline]
     pub(super) fn resolve_segments(
-        form: &SegmentLayout<'a, HostMemory>,
+        layout: &SegmentLayout<'a, HostMemory>,
         k: &LoweredArg<'a, HostMemory>,
-        keys: usize,
+        buffer_len: usize,
         stride: usize,
     ) -> Result<(Self, u64), Error> {
         if stride == 0 {
             return Err(Error::ZeroStride);
         }
-        // The keys there are when every `stride`-th element is one.
-        let strided_keys = keys.div_ceil(stride) as u64;
+        // Only every `stride`-th element is a key.
+        let key_count = buffer_len.div_ceil(stride) as u64;
 
         let max_k = check_bounds(ArgumentName::K, k.lo, k.hi)?;
-        let (mut axis, mut longest) = (AxisStrides::NONE, None);
-        let (num_segments, bound, layout) = match form {
+        let mut axis = AxisStrides::NONE;
+        // Checking ragged offsets also finds the longest segment, which saves a pass over them below.
+        let mut known_max_size = None;
+        let (num_segments, length_bound, layout) = match layout {
             SegmentLayout::Axis { outer, length, inner, element_stride, max_length } => {
-                let lines;
-                (lines, axis) = resolve_axis([*outer, *length, *inner], *element_stride, *max_length)?;
+                let segments;
+                (segments, axis) = resolve_axis([*outer, *length, *inner], *element_stride, *max_length)?;
                 let length = *length as usize;
-                (lines as usize, length as u64, ResolvedLayout::Axis { axis, length })
+                (segments as usize, length as u64, ResolvedLayout::Axis { axis, length })
             }
             SegmentLayout::Rows { count, size, pitch, starts, size_rule } => {
                 let segments = checked_segment_count(*count, 1)? as usize;
-                let mut bound = check_bounds(ArgumentName::SegmentSize, size.lo, size.hi)?;
+                let mut length_bound = check_bounds(ArgumentName::SegmentSize, size.lo, size.hi)?;
                 let sizes = resolve_sizes(size, *size_rule, *starts, segments)?;
                 if let ArgSource::Immediate(_) = size.source {
-                    bound = sizes.get(0) as u64;
+                    length_bound = sizes.get(0) as u64;
                 }
                 let pitch = match (*pitch, size.source) {
                     (Some(pitch), _) => pitch,
-                    (None, ArgSource::Immediate(_)) => bound as usize,
-                    (None, _) => implied_pitch(segments as u64, bound, keys)? as usize,
+                    (None, ArgSource::Immediate(_)) => length_bound as usize,
+                    (None, _) => implied_pitch(segments as u64, length_bound, buffer_len)? as usize,
                 };
                 let layout = match *starts {
                     None => ResolvedLayout::Rows { pitch, size: sizes },
@@ -105,73 +112,79 @@ impl<'a> HostShape<'a> {
                         ResolvedLayout::RowsWithStarts { pitch, size: sizes, starts, stride }
                     }
                 };
-                (segments, size.source.clamp_bound_to_type(bound), layout)
+                (segments, size.source.clamp_bound_to_type(length_bound), layout)
             }
             SegmentLayout::Ragged { offsets, max_length } => {
                 let segments = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
-                let bound = checked_max_length(*max_length)?;
-                longest = Some(check_offsets(offsets, strided_keys, bound)?);
-                (segments, bound.min(strided_keys), ResolvedLayout::Ragged { offsets: *offsets, stride })
+                let length_bound = checked_max_length(*max_length)?;
+                known_max_size = Some(check_offsets(offsets, key_count, length_bound)?);
+                (segments, length_bound.min(key_count), ResolvedLayout::Ragged { offsets: *offsets, stride })
             }
             SegmentLayout::Windows { begins, ends, max_length } => {
                 let segments = checked_segment_count(begins.len() as i128, 1)? as usize;
                 check_buffer_len(BufferName::Ends, segments as u128, ends.len())?;
-                let bound = checked_max_length(*max_length)?;
-                check_windows(begins, ends, strided_keys, bound)?;
+                let length_bound = checked_max_length(*max_length)?;
+                check_windows(begins, ends, key_count, length_bound)?;
                 let layout = ResolvedLayout::Windows { begins: *begins, ends: *ends, stride };
-                (segments, bound.min(strided_keys), layout)
+                (segments, length_bound.min(key_count), layout)
             }
         };
         let is_immediate = matches!(k.source, ArgSource::Immediate(_));
         let k = resolve_values(k, num_segments, BufferName::Ks, checked_k)?;
-        // An immediate is known exactly; its static bounds say no more.
+        // For an immediate `k`, the value itself is a tighter bound than any declared one.
         let max_k = if is_immediate { k.get(0) as u64 } else { max_k };
-        let none = OutputRows { row_len: 0, pitch: 0, required_elements: 0 };
-        let (output_rows, key_output_rows) = (none, none);
+        let no_rows = OutputRows { row_len: 0, pitch: 0, required_elements: 0 };
         let mut shape = Self {
             num_segments,
             max_segment_size: 0,
             max_k,
             total_keys: 0,
-            output_rows,
-            key_output_rows,
+            output_rows: no_rows,
+            key_output_rows: no_rows,
             axis,
             layout,
             k,
         };
-        shape.max_segment_size = longest.unwrap_or_else(|| shape.find_max_segment_size()) as u64;
-        Ok((shape, bound))
+        shape.max_segment_size = known_max_size.unwrap_or_else(|| shape.find_max_segment_size()) as u64;
+        Ok((shape, length_bound))
     }
 
-    /// Checks everything there is to check about a call in host memory.
+    /// Runs all checks on a call in host memory, and returns its shape.
     pub(crate) fn resolve<K: Key>(call: &Call<'a, '_, K, HostMemory>) -> Result<Self, Error> {
-        let (mut shape, bound) =
+        let (mut shape, length_bound) =
             Self::resolve_segments(&call.layout, &call.k, call.keys.len(), call.element_stride)?;
         let Self { num_segments, max_k, axis, .. } = shape;
         match call.index_map.offset.map(|offset| offset.source) {
             None | Some(ArgSource::Immediate(_)) => {}
-            Some(ArgSource::Deferred(one)) => {
-                check_buffer_len(BufferName::IndexOffsets, u128::from(num_segments > 0), one.len())?;
+            Some(ArgSource::Deferred(buffer)) => {
+                check_buffer_len(BufferName::IndexOffsets, u128::from(num_segments > 0), buffer.len())?;
             }
-            Some(ArgSource::Sequence(each)) => {
-                check_buffer_len(BufferName::IndexOffsets, num_segments as u128, each.len())?;
+            Some(ArgSource::Sequence(buffer)) => {
+                check_buffer_len(BufferName::IndexOffsets, num_segments as u128, buffer.len())?;
             }
         }
         let is_filled = call.effective_fill().is_some();
-        let rows = |name, pitch| match call.fills_to_pitch {
-            false => {
-                checked_axis_output_rows(axis, num_segments as u64, max_k, bound, name, pitch, is_filled)
-            }
-            true if is_filled => checked_full_pitch_rows(num_segments as u64, max_k, name, pitch),
+        let checked_rows = |pitch_name, pitch| match call.fills_to_pitch {
+            false => checked_axis_output_rows(
+                axis,
+                num_segments as u64,
+                max_k,
+                length_bound,
+                pitch_name,
+                pitch,
+                is_filled,
+            ),
+            true if is_filled => checked_full_pitch_rows(num_segments as u64, max_k, pitch_name, pitch),
             true => Err(Error::FillMissing),
         };
-        shape.output_rows = rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        shape.output_rows = checked_rows(ArgumentName::OutputPitch, call.output_pitch)?;
         shape.key_output_rows = call
             .keys_pitch
-            .map_or(Ok(shape.output_rows), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
+            .map_or(Ok(shape.output_rows), |pitch| checked_rows(ArgumentName::KeysPitch, Some(pitch)))?;
 
         if let Some(PageMapping { table, page_size }) = &call.index_map.pages {
-            // With an offset the indices may lie anywhere.
+            // With index offsets, the segment length alone does not say which pages are used. `check_indices`
+            // checks that case.
             let length = if call.index_map.offset.is_none() { shape.max_segment_size } else { 0 };
             checked_page_table_width(
                 (table.entries.len(), table.rows),
@@ -184,9 +197,9 @@ impl<'a> HostShape<'a> {
             }
         }
         if let Some(mask @ Mask { words, rows, row_map, .. }) = &call.eligibility.mask {
-            let stated = call.layout.declared_lengths();
-            mask.check_declared_lengths(stated)?;
-            if mask.length_range.is_some() && !matches!(stated, DeclaredLengths::Exactly(_)) {
+            let declared_lengths = call.layout.declared_lengths();
+            mask.check_declared_lengths(declared_lengths)?;
+            if mask.length_range.is_some() && !matches!(declared_lengths, DeclaredLengths::Exactly(_)) {
                 (0..num_segments).try_for_each(|i| mask.check_covers_segment(i, shape.segment(i).len))?;
             }
             checked_mask_width((words.len(), *rows), num_segments as u64, shape.max_segment_size)?;
@@ -196,11 +209,12 @@ impl<'a> HostShape<'a> {
         }
         shape.check_inputs(call)?;
         shape.check_outputs(call)?;
-        shape.check_indices(call, bound)?;
+        shape.check_indices(call, length_bound)?;
         Ok(shape)
     }
 
-    /// The shape of the `call` that it was resolved from, if its rows lie on a grid with these `dimensions`.
+    /// Rearranges the rows of this shape as a [`RowGrid`] with the given `dimensions`, and repeats the checks
+    /// that depend on where the rows are. `call` must be the call from which the shape was resolved.
     pub(crate) fn with_row_grid<K: Key>(
         mut self,
         call: &Call<'a, '_, K, HostMemory>,
@@ -217,18 +231,18 @@ impl<'a> HostShape<'a> {
         Ok(self)
     }
 
-    /// Also counts the keys.
+    /// Checks that the key buffer and the value buffer cover all segments. Also sets `total_keys`.
     #[inline]
     fn check_inputs<K: Key>(&mut self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
-        let elements = self.count_keys_and_extent(call.element_stride);
-        check_buffer_len(BufferName::Keys, elements, call.keys.len())?;
+        let required_len = self.count_keys_and_extent(call.element_stride);
+        check_buffer_len(BufferName::Keys, required_len, call.keys.len())?;
         if let PayloadOut::Values { width, input, .. } = &call.payload {
-            check_buffer_len(BufferName::Values, elements, input.len() / width)?;
+            check_buffer_len(BufferName::Values, required_len, input.len() / width)?;
         }
         Ok(())
     }
 
-    /// Counts the keys of all segments and returns how many elements the key buffer must hold.
+    /// Sets `total_keys`, and returns the number of elements that the key buffer must have.
     fn count_keys_and_extent(&mut self, stride: usize) -> u128 {
         match self.layout {
             ResolvedLayout::Axis { axis, length } => {
@@ -244,54 +258,60 @@ impl<'a> HostShape<'a> {
                 grid.last_row_start() + elements_spanned_by_rows(1, 0, length as u64, stride)
             }
             ResolvedLayout::Rows { pitch, size } => {
-                let mut elements = 0;
+                let mut required_len = 0;
                 for (i, size) in (0..self.num_segments).map(|i| (i, size.get(i))) {
                     self.total_keys += size as u128;
-                    elements = elements.max(elements_spanned_by_rows(
+                    required_len = required_len.max(elements_spanned_by_rows(
                         i as u64 + 1,
                         pitch as u64,
                         size as u64,
                         stride,
                     ));
                 }
-                elements
+                required_len
             }
             ResolvedLayout::RowsWithStarts { pitch, size, starts, .. } => {
-                let mut elements = 0;
+                let mut required_len = 0;
                 for (i, size) in
                     (0..self.num_segments).map(|i| (i, size.get(i))).filter(|&(_, size)| size > 0)
                 {
                     self.total_keys += size as u128;
                     let end = (SegmentValues::PerSegment(starts).get(i) + size) as u64;
-                    elements =
-                        elements.max(elements_spanned_by_rows(i as u64 + 1, pitch as u64, end, stride));
+                    required_len =
+                        required_len.max(elements_spanned_by_rows(i as u64 + 1, pitch as u64, end, stride));
                 }
-                elements
+                required_len
             }
             ResolvedLayout::Ragged { offsets, .. } => {
                 let first = offsets.get(0).unwrap_or(0);
                 let last = offsets.get(self.num_segments).unwrap_or(first);
                 self.total_keys = last.abs_diff(first);
-                // The offsets were checked against the keys already, but the values must reach as far. They
-                // are monotone, so the last one is the end of all that is read.
+                // The offsets have already been checked against the key buffer, but the value buffer must be
+                // checked too. The offsets do not decrease, so the last one is the end of all segments.
                 elements_spanned_by_rows(1, 0, if self.total_keys == 0 { 0 } else { last as u64 }, stride)
             }
             ResolvedLayout::Windows { begins, ends, .. } => {
-                let mut last = 0;
+                let mut max_end = 0;
                 for window in (0..self.num_segments).map(|i| window_range(&begins, &ends, i)) {
                     self.total_keys += window.len() as u128;
-                    last = last.max(window.end);
+                    max_end = max_end.max(window.end);
                 }
-                elements_spanned_by_rows(1, 0, last as u64, stride)
+                elements_spanned_by_rows(1, 0, max_end as u64, stride)
             }
         }
     }
 
-    /// Checks that no segment which may select a key has a row beyond the `rows` of the mask.
-    pub(super) fn check_mask_rows(&self, map: &IntView<'_, HostMemory>, rows: usize) -> Result<(), Error> {
-        check_buffer_len(BufferName::MaskRowMap, self.num_segments as u128, map.len())?;
-        map.try_for_each(0..self.num_segments, |segment, value| {
-            let (HostSegment { len, k, .. }, hi) = (self.segment(segment), rows as i128 - 1);
+    /// Checks the row map of a mask that has `row_count` rows. An entry beyond the last row is an error,
+    /// unless its segment is empty or has a `k` of 0.
+    pub(super) fn check_mask_rows(
+        &self,
+        row_map: &IntView<'_, HostMemory>,
+        row_count: usize,
+    ) -> Result<(), Error> {
+        check_buffer_len(BufferName::MaskRowMap, self.num_segments as u128, row_map.len())?;
+        row_map.try_for_each(0..self.num_segments, |segment, value| {
+            let HostSegment { len, k, .. } = self.segment(segment);
+            let hi = row_count as i128 - 1;
             if value <= hi || len == 0 || k == 0 {
                 return Ok(());
             }
@@ -305,6 +325,7 @@ impl<'a> HostShape<'a> {
         })
     }
 
+    /// Checks that all output buffers are long enough.
     fn check_outputs<K: Key>(&self, call: &Call<'_, '_, K, HostMemory>) -> Result<(), Error> {
         let KthOut { keys, better_counts, tie_counts } = &call.kth_out;
         for (buffer, len) in [
@@ -318,8 +339,8 @@ impl<'a> HostShape<'a> {
         if let Some(keys_out) = &call.keys_out {
             check_buffer_len(BufferName::KeysOut, self.key_output_rows.required_elements, keys_out.len())?;
         }
-        if let Some(raw) = &call.raw_indices {
-            check_buffer_len(BufferName::RawIndices, self.output_rows.required_elements, raw.len())?;
+        if let Some(raw_indices) = &call.raw_indices {
+            check_buffer_len(BufferName::RawIndices, self.output_rows.required_elements, raw_indices.len())?;
         }
         match &call.payload {
             PayloadOut::None => Ok(()),
@@ -343,11 +364,12 @@ impl<'a> HostShape<'a> {
     }
 }
 
-/// Checks the offsets of ragged segments, and returns the length of the longest.
-fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) -> Result<usize, Error> {
+/// Checks that the offsets of ragged segments are within `0..=key_count` and do not decrease, and that no
+/// segment is longer than `max_length`. Returns the length of the longest segment.
+fn check_offsets(offsets: &IntView<'_, HostMemory>, key_count: u64, max_length: u64) -> Result<usize, Error> {
     offsets.try_for_each(0..offsets.len(), |index, offset| {
-        let is_within = (0..=i128::from(keys)).contains(&offset);
-        is_within.ok_or(Error::OffsetOutOfRange { index, offset, limit: keys })
+        let is_within = (0..=i128::from(key_count)).contains(&offset);
+        is_within.ok_or(Error::OffsetOutOfRange { index, offset, limit: key_count })
     })?;
     let (mut start, mut longest) = (offsets.get(0).unwrap_or(0), 0);
     offsets.try_for_each(1..offsets.len(), |index, end| {
@@ -362,7 +384,7 @@ fn check_offsets(offsets: &IntView<'_, HostMemory>, keys: u64, max_length: u64) 
     Ok(longest)
 }
 
-/// Rows with starts lie within the `limit` keys of their span, also empty ones.
+/// Checks that no row has a negative start, or ends beyond `limit` keys. Empty rows are checked too.
 fn check_starts(
     starts: &IntView<'_, HostMemory>,
     sizes: &SegmentValues<'_>,
@@ -377,11 +399,11 @@ fn check_starts(
     })
 }
 
-/// Segments by begin and end lie within the keys, but for empty ones.
+/// Checks that each non-empty window is within `0..key_count`, and is not longer than `max_length`.
 fn check_windows(
     begins: &IntView<'_, HostMemory>,
     ends: &IntView<'_, HostMemory>,
-    keys: u64,
+    key_count: u64,
     max_length: u64,
 ) -> Result<(), Error> {
     for segment in 0..begins.len() {
@@ -389,8 +411,8 @@ fn check_windows(
         if end <= begin.max(0) {
             continue;
         }
-        if begin < 0 || end > i128::from(keys) {
-            return Err(Error::WindowOutOfRange { segment, begin, end, limit: keys });
+        if begin < 0 || end > i128::from(key_count) {
+            return Err(Error::WindowOutOfRange { segment, begin, end, limit: key_count });
         }
         checked_segment_size(Some(segment), end - begin, 0, max_length.into())?;
     }

@@ -1,37 +1,49 @@
-//! Rows that are numbered by several dimensions, each with a pitch of its own.
+//! Rows that form a multidimensional grid, in which each dimension has its own pitch. Such rows come from an
+//! array view whose leading dimensions are sliced or permuted.
 
-/// The count and the pitch of each dimension, the innermost first. There is one at least, and no count is 0.
+/// The `[count, pitch]` of each dimension, innermost first. There is at least one dimension, and no count is
+/// 0.
+///
+/// A *run* is a sequence of rows that differ only in the innermost dimension, and so are evenly spaced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RowGrid<'a>(&'a [[usize; 2]]);
 
 impl<'a> RowGrid<'a> {
-    /// None unless the dimensions have so many `rows`, and that is not 0.
+    /// Returns `None` unless there is at least one dimension, and the counts multiply to a nonzero `rows`.
     pub(super) fn new(dimensions: &'a [[usize; 2]], rows: usize) -> Option<Self> {
-        let all = dimensions.iter().try_fold(1usize, |all, &[count, _]| all.checked_mul(count));
-        (!dimensions.is_empty() && rows > 0 && all == Some(rows)).then_some(Self(dimensions))
+        let product = dimensions.iter().try_fold(1usize, |product, &[count, _]| product.checked_mul(count));
+        (!dimensions.is_empty() && rows > 0 && product == Some(rows)).then_some(Self(dimensions))
     }
 
-    /// The start of the last row, which is the farthest.
+    /// Returns the offset of the last row, in elements. No other row has a larger offset.
     pub(super) fn last_row_start(self) -> u128 {
         self.0.iter().map(|&[count, pitch]| (count as u128 - 1) * pitch as u128).sum()
     }
 
-    /// From one row of a *run* to the next: of those that differ only in the innermost dimension.
+    /// Returns the distance between adjacent rows of the innermost dimension, in elements.
     pub(super) const fn inner_pitch(self) -> usize {
         self.0[0][1]
     }
 
-    /// The start of a row, and how many rows its run has from it on.
+    /// Returns the offset of `row` in elements, and the number of rows from `row` to the end of its
+    /// [run](RowGrid), including `row` itself.
     #[inline]
     pub(super) fn locate_row(self, row: usize) -> (usize, usize) {
-        let [count, pitch] = self.0[0];
-        let (mut rest, nth) = (row / count, row % count);
-        let mut start = nth * pitch;
+        let [run_len, inner_pitch] = self.0[0];
+        let index_in_run = row % run_len;
+        let mut start = index_in_run * inner_pitch;
+        // The combined index of the dimensions that have not been handled yet.
+        let mut outer_index = row / run_len;
         for &[count, pitch] in &self.0[1..] {
-            // The outermost dimension needs no division.
-            let (outer, nth) = if rest < count { (0, rest) } else { (rest / count, rest % count) };
-            (rest, start) = (outer, start + nth * pitch);
+            // Skip the division if possible, as it always is for the outermost dimension.
+            let (quotient, index) = if outer_index < count {
+                (0, outer_index)
+            } else {
+                (outer_index / count, outer_index % count)
+            };
+            start += index * pitch;
+            outer_index = quotient;
         }
-        (start, count - nth)
+        (start, run_len - index_in_run)
     }
 }
