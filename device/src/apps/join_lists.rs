@@ -1,12 +1,13 @@
 //! Concatenates a query's items from several lists into one row, from which an ordinary call then selects.
-//! [`JoinParams`] describes the inputs, and defines the terms *slot*, *span* and *team*.
 //!
-//! The items keep their order, because the order breaks ties. Empty slots are dropped rather than padded,
-//! since no key value is worse than every real key.
+//! A query's input *slots* hold the items that it already has (its *prior items*), followed by its entries in
+//! each list. [`JoinParams`] describes these inputs. The items keep their order, because the order breaks
+//! ties. Empty slots are dropped rather than padded, since no key value is worse than every real key.
 //!
-//! A long row is divided into spans, with one block per span. Most lists are full, so the first launch writes
-//! each span as if there were no empty slots before it, and counts the span's items. In a second launch, only
-//! the blocks for which that assumption was wrong copy their spans again.
+//! The slots are divided into *spans*, and each span is copied by one *team* of threads. A short row is a
+//! single span, and a long row has several spans with one block each. Most lists are full, so the first
+//! launch writes each span as if there were no empty slots before it, and counts the span's items. In a
+//! second launch, only the blocks for which that assumption was wrong copy their spans again.
 
 use super::scatter_and_pack::thread_row_assignment;
 use crate::arch::global::Global;
@@ -61,65 +62,66 @@ unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
     // Teams past the last query write nothing, but must still take part in votes and barriers.
     let has_query = query < params.queries;
     let query = u64::from(query.min(params.queries - 1));
-    let first = span * slots_per_span;
-    let end = if has_query { (first + slots_per_span).min(slot_count) } else { 0 };
+    let span_start = span * slots_per_span;
+    let span_end = if has_query { (span_start + slots_per_span).min(slot_count) } else { 0 };
     let span_lengths =
         Global::<u32>::new(params.span_lengths, u64::MAX).slice(query * u64::from(spans), spans.into());
     let scratch = Shared::<u32>::carve(0, WARPS);
 
-    let mut written = first;
+    // The first launch assumes that all earlier spans are full. The second launch adds up their real lengths.
+    let mut next_output_slot = span_start;
     if params.closes_gaps != 0 {
         let thread_sum = strided(thread_rank, span, THREADS)
             .map(|earlier_span| span_lengths.load(earlier_span.into()))
             .sum();
         // The clamp keeps all accesses within the row, even if the workspace holds garbage.
-        written = block_reduce_add::<THREADS>(scratch, thread_sum).min(first);
-        if written == first {
+        next_output_slot = block_reduce_add::<THREADS>(scratch, thread_sum).min(span_start);
+        if next_output_slot == span_start {
             return;
         }
     }
 
-    let row = query * u64::from(slot_count);
-    let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row, slot_count.into());
-    let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row, slot_count.into());
+    let row_start = query * u64::from(slot_count);
+    let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row_start, slot_count.into());
+    let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row_start, slot_count.into());
     // In each iteration, the team's lanes in this warp load `SLOTS` consecutive runs of `lanes` slots.
     let lanes = threads.min(WARP_SIZE);
     let team_lane_mask =
         warp::FULL_MASK.wrapping_shr(WARP_SIZE - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
     let offset_in_tile = (thread_rank & !(lanes - 1)) * SLOTS as u32 + (thread_rank & (lanes - 1));
     for tile in strided(0, slots_per_span, threads * SLOTS as u32) {
-        let thread_slots: [u32; SLOTS] = from_fn(|i| first + tile + offset_in_tile + i as u32 * lanes);
+        let thread_slots: [u32; SLOTS] = from_fn(|i| span_start + tile + offset_in_tile + i as u32 * lanes);
         // Slots past the end are clamped to the last slot. This avoids a branch, so all loads are in flight
         // together.
         let loaded = load_items::<K, SLOTS>(params, query, thread_slots.map(|slot| slot.min(slot_count - 1)));
         let are_items: [bool; SLOTS] =
-            from_fn(|i| thread_slots[i] < end && loaded.ids[i] != JoinParams::NO_ID);
+            from_fn(|i| thread_slots[i] < span_end && loaded.ids[i] != JoinParams::NO_ID);
         // SAFETY: the loop has the same trip count in all threads, so the whole warp is here.
         let votes =
             are_items.map(|is_item| unsafe { warp::ballot(warp::FULL_MASK, is_item) } & team_lane_mask);
         let warp_count = votes.iter().map(|vote| vote.count_ones()).sum();
-        let (before, team_count) = if threads > WARP_SIZE {
+        let (items_in_earlier_warps, team_count) = if threads > WARP_SIZE {
             scan_warp_counts(scratch, threads / WARP_SIZE, warp_count)
         } else {
             (0, warp_count)
         };
-        let mut next = written + before;
+        let mut run_output_slot = next_output_slot + items_in_earlier_warps;
         for i in 0..SLOTS {
-            let out_slot = next + (votes[i] & warp::lanes_below()).count_ones();
+            let out_slot = run_output_slot + (votes[i] & warp::lanes_below()).count_ones();
             if are_items[i] {
                 keys.store(out_slot.into(), loaded.keys[i]);
                 ids.store(out_slot.into(), loaded.ids[i] as u64);
             }
-            next += votes[i].count_ones();
+            run_output_slot += votes[i].count_ones();
         }
-        written += team_count;
+        next_output_slot += team_count;
     }
 
     if thread_rank == 0 && has_query {
         if span == spans - 1 {
-            Global::<u32>::new(params.row_lengths, params.queries.into()).store(query, written);
+            Global::<u32>::new(params.row_lengths, params.queries.into()).store(query, next_output_slot);
         } else if params.closes_gaps == 0 {
-            span_lengths.store(span.into(), written - first);
+            span_lengths.store(span.into(), next_output_slot - span_start);
         }
     }
 }
@@ -214,14 +216,15 @@ unsafe fn load_list_ids<const SLOTS: usize>(
     } else {
         let table =
             Global::<u64>::new(params.table, u64::MAX).slice(query * params.table_pitch, params.table_len);
-        let found = raw_ids.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
-        from_fn(|i| if (raw_ids[i] as u64) < params.table_len { found[i] } else { JoinParams::NO_ID })
+        let table_entries =
+            raw_ids.map(|column| table.load((column as u64).min(params.table_len - 1)) as i64);
+        from_fn(|i| if (raw_ids[i] as u64) < params.table_len { table_entries[i] } else { JoinParams::NO_ID })
     };
     from_fn(|i| if raw_ids[i] == params.empty_id { JoinParams::NO_ID } else { ids[i] })
 }
 
-/// Loads `elements` of the array of `scalar` integers at `address`, and converts them to `i64`. A `u64` above
-/// `i64::MAX` wraps around.
+/// Loads `elements` of the array at `address`, whose integers have the type `integer_type`, and converts them
+/// to `i64`. A `u64` above `i64::MAX` wraps around.
 ///
 /// # Safety
 ///
@@ -229,7 +232,7 @@ unsafe fn load_list_ids<const SLOTS: usize>(
 #[inline(always)]
 unsafe fn load_integers<const SLOTS: usize>(
     address: u64,
-    scalar: ScalarType,
+    integer_type: ScalarType,
     elements: [u64; SLOTS],
 ) -> [i64; SLOTS] {
     #[inline(always)]
@@ -242,11 +245,11 @@ unsafe fn load_integers<const SLOTS: usize>(
         let bits = elements.map(|element| Global::<T>::new(address, u64::MAX).load(element).widen() as i64);
         bits.map(|bits| if is_signed { bits << unused_bits >> unused_bits } else { bits })
     }
-    match scalar.bytes() {
-        8 => load_as::<u64, SLOTS>(address, scalar.is_signed(), elements),
-        4 => load_as::<u32, SLOTS>(address, scalar.is_signed(), elements),
-        2 => load_as::<u16, SLOTS>(address, scalar.is_signed(), elements),
-        _ => load_as::<u8, SLOTS>(address, scalar.is_signed(), elements),
+    match integer_type.bytes() {
+        8 => load_as::<u64, SLOTS>(address, integer_type.is_signed(), elements),
+        4 => load_as::<u32, SLOTS>(address, integer_type.is_signed(), elements),
+        2 => load_as::<u16, SLOTS>(address, integer_type.is_signed(), elements),
+        _ => load_as::<u8, SLOTS>(address, integer_type.is_signed(), elements),
     }
 }
 
@@ -267,10 +270,11 @@ pub unsafe fn write_id_mask(params: &IdMaskParams) {
     let ids = Global::<u64>::new(params.ids + row * params.id_pitch * 8, params.length.into());
     let output_words =
         Global::<u32>::new(params.mask_out + row * u64::from(word_count) * 4, word_count.into());
-    let (first_word, has_no_row) = table_row(&params.input_mask.rows, row);
+    // A negative entry in the mask's row map means that this row is not masked.
+    let (first_word, is_unmasked) = table_row(&params.input_mask.rows, row);
     let input_words =
         Global::<u32>::new(params.input_mask.mask + first_word * 4, params.input_mask.words_per_row.into());
-    let allows_all = params.input_mask.mask == 0 || has_no_row;
+    let allows_all = params.input_mask.mask == 0 || is_unmasked;
     for word in strided(thread_rank, word_count, threads) {
         let mut bits = 0;
         for bit in 0..(params.length - 32 * word).min(32) {

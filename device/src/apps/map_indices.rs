@@ -26,18 +26,22 @@ pub unsafe fn run<const THREADS: u32>(params: &MapIndicesParams) {
     }
     // Keys are not read, so their type does not matter.
     let segment = Segment::<u8>::new(call, segment_index);
-    let threads = 1u32.wrapping_shl(params.threads_log2);
-    let map = SegmentIndexMap::new(&call.options.index_map, segment_index);
+    let threads_per_segment = 1u32.wrapping_shl(params.threads_log2);
+    let index_map = SegmentIndexMap::new(&call.options.index_map, segment_index);
     // Only the low word of a 64-bit index is read, and that word comes first in memory.
     let words_per_index = if call.value_kind == ValueKind::IndexI64 { 2 } else { 1 };
     // SAFETY: the host has checked that every output row is within the buffer.
     let indices = unsafe { Global::<u32>::new(call.values_out, u64::MAX) };
-    for offset in strided(global_thread as u32 & threads.wrapping_sub(1), segment.selected_count(), threads) {
+    for offset in strided(
+        global_thread as u32 & threads_per_segment.wrapping_sub(1),
+        segment.selected_count(),
+        threads_per_segment,
+    ) {
         let element = segment.output_start() + u64::from(offset);
         segment.set_index(
             call.values_out,
             element,
-            map.map_indices([indices.load(element * words_per_index)])[0],
+            index_map.map_indices([indices.load(element * words_per_index)])[0],
         );
     }
 }

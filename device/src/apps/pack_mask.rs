@@ -31,19 +31,20 @@ pub unsafe fn run(params: &PackMaskParams) {
     } else {
         (global_thread % rows, global_thread / rows)
     };
-    let first = params.axis.first_key_offset(row) + 32 * word * params.stride;
+    let first_byte = params.axis.first_key_offset(row) + 32 * word * params.stride;
     let count = (params.length - 32 * word).min(32) as u32;
 
     let booleans = Global::<u8>::new(params.booleans, params.readable_bytes);
-    let misalignment = (params.booleans + first) as u32 % 16;
+    let misalignment = (params.booleans + first_byte) as u32 % 16;
     let vector_bytes = u64::from((misalignment + count).next_multiple_of(16));
     // At either end of the buffer, the aligned vectors that cover the booleans may extend outside it.
-    let vectors_are_readable = first >= misalignment.into()
-        && first - u64::from(misalignment) + vector_bytes <= params.readable_bytes;
+    let vectors_are_readable = first_byte >= misalignment.into()
+        && first_byte - u64::from(misalignment) + vector_bytes <= params.readable_bytes;
     let bits = if is_contiguous && vectors_are_readable {
-        (pack_vectors(booleans.slice(first - u64::from(misalignment), vector_bytes)) >> misalignment) as u32
+        (pack_vectors(booleans.slice(first_byte - u64::from(misalignment), vector_bytes)) >> misalignment)
+            as u32
     } else {
-        pack_strided_bytes(booleans, first, params.stride, count)
+        pack_strided_bytes(booleans, first_byte, params.stride, count)
     };
     let words = Global::<u32>::new(params.mask_out, rows * words_per_row);
     words.store(row * words_per_row + word, bits & u32::MAX.wrapping_shr(32 - count));
@@ -55,7 +56,7 @@ pub unsafe fn run(params: &PackMaskParams) {
 fn pack_vectors(booleans: Global<u8>) -> u64 {
     // Offsets past the end are clamped to the last vector. This avoids a branch, so all loads are in flight
     // together.
-    let vectors = [0, 16, 32].map(|first: u64| booleans.load16(first.min(booleans.len() - 16)));
+    let vectors = [0, 16, 32].map(|offset: u64| booleans.load16(offset.min(booleans.len() - 16)));
     let [low, middle, high] = vectors.map(|vector| u64::from(pack_vector(vector)));
     high << 32 | middle << 16 | low
 }
@@ -77,20 +78,24 @@ fn pack_vector(Vec16(words): Vec16) -> u32 {
 /// Packs `count` booleans, at most 32, into one bit each. They start at byte `first`, and are `stride` bytes
 /// apart.
 #[inline(always)]
-fn pack_strided_bytes(booleans: Global<u8>, first: u64, stride: u64, count: u32) -> u32 {
+fn pack_strided_bytes(booleans: Global<u8>, first_byte: u64, stride: u64, count: u32) -> u32 {
     let mut bits = 0;
-    for batch in strided(0, count, LOADS_PER_BATCH as u32) {
+    for first_bit in strided(0, count, LOADS_PER_BATCH as u32) {
         let bytes: [u8; LOADS_PER_BATCH] = from_fn(|i| {
-            let bit = batch + i as u32;
+            let bit = first_bit + i as u32;
+            // If `bit` is not below `count`, this loads nothing and returns 0.
             booleans.load_once_if_below(
-                first.wrapping_add(u64::from(bit).wrapping_mul(stride)),
+                first_byte.wrapping_add(u64::from(bit).wrapping_mul(stride)),
                 bit,
                 count,
                 0,
             )
         });
-        bits |=
-            bytes.iter().rev().fold(0, |bits, &byte| bits << 1 | u32::from(byte != 0)).wrapping_shl(batch);
+        bits |= bytes
+            .iter()
+            .rev()
+            .fold(0, |bits, &byte| bits << 1 | u32::from(byte != 0))
+            .wrapping_shl(first_bit);
     }
     bits
 }

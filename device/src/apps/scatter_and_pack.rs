@@ -1,5 +1,10 @@
-//! Writes the items that a selection has left in the workspace, either to their original positions in sparse
-//! rows, or consecutively into packed rows.
+//! Writes the items that a selection has left in the workspace, in one of two formats:
+//!
+//! * A *sparse row* is as long as its segment. It has each selected key at its original index, and zeros
+//!   elsewhere. [`scatter`] writes these rows.
+//! * *Packed rows* follow each other without padding. [`write_offsets_and_list`] lists the segments whose
+//!   lengths are in some range, one per *slot* of the list. An ordinary call selects from the listed
+//!   segments, and [`pack`] then writes their items.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -48,6 +53,7 @@ pub unsafe fn scatter<K: Key, const THREADS: u32>(params: &ScatterParams) {
         threads,
     ) {
         let element = row * u64::from(params.pitch) + u64::from(i);
+        // If the call passes no keys, the row only marks the selected positions with a 1.
         let key = if params.keys == 0 { K::from_u64(1) } else { keys.load(element) };
         // The clamp keeps all accesses within the row, even if the workspace holds garbage.
         out.store(indices.load(element).min(params.length - 1).into(), key);
@@ -65,21 +71,25 @@ pub unsafe fn scatter<K: Key, const THREADS: u32>(params: &ScatterParams) {
 pub unsafe fn count_items(params: &CountItemsParams) {
     const THREADS: u32 = CountItemsParams::THREADS;
     let segment_index = u64::from(thread::block_index());
+    // `without_window` returns the whole segment, even if an option limits the selection to a part of it.
     // Keys are not read, so their type does not matter.
     let segment = Segment::<u8>::without_window(&params.call, segment_index);
     let mask = SegmentMask::for_segment(&params.call, segment_index);
-    let words = segment.len().div_ceil(32).min(mask.words.len() as u32);
+    let word_count = segment.len().div_ceil(32).min(mask.words.len() as u32);
     let mut thread_count = 0;
-    for word in strided(thread::index(), if mask.is_present { words } else { 0 }, THREADS) {
+    for word in strided(thread::index(), if mask.is_present { word_count } else { 0 }, THREADS) {
         thread_count +=
             Eligibility::clip_mask_word(mask.words.load(word.into()), word, 0, segment.len()).count_ones();
     }
-    let allowed =
+    let allowed_count =
         block_reduce_add::<THREADS>(Shared::carve(0, block_reduce_scratch_words(THREADS)), thread_count);
     if thread::index() == 0 {
-        let items =
-            if mask.is_present { allowed.min(segment.selected_count()) } else { segment.selected_count() };
-        Global::<u32>::new(params.counts, params.call.num_segments.into()).store(segment_index, items);
+        let item_count = if mask.is_present {
+            allowed_count.min(segment.selected_count())
+        } else {
+            segment.selected_count()
+        };
+        Global::<u32>::new(params.counts, params.call.num_segments.into()).store(segment_index, item_count);
     }
 }
 
@@ -99,25 +109,27 @@ pub unsafe fn write_offsets_and_list(params: &PackParams) {
     /// The second scan also counts the listed segments, in the bits from this position up. The sum of the
     /// counts' high bits fits below it.
     const FLAG_SHIFT: u32 = 31 - LOW_BITS + THREADS.ilog2();
-    let (call, slots, words) = (&params.call, u64::from(params.slots), block_scan_scratch_words(THREADS));
+    let (call, slots, scratch_words) =
+        (&params.call, u64::from(params.slots), block_scan_scratch_words(THREADS));
     let offsets = Global::<u64>::new(params.offsets_out, u64::from(call.num_segments) + 1);
     let write_slot = |slot: u32, [begin, end]: [u64; 2], k: u32, segment_index: u32| {
         Global::<u64>::new(params.begins, slots).store(slot.into(), begin);
         Global::<u64>::new(params.ends, slots).store(slot.into(), end);
         Global::<u32>::new(params.ks, slots).store(slot.into(), k);
         Global::<u32>::new(params.segment_indices, slots).store(slot.into(), segment_index);
+        // Record the row of the mask that the segment uses. Without a row map, segment `i` uses row `i`.
         if params.mask_rows != 0 {
-            let map = &call.options.eligibility.rows.row_map;
-            let row = if map.form == ScalarForm::Immediate {
+            let row_map = &call.options.eligibility.rows.row_map;
+            let row = if row_map.form == ScalarForm::Immediate {
                 segment_index.into()
             } else {
-                read_segment_scalar(map, segment_index.into())
+                read_segment_scalar(row_map, segment_index.into())
             };
             Global::<u64>::new(params.mask_rows, slots).store(slot.into(), row as u64);
         }
     };
     let prefix_sum = |scan_index: u32, value| {
-        block_exclusive_sum::<THREADS>(Shared::carve(4 * words * scan_index, words), value)
+        block_exclusive_sum::<THREADS>(Shared::carve(4 * scratch_words * scan_index, scratch_words), value)
     };
     let (mut item_total, mut listed_total) = (0, 0);
     for tile in strided(0, call.num_segments, THREADS) {
@@ -127,6 +139,7 @@ pub unsafe fn write_offsets_and_list(params: &PackParams) {
         let count = if segment_index < call.num_segments { segment.selected_count() } else { 0 };
         let is_listed =
             count > 0 && (params.length_range[0]..=params.length_range[1]).contains(&segment.len());
+        // Each scan returns `(sum over the earlier threads, sum over the block)`.
         let (low, high) = (
             prefix_sum(0, count % (1 << LOW_BITS)),
             prefix_sum(1, count >> LOW_BITS | u32::from(is_listed) << FLAG_SHIFT),
@@ -176,9 +189,10 @@ pub unsafe fn pack<K: Key, const THREADS: u32>(params: &PackParams) {
         start: Global::<u64>::new(params.offsets_out, u64::MAX).load(segment_index.into()),
         stride: 1,
     };
-    let selected =
+    let selected_indices =
         Global::<u32>::new(params.selected, u64::MAX).slice(slot * u64::from(params.pitch), count.into());
-    let index_of = |i: u32| selected.load(i.into());
+    let index_of = |i: u32| selected_indices.load(i.into());
+    // Each thread writes one item per iteration.
     Segment::<K>::without_window(&params.call, segment_index.into()).write_row::<1>(
         row,
         thread_rank,

@@ -5,9 +5,9 @@
 //! this rank's part of a row that is zero everywhere else, so an all-reduce by sum then gives every rank the
 //! whole row.
 //!
-//! The length of each prefix, and the offset of each rank's part, are computed from [`RegularSamples`], which
-//! are every n-th item of each list. The ranks exchange these samples first, and another launch of this
-//! kernel copies the samples for that exchange.
+//! The items of the prefix are the rank's *candidates*. The length of each prefix, and the offset of each
+//! rank's part, are computed from [`RegularSamples`], which are every n-th item of each list. The ranks
+//! exchange these samples beforehand, in a row that an earlier launch of this kernel fills in the same way.
 
 use crate::arch::block;
 use crate::arch::global::Global;
@@ -30,7 +30,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / blocks_per_segment);
     let list = Segment::<K>::new(&params.call, segment_index);
-    let (first, items) = if params.sample_keys == 0 {
+    // A launch without samples copies all items, to the start of the output row.
+    let (offset_in_row, item_count) = if params.sample_keys == 0 {
         (0, list.selected_count().into())
     } else {
         // SAFETY: the branch depends only on the parameters, so the whole block is here.
@@ -44,12 +45,12 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
         // If the samples are sorted, the candidates of all ranks always fit in the row. The clamps keep the
         // writes in bounds if they are not.
         let capacity = params.samples.max_candidates();
-        let first = u64::from(lower_ranks).min(capacity);
-        (first, u64::from(this_rank.min(list.selected_count())).min(capacity - first))
+        let offset_in_row = u64::from(lower_ranks).min(capacity);
+        (offset_in_row, u64::from(this_rank.min(list.selected_count())).min(capacity - offset_in_row))
     };
     let thread_rank = thread::block_index() % blocks_per_segment * THREADS + thread::index();
-    for item in strided(thread_rank, items as u32, blocks_per_segment.saturating_mul(THREADS)) {
-        list.write_at_element(list.output_start() + first + u64::from(item), item);
+    for item in strided(thread_rank, item_count as u32, blocks_per_segment.saturating_mul(THREADS)) {
+        list.write_at_element(list.output_start() + offset_in_row + u64::from(item), item);
     }
 }
 
@@ -87,8 +88,9 @@ unsafe fn count_candidates<K: Key, const THREADS: u32>(
         order: KeyOrder::from_params(&params.call),
     };
 
-    // Find the *cutoff sample*, which is the worst of the `samples_for_k` best samples of all lists. It is
-    // the only sample that has exactly `samples_for_k` − 1 samples before it.
+    // Find the *cutoff sample*. The `samples_for_k` best samples of all lists together represent at least k
+    // items, and the cutoff sample is the worst of them. It is the only sample that has exactly
+    // `samples_for_k` − 1 samples before it.
     // SAFETY: the launch provides the shared memory.
     let cutoff_slot = unsafe { Shared::<u32>::carve(0, 1) };
     // If another rank has sent unsorted samples, there may be no such sample, and slot 0 is used instead. The
@@ -101,12 +103,12 @@ unsafe fn count_candidates<K: Key, const THREADS: u32>(
     for slot in strided(thread::index(), sample_slots, THREADS) {
         let sample = row.sample(slot);
         if sample.index < row.sample_count(sample.list) {
-            let (mut samples_through, mut list) = (0, 0);
-            while list < samples.lists && samples_through <= samples.samples_for_k {
-                samples_through += row.count_samples_through(&sample, list);
+            let (mut samples_up_to_this, mut list) = (0, 0);
+            while list < samples.lists && samples_up_to_this <= samples.samples_for_k {
+                samples_up_to_this += row.count_samples_through(&sample, list);
                 list += 1;
             }
-            if samples_through == samples.samples_for_k && list == samples.lists {
+            if samples_up_to_this == samples.samples_for_k && list == samples.lists {
                 cutoff_slot.store(0, slot);
             }
         }
@@ -114,34 +116,36 @@ unsafe fn count_candidates<K: Key, const THREADS: u32>(
     block::sync();
     let cutoff = row.sample(cutoff_slot.load(0));
 
-    let candidates = |list: u32| {
+    let candidate_count_of = |list: u32| {
         samples
             .candidates_in_list(row.list_lengths.load(list.into()), row.count_samples_through(&cutoff, list))
     };
     let (mut thread_lower_ranks, mut thread_total) = (0, 0);
     for list in strided(thread::index(), samples.lists, THREADS) {
-        let items = candidates(list);
-        thread_total += items;
-        thread_lower_ranks += if list < params.rank { items } else { 0 };
+        let list_candidates = candidate_count_of(list);
+        thread_total += list_candidates;
+        thread_lower_ranks += if list < params.rank { list_candidates } else { 0 };
     }
-    let words = const { block_reduce_scratch_words(THREADS) };
+    let scratch_words = const { block_reduce_scratch_words(THREADS) };
     const { assert!(4 * (1 + 2 * block_reduce_scratch_words(THREADS)) <= ShardCandidateParams::SHARED_BYTES) };
     // SAFETY: the launch provides the shared memory, as the assertion above checks.
-    let scratch = unsafe { Shared::carve(4, words) };
+    let scratch = unsafe { Shared::carve(4, scratch_words) };
     // SAFETY: the caller guarantees that the whole block is here.
     let lower_ranks = unsafe { block_reduce_add::<THREADS>(scratch, thread_lower_ranks) };
     // SAFETY: the launch provides the shared memory, and this region follows the first scratch region.
-    let scratch = unsafe { Shared::carve(4 + 4 * words, words) };
+    let scratch = unsafe { Shared::carve(4 + 4 * scratch_words, scratch_words) };
     let total = block_reduce_add::<THREADS>(scratch, thread_total);
-    ShardCandidateCounts { lower_ranks, this_rank: candidates(params.rank), total }
+    ShardCandidateCounts { lower_ranks, this_rank: candidate_count_of(params.rank), total }
 }
 
 /// The samples of all ranks for one segment. Each rank's list has [`RegularSamples::max_per_list`] slots, and
 /// a list with fewer samples uses only its first slots.
 struct ShardSampleRow<K: Key> {
+    /// The sampled keys, list after list.
     keys: Global<K>,
     /// The number of items in each rank's list.
     list_lengths: Global<u32>,
+    /// The number and the spacing of the samples.
     samples: RegularSamples,
     order: KeyOrder<K>,
 }

@@ -31,8 +31,10 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &SortParams) {
     if count == 0 {
         return;
     }
-    let memory = InterpolationSortLayout::new(<K::Ordered as Scalar>::BYTES, 0, capacity);
-    let sorter = InterpolationSorter::<K::Ordered, ITEMS>::carve(memory, threads);
+    // The sorter's memory starts at byte 0 of the shared memory.
+    let layout = InterpolationSortLayout::new(<K::Ordered as Scalar>::BYTES, 0, capacity);
+    let sorter = InterpolationSorter::<K::Ordered, ITEMS>::carve(layout, threads);
+    // Load the items at positions `0..count`, and sort all of them: the sorter's `k` is `count`.
     let thread_items =
         InterpolationSorter::load_thread_items(0, count, |positions: [u32; ITEMS]| selected.load(positions));
     sorter.sort(count, count, selected.last_index(), |i| thread_items[i]);

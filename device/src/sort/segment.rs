@@ -1,6 +1,6 @@
 //! Selects and sorts the k best keys of a segment with one thread block, which holds the whole segment. It
-//! replaces [`block`](crate::select::block) when k is so large that selecting before sorting would save
-//! nothing.
+//! replaces the [block algorithm](crate::select::block) when k is so large that selecting before sorting
+//! would save nothing.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{Scalar, begin_stage, opaque};
@@ -33,15 +33,22 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
     if k == 0 {
         return;
     }
-    let memory = InterpolationSortLayout::new(<K::Ordered as Scalar>::BYTES, 0, capacity);
-    let sorter = InterpolationSorter::<K::Ordered, ITEMS>::carve(memory, threads);
-    // If all keys are selected, it does not matter which ties are preferred.
+    // The sorter's memory starts at byte 0 of the shared memory.
+    let layout = InterpolationSortLayout::new(<K::Ordered as Scalar>::BYTES, 0, capacity);
+    let sorter = InterpolationSorter::<K::Ordered, ITEMS>::carve(layout, threads);
+    // In place of each index, the sorter gets a tie-break *preference*: the index itself, or its distance
+    // from the last index if the call prefers larger indices. If all keys are selected, the call's choice
+    // does not matter, so its flags are ignored.
     let preference = TiePreference::from_flags(if k < len { params.flags } else { Flags::empty() }, len);
-    let step = if preference.is_reversed() { WARP_SIZE.wrapping_neg() } else { WARP_SIZE };
+    // A thread's consecutive items are `WARP_SIZE` indices apart.
+    let preference_step = if preference.is_reversed() { WARP_SIZE.wrapping_neg() } else { WARP_SIZE };
     begin_stage!("load");
     let keys = load_thread_keys::<K, ITEMS>(&segment);
     let first_preference = preference.for_index(InterpolationSorter::<K::Ordered, ITEMS>::position(0));
-    let item = |i: usize| (keys[i], opaque(first_preference).wrapping_add(step.wrapping_mul(i as u32)));
+    // `opaque` makes the compiler recompute each preference when it is needed, instead of holding it in a
+    // register.
+    let item =
+        |i: usize| (keys[i], opaque(first_preference).wrapping_add(preference_step.wrapping_mul(i as u32)));
     sorter.sort(len, k, preference.max_value(), item);
     let write = segment.sorted_writer();
     if !preference.is_reversed() {
@@ -67,13 +74,13 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
 /// All lanes of the warp must call this function together.
 #[inline(always)]
 unsafe fn load_thread_keys<K: Key, const ITEMS: usize>(segment: &Segment<'_, K>) -> [K::Ordered; ITEMS] {
-    let first = thread::warp_index() * const { WARP_SIZE * ITEMS as u32 };
-    if first >= segment.len() {
+    let warp_start = thread::warp_index() * const { WARP_SIZE * ITEMS as u32 };
+    if warp_start >= segment.len() {
         return [K::Ordered::WORST; ITEMS];
     }
     let range = SegmentRange {
-        first: segment.range.element(first),
-        len: segment.remaining_from(first),
+        first: segment.range.element(warp_start),
+        len: segment.remaining_from(warp_start),
         ..segment.range
     };
     let warp_segment = Segment { range, ..*segment };

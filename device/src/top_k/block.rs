@@ -34,9 +34,11 @@ pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usi
     k: u32,
     /// The number of items in the buffer.
     len: u32,
-    /// The cutoff from the most recent pruning. An item that it rejects cannot be among the `k` best.
+    /// The threshold on key and index from the most recent pruning. An item that it rejects cannot be among
+    /// the `k` best.
     cutoff: Cutoff<W>,
     items: SharedItems<W, u32>,
+    /// The histogram and the other shared memory that the radix selection uses.
     group: BlockGroup<THREADS, BUCKETS>,
     /// Two scratch areas, which consecutive prefix sums use alternately.
     scan_scratch: [Shared<u32>; 2],
@@ -47,6 +49,7 @@ pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usi
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     BlockTopK<W, THREADS, BUCKETS, ITEMS>
 {
+    // The radix selection is that of the grid kernel, so it uses that kernel's policy and memory layout.
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
     /// The number of slots in the buffer.
     const CAPACITY: u32 = THREADS * ITEMS as u32;
@@ -105,9 +108,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // The radix selection would not count an item whose index is `u32::MAX`.
         let item = item.map(|(ordered, index)| (ordered, index.min(u32::MAX - 1)));
         let kept = item.filter(|&(ordered, index)| self.cutoff.admits(ordered, index));
-        let (before, total) = self.prefix_sum(u32::from(kept.is_some()));
+        let (offset, total) = self.prefix_sum(u32::from(kept.is_some()));
         if let Some((ordered, index)) = kept {
-            self.items.set(self.len + before, ordered, index);
+            self.items.set(self.len + offset, ordered, index);
         }
         self.len += total;
         if self.len > const { Self::MAX_K } {
@@ -121,7 +124,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     ///
     /// Ranking the items takes `k × k` comparisons, which are divided among the threads.
     /// [`KeyOrder::key`](crate::primitives::ordered_key::KeyOrder::key) converts an ordered key back to its
-    /// key, except for zeros.
+    /// key. It returns `None` for a float zero, whose sign is lost, and for an integer whose ordered key is
+    /// [`OrderedKey::WORST`].
     ///
     /// # Safety
     ///
@@ -166,8 +170,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         // SAFETY: the barrier above shows that all blocks have started, and another one ends this function.
         let mut group = unsafe { ClusterGroup::<THREADS, BUCKETS>::new(&const { Self::MEMORY }) };
         let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
-        // Count the items of all blocks by adding them to bucket 0, whose size `find_bucket` returns. One
-        // extra item is added, because `find_bucket` cannot search an empty histogram.
+        // Count the items of all blocks by adding them to bucket 0. `find_bucket(1)` sums the blocks'
+        // histograms, and returns the first bucket that has an item. One extra item is added, because
+        // `find_bucket` cannot search an empty histogram.
         group.clear_histogram();
         source.for_each(|_, _| group.count_in_bucket(0));
         if group.rank() == 0 && thread::index() == 0 {
@@ -177,6 +182,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
         let preference = TiePreference::SMALLER_INDEX;
         let mut cutoff = Cutoff::ALL;
         if total > self.k {
+            // Search all possible keys for exactly the k-th item.
             let search = KthSearch {
                 k: self.k,
                 min_key: W::BEST,
@@ -186,15 +192,17 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             };
             cutoff = refine(&mut group, &source, preference, search);
         }
-        let selected = total.min(self.k);
-        // The cutoff admits more than `selected` items if some of them are identical.
+        let selected_count = total.min(self.k);
+        // If some items are identical, the cutoff can admit more than `selected_count` items. Drop the extra
+        // ones.
         let write = |slot: u32, ordered: W, index: u32| {
-            if slot < selected {
+            if slot < selected_count {
                 write(slot, ordered, index);
             }
         };
-        if selected > 0 {
-            // SAFETY: `selected` is the same in the whole cluster, and no thread is using the scan scratch.
+        if selected_count > 0 {
+            // SAFETY: `selected_count` is the same in the whole cluster, and no thread is using the scan
+            // scratch.
             unsafe {
                 scatter::<_, _, _, THREADS>(
                     &mut group,
@@ -207,7 +215,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
             };
         }
         cluster::sync();
-        selected
+        selected_count
     }
 
     /// Removes all but the `k` best items from the buffer, which must hold more than `k`, and updates the
@@ -220,6 +228,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     unsafe fn prune(&mut self) {
         let source = CandidateSource::<W, THREADS> { items: self.items, count: self.len };
         let preference = TiePreference::SMALLER_INDEX;
+        // `refine` is the radix selection. It searches all possible keys for exactly the k-th item.
         let search =
             KthSearch { k: self.k, min_key: W::BEST, max_key: W::WORST, slack: 0, may_have_better: false };
         block::sync();

@@ -13,6 +13,7 @@ use crate::primitives::warp_sort::{WarpSortItem as _, warp_bitonic_merge, warp_b
 #[derive(Clone, Copy, Debug)]
 pub struct WarpTopK<W> {
     k: u32,
+    /// The item whose rank equals this lane's index.
     lane_item: KeyAndIndex<W>,
 }
 

@@ -1,6 +1,7 @@
 //! Compacts the *eligible* keys of each segment, which are the keys that may be selected, before a selection
-//! kernel reads them. The keys stay in index order. If the call asks for it, they are converted to magnitudes
-//! or [rewritten](cluster_topk_abi::params::KeyRewrite).
+//! kernel reads them. The keys stay in index order. If the call asks for it, they are converted to
+//! magnitudes. If the call skips −∞, they are [rewritten](cluster_topk_abi::params::KeyRewrite) as
+//! order-preserving integers.
 //!
 //! Each block takes a part of a segment. A key's position in the output is the number of eligible keys before
 //! it, so each block first counts the set mask bits that precede its part. In a long segment, many blocks
@@ -33,6 +34,7 @@ const WORDS_PER_BATCH: usize = 4;
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / blocks_per_segment);
+    // These constructors apply the options that affect where a segment starts and how long it is.
     let segment = Segment::<K>::for_any_call(&params.call, segment_index).along_axis(params.axis);
     let mask = EligibilityMask::for_segment(segment);
 
@@ -63,14 +65,18 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
         return;
     }
 
+    // Count the eligible keys before this block's part. The reduction below adds up the threads' counts.
     let mut keys_before = 0;
-    if !mask.mask.is_present && params.call.options.rewrite.skipped_key == 0 {
+    if !mask.call_mask.is_present && params.call.options.rewrite.skipped_key == 0 {
+        // Only the forced keys are ineligible, so nothing has to be loaded.
         if thread::index() == 0 {
-            keys_before =
-                (first_tile * const { CollectMemory::keys_per_tile(THREADS) }).min(mask.end).max(mask.first)
-                    - mask.first;
+            keys_before = (first_tile * const { CollectMemory::keys_per_tile(THREADS) })
+                .min(mask.unforced_end)
+                .max(mask.unforced_start)
+                - mask.unforced_start;
         }
     } else if params.counts != 0 {
+        // An earlier launch has counted each part.
         for block in strided(thread::block_index() - part + thread::index(), thread::block_index(), THREADS) {
             keys_before += counts.load(block.into());
         }
@@ -108,17 +114,18 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
 
     let memory = const { CollectMemory::new(THREADS) };
     // SAFETY: the launch provides the shared memory.
-    let words = unsafe { Shared::carve(CollectMemory::MASK_WORDS_OFFSET, THREADS) };
+    let mask_words = unsafe { Shared::carve(CollectMemory::MASK_WORDS_OFFSET, THREADS) };
     let output_offsets = Shared::carve(memory.output_offsets, THREADS);
     let warp_sums = Shared::carve(memory.warp_sums, const { warps_per_block(THREADS) });
     // SAFETY: the caller guarantees that the whole block is here, and that `warp_sums` is not in use.
-    let (offset_in_tile, total) =
+    let (offset_in_tile, tile_key_count) =
         unsafe { block_exclusive_sum::<THREADS>(warp_sums, thread_bits.count_ones()) };
-    words.store(thread::index(), thread_bits);
+    mask_words.store(thread::index(), thread_bits);
     output_offsets.store(thread::index(), keys_before + offset_in_tile);
     block::sync();
 
-    let start = if destination.pitch == 0 {
+    // A pitch of 0 means that the collected keys start at the same offset as the segment does in the input.
+    let destination_start = if destination.pitch == 0 {
         segment.start_in_buffer()
     } else {
         segment_index.wrapping_mul(destination.pitch)
@@ -129,8 +136,8 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
         let spans = unsafe { Global::new(destination.spans, 2 * segments) };
         // SAFETY: the workspace has one `k` for each segment.
         let ks = unsafe { Global::new(destination.ks, segments) };
-        spans.store(segment_index, start);
-        spans.store(segments + segment_index, start + u64::from(keys_before + total));
+        spans.store(segment_index, destination_start);
+        spans.store(segments + segment_index, destination_start + u64::from(keys_before + tile_key_count));
         let (forced_first, forced_last) = call.options.eligibility.forced_counts(segment.len());
         ks.store(segment_index, segment.output_len().saturating_sub(forced_first + forced_last));
     }
@@ -141,7 +148,7 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
     let indices = Global::<u32>::new(destination.indices, u64::MAX);
     let mut word = thread::warp_index() * WORDS_PER_BATCH as u32;
     while word < THREADS {
-        let bits: [u32; WORDS_PER_BATCH] = core::array::from_fn(|i| words.load(word + i as u32));
+        let bits: [u32; WORDS_PER_BATCH] = core::array::from_fn(|i| mask_words.load(word + i as u32));
         // This condition is uniform across the warp.
         if bits != [0; WORDS_PER_BATCH] {
             let index = |i: usize| (first_word + word + i as u32) * WARP_SIZE + thread::lane();
@@ -151,8 +158,8 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
             for i in 0..WORDS_PER_BATCH {
                 if bits[i].wrapping_shr(thread::lane()) & 1 != 0 {
                     let eligible_in_lower_lanes = (bits[i] & warp::lanes_below()).count_ones();
-                    let slot =
-                        start + u64::from(output_offsets.load(word + i as u32) + eligible_in_lower_lanes);
+                    let slot = destination_start
+                        + u64::from(output_offsets.load(word + i as u32) + eligible_in_lower_lanes);
                     let key = params.magnitude.apply(loaded[i]);
                     keys.store(slot, if rewrite.is_identity() { key } else { rewrite.apply(key) });
                     if destination.indices != 0 {
@@ -163,18 +170,19 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
         }
         word += const { WORDS_PER_BATCH as u32 * warps_per_block(THREADS) };
     }
-    total
+    tile_key_count
 }
 
-/// Determines which keys of a segment are eligible. A key is eligible if the call's mask allows it, and it is
-/// neither [forced](Eligibility) nor equal to the call's skipped key.
+/// Determines which keys of a segment are eligible. A key is eligible if the call's mask allows it, it is not
+/// [forced into the output](Eligibility), and it differs from the key value that the call skips.
 struct EligibilityMask<'p, K> {
     segment: Segment<'p, K>,
-    mask: SegmentMask,
+    /// The segment's row of the mask that the caller passed, if there is one.
+    call_mask: SegmentMask,
     /// The index of the first key after the forced keys at the beginning of the segment.
-    first: u32,
+    unforced_start: u32,
     /// The index at which the forced keys at the end of the segment begin.
-    end: u32,
+    unforced_end: u32,
 }
 
 impl<'p, K: Key> EligibilityMask<'p, K> {
@@ -185,9 +193,9 @@ impl<'p, K: Key> EligibilityMask<'p, K> {
     /// The segment's parameters must describe live device memory.
     #[inline(always)]
     unsafe fn for_segment(segment: Segment<'p, K>) -> Self {
-        let (first, last) = segment.params.options.eligibility.forced_counts(segment.len());
-        let mask = SegmentMask::for_segment(segment.params, segment.id);
-        Self { segment, mask, first, end: segment.len() - last }
+        let (forced_first, forced_last) = segment.params.options.eligibility.forced_counts(segment.len());
+        let call_mask = SegmentMask::for_segment(segment.params, segment.id);
+        Self { segment, call_mask, unforced_start: forced_first, unforced_end: segment.len() - forced_last }
     }
 
     /// Returns the number of eligible keys in the mask words `first`, `first + step`, … below `end`.
@@ -199,12 +207,14 @@ impl<'p, K: Key> EligibilityMask<'p, K> {
     /// Returns a word in which bit `i` is set if key `32 × word + i` is eligible.
     #[inline(always)]
     fn eligible_bits(&self, word: u32) -> u32 {
-        let bits = match self.mask {
+        let bits = match self.call_mask {
             SegmentMask { is_present: false, .. } => u32::MAX,
             SegmentMask { words, .. } if u64::from(word) < words.len() => words.load(word.into()),
             SegmentMask { .. } => 0,
         };
-        let mut bits = Eligibility::clip_mask_word(bits, word, self.first, self.end);
+        let mut bits = Eligibility::clip_mask_word(bits, word, self.unforced_start, self.unforced_end);
+        // Clear the bit of each key that equals the skipped key. A `skipped_key` of 0 means that there is
+        // none.
         let skipped_key = self.segment.params.options.rewrite.skipped_key;
         let mut unchecked = if skipped_key == 0 { 0 } else { bits };
         while unchecked != 0 {

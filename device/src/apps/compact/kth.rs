@@ -26,24 +26,25 @@ unsafe fn open_segment<'p, K: Key>(
     params: &'p KthParams,
     segment_index: u64,
 ) -> (Segment<'p, K>, SelectedPositions, impl Fn(u32) -> K::Ordered) {
+    // These constructors apply the options that affect where a segment starts and how long it is.
     let segment = Segment::<K>::for_any_call(&params.call, segment_index).along_axis(params.axis);
-    let rows = (params.selected, params.selected_pitch);
-    let row = SelectedPositions::for_segment(&segment, segment_index, &params.collected, rows);
+    let position_rows = (params.selected, params.selected_pitch);
+    let selected = SelectedPositions::for_segment(&segment, segment_index, &params.collected, position_rows);
     // SAFETY: the workspace holds all collected keys up to the end of this segment's range.
     let keys = unsafe {
         Global::<K>::new(
             params.collected.keys,
-            row.collected_start.saturating_add(row.collected_count.into()),
+            selected.collected_start.saturating_add(selected.collected_count.into()),
         )
     };
-    // Keys that `collect` has rewritten already are ordered keys.
+    // If the call skips a key value, `collect` has already converted the keys to ordered keys.
     let (start, key_order, is_rewritten) = (
-        row.collected_start,
+        selected.collected_start,
         KeyOrder::from_params(&params.call),
         !params.call.options.rewrite.is_identity(),
     );
-    let ordered = move |key: K| if is_rewritten { key.zero_extended() } else { key_order.ordered(key) };
-    (segment, row, move |position: u32| ordered(keys.load(start + u64::from(position))))
+    let to_ordered = move |key: K| if is_rewritten { key.zero_extended() } else { key_order.ordered(key) };
+    (segment, selected, move |position: u32| to_ordered(keys.load(start + u64::from(position))))
 }
 
 /// The number of items that a thread loads before it compares any of them.
@@ -64,11 +65,11 @@ const ITEMS_PER_BATCH: usize = 4;
 pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
     let find_blocks = params.find_blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / find_blocks);
-    let (segment, row, load_ordered) = open_segment::<K>(params, segment_index);
-    // In a second launch, the row has only one item per block of the first launch, so its pitch limits the
-    // count.
-    let items = (row.positions.len() as u32).min(params.selected_pitch as u32);
-    if items == 0 {
+    let (segment, selected, load_ordered) = open_segment::<K>(params, segment_index);
+    // A second launch reads one position per block of the first launch, which may be fewer than the number of
+    // selected items. The pitch is then the number of positions.
+    let item_count = (selected.positions.len() as u32).min(params.selected_pitch as u32);
+    if item_count == 0 {
         return;
     }
     let (mut worst, mut position) = (K::Ordered::BEST, u32::MAX);
@@ -77,8 +78,8 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
     loop {
         // Items past the end are clamped to the last item, so that every thread has a valid one.
         let positions: [u32; ITEMS_PER_BATCH] = core::array::from_fn(|i| {
-            let item = (next_item + i as u32 * step).min(items - 1);
-            row.positions.load(item.into()).min(row.collected_count.wrapping_sub(1))
+            let item = (next_item + i as u32 * step).min(item_count - 1);
+            selected.positions.load(item.into()).min(selected.collected_count.wrapping_sub(1))
         });
         let keys = positions.map(&load_ordered);
         for i in 0..ITEMS_PER_BATCH {
@@ -87,13 +88,14 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
             }
         }
         next_item += ITEMS_PER_BATCH as u32 * step;
-        if next_item >= items {
+        if next_item >= item_count {
             break;
         }
     }
     const { assert!(12 * extremes_scratch_len(THREADS) <= CollectMemory::kth_shared_bytes(THREADS)) };
     // SAFETY: the launch provides the shared memory, as the assertion above checks.
     let scratch = unsafe { Shared::carve(0, const { extremes_scratch_len(THREADS) }) };
+    // `block_extremes` returns a minimum and a maximum. Only the maximum of `worst` is needed here.
     // SAFETY: the early return above is uniform across the block, so the whole block is here.
     let (_, kth) = unsafe { block_extremes::<K::Ordered, THREADS>(scratch, K::Ordered::WORST, worst) };
     // SAFETY: the launch provides the shared memory, and this region follows the first scratch region.
@@ -103,9 +105,10 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
             extremes_scratch_len(THREADS),
         )
     };
-    // −0.0 and +0.0 tie, so it matters which tie is written. Take the one at the lowest position.
+    // Tied keys can differ, as −0.0 and +0.0 do. To be deterministic, take the tie at the lowest position.
     let position = if worst == kth { position } else { u32::MAX };
     let (position, _) = block_extremes::<u32, THREADS>(scratch, position, 0);
+    // In the first of two launches, each block only records the position of its worst item.
     if params.block_worst_slots != 0 {
         if thread::index() == 0 {
             // SAFETY: the workspace has one entry per block.
@@ -118,7 +121,7 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
         let segments = u64::from(params.call.num_segments);
         // SAFETY: the workspace has one entry per segment.
         unsafe { Global::<u64>::new(params.kth_ordered_keys, segments) }.store(segment_index, kth.widen());
-        segment.set_kth_key(row.original_index(position));
+        segment.set_kth_key(selected.original_index(position));
         segment.set_count(params.call.options.better_counts, 0);
         segment.set_count(params.call.options.tie_counts, 0);
     }
@@ -136,8 +139,8 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
 pub unsafe fn count_better_and_ties<K: Key, const THREADS: u32>(params: &KthParams) {
     let blocks_per_segment = params.count_blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / blocks_per_segment);
-    let (_, row, load_ordered) = open_segment::<K>(params, segment_index);
-    if row.positions.is_empty() {
+    let (_, selected, load_ordered) = open_segment::<K>(params, segment_index);
+    if selected.positions.is_empty() {
         return;
     }
     let segments = u64::from(params.call.num_segments);
@@ -146,20 +149,21 @@ pub unsafe fn count_better_and_ties<K: Key, const THREADS: u32>(params: &KthPara
     let kth = K::Ordered::truncate(kth);
     let (mut better, mut ties) = (0, 0);
     let thread_rank = thread::block_index() % blocks_per_segment * THREADS + thread::index();
-    for position in strided(thread_rank, row.collected_count, blocks_per_segment.saturating_mul(THREADS)) {
+    for position in strided(thread_rank, selected.collected_count, blocks_per_segment.saturating_mul(THREADS))
+    {
         let key = load_ordered(position);
         better += u32::from(key < kth);
         ties += u32::from(key == kth);
     }
-    let words = const { block_reduce_scratch_words(THREADS) };
-    let add_to_output = |scratch_index: u32, sum: u32, counts: u64| {
+    let scratch_words = const { block_reduce_scratch_words(THREADS) };
+    let add_to_output = |scratch_index: u32, sum: u32, counts_address: u64| {
         // SAFETY: the launch provides the shared memory.
-        let scratch = unsafe { Shared::carve(4 * words * scratch_index, words) };
+        let scratch = unsafe { Shared::carve(4 * scratch_words * scratch_index, scratch_words) };
         // SAFETY: the early return above is uniform across the block, so the whole block is here.
         let sum = unsafe { block_reduce_add::<THREADS>(scratch, sum) };
-        if thread::index() == 0 && counts != 0 && sum > 0 {
+        if thread::index() == 0 && counts_address != 0 && sum > 0 {
             // SAFETY: the host has checked that the output has one count per segment.
-            unsafe { Global::<u32>::new(counts, segments) }.add_in_grid(segment_index, sum);
+            unsafe { Global::<u32>::new(counts_address, segments) }.add_in_grid(segment_index, sum);
         }
     };
     add_to_output(0, better, params.call.options.better_counts);

@@ -6,7 +6,8 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::CollectedKeys;
 
-/// The selected items of one segment, not counting its forced keys.
+/// The items that the selection kernel has selected from one segment. They do not include the *forced* keys,
+/// which are the first and last keys of the segment if an option forces those into the output.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SelectedPositions {
     /// The offset of the segment's first key in the buffer of collected keys.
@@ -21,21 +22,22 @@ pub(super) struct SelectedPositions {
 }
 
 impl SelectedPositions {
-    /// Locates the selected items of segment `segment_index`. `rows` is the device address of the positions,
-    /// which have one row per segment, and `pitch` is the distance between rows in elements.
+    /// Locates the selected items of segment `segment_index`. `rows_address` is the device address of the
+    /// positions, which have one row per segment, and `pitch` is the distance between rows in elements.
     ///
     /// # Safety
     ///
-    /// A selection from `collected` must have written its positions to `rows`, with this pitch.
+    /// A selection from `collected` must have written its positions to `rows_address`, with this pitch.
     #[inline(always)]
     pub(super) unsafe fn for_segment<K: Key>(
         segment: &Segment<'_, K>,
         segment_index: u64,
         collected: &CollectedKeys,
-        (rows, pitch): (u64, u64),
+        (rows_address, pitch): (u64, u64),
     ) -> Self {
         let segments = u64::from(segment.num_segments());
-        let (collected_start, end) = if collected.spans == 0 {
+        // `spans` holds the range of each segment's collected keys. It is absent if no key was dropped.
+        let (collected_start, collected_end) = if collected.spans == 0 {
             let start = segment_index.wrapping_mul(collected.pitch);
             (start, start.wrapping_add(segment.len().into()))
         } else {
@@ -43,12 +45,13 @@ impl SelectedPositions {
             let spans = unsafe { Global::<u64>::new(collected.spans, 2 * segments) };
             (spans.load(segment_index), spans.load(segments + segment_index))
         };
-        let (collected_count, row_len) = (end.wrapping_sub(collected_start) as u32, segment.output_len());
+        let (collected_count, output_len) =
+            (collected_end.wrapping_sub(collected_start) as u32, segment.output_len());
         let (forced_first, forced_last) = segment.params.options.eligibility.forced_counts(segment.len());
-        let selected_count = collected_count.min(row_len.saturating_sub(forced_first + forced_last));
-        let row = rows.wrapping_add(segment_index.wrapping_mul(pitch).wrapping_mul(4));
+        let selected_count = collected_count.min(output_len.saturating_sub(forced_first + forced_last));
+        let row_address = rows_address.wrapping_add(segment_index.wrapping_mul(pitch).wrapping_mul(4));
         // SAFETY: the selection kernel has written `selected_count` positions to this row.
-        let positions = unsafe { Global::new(row, selected_count.into()) };
+        let positions = unsafe { Global::new(row_address, selected_count.into()) };
         // SAFETY: the array is read only if its address is not 0, and it then has one index per collected
         // key.
         let original_indices = unsafe { Global::new(collected.indices, u64::MAX) };

@@ -18,6 +18,7 @@ use cluster_topk_abi::params::{Flags, WriteItemsParams};
 pub(super) struct ShortColumn<W> {
     /// The slots of all columns of the block.
     items: SharedItems<W>,
+    /// The slot in `items` at which this thread's column starts.
     first_slot: u32,
     /// The number of slots per column, which is a power of two.
     slot_count: u32,
@@ -32,8 +33,10 @@ impl<W: OrderedKey> ShortColumn<W> {
     /// because other launches do not provide the shared memory.
     #[inline(always)]
     pub(super) unsafe fn for_thread(params: &WriteItemsParams) -> Self {
+        // A column has two slots per thread. Consecutive threads take consecutive columns.
         let slot_count = 2u32.wrapping_shl(params.threads_log2);
         let column_in_block = thread::index() & (1u32.wrapping_shl(params.interleaved_segments_log2) - 1);
+        // Each item takes 8 bytes from byte 0 on. For 64-bit keys, a separate array of indices follows.
         let items = SharedItems::carve(0, 8 * WriteItemsParams::SORT_SLOTS, WriteItemsParams::SORT_SLOTS);
         Self { items, first_slot: column_in_block * slot_count, slot_count }
     }
@@ -59,6 +62,7 @@ impl<W: OrderedKey> ShortColumn<W> {
         thread_rank: u32,
     ) {
         let (params, len) = (segment.params, segment.len());
+        // The preference maps an index to a tie-breaker, such that the preferred tie has the smaller value.
         let preference = TiePreference::from_flags(params.flags, len);
         let thread_slots = [thread_rank, thread_rank + self.slot_count / 2];
         let mut keys = [K::ZERO; 2];
@@ -67,7 +71,8 @@ impl<W: OrderedKey> ShortColumn<W> {
         }
         for (&index, &key) in thread_slots.iter().zip(&keys) {
             let ordered = KeyOrder::<K>::from_params(params).ordered(magnitude.apply(key));
-            // An unused slot sorts after every real key. If it ties with one, its larger index decides.
+            // An unused slot must sort after every real key. If a real key is also `WORST`, the slot's
+            // tie-breaker is larger, because it is at least `len`.
             let (ordered, tie_breaker) =
                 if index < len { (ordered, preference.for_index(index)) } else { (W::WORST, index) };
             self.items.set(self.first_slot + index, ordered, tie_breaker);
@@ -78,15 +83,16 @@ impl<W: OrderedKey> ShortColumn<W> {
         if !by_index && !preference.is_reversed() {
             return;
         }
-        // Sort the selected items again, with their indices as tie-breakers. Equal keys are written by
-        // ascending index, whichever of them were preferred. For output in index order, all keys are made
-        // equal.
+        // Sort the selected items again, with their indices as tie-breakers, because the output lists equal
+        // keys by ascending index even if the selection preferred larger indices. For output in index order,
+        // all keys are replaced with the same value, so that only the indices matter.
         for &offset in &thread_slots {
             let slot = self.first_slot + offset;
             if offset < segment.selected_count() {
                 let ordered = if by_index { W::BEST } else { self.items.ordered(slot) };
                 self.items.set(slot, ordered, preference.index_of(self.items.index(slot)));
             } else {
+                // An item that was not selected must sort after all selected ones.
                 self.items.set(slot, W::WORST, self.slot_count);
             }
         }
@@ -105,28 +111,29 @@ impl<W: OrderedKey> ShortColumn<W> {
         // Performs this thread's compare-and-swap between two adjacent ranges of `half` slots. The XOR of the
         // two slot numbers is `xor_mask`.
         let exchange = |half: u32, xor_mask: u32| {
-            // An item with a 64-bit key has two addresses. Without `opaque`, the compiler would compute the
-            // addresses of all steps in advance, and spill them.
+            // An item with a 64-bit key is stored in two arrays, so it needs two addresses. Without `opaque`,
+            // the compiler would compute the addresses of all steps in advance, and run out of registers.
             let thread_index = if W::BYTES == 8 { opaque(thread::index()) } else { thread::index() };
             let low = thread_index + (thread_index & !(half - 1));
             self.items.compare_and_swap(low, low ^ xor_mask);
         };
         // While `half` is at most 32, each warp works within its own 64 slots, so a warp barrier is enough.
-        let wait = |half: u32| if half > WARP_SIZE { block::sync() } else { warp::sync(warp::FULL_MASK) };
+        let sync_for_step =
+            |half: u32| if half > WARP_SIZE { block::sync() } else { warp::sync(warp::FULL_MASK) };
         block::sync();
-        let mut run = 1;
-        while run < self.slot_count {
-            wait(run);
-            exchange(run, 2 * run - 1);
+        let mut run_len = 1;
+        while run_len < self.slot_count {
+            sync_for_step(run_len);
+            exchange(run_len, 2 * run_len - 1);
             // The constant trip count lets the compiler unroll the loop, so no step waits for its addresses.
             for half_log2 in (0..const { WriteItemsParams::THREADS.ilog2() }).rev() {
                 let half = 1 << half_log2;
-                if half < run {
-                    wait(2 * half);
+                if half < run_len {
+                    sync_for_step(2 * half);
                     exchange(half, half);
                 }
             }
-            run *= 2;
+            run_len *= 2;
         }
         block::sync();
     }

@@ -63,21 +63,29 @@ fn block_tile_extent(params: &TransposeParams) -> TileExtent {
 unsafe fn load_tile<K: Key>(params: &TransposeParams, extent: TileExtent, shared_tile: Shared<K::Ordered>) {
     let tile = params.tile;
     let segment = thread::index() & (tile.width() - 1);
-    let (first, step) =
+    let (thread_first_key, key_step) =
         (thread::index().wrapping_shr(tile.width_log2), THREADS.wrapping_shr(tile.width_log2));
-    let end = if segment < extent.segment_count { extent.key_count } else { 0 };
-    let key_at = |i: usize| first + i as u32 * step;
+    let key_count = if segment < extent.segment_count { extent.key_count } else { 0 };
+    let key_in_tile = |i: usize| thread_first_key + i as u32 * key_step;
 
     let keys = Global::<K>::new(params.keys, u64::MAX);
     let start = params.axis.first_key_offset((extent.first_segment + segment).into());
-    let start = start.wrapping_add(u64::from(extent.first_key + first).wrapping_mul(params.key_stride));
-    let stride = u64::from(step).wrapping_mul(params.key_stride);
+    let start =
+        start.wrapping_add(u64::from(extent.first_key + thread_first_key).wrapping_mul(params.key_stride));
+    let stride = u64::from(key_step).wrapping_mul(params.key_stride);
+    // A key whose position in the tile is not below `key_count` is not loaded.
     let loaded: [K; KEYS_PER_THREAD] = from_fn(|i| {
-        keys.load_once_if_below(start.wrapping_add((i as u64).wrapping_mul(stride)), key_at(i), end, K::ZERO)
+        keys.load_once_if_below(
+            start.wrapping_add((i as u64).wrapping_mul(stride)),
+            key_in_tile(i),
+            key_count,
+            K::ZERO,
+        )
     });
     for (i, &key) in loaded.iter().enumerate() {
-        if key_at(i) < end {
-            shared_tile.store(segment * tile.pitch + key_at(i), params.magnitude.apply(key).zero_extended());
+        if key_in_tile(i) < key_count {
+            shared_tile
+                .store(segment * tile.pitch + key_in_tile(i), params.magnitude.apply(key).zero_extended());
         }
     }
 }
@@ -95,8 +103,11 @@ unsafe fn store_tile<K: Key>(params: &TransposeParams, extent: TileExtent, share
     for i in 0..KEYS_PER_THREAD as u32 {
         let (segment, key) = tile.segment_and_key(thread::index() + i * THREADS);
         if segment < extent.segment_count && key < extent.key_count {
-            let word = shared_tile.load(segment * tile.pitch + key);
-            rows.store(tile_start + u64::from(segment) * length + u64::from(key), K::truncate(word.widen()));
+            let key_bits = shared_tile.load(segment * tile.pitch + key);
+            rows.store(
+                tile_start + u64::from(segment) * length + u64::from(key),
+                K::truncate(key_bits.widen()),
+            );
         }
     }
 }

@@ -31,6 +31,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
     if segment_index > last_segment && !sorts_in_block {
         return;
     }
+    // These constructors apply the options that affect where a segment starts and how long it is.
     let segment = Segment::<K>::for_any_call(call, segment_index.min(last_segment)).along_axis(params.axis);
     let column = ShortColumn::<K::Ordered>::for_thread(params);
     if sorts_in_block {
@@ -41,7 +42,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
             return;
         }
     }
-    let items = SelectedPositions::for_segment(
+    let selected = SelectedPositions::for_segment(
         &segment,
         segment_index,
         &params.collected,
@@ -57,14 +58,20 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
             return column.selected_index(offset);
         }
         // The clamp keeps all accesses in bounds, even if the workspace holds garbage.
-        items.original_index(items.positions.load(offset.into()).min(items.collected_count.wrapping_sub(1)))
+        selected.original_index(
+            selected.positions.load(offset.into()).min(selected.collected_count.wrapping_sub(1)),
+        )
     };
-    let count = items.positions.len() as u32;
+    let count = selected.positions.len() as u32;
+    // Each thread writes one item per iteration. `finish_row` then writes the padding and the item count.
     segment.write_row::<1>(row, thread_rank, threads, OutputPart::whole(count), index_of);
     segment.finish_row(row, thread_rank, threads, count);
 }
 
 /// Returns the index of this thread's segment, and the thread's rank among the threads of that segment.
+///
+/// From low to high, the bits of the global thread index select a segment within a set of interleaved
+/// segments, then the thread's rank, and then the set. Adjacent threads therefore write adjacent columns.
 #[inline(always)]
 fn segment_and_thread_rank<const THREADS: u32>(params: &WriteItemsParams) -> (u64, u32) {
     let WriteItemsParams { threads_log2, interleaved_segments_log2, .. } = *params;

@@ -8,6 +8,9 @@
 //! 4. *Write.* The weight of a selected expert is its score without the bias, scaled if the call asks for
 //!    that.
 //!
+//! Some routers *select by logits*: they rank the experts by their raw logits, and compute scores only for
+//! the selected experts, in step 4.
+//!
 //! Sums are computed in the same order as in the CPU engine, so the weights match it bit for bit.
 //!
 //! There are two kernels. [`by_warp`] supports every router, and executes the fewest instructions.

@@ -25,8 +25,10 @@ pub(super) struct LaneExpertRange {
 /// Returns the scores for this lane's `logits`, and whether the scoring is a softmax with a logit of +∞.
 ///
 /// Only the first `count` logits belong to the lane's experts. The remaining ones must be copies of valid
-/// logits, so that they do not change the warp's maximum. If `may_shift` returns true, very negative logits
-/// may be [shifted](RouterConfig::shifted_logit), which multiplies all scores by a common factor.
+/// logits, so that they do not change the warp's maximum.
+///
+/// If all logits are very negative, their scores could underflow. If `may_shift` returns true, such logits
+/// are first [shifted upwards](RouterConfig::shifted_logit), which multiplies all scores by a common factor.
 ///
 /// # Safety
 ///
@@ -42,10 +44,10 @@ pub(super) unsafe fn compute_scores<const ITEMS: usize>(
 ) -> ([f32; ITEMS], bool) {
     let warp_max_logit = || from_descending_key(warp::reduce_min(FULL_MASK, max_logit_key(&logits)));
     let shifted_logits = || {
-        // Logits are shifted only if all are very negative. For a typical token, testing one logit per lane
-        // already rules that out.
-        let is_above_tail = logits[0] >= EXPONENTIAL_TAIL_LOGIT;
-        if warp::all(FULL_MASK, !is_above_tail) {
+        // The logits are shifted only if all of them are below `EXPONENTIAL_TAIL_LOGIT`. For a typical token,
+        // testing one logit per lane is enough to show that no shift is needed.
+        let needs_no_shift = logits[0] >= EXPONENTIAL_TAIL_LOGIT;
+        if warp::all(FULL_MASK, !needs_no_shift) {
             let max_logit = warp_max_logit();
             if RouterConfig::can_shift_logits(max_logit) && may_shift() {
                 return logits.map(|logit| RouterConfig::shifted_logit(logit, max_logit));
@@ -70,10 +72,11 @@ pub(super) unsafe fn compute_scores<const ITEMS: usize>(
         }
     }
     warp::sync(FULL_MASK);
-    let term = |i: u32| {
+    // Loads term `lane + 32 × i`, or returns 0 if that term's index is not below `total`.
+    let load_term = |i: u32| {
         scratch.load_if_below(thread::lane() + (WARP_SIZE + 1) * i, thread::lane() + WARP_SIZE * i, total, 0)
     };
-    let lane_sum = (0..ITEMS as u32).fold(0.0, |sum, i| sum + f32::from_bits(term(i)));
+    let lane_sum = (0..ITEMS as u32).fold(0.0, |sum, i| sum + f32::from_bits(load_term(i)));
     let divisor = softmax_divisor(lane_sum);
     warp::sync(FULL_MASK);
     (map_items(terms, scratch, |term| term / divisor), max_logit == f32::INFINITY)
@@ -102,8 +105,8 @@ pub(super) unsafe fn softmax_divisor(lane_sum: f32) -> f32 {
 
 /// Applies `function` to each of `values`.
 ///
-/// With more than 32 items per lane, which few routers need, the values pass through `scratch` in a loop that
-/// is not unrolled. Unrolling it would double the compile time of that kernel.
+/// With more than 32 items per lane, which few routers need, the values pass through `scratch` in a loop.
+/// Unrolling that loop would double the kernel's compile time, so [`opaque`] hides its trip count.
 ///
 /// # Safety
 ///

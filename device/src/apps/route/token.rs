@@ -13,6 +13,7 @@ use cluster_topk_abi::params::{RouteParams, RouterConfig, ScalarForm, Scaling};
 #[derive(Clone, Copy)]
 pub(super) struct RouterToken<'p> {
     pub(super) params: &'p RouteParams,
+    /// The token's index in the batch.
     index: u32,
 }
 
@@ -20,7 +21,7 @@ pub(super) struct RouterToken<'p> {
 #[derive(Clone, Copy)]
 pub(super) struct ScoredExpert {
     pub(super) expert: u32,
-    /// The score without the bias. If the call selects by logits, this is the logit instead.
+    /// The score without the bias. If the router ranks its experts by their raw logits, this is the logit.
     pub(super) score: f32,
 }
 
@@ -35,8 +36,8 @@ impl<'p> RouterToken<'p> {
         Self { params, index }
     }
 
-    /// Returns whether the call has padding flags, or reads its number of real tokens from device memory. The
-    /// result is the same for all tokens.
+    /// Returns whether the batch may contain tokens that only pad it, because the call has padding flags or
+    /// reads its number of real tokens from device memory. The result is the same for all tokens.
     #[inline(always)]
     pub(super) fn may_be_padding(self) -> bool {
         self.params.padding_flags != 0 || self.params.unpadded_tokens.form != ScalarForm::Immediate
@@ -67,6 +68,7 @@ impl<'p> RouterToken<'p> {
     #[inline(always)]
     pub(super) unsafe fn logit(self, expert: u32) -> f32 {
         let (params, offset) = (self.params, self.logit_offset(expert));
+        // `params.scores` is the call's input, which this module calls the logits.
         let bits = match params.score_bytes {
             4 => Global::<u32>::new(params.scores + 4 * offset, 1).load(0),
             _ => Global::<u16>::new(params.scores + 2 * offset, 1).load(0).into(),
@@ -82,7 +84,7 @@ impl<'p> RouterToken<'p> {
     }
 
     /// Computes the weights of the selected experts, and writes the token's output row. `has_infinite_logit`
-    /// is the flag that [`compute_scores`] has returned.
+    /// says whether the scoring is a softmax with a logit of +∞, as [`compute_scores`] reports.
     ///
     /// # Safety
     ///
@@ -103,8 +105,9 @@ impl<'p> RouterToken<'p> {
 
     /// Returns the score from which the weight of `selected` is computed.
     ///
-    /// That is normally `selected.score`. The score is computed from the logit instead if the call selects by
-    /// logits, or if all selected scores are [tiny](RouterConfig::recomputes_tiny_scores).
+    /// The result is normally `selected.score`. It is computed from the expert's logit instead if the router
+    /// ranks its experts by their raw logits, or if all selected scores are so
+    /// [tiny](RouterConfig::recomputes_tiny_scores) that they may have underflowed.
     ///
     /// # Safety
     ///
@@ -120,11 +123,13 @@ impl<'p> RouterToken<'p> {
         let ScoredExpert { expert, mut score } = selected;
         // For most tokens, this one vote shows that no score has to be computed.
         if warp::all(FULL_MASK, rule.selects_by_logits || score < RouterConfig::TINY_SCORE) {
-            let recomputes = !rule.selects_by_logits && rule.recomputes_tiny_scores(has_infinite_logit);
-            if recomputes {
+            let must_recompute = !rule.selects_by_logits && rule.recomputes_tiny_scores(has_infinite_logit);
+            if must_recompute {
                 score = self.logit(expert);
             }
-            if rule.selects_by_logits || recomputes {
+            if rule.selects_by_logits || must_recompute {
+                // `score` now holds a logit. Score the k selected experts, one per lane. The logits may be
+                // shifted only if the weights are normalised, which cancels the resulting common factor.
                 let experts = LaneExpertRange { first: lane, count: u32::from(lane < k), total: k };
                 ([score], _) = compute_scores(rule.scoring, [score], experts, scratch, || {
                     rule.scaling == Scaling::Normalize

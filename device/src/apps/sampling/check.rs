@@ -30,6 +30,8 @@ const MAX_RACES: u32 = 5;
 /// Samples a token by rejection sampling, starting with a race among the tokens whose sort key is at most
 /// `cutoff`. Returns the highest-scoring survivor, or `None` if the caller must search for the exact cutoff.
 ///
+/// `filters` reloads the row's filters from shared memory, so that they occupy no registers between uses.
+///
 /// # Safety
 ///
 /// The conditions of [`WholeRowRace::find_winner`] apply. If the row has a top-k, `k` must be below
@@ -43,11 +45,13 @@ pub(super) unsafe fn sample_and_verify<K: Scalar>(
 ) -> Option<BestContender> {
     // Every token with at least this logit is known to survive. NaN means that no such logit is known.
     let mut min_verified_logit = f32::NAN;
+    // `opaque` hides the trip count, so that the compiler does not unroll the loop.
     for _ in 0..opaque(MAX_RACES) {
         let (winner, best_logit) = (
             race.find_winner((logits, TileBitmask::MAX), (filters().rule, cutoff), slots.next()),
             filters().rule.best_logit,
         );
+        // No check is needed if the winner is known to survive, or if it is the row's best token.
         if winner.logit >= min_verified_logit
             || winner.logit == best_logit
                 && logits.first_token_with_logit(best_logit, race.thread_best_logit(), slots.next())
@@ -66,6 +70,7 @@ pub(super) unsafe fn sample_and_verify<K: Scalar>(
             [CheckOutcome::Survives, _] => return Some(winner),
             [CheckOutcome::Inconclusive, _] => return None,
             [CheckOutcome::Removed, backup_outcome] => {
+                // Race again, among the tokens that are more likely than the rejected winner.
                 cutoff = winner.sort_key().wrapping_sub(1);
                 min_verified_logit =
                     if backup_outcome == CheckOutcome::Survives { backup_logit } else { f32::NAN };
@@ -90,7 +95,8 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     (winner, backup_logit): (BestContender, f32),
     slot: GroupReductionSlot,
 ) -> [CheckOutcome; 2] {
-    let (mut total, mut weight_before, mut tokens_before) = (0.0, [0.0; 2], [0u32; 2]);
+    // The arrays hold the sums of the tokens that come before the winner, and before the backup.
+    let (mut total_weight, mut weight_before, mut tokens_before) = (0.0, [0.0; 2], [0u32; 2]);
     let may_precede_winner = thread_best_logit >= winner.logit;
     let must_count = may_precede_winner & check.has_top_k(logits.length());
     logits.visit_tiles_prefetched(
@@ -101,13 +107,15 @@ unsafe fn check_winner_and_backup<K: Scalar>(
                 [SurvivalCheck::min_logit_before_winner(last_token, winner.sort_key()), backup_logit];
             for &logit in &tile {
                 let weight = check.approximate_weight(logit, multiply_add);
-                total = if check.counts_in_total(logit) { total + weight } else { total };
+                total_weight =
+                    if check.counts_in_total(logit) { total_weight + weight } else { total_weight };
                 weight_before = from_fn(|i| {
                     if logit >= min_logits[i] { weight_before[i] + weight } else { weight_before[i] }
                 });
             }
-            // Look at individual tokens to count them for top-k, and also if this tile spans the winner. In
-            // that case the comparison above misses the ties that precede the winner.
+            // Look at the tokens one by one if top-k needs their count, or if this tile has tokens on both
+            // sides of the winner. In the second case, the comparison with `min_logits[0]` has missed the
+            // tokens that tie with the winner and have a lower column.
             if must_count | (first_token < winner.token) & (winner.token <= last_token) {
                 for_each_flagged(
                     tile,
@@ -130,6 +138,7 @@ unsafe fn check_winner_and_backup<K: Scalar>(
                     },
                 );
             }
+            // Continue with the next tile. The pass's bitmask of flagged tiles is not needed.
             Some(false)
         },
     );
@@ -137,26 +146,28 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     /// The threads' weights are added in fixed point, with this many fractional bits. An integer sum does not
     /// depend on the order of the additions, so all blocks take the same branches.
     const FRACTION_BITS: u32 = 27;
-    let [total, before_winner, before_backup] =
-        [total, weight_before[0], weight_before[1]].map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
-    // The two counts share one 64-bit sum. They can be clamped to `THREADS`, which is above `k`, because it
-    // does not matter by how much they exceed `k`.
+    let [total_weight, before_winner, before_backup] = [total_weight, weight_before[0], weight_before[1]]
+        .map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
+    // The two counts share one 64-bit sum. Each thread clamps its counts to `THREADS`, so that the low count
+    // cannot overflow into the high one. A clamped count still exceeds `k`, which is all that the check needs
+    // to know.
     let packed_counts =
         u64::from(tokens_before[0].min(THREADS)) << FRACTION_BITS | u64::from(tokens_before[1].min(THREADS));
-    let [total, before_winner, before_backup, packed_counts] =
-        slot.sum_each_u64([total, before_winner, before_backup, packed_counts]);
-    // Converting to fixed point loses up to 2^−27 of the best token's weight per thread, which counts as one
-    // eighth of a rounded addition.
-    let additions = logits.max_logits_per_thread() + 2 + group::width() * THREADS / 8;
+    let [total_weight, before_winner, before_backup, packed_counts] =
+        slot.sum_each_u64([total_weight, before_winner, before_backup, packed_counts]);
+    // The check's error margin depends on how many rounded additions a weight has gone through. Converting to
+    // fixed point loses up to 2^−27 of the best token's weight per thread, which is one eighth of the error
+    // of an addition.
+    let rounded_additions = logits.max_logits_per_thread() + 2 + group::width() * THREADS / 8;
     [(before_winner, packed_counts >> FRACTION_BITS), (before_backup, packed_counts % (1 << FRACTION_BITS))]
         .map(|(weight_before, tokens_before)| {
             check.outcome(
                 ApproximateSums {
-                    total_weight: total as f32,
+                    total_weight: total_weight as f32,
                     weight_before: weight_before as f32,
                     tokens_before: tokens_before as u32,
                 },
-                additions,
+                rounded_additions,
             )
         })
 }

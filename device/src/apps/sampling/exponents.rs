@@ -1,5 +1,5 @@
-//! Computes [`SamplingRule::exponent`] without a division for each logit. The resulting weights are
-//! identical.
+//! Computes a token's *exponent*, the natural logarithm of its weight, without a division for each logit. The
+//! weights are identical to those from [`SamplingRule::exponent`], which divides.
 
 use crate::arch::float::multiply_add;
 use cluster_topk_abi::sampling::SamplingRule;
@@ -14,7 +14,8 @@ pub(super) struct FastExponent {
 }
 
 impl FastExponent {
-    /// Returns `None` if the rule is outside the [fast range](SamplingRule::is_in_fast_range).
+    /// Returns `None` if the rule's best logit or temperature is
+    /// [too extreme](SamplingRule::is_in_fast_range) for this method.
     #[inline(always)]
     pub(super) fn for_rule(
         rule @ SamplingRule { best_logit, temperature, .. }: SamplingRule,
@@ -39,33 +40,33 @@ mod tests {
     use super::*;
     use cluster_topk_abi::logits::exp;
 
-    fn rule(best: f32, temperature: f32) -> SamplingRule {
-        SamplingRule { temperature, ..SamplingRule::plain_softmax(best) }
+    fn rule_with(best_logit: f32, temperature: f32) -> SamplingRule {
+        SamplingRule { temperature, ..SamplingRule::plain_softmax(best_logit) }
     }
 
     /// Includes divisors whose mantissas end in many ones, because their reciprocals have the largest
     /// rounding errors.
     #[test]
-    fn quotients_are_those_of_a_division() {
-        let hard = (1..40).map(|below| f32::from_bits(2f32.to_bits() - below));
-        for temperature in hard.chain((1..200).map(|step| step as f32 / 100.0)) {
-            let rule = rule(0.0, temperature);
-            let exponents = FastExponent::for_rule(rule).expect("it is usual");
-            for bits in (0..1 << 23).step_by(4099).chain((1 << 23) - 200..1 << 23) {
-                let logit = -f32::from_bits(1f32.to_bits() + bits);
-                assert_eq!(exponents.exponent(logit), logit / temperature, "{logit} / {temperature}");
+    fn exponent_equals_the_correctly_rounded_quotient() {
+        let just_below_two = (1..40).map(|ulps| f32::from_bits(2f32.to_bits() - ulps));
+        for temperature in just_below_two.chain((1..200).map(|hundredths| hundredths as f32 / 100.0)) {
+            let rule = rule_with(0.0, temperature);
+            let fast = FastExponent::for_rule(rule).expect("the rule is in the fast range");
+            for mantissa in (0..1 << 23).step_by(4099).chain((1 << 23) - 200..1 << 23) {
+                let logit = -f32::from_bits(1f32.to_bits() + mantissa);
+                assert_eq!(fast.exponent(logit), logit / temperature, "{logit} / {temperature}");
             }
         }
     }
 
     #[test]
-    fn extreme_logits_have_the_weights_of_the_rule() {
-        let logits = [1e30, 9.0, 1e-30, 1e-44, 0.0, -0.0, -1e-44, -1e-9, -1e30, f32::MIN];
-        for (nth, &best) in logits.iter().enumerate() {
-            for rule in [1e-6, 0.7, 1e6].map(|temperature| rule(best, temperature)) {
-                let exponents = FastExponent::for_rule(rule).expect("it is usual");
-                for &logit in logits[nth..].iter().chain(&[f32::NEG_INFINITY, f32::NAN]) {
-                    assert_eq!(exp(exponents.exponent(logit)), rule.weight(logit), "{logit} under {rule:?}");
+    fn weights_match_the_sampling_rule_for_extreme_logits() {
+        let descending_logits = [1e30, 9.0, 1e-30, 1e-44, 0.0, -0.0, -1e-44, -1e-9, -1e30, f32::MIN];
+        for (i, &best_logit) in descending_logits.iter().enumerate() {
+            for rule in [1e-6, 0.7, 1e6].map(|temperature| rule_with(best_logit, temperature)) {
+                let fast = FastExponent::for_rule(rule).expect("the rule is in the fast range");
+                for &logit in descending_logits[i..].iter().chain(&[f32::NEG_INFINITY, f32::NAN]) {
+                    assert_eq!(exp(fast.exponent(logit)), rule.weight(logit), "{logit} under {rule:?}");
                 }
             }
         }

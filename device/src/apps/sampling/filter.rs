@@ -27,6 +27,7 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     let [extremes_slot, pass_slot, list_slot, ..] = GroupReductionSlot::all_slots();
     let mut memory = CutoffSearchMemory::new(pass_slot, list_slot.into_block_slot());
     let parameters = StagedParameters::fetch(params.float_parameters.each_ref(), &params.k, params.max_k);
+    // This closure and `filters` reload their values from shared memory, so that they occupy no registers.
     let rule_for = |best_logit: f32| {
         let (rule, k) = parameters.rule_and_k(best_logit);
         FilterRule::new(rule, k, params.max_k, params.keeps_ties != 0)
@@ -35,6 +36,7 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     let logits = RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16);
     let extremes = logits.find_extremes(extremes_slot);
     let best_logit = extremes.row_range.max_logit;
+    // No search is needed if top-k and top-p keep either all tokens or none.
     let cutoff = rule_for(best_logit).trivial_cutoff(logits.length()).unwrap_or_else(|| {
         let filters = || {
             let FilterRule { sampling, k, .. } = rule_for(best_logit);
@@ -70,12 +72,13 @@ unsafe fn search_cutoff<K: Scalar>(
     }
     loop {
         let cutoff = search.find_cutoff(|totals| filters().limit(step, totals));
+        // Only top-k can keep the tokens that tie with its cutoff token.
         let keeps_ties = step != FilterStep::TopP && keeps_ties();
         step = filters().step_after(step, keeps_ties);
         if step == FilterStep::Done {
             return if keeps_ties { FilterRule::cutoff_including_ties(cutoff) } else { cutoff };
         }
-        let ties = if keeps_ties { search.count_ties_after(cutoff) } else { 0 };
-        search.apply_cutoff(ties);
+        let kept_ties = if keeps_ties { search.count_ties_after(cutoff) } else { 0 };
+        search.apply_cutoff(kept_ties);
     }
 }

@@ -1,5 +1,5 @@
-//! The *group*: the blocks that share a row. It is a cluster in the modules `draw_cluster_*`, and a single
-//! block in the other modules.
+//! The *group*: the blocks that share a row. It is a cluster if the crate is compiled with the feature
+//! `cluster`, and a single block otherwise.
 //!
 //! For a single block, [`width`] is the constant 1, so the compiler removes the code that only clusters need.
 
@@ -94,7 +94,7 @@ pub(super) fn has_multiple_blocks() -> bool {
 }
 
 /// Returns the number of blocks in the group, rounded up to a power of two. Work is divided into this many
-/// parts, so that the division is a shift. The ranks from [`width`] upwards have no block.
+/// parts, so that the division is a shift. There may therefore be more parts than blocks.
 #[inline(always)]
 pub(super) fn padded_width() -> u32 {
     1 << width_log2()

@@ -1,4 +1,4 @@
-//! Closed intervals of logits, and their subdivision into histogram buckets.
+//! Closed intervals of logits, and their subdivision into *parts*. A histogram has one bucket for each part.
 
 use super::reduction::GroupReductionSlot;
 use super::tile::LogitTile;
@@ -14,8 +14,8 @@ pub(super) struct LogitInterval {
 impl LogitInterval {
     pub(super) const ABOVE_NEG_INFINITY: Self = Self { max_logit: f32::INFINITY, min_logit: f32::MIN };
     pub(super) const EMPTY: Self = Self { max_logit: f32::NEG_INFINITY, min_logit: f32::INFINITY };
-    /// The maximum number of parts into which an interval is divided. The parts span equally many floats,
-    /// except that the last may be shorter.
+    /// The maximum number of parts into which an interval is divided. Each part contains the same number of
+    /// representable `f32` values, except that the last part may contain fewer.
     pub(super) const MAX_PARTS: u32 = 512;
 
     #[inline(always)]
@@ -29,14 +29,14 @@ impl LogitInterval {
         self.min_logit < self.max_logit
     }
 
-    /// Returns the interval with its maximum raised to include `max_candidates`, and its minimum lowered to
-    /// include `min_candidates`. NaNs are ignored.
+    /// Returns the interval with its maximum raised to include `logits_for_max`, and its minimum lowered to
+    /// include `logits_for_min`. NaNs are ignored.
     #[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
     #[inline(always)]
-    pub(super) fn extended_by(self, max_candidates: LogitTile, min_candidates: LogitTile) -> Self {
+    pub(super) fn extended_by(self, logits_for_max: LogitTile, logits_for_min: LogitTile) -> Self {
         Self {
-            max_logit: max_candidates.iter().fold(self.max_logit, |max, &logit| max.max(logit)),
-            min_logit: min_candidates.iter().fold(self.min_logit, |min, &logit| min.min(logit)),
+            max_logit: logits_for_max.iter().fold(self.max_logit, |max, &logit| max.max(logit)),
+            min_logit: logits_for_min.iter().fold(self.min_logit, |min, &logit| min.min(logit)),
         }
     }
 
@@ -47,12 +47,14 @@ impl LogitInterval {
     /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     pub(super) unsafe fn union_over_group(self, slot: GroupReductionSlot) -> Self {
+        // The largest logit has the smallest descending key. Inverting the other key lets the same minimum
+        // reduction find the smallest logit too.
         let [max_key, inverted_min_key] =
             slot.reduce_min_pair([to_descending_key(self.max_logit), !to_descending_key(self.min_logit)]);
         Self { max_logit: from_descending_key(max_key), min_logit: from_descending_key(!inverted_min_key) }
     }
 
-    /// Returns the base-2 logarithm of the number of floats in each part.
+    /// Returns the base-2 logarithm of the number of representable `f32` values in each part.
     #[inline(always)]
     const fn part_size_log2(self) -> u32 {
         let range = to_descending_key(self.min_logit).wrapping_sub(to_descending_key(self.max_logit));
@@ -84,22 +86,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_logit_is_in_its_own_part_and_in_no_other() {
+    fn each_logit_is_in_exactly_the_part_that_part_index_returns() {
         let logits = [f32::INFINITY, 3.0, 1f32.next_up(), 1.0, 1e-45, 0.0, -0.0, -1e-45, -7.5, f32::MIN];
-        for (largest, least) in logits.iter().flat_map(|&largest| logits.map(|least| (largest, least))) {
-            let interval = LogitInterval { max_logit: largest, min_logit: least };
+        for (max_logit, min_logit) in logits.iter().flat_map(|&max| logits.map(|min| (max, min))) {
+            let interval = LogitInterval { max_logit, min_logit };
             for logit in
                 logits.into_iter().filter(|&logit| interval.has_multiple_values() && interval.contains(logit))
             {
-                let own = interval.part_index(logit);
-                let parts =
-                    (0..2 * LogitInterval::MAX_PARTS).filter(|&number| interval.part(number).contains(logit));
+                let index = interval.part_index(logit);
+                let containing_parts =
+                    (0..2 * LogitInterval::MAX_PARTS).filter(|&i| interval.part(i).contains(logit));
                 assert!(
-                    own < LogitInterval::MAX_PARTS && parts.eq([own]),
-                    "{logit} from {largest} to {least}"
+                    index < LogitInterval::MAX_PARTS && containing_parts.eq([index]),
+                    "{logit} from {max_logit} to {min_logit}"
                 );
                 // Each part must be smaller than the interval, or a search would never end.
-                assert!(!(interval.part(own).contains(largest) && interval.part(own).contains(least)));
+                assert!(
+                    !(interval.part(index).contains(max_logit) && interval.part(index).contains(min_logit))
+                );
             }
         }
     }

@@ -28,16 +28,20 @@ pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
         RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], group::row());
     let output = LogSoftmaxOutput::for_row(params, &logits, group::row());
+    // The group's threads take the row's output tokens in turn. A *rank* is a position among those tokens.
     let first_rank = group::rank() * THREADS + thread::index();
     // Load this logit before the pass, so that the pass hides the load's latency.
     let first_logit = output.logit(first_rank);
+    // A sampling kernel may have passed on the largest logit. After a selection, the first output token has
+    // it.
     let known_best_logit = match params.passed_logit {
         PassedLogit::Best => Some(output.passed_logit()),
         PassedLogit::None if params.k > 0 => Some(output.logit(0)),
         _ => None,
     };
-    // A block must have started before another block writes to its shared memory. If `find_extremes` runs, it
-    // ensures that itself.
+    // A block must have started before another block writes to its shared memory, as the reduction below
+    // does. `find_extremes` has a barrier for this purpose. If it is skipped, arrive here and wait after the
+    // pass.
     if known_best_logit.is_some() {
         group::arrive_relaxed();
     }
@@ -60,6 +64,7 @@ pub(super) struct LogSoftmaxOutput<'p, K> {
     params: &'p LogSoftmaxParams,
     logits: &'p RowLogits<'p, K>,
     row: u32,
+    /// The output tokens, each of which takes one or two 32-bit words.
     token_words: Global<u32>,
     log_probabilities: Global<u32>,
 }
@@ -96,7 +101,8 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
         Softmax::new(best_logit, f32::from_bits(temperature), multiply_add)
     }
 
-    /// Loads the [`PassedLogit`] that the sampling kernel stored in the log-probability output.
+    /// Loads the logit that the sampling kernel left for this kernel in the log-probability output. See
+    /// [`PassedLogit`].
     #[inline(always)]
     fn passed_logit(&self) -> f32 {
         f32::from_bits(self.log_probabilities.load(0))
@@ -115,6 +121,7 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
         let logit = if passed_logit == PassedLogit::Sampled && rank == 0 {
             self.passed_logit()
         } else {
+            // A rank from `k` on is not loaded, and yields `NO_TOKEN`.
             let token = self.token_words.load_once_if_below(self.token_word_offset(rank), rank, k, NO_TOKEN);
             self.logits.load_logit(token.wrapping_sub(first_id))
         };
@@ -140,6 +147,7 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
             let logit = if rank == first_rank { first_logit } else { self.logit(rank) };
             self.log_probabilities.store(rank.into(), log_softmax.log_probability(logit).to_bits());
             if !is_above_neg_infinity(logit) {
+                // Write the token's first and last words, which are the same word for a 32-bit token.
                 self.token_words.store(self.token_word_offset(rank), NO_TOKEN);
                 self.token_words
                     .store(self.token_word_offset(rank) + u64::from(words_per_token) - 1, NO_TOKEN);

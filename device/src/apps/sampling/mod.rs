@@ -21,13 +21,17 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | token, id | a token is identified by its column in the row. If the call passes ids, the output has the column's id instead |
+//! | long row | a row that one or more whole blocks read in several passes, rather than holding it in registers |
+//! | rule | a row's temperature, min-p, top-p and best logit, as a [`SamplingRule`] |
 //! | weight | a token's probability, relative to that of the most likely token |
 //! | fixed-point weight | a weight [as an integer](SamplingRule::fixed_weight), so that sums are exact |
-//! | sort key | [an integer](SamplingRule::sort_key) that orders tokens by descending logit, and then by index |
+//! | sort key | [an integer](SamplingRule::sort_key) that orders tokens by descending logit, and then by column. A smaller sort key is better |
 //! | survivors | the tokens that top-k, top-p and min-p all keep |
 //! | cutoff | the largest sort key that top-k and top-p keep |
-//! | limit, cutoff token | a [limit](cluster_topk_abi::sampling::CutoffLimit) on the count and the weight of the best tokens; the first token at which the running sums exceed that limit |
-//! | race entry | [an integer](SamplingRule::race_entry) that orders tokens by descending score |
+//! | limit | an [upper limit](cluster_topk_abi::sampling::CutoffLimit) on the count and the total weight of the best tokens |
+//! | cutoff token | the first token, from best to worst, at which the running count or weight exceeds a limit. Top-k and top-p keep the tokens up to and including this one |
+//! | race entry | [an integer](SamplingRule::race_entry) that orders tokens by descending score, so the smallest entry wins |
 //! | score bounds | [cheap upper and lower bounds](cluster_topk_abi::sampling::ScoreBounds) on a token's score |
 //! | score threshold | the highest lower bound in some set of survivors |
 //! | contender | a token whose upper bound reaches the score threshold. Only a contender can win |
@@ -37,7 +41,7 @@
 //! | team | the threads that share a short row |
 //! | item | one of a thread's logits |
 //! | tile | the eight logits that a thread loads at once |
-//! | control thread | the one thread that does the computations which a block needs only once |
+//! | control thread | the thread that does a block's single-threaded work, such as loading the row's parameters |
 //! | reduction slot | the shared memory that one reduction uses as scratch space |
 //!
 //! # Shared memory
@@ -45,6 +49,13 @@
 //! A kernel creates the handles to its shared-memory regions once, at its start, and passes them down. A
 //! function that takes a handle by `&mut` may write the region, and one that takes it by `&` only reads it. A
 //! reduction takes its slot by value, so that the slot cannot be reused by accident.
+//!
+//! # Registers
+//!
+//! The kernels for long rows have few registers to spare. They therefore keep some state in shared memory,
+//! and recompute cheap values at each use. [`opaque`] and the functions named `rematerialize` return their
+//! values unchanged, and only stop the compiler from computing derived values early and holding them in
+//! registers.
 
 mod check;
 mod cutoff_search;
@@ -80,8 +91,8 @@ const THREADS: u32 = SamplingParams::MAX_THREADS;
 /// Writes the id of a row's `winner`. One thread per row calls it.
 ///
 /// If log-probabilities are requested, it also writes either the winner's `log_probability` among the
-/// survivors, or the [`PassedLogit`] for the next kernel. `best_logit` is the largest logit that the mask
-/// allows.
+/// survivors, or a logit that the log-softmax kernel needs next (see [`PassedLogit`]). `best_logit` is the
+/// largest logit that the mask allows.
 ///
 /// # Safety
 ///
@@ -100,7 +111,8 @@ unsafe fn write_sampled_token(
         let value = match params.passed_logit {
             PassedLogit::Best => best_logit,
             PassedLogit::None if id != NO_TOKEN => log_probability(),
-            // This is −∞ if the row has no token to sample.
+            // The next kernel needs the winner's logit, or the row has no token to sample. In the second
+            // case, the logit is −∞.
             _ => winner.logit,
         };
         row_output(params.log_probabilities).store(0, value.to_bits());
@@ -136,6 +148,7 @@ unsafe fn load_row_parameter<T: Scalar>(parameter: &RowParameter, row: u32) -> T
 /// `params` must describe live device memory, and `row` must be one of its rows.
 #[inline(always)]
 unsafe fn race_for_row(params: &SamplingParams, row: u32) -> ExponentialRace {
+    // The last argument says whether all rows share one seed.
     let race = ExponentialRace::new(
         load_row_parameter(&params.seed, row),
         load_row_parameter(&params.position, row),

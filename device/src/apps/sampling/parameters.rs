@@ -1,7 +1,8 @@
 //! Stages a long row's `k`, temperature, min-p and top-p in shared memory.
 //!
-//! One thread loads the parameters while the other threads begin the first pass. The other threads therefore
-//! neither wait for global memory later, nor execute the many instructions that decode a parameter's form.
+//! One thread loads the parameters while the other threads begin the first pass. Those threads then need not
+//! wait for global memory later. They also skip the many instructions that handle the different ways of
+//! passing a parameter, such as an immediate or an array.
 
 use super::cutoff_search::is_control_thread;
 use super::{group, load_float_parameters};
@@ -10,7 +11,8 @@ use crate::primitives::segment::read_segment_scalar;
 use cluster_topk_abi::params::{CutoffSearchLayout, RowParameter, ScalarSource};
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// A row's temperature, minimum exponent, top-p and `k`, stored as four words of shared memory.
+/// A row's temperature, min-p (as [`SamplingRule::min_exponent`]), top-p and `k`, stored as four words of
+/// shared memory.
 pub(super) struct StagedParameters(SharedRegion<u32>);
 
 impl StagedParameters {

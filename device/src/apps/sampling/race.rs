@@ -2,8 +2,9 @@
 //! most tokens, so only a few need an exact score:
 //!
 //! 1. Each thread finds its *favourite*: its token with the highest upper bound. In a long row, the first
-//!    pass can do this while it waits for memory, although the favourite may then be a token that the filters
-//!    remove. If the race is repeated among fewer tokens, the favourites are reused.
+//!    pass can do this while it waits for memory. That pass does not know the cutoff yet, so the favourite
+//!    may be a token that the filters remove. If the race is repeated among fewer tokens, the favourites are
+//!    reused.
 //! 2. The highest lower bound among the surviving favourites of a block or a team is its *score threshold*.
 //! 3. The *contenders*, whose upper bounds reach the threshold, get exact scores. Nearly all contenders are
 //!    favourites. A thread that may have another contender reads its tiles again.
@@ -143,21 +144,29 @@ impl RaceFavorite {
     }
 }
 
+// The indices of the arrays in `WholeRowRace::favorites`.
+const TOKEN_ARRAY: u32 = 0;
+const LOGIT_ARRAY: u32 = 1;
+const UPPER_BOUND_ARRAY: u32 = 2;
+const RUNNER_UP_BOUND_ARRAY: u32 = 3;
+const THREAD_BEST_LOGIT_ARRAY: u32 = 4;
+
 /// The state of the race in a long row. It is stored in shared memory, because the cutoff search leaves no
 /// registers for it.
 pub(super) struct WholeRowRace<'p> {
     params: &'p SamplingParams,
-    /// The four words of [`ExponentialRace::key`].
+    /// The row's [random key](ExponentialRace::key), from which each token's random number is derived.
     key: SharedRegion<u32>,
     /// Five arrays with one word per thread. The first four hold the fields of the thread's [`RaceFavorite`],
     /// in order, and the fifth holds the thread's largest logit.
     favorites: SharedRegion<u32>,
+    /// The slot for the reduction that finds the score threshold.
     threshold_slot: BlockReductionSlot,
 }
 
 impl<'p> WholeRowRace<'p> {
-    /// Creates the race for this group's row. One thread computes the key. It is in a different warp from the
-    /// control thread, which loads the row's other parameters at the same time.
+    /// Creates the race for this group's row. One thread computes the random key, while the control thread
+    /// loads the row's other parameters. The two are in different warps, so that their work overlaps.
     ///
     /// # Safety
     ///
@@ -166,6 +175,7 @@ impl<'p> WholeRowRace<'p> {
     #[inline(always)]
     pub(super) unsafe fn new(params: &'p SamplingParams, threshold_slot: BlockReductionSlot) -> Self {
         let mut key = SharedRegion::new(CutoffSearchLayout::RACE_KEY_OFFSET, 4);
+        // `rematerialize::thread_index` is the thread's index, hidden from the optimiser to save registers.
         if rematerialize::thread_index() == THREADS - 1 - WARP_SIZE {
             let words = key.get_mut();
             (0..).zip(&race_for_row(params, group::row()).key).for_each(|(i, &word)| words.store(i, word));
@@ -200,9 +210,10 @@ impl<'p> WholeRowRace<'p> {
         temperature: Option<f32>,
         slot: GroupReductionSlot,
     ) -> (LogitExtremes, bool) {
-        let (mut favorite, mut has_empty_slot) = (RaceFavorite::UNKNOWN, temperature.is_none());
+        let (mut favorite, mut may_have_empty_slot) = (RaceFavorite::UNKNOWN, temperature.is_none());
         let extremes = match temperature {
             Some(temperature) => {
+                // The best logit is not known yet, so these bounds measure the logits from zero instead.
                 let bounds = ScoreBounds::with_zero_origin(self.load_race(), temperature);
                 favorite = RaceFavorite::EMPTY;
                 // The upper bounds need the ids anyway, so this closure also excludes the empty slots. That
@@ -211,11 +222,12 @@ impl<'p> WholeRowRace<'p> {
                     logits.assume_no_empty_slots().find_extremes_with(slot, |tile, first_token| {
                         let ids = logits.load_tile_ids(first_token);
                         let is_empty = |i: usize| logits.has_ids() & (ids[i] == NO_TOKEN);
-                        has_empty_slot |= (0..tile.len()).fold(false, |any, i| any | is_empty(i));
+                        may_have_empty_slot |= (0..tile.len()).fold(false, |any, i| any | is_empty(i));
                         let tile = from_fn(|i| if is_empty(i) { f32::NAN } else { tile[i] });
                         favorite = favorite.with_tile(bounds, (tile, ids), first_token);
                         tile
                     });
+                // If the best logit is far from zero, those bounds are too loose, so discard the favourite.
                 if !ScoreBounds::can_use_zero_origin(SamplingRule {
                     temperature,
                     ..SamplingRule::plain_softmax(extremes.row_range.max_logit)
@@ -227,29 +239,30 @@ impl<'p> WholeRowRace<'p> {
             None => logits.find_extremes(slot),
         };
         self.store_favorite(favorite);
-        self.favorites
-            .get_mut()
-            .store(4 * THREADS + rematerialize::thread_index(), extremes.thread_best_logit.to_bits());
-        (extremes, has_empty_slot)
+        self.favorites.get_mut().store(
+            THREAD_BEST_LOGIT_ARRAY * THREADS + rematerialize::thread_index(),
+            extremes.thread_best_logit.to_bits(),
+        );
+        (extremes, may_have_empty_slot)
     }
 
     #[inline(always)]
     fn store_favorite(&mut self, RaceFavorite { token, logit, upper_bound, runner_up_bound }: RaceFavorite) {
         let (words, thread) = (self.favorites.get_mut(), rematerialize::thread_index());
         let fields = [token, logit.to_bits(), upper_bound.to_bits(), runner_up_bound.to_bits()];
-        (0..).zip(&fields).for_each(|(field, &word)| words.store(field * THREADS + thread, word));
+        (0..).zip(&fields).for_each(|(array, &word)| words.store(array * THREADS + thread, word));
     }
 
     /// Loads this thread's word from one of the five arrays in `favorites`.
     #[inline(always)]
-    fn load_thread_word(&self, field: u32) -> u32 {
-        self.favorites.get().load(field * THREADS + rematerialize::thread_index())
+    fn load_thread_word(&self, array: u32) -> u32 {
+        self.favorites.get().load(array * THREADS + rematerialize::thread_index())
     }
 
     /// Returns the largest of this thread's logits. It is valid after the first pass.
     #[inline(always)]
     pub(super) fn thread_best_logit(&self) -> f32 {
-        f32::from_bits(self.load_thread_word(4))
+        f32::from_bits(self.load_thread_word(THREAD_BEST_LOGIT_ARRAY))
     }
 
     /// Returns the logit of the token that would probably win if the current winner were rejected. Among the
@@ -261,7 +274,9 @@ impl<'p> WholeRowRace<'p> {
     /// The conditions of [`GroupReductionSlot`] apply. [`find_winner`](Self::find_winner) must have run.
     #[inline(always)]
     pub(super) unsafe fn backup_logit(&self, winner_logit: f32, slot: GroupReductionSlot) -> f32 {
-        let (logit_bits, upper_bound) = (self.load_thread_word(1), f32::from_bits(self.load_thread_word(2)));
+        let (logit_bits, upper_bound) =
+            (self.load_thread_word(LOGIT_ARRAY), f32::from_bits(self.load_thread_word(UPPER_BOUND_ARRAY)));
+        // The smallest packed value has the highest upper bound, and carries its logit in the low half.
         let packed = u64::from(to_descending_key(upper_bound)) << 32 | u64::from(logit_bits);
         f32::from_bits(slot.reduce_min_u64(if f32::from_bits(logit_bits) > winner_logit {
             packed
@@ -287,10 +302,10 @@ impl<'p> WholeRowRace<'p> {
     ) -> BestContender {
         let race = self.load_race();
         let (bounds, min_logit) = (ScoreBounds::new(race, rule), rule.min_winning_logit(cutoff));
-        let [logit, upper_bound, runner_up_bound] =
-            [1, 2, 3].map(|i| f32::from_bits(self.load_thread_word(i)));
+        let [logit, upper_bound, runner_up_bound] = [LOGIT_ARRAY, UPPER_BOUND_ARRAY, RUNNER_UP_BOUND_ARRAY]
+            .map(|array| f32::from_bits(self.load_thread_word(array)));
         let mut favorite =
-            RaceFavorite { token: self.load_thread_word(0), logit, upper_bound, runner_up_bound };
+            RaceFavorite { token: self.load_thread_word(TOKEN_ARRAY), logit, upper_bound, runner_up_bound };
         let tiles = if self.thread_best_logit() >= min_logit { tiles } else { 0 };
         if favorite.token == RaceFavorite::UNKNOWN.token {
             favorite = RaceFavorite::EMPTY;
@@ -298,14 +313,15 @@ impl<'p> WholeRowRace<'p> {
                 let eligible = tile.map(|logit| if logit >= min_logit { logit } else { f32::NAN });
                 favorite =
                     favorite.with_tile(bounds, (eligible, logits.load_tile_ids(first_token)), first_token);
+                // Continue with the next tile. The pass's bitmask of flagged tiles is not needed.
                 Some(false)
             });
             self.store_favorite(favorite);
         }
         let threshold_slot = self.threshold_slot.reuse_without_sync();
         let favorite_id = logits.id(favorite.token);
-        let threshold = favorite.score_threshold((rule, cutoff), (bounds, favorite_id), |word| {
-            threshold_slot.reduce_min(THREADS, word)
+        let threshold = favorite.score_threshold((rule, cutoff), (bounds, favorite_id), |key| {
+            threshold_slot.reduce_min(THREADS, key)
         });
 
         let is_contender = |logit: f32, upper_bound: f32| {
@@ -317,6 +333,8 @@ impl<'p> WholeRowRace<'p> {
                 thread_best.consider((rule, race), logit, [token, id]);
             }
         };
+        // If the thread's second-highest upper bound reaches the threshold, the favourite may not be its only
+        // contender, so the thread reads its tiles again.
         if (tiles != 0) & ScoreBounds::reaches_threshold(favorite.runner_up_bound, threshold) {
             logits.visit_tiles(tiles, |tile, first_token| {
                 let ids = logits.load_tile_ids(first_token);
@@ -336,6 +354,8 @@ impl<'p> WholeRowRace<'p> {
         // were changing, the blocks could see different values and take different branches.
         let [race_entry, sort_key] =
             slot.reduce_min_with_payload(thread_best.race_entry, thread_best.sort_key());
+        // The low half of a sort key is the column. The low half of a race entry is the id, which equals the
+        // column if the row has no ids.
         let token = if logits.has_ids() { sort_key } else { race_entry } as u32;
         BestContender { race_entry, logit: SamplingRule::logit_from_sort_key(sort_key), token }
     }

@@ -38,6 +38,7 @@ pub(super) fn min_u64_by_halves(value: u64, reduce_min: impl Fn(u32) -> u32) -> 
 
 /// The scratch space in shared memory for one reduction over a block.
 pub(super) struct BlockReductionSlot {
+    /// Which of the kernel's slots this is.
     index: u32,
 }
 
@@ -90,6 +91,7 @@ impl BlockReductionSlot {
     ) -> [u64; N] {
         const BYTES: u32 = SamplingParams::REDUCTION_SLOT_BYTES;
         const { assert!(N as u32 * WARP_SIZE * 8 <= BYTES) };
+        // `rematerialize::thread_index` is the thread's index, hidden from the optimiser to save registers.
         let (scratch, thread) = (
             SharedRegion::<u64>::new(self.index * BYTES, BYTES / 8).get_mut(),
             rematerialize::thread_index(),
@@ -99,6 +101,7 @@ impl BlockReductionSlot {
             (0..N).for_each(|i| scratch.store(i as u32 * WARP_SIZE + thread / WARP_SIZE, values[i]));
         }
         block::sync();
+        // A lane for which the block has no warp loads nothing, and gets `neutral`.
         from_fn(|i| scratch.load_if_below(i as u32 * WARP_SIZE + lane, lane, threads / WARP_SIZE, neutral))
     }
 
@@ -161,6 +164,7 @@ impl BlockReductionSlot {
 ///
 /// The whole group must call each reduction together, and only after all of its blocks have started.
 pub(super) struct GroupReductionSlot {
+    /// Which of the kernel's slots this is.
     index: u32,
 }
 
@@ -215,6 +219,7 @@ impl GroupReductionSlot {
         if !group::has_multiple_blocks() {
             return (block_result, [warp_results, [neutral; N]]);
         }
+        // Thread `r` sends this block's result to block `r`, which receives it in its `exchange` buffer.
         let (exchange, thread) =
             (SharedRegion::<u64>::new(offset, BYTES / 8).get_mut(), rematerialize::thread_index());
         let exchange_index = |i: usize, rank: u32| i as u32 * MAX_CLUSTER_WIDTH + rank;
@@ -260,8 +265,8 @@ impl GroupReductionSlot {
     /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     pub(super) unsafe fn sum_each_u64<const N: usize>(self, values: [u64; N]) -> [u64; N] {
-        /// A warp reduces only 32-bit words, so each value is split in two. The low part has this many bits,
-        /// so that its sum over a warp fits in a word.
+        /// The warp's reduction instruction adds only 32-bit words, so each value is split in two. The low
+        /// part has `LOW_BITS` bits, so that its sum over a warp fits in a word.
         const LOW_BITS: u32 = u32::BITS - WARP_SIZE.ilog2();
         let sum = |word: u64| u64::from(warp::reduce_add(FULL_MASK, word as u32));
         let reduce_in_warp = |value: u64| (sum(value >> LOW_BITS) << LOW_BITS) + sum(value % (1 << LOW_BITS));
@@ -321,6 +326,7 @@ impl GroupReductionSlot {
     pub(super) unsafe fn sum_before_warp(self, value: u32) -> u32 {
         let (_, [warp_sum, block_sum]) =
             self.reduce(value.into(), 0, |value| warp::reduce_add(FULL_MASK, value as u32).into());
+        // Lane `i` holds the sums of warp `i` and of block `i`. Keep only those that come before this warp.
         let if_lane_below =
             |end: u32, sum: u64| if rematerialize::thread_index() % WARP_SIZE < end { sum as u32 } else { 0 };
         warp::reduce_add(

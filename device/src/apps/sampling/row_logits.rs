@@ -37,18 +37,21 @@ pub(super) struct LogitExtremes {
 /// passes read an absent token as [`absent_logit`](Self::absent_logit), which is NaN by default.
 #[derive(Clone, Copy)]
 pub(super) struct RowLogits<'p, K> {
+    /// The description of all rows of the call.
     rows: &'p LogitRows,
     is_bf16: bool,
+    /// The buffer of logits, from this row's first logit on.
     elements: Global<K>,
     /// The number of logits that can be read. It can be less than the row length, for example if the row
     /// would run past the end of the buffer.
     readable_len: u32,
+    /// The row's bitmask, in which a set bit allows a token.
     mask: Option<Global<u32>>,
     /// The `i64` ids, as two words per column. The first word is the column's id, or −1 for an *empty slot*.
     ids: Option<Global<u32>>,
     /// Whether the row may have empty slots, so that the passes must load the ids to exclude them.
     has_empty_slots: bool,
-    /// Whether a token that is excluded, or past the end of the row, reads as NaN. Otherwise it reads as −∞.
+    /// Whether an absent token reads as NaN. Otherwise it reads as −∞.
     is_absent_nan: bool,
 }
 
@@ -72,8 +75,9 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
     pub(super) unsafe fn for_row(rows: &'p LogitRows, is_bf16: u32, row: u32) -> Self {
         let row = u64::from(row);
         let (mask_offset, is_unmasked) = table_row(&rows.mask_rows, row);
-        // A negative entry in the row map means that the row has no mask. As in a selection, any other entry
-        // excludes all tokens if the mask has no rows.
+        // The row map assigns a row of the mask to each row of logits, and a negative entry means "not
+        // masked". If the entry refers to a mask that has no rows, all tokens are excluded, as they are in a
+        // selection.
         let length = if is_unmasked || rows.mask_rows.count > 0 { rows.row_length } else { 0 };
         let (start, readable_len) = if rows.row_starts.form == ScalarForm::Immediate {
             // The host has checked that these rows are inside the buffer.
@@ -141,9 +145,11 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
     }
 
     /// Returns a token's id, or the token itself if the row has no ids. Past the end of the row, the result
-    /// is unspecified but not −1.
+    /// is an arbitrary value other than −1.
     #[inline(always)]
     pub(super) fn id(&self, token: u32) -> u32 {
+        // `load_once_if_below(index, position, end, fallback)` loads element `index` if `position < end`, and
+        // otherwise returns `fallback`. It needs no branch, and allocates no line in the L1 cache.
         self.ids
             .map_or(token, |ids| ids.load_once_if_below(2 * u64::from(token), token, self.readable_len, 0))
     }
@@ -245,14 +251,16 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
     #[inline(always)]
     pub(super) fn visit_tiles_in_order(&self, tokens: Range<u32>, mut visit: impl FnMut(LogitTile, u32)) {
         for warp_start in strided(tokens.start, tokens.end.min(self.readable_len), TOKENS_PER_WARP_TILE) {
+            // `rematerialize::thread_index` is the thread's index, hidden from the optimiser to save
+            // registers.
             let first_token = warp_start + rematerialize::thread_index() % WARP_SIZE;
             visit(self.widen_to_f32(self.load_tile(first_token)), first_token);
         }
     }
 
     /// Works like [`visit_tiles`](Self::visit_tiles), but loads the next tile while `visit` processes the
-    /// current one. The prefetch needs registers that not every pass can spare. The pass stops if `visit`
-    /// returns `None`.
+    /// current one. The prefetch needs registers that not every pass can spare. `visit` returns `Some(true)`
+    /// to flag its tile in the result, `Some(false)` to leave it out, or `None` to stop the pass.
     #[inline(always)]
     pub(super) fn visit_tiles_prefetched(
         &self,
@@ -317,8 +325,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         slot: GroupReductionSlot,
         mut visit: impl FnMut(LogitTile, u32) -> LogitTile,
     ) -> LogitExtremes {
-        // A block must have started before another block writes to its shared memory. This barrier ensures
-        // that.
+        // A block must have started before another block writes to its shared memory, as the reduction below
+        // does. So each block arrives at a barrier here, and waits for the others after the pass.
         group::arrive_relaxed();
         let mut thread_range = LogitInterval::EMPTY;
         self.visit_tiles_in_pairs(|tile, first_token| {
@@ -366,6 +374,7 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         self.visit_all_tiles(|tile| {
             sum = tile.iter().fold(sum, |sum, &logit| sum.plus(WideSum::from_u64(rule.fixed_weight(logit))));
         });
+        // Element 1 of the scan's result is the total.
         WideSum(slot.prefix_sums(THREADS, sum.0)[1])
     }
 
@@ -442,8 +451,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         let (stride, absent) = (self.rows.stride, self.absent());
         let remaining = self.readable_len.saturating_sub(first_token);
         // The mask is loaded first, because there are not enough registers for its words and the logits at
-        // once. Without a mask, `allowed` still gets a defined value, because an undefined one would occupy a
-        // register throughout any loop around the pass.
+        // once. Without a mask, `allowed` is never needed, but still gets an `opaque` value. If the compiler
+        // could leave it undefined, it would occupy a register throughout any loop around the pass.
         let mut allowed = self.mask.map_or(opaque(u32::MAX), |mask| {
             let word = |item: usize| {
                 mask.load_once_if_below(
@@ -477,7 +486,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         if !self.may_exclude() {
             return bits;
         }
-        // `opaque` keeps the compiler from removing the branch above by masking the logits of every row.
+        // Without `opaque`, the compiler would remove the early return above, and mask the logits of every
+        // row.
         let allowed = opaque(allowed);
         from_fn(|item| if allowed >> item & 1 == 0 { absent } else { bits[item] })
     }

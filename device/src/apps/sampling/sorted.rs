@@ -1,5 +1,5 @@
-//! Samples from the sorted candidates that a selection has written. Each thread takes a run of adjacent
-//! candidates.
+//! Samples from the *candidates*: the best logits of a row, which a selection kernel has already selected and
+//! sorted. A candidate's *rank* is its position in that list. Each thread takes a run of adjacent candidates.
 //!
 //! 1. The list is cut at the first candidate whose logit is −∞ or NaN, or that min-p removes.
 //! 2. A prefix sum of the weights finds the top-p cutoff. If top-p refers to the whole vocabulary, an earlier
@@ -21,6 +21,7 @@ use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, WideSum};
 /// The sorted candidates and the sampling parameters of this block's row.
 struct SortedCandidateRow<'p, K> {
     params: &'p SamplingParams,
+    /// The row's index in the batch.
     index: u64,
     /// The candidates' logits, the largest first.
     logits: Global<K>,
@@ -57,8 +58,8 @@ impl<'p, K: Scalar> SortedCandidateRow<'p, K> {
         // SAFETY: the caller of `for_block` guarantees that `params` describes live device memory with this
         // row.
         let ids = unsafe { Global::<u64>::new(ids + self.index * id_pitch * 8, logit_rows.row_length) };
-        // The load is bounds-checked, because the selection may write any column if the logits change while
-        // it runs.
+        // If the logits change while the selection runs, it may write any column. A column past the end of
+        // the row is therefore not loaded, and yields `NO_TOKEN`.
         ids.load_once_if_below(column.into(), column, logit_rows.row_length as u32, NO_TOKEN.into()) as u32
     }
 
@@ -93,7 +94,8 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
         [params.candidate_columns, params.survivors, params.probabilities]
             .map(|address| row.row_slice(address));
     let logit = |rank: u32| super::widen_logit(params, row.logits.load(rank.into()));
-    // This id does not include `first_id`, because the race and `write_sampled_token` add it themselves.
+    // This id does not include the offset `params.first_id`, because the race and `write_sampled_token` add
+    // it themselves.
     let id_at = |rank: u32| row.id_of(columns.load(rank.into()));
     let run_length = k.div_ceil(params.threads.max(1));
     let run_start = (thread::index() * run_length).min(k);
@@ -107,9 +109,11 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
         survivors_end += 1;
     }
     if rule.top_p < 1.0 {
-        let [weight_before, total] = top_p_slot.prefix_sums(params.threads, run_weight.0).map(WideSum);
+        let [weight_before, candidate_weight] =
+            top_p_slot.prefix_sums(params.threads, run_weight.0).map(WideSum);
         // At most one thread has the top-p cutoff within its run. The threads after it keep no token.
-        let (limit, min_p_end) = (rule.top_p_limit(vocabulary_weight.unwrap_or(total)), survivors_end);
+        let (limit, min_p_end) =
+            (rule.top_p_limit(vocabulary_weight.unwrap_or(candidate_weight)), survivors_end);
         if weight_before.plus(run_weight).exceeds(limit) {
             (survivors_end, run_weight) = (run_start, WideSum::default());
             while survivors_end < min_p_end && !weight_before.plus(run_weight).exceeds(limit) {
@@ -118,13 +122,15 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
             }
         }
     }
-    let mut total = WideSum::default();
+    let mut survivor_weight = WideSum::default();
     if params.survivors != 0 || needs_survivor_weight(params) {
-        total = WideSum(survivor_slot.prefix_sums(params.threads, run_weight.0)[1]);
+        // Element 1 of the scan's result is the total.
+        survivor_weight = WideSum(survivor_slot.prefix_sums(params.threads, run_weight.0)[1]);
     }
 
     let mut thread_best = BestContender::NONE;
-    // The candidates are sorted, so their ranks break ties in the same way as their columns would.
+    // `consider` uses a token's column only to break ties. The candidates are sorted, so their ranks can
+    // stand in for their columns.
     (run_start..survivors_end)
         .for_each(|rank| thread_best.consider((rule, race), logit(rank), [rank, id_at(rank)]));
     let winning_entry = winner_slot.reduce_min_u64(params.threads, thread_best.race_entry);
@@ -132,18 +138,19 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     // Several threads can hold the winning entry: columns with the same id can have the same entry, and if no
     // token survives, every thread has `NO_ENTRY`. The lowest such thread writes the result.
     if (params.ids != 0) | (winning_entry == ExponentialRace::NO_ENTRY) {
-        let claim = if is_writer { thread::index() } else { u32::MAX };
-        is_writer = writer_slot.reduce_min(params.threads, claim) == thread::index();
+        let index_if_tied = if is_writer { thread::index() } else { u32::MAX };
+        is_writer = writer_slot.reduce_min(params.threads, index_if_tied) == thread::index();
     }
     if is_writer {
         write_sampled_token(params, thread::block_index(), (thread_best, rule.best_logit), || {
-            rule.log_probability(thread_best.logit, total)
+            rule.log_probability(thread_best.logit, survivor_weight)
         });
     }
+    // If the call asks for them, write the survivors and their probabilities, and pad the rest of both rows.
     if params.survivors != 0 {
         for rank in run_start..survivors_end {
             survivors.store(rank.into(), race.token_id(id_at(rank)));
-            probabilities.store(rank.into(), rule.probability(logit(rank), total).to_bits());
+            probabilities.store(rank.into(), rule.probability(logit(rank), survivor_weight).to_bits());
         }
         let clear = |rank: u32| {
             survivors.store(rank.into(), NO_TOKEN);

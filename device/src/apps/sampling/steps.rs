@@ -6,7 +6,8 @@
 //! | the tokens that top-k and min-p keep | [`TopK`](FilterStep::TopK), [`TopP`](FilterStep::TopP) |
 //! | the whole vocabulary | [`TopKAndTopP`](FilterStep::TopKAndTopP) |
 //!
-//! If top-k keeps ties, `TopKAndTopP` is also followed by `TopP`.
+//! A call can ask top-k to keep all tokens that tie with the k-th token. `TopKAndTopP` is then also followed
+//! by `TopP`.
 //!
 //! The result equals that of [`SamplingRule::find_cutoff_and_weight`]. The kernels run the steps in a loop,
 //! so that they contain the search code only once. With few rows, fetching the instructions of a second copy
@@ -45,7 +46,8 @@ impl RowFilters {
         self.rule.top_p < 1.0
     }
 
-    /// Returns the [`SurvivalCheck`] for a row of `length` tokens, or `None` if these filters need a search.
+    /// Returns the check that rejection sampling uses for a row of `length` tokens. Returns `None` if these
+    /// filters can be applied only by a cutoff search.
     #[inline(always)]
     pub(super) const fn survival_check(self, length: u32) -> Option<SurvivalCheck> {
         SurvivalCheck::new(self.rule, [self.k, length], self.is_top_p_over_vocabulary)
@@ -63,7 +65,8 @@ impl RowFilters {
         (self.k < length) & !self.needs_vocabulary_weight()
     }
 
-    /// Returns the first step for a row in which `token_count` tokens count towards top-k.
+    /// Returns the first step. `token_count` is the number of tokens that top-k chooses from, as
+    /// [`CountedTokens`](super::cutoff_search::CountedTokens) defines them.
     #[inline(always)]
     pub(super) fn first_step(self, token_count: u32) -> FilterStep {
         match (self.k < token_count, self.needs_vocabulary_weight()) {
@@ -89,6 +92,8 @@ impl RowFilters {
     /// `totals`.
     #[inline(always)]
     pub(super) fn limit(self, step: FilterStep, totals: &WeightTotals) -> CutoffLimit {
+        // The cutoff token is the first one that exceeds the limit, so a limit of `k − 1` finds the k-th
+        // token. `opaque_condition` returns its argument, and only hides it from the optimiser.
         CutoffLimit {
             max_tokens: if step == FilterStep::TopP { CutoffLimit::UNLIMITED.max_tokens } else { self.k - 1 },
             max_fixed_weight: if opaque_condition(step == FilterStep::TopK) {

@@ -35,6 +35,7 @@ pub(super) fn for_each_flagged<T: Copy>(
         let index = item_mask.trailing_zeros();
         item_mask &= item_mask - 1;
         // Indexing with a runtime value would move the tile from registers to local memory.
+        // `pick` selects by one bit of `index`, so three levels of picks select one of the eight items.
         let pick = |bit: u32, low: T, high: T| select_unpredictable(index & bit == 0, low, high);
         visit(pick(4, pick(2, pick(1, a, b), pick(1, c, d)), pick(2, pick(1, e, f), pick(1, g, h))), index);
     }

@@ -9,12 +9,13 @@ use crate::arch::warp::{self, FULL_MASK};
 use crate::primitives::rematerialize;
 
 /// A bitmask of a thread's tiles, in which the highest bit is the first tile. If a thread has more than 32
-/// tiles, tile `i` shares its bit with tile `i + 32`.
+/// tiles, tile `i` shares its bit with tile `i + 32`. [`TileBitmask::MAX`] flags all tiles.
 pub(super) type TileBitmask = u32;
 
 /// Returns the first token of this thread's first tile.
 #[inline(always)]
 pub(super) fn thread_first_token() -> u32 {
+    // `rematerialize::thread_index` is the thread's index, hidden from the optimiser to save registers.
     let (warp, lane) = (rematerialize::thread_index() / WARP_SIZE, rematerialize::thread_index() % WARP_SIZE);
     (warp * group::width() + group::rank()) * TOKENS_PER_WARP_TILE + lane
 }
@@ -41,6 +42,7 @@ pub(super) unsafe fn all_tiles_if_dense(tiles: TileBitmask) -> TileBitmask {
 #[derive(Clone, Copy)]
 pub(super) struct TileCursor {
     tiles: TileBitmask,
+    /// The position of the current tile among all of this thread's tiles.
     tile_index: u32,
     /// The first token of the current tile. If no tile is flagged, it is past the end of any row.
     pub(super) first_token: u32,
@@ -65,6 +67,7 @@ impl TileCursor {
     /// Returns a cursor at the next flagged tile.
     #[inline(always)]
     pub(super) fn next(self) -> Self {
+        // The rotation moves the next tile's bit to the top, and wraps around after every 32 tiles.
         let steps = self.tiles.rotate_left(self.tile_index + 1).leading_zeros() + 1;
         Self {
             tile_index: self.tile_index + steps,

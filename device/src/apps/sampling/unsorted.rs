@@ -45,13 +45,15 @@ pub unsafe fn run<K: Scalar, const HAS_IDS: bool>(params: &SamplingParams) {
         logits = logits.with_required_ids([params.ids, params.id_pitch], group::row());
     }
 
-    let (extremes, has_empty_slot) =
+    let (extremes, may_have_empty_slot) =
         race.first_pass(&logits, first_pass_temperature(params, &logits, &parameters), extremes_slot);
+    // This closure reloads the filters from shared memory at each use, so that they occupy no registers.
     let filters = || {
         let (rule, k) = parameters.rule_and_k(extremes.row_range.max_logit);
         RowFilters { rule, k: k as u32, is_top_p_over_vocabulary: params.is_top_p_over_vocabulary != 0 }
     };
     let is_writer = || group::rank() == 0 && is_control_thread();
+    // A greedy row, or a row with `k` = 1, has one candidate. A row without a logit above −∞ has none.
     let candidate_count = filters().rule.candidate_count(filters().k.into(), params.max_k);
     if candidate_count <= 1 {
         let best_logit = extremes.row_range.max_logit;
@@ -61,6 +63,8 @@ pub unsafe fn run<K: Scalar, const HAS_IDS: bool>(params: &SamplingParams) {
             logits.first_token_with_logit(best_logit, extremes.thread_best_logit, slots.next())
         };
         if is_writer() {
+            // There is no race, so the race entry holds only the id. The only candidate has the
+            // log-probability 0.
             let winner = BestContender {
                 race_entry: if token == NO_TOKEN { token } else { logits.id(token) }.into(),
                 logit: best_logit,
@@ -72,24 +76,24 @@ pub unsafe fn run<K: Scalar, const HAS_IDS: bool>(params: &SamplingParams) {
     }
 
     let has_filters = (filters().k < logits.length()) | filters().has_top_p();
-    let needs_total = needs_survivor_weight(params);
+    let needs_total_weight = needs_survivor_weight(params);
     // The ids take at least twice as many bytes as the logits, so the later passes avoid loading them if the
     // row has no empty slot.
-    if HAS_IDS && has_filters | needs_total && slots.next().sum(has_empty_slot.into()) == 0 {
+    if HAS_IDS && has_filters | needs_total_weight && slots.next().sum(may_have_empty_slot.into()) == 0 {
         logits = logits.assume_no_empty_slots();
     }
-    if has_filters & !needs_total
+    if has_filters & !needs_total_weight
         && let Some(cutoff) = cutoff_for_rejection_sampling(&logits, filters(), extremes, &mut memory)
         && let Some(winner) = check::sample_and_verify((&logits, cutoff), filters, &mut race, &mut slots)
     {
         if is_writer() {
-            // `needs_total` is false, so the log-probability is not used.
+            // `needs_total_weight` is false, so the log-probability is not used.
             write_sampled_token(params, group::row(), (winner, filters().rule.best_logit), || f32::NAN);
         }
         return;
     }
 
-    let (cutoff, tiles) = if has_filters | needs_total {
+    let (cutoff, tiles) = if has_filters | needs_total_weight {
         // Reload the thread's best logit from shared memory, so that it occupies no register during the races
         // above.
         search_cutoff(
@@ -134,6 +138,7 @@ unsafe fn first_pass_temperature<K: Scalar>(
         return None;
     }
     block::sync();
+    // The best logit is not known yet, and is not needed here.
     let (rule, k) = parameters.rule_and_k(0.0);
     let is_first_pass_cheaper =
         (rule.top_p >= MIN_SURVIVAL_CHANCE) | logits.has_more_tiles_than(MAX_TILES_FOR_LATER_PASS);
@@ -153,7 +158,8 @@ unsafe fn cutoff_for_rejection_sampling<K: Scalar>(
     extremes: LogitExtremes,
     memory: &mut CutoffSearchMemory,
 ) -> Option<u64> {
-    // A provisional top-k cutoff lets at least `k + 1` tokens into the race.
+    // With a top-k, at least `k + 1` tokens will be in the race. If even that best case is too likely to
+    // reject the winner, there is no need to compute the provisional cutoff.
     let check = filters
         .survival_check(logits.length())
         .filter(|check| check.has_survival_chance(MIN_SURVIVAL_CHANCE, filters.k + 1))?;
@@ -180,6 +186,7 @@ unsafe fn search_cutoff<K: Scalar>(
     let (mut step, mut cutoff) = (search.begin(filters(), extremes), u64::MAX);
     while step != FilterStep::Done {
         cutoff = search.find_cutoff(|totals| filters().limit(step, totals));
+        // Sampling never keeps the ties of a cutoff token, hence the 0 and the `false`.
         search.apply_cutoff(0);
         step = filters().step_after(step, false);
     }

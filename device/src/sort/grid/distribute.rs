@@ -1,5 +1,7 @@
-//! The distribution step of the grid sort, which moves the items of a [`GridSortPart`] into buckets in the
-//! other half of the workspace row. A *run* is as many items as one block can sort at once.
+//! The distribution step of the [grid sort](super), which moves the items of a [`GridSortPart`] into buckets
+//! in the other half of the workspace row. A *run* is a set of items that one block sorts at once, so the
+//! sorter's capacity limits its length. A *record* is an item's ordered key and index, stored in the
+//! workspace.
 
 use super::row::{GridSortPart, GridSortRow};
 use crate::arch::shared::Shared;
@@ -30,10 +32,11 @@ const ITEMS_PER_BATCH: usize = 4;
 /// The shared memory that a block uses to distribute items into buckets.
 #[derive(Clone, Copy)]
 pub(super) struct Distributor<W, const ITEMS: usize> {
+    /// Sorts the sample. [`move_tile`](Self::move_tile) also borrows its list and its fine histogram.
     sorter: InterpolationSorter<W, ITEMS>,
     /// The lower boundary of every bucket except the first, stored as a binary search tree in which node `n`
-    /// has the children `2n` and `2n + 1`. In a sorted array, the splitters that one step of the search reads
-    /// would all be in the same bank.
+    /// has the children `2n` and `2n + 1`. If they were stored in sorted order instead, the splitters that
+    /// one step of the search reads would all be in the same bank of shared memory.
     splitters: SharedItems<W, u32>,
     /// For each bucket, the slot in the workspace row that receives this block's next item.
     next_slots: Shared<u32>,
@@ -44,20 +47,20 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// The launch must provide the shared memory that `memory` describes, and `memory` must have been laid
+    /// The launch must provide the shared memory that `layout` describes, and `layout` must have been laid
     /// out for `buckets` buckets.
     #[inline(always)]
     pub(super) unsafe fn carve(
-        memory: &GridSortLayout,
+        layout: &GridSortLayout,
         sorter: InterpolationSorter<W, ITEMS>,
         buckets: u32,
     ) -> Self {
-        let splitters = SharedItems::carve(memory.splitters, memory.splitter_indices, buckets);
-        Self { sorter, splitters, next_slots: Shared::carve(memory.bucket_cursors, buckets) }
+        let splitters = SharedItems::carve(layout.splitters, layout.splitter_indices, buckets);
+        Self { sorter, splitters, next_slots: Shared::carve(layout.bucket_cursors, buckets) }
     }
 
     /// Distributes the items of `part`, which must not be empty, into buckets. Returns the end of each
-    /// bucket, relative to the start of the part. It passes two barriers of the group.
+    /// bucket, relative to the start of the part. It executes two barriers of the group.
     ///
     /// # Safety
     ///
@@ -66,33 +69,35 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     pub(super) unsafe fn distribute<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &mut GridGroup<THREADS, BUCKETS>,
+        group: &mut GridGroup<THREADS, BUCKETS>,
         row: &GridSortRow<'_, K>,
         part: GridSortPart,
     ) -> Shared<u32> {
         let capacity = self.sorter.capacity();
-        let target_buckets = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(grid.size());
+        let target_buckets = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(group.size());
+        // `move_tile` needs an entry of the sorter's fine histogram for each bucket.
         let max_buckets = part.count.min(BUCKETS).min(self.sorter.fine.len);
+        // There are 2^`levels` buckets: the first power of two above the target, but at most `max_buckets`.
         let levels = target_buckets.bit_length().min((max_buckets / 2).bit_length());
-        grid.clear_histogram();
+        group.clear_histogram();
         self.choose_splitters(row, part, levels);
 
         begin_stage!("count");
-        let items_per_block = part.count.div_ceil(grid.size().max(1));
+        let items_per_block = part.count.div_ceil(group.size().max(1));
         let [portion_start, portion_end] =
-            [grid.rank(), grid.rank() + 1].map(|rank| part.count.min(rank * items_per_block));
-        self.count_items(grid, row, part.slice(portion_start, portion_end), levels);
-        let ends = self.reserve_slots(grid, part.start).slice(0, 1 << levels);
+            [group.rank(), group.rank() + 1].map(|rank| part.count.min(rank * items_per_block));
+        self.count_items(group, row, part.slice(portion_start, portion_end), levels);
+        let bucket_ends = self.reserve_slots(group, part.start).slice(0, 1 << levels);
 
         begin_stage!("scatter");
         for first in strided(portion_start, portion_end, capacity) {
             let tile = part.as_records().slice(first, portion_end.min(first + capacity));
             self.move_tile::<K, THREADS>(row, tile, levels);
         }
-        if grid.size() > 1 {
-            grid.sync();
+        if group.size() > 1 {
+            group.sync();
         }
-        ends
+        bucket_ends
     }
 
     /// Sorts a sample of `part`, and builds a tree of splitters with `levels` levels from it. Every block of
@@ -111,30 +116,32 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let capacity = self.sorter.capacity();
         let target_per_bucket =
             (part.count.div_ceil(capacity.max(1)) * SAMPLES_PER_RUN).div_ceil(1 << levels);
-        let per_bucket = target_per_bucket
+        let samples_per_bucket = target_per_bucket
             .clamp(OVERSAMPLING_RANGE[0], OVERSAMPLING_RANGE[1])
             .min(part.count.min(capacity) >> levels);
-        let per_bucket = NonZero::new(per_bucket).unwrap_or(NonZero::<u32>::MIN);
-        let count = per_bucket.get() << levels;
-        let stride = part.count / count.max(1);
+        let samples_per_bucket = NonZero::new(samples_per_bucket).unwrap_or(NonZero::<u32>::MIN);
+        let sample_count = samples_per_bucket.get() << levels;
+        let stride = part.count / sample_count.max(1);
         // One item is sampled from each stride. Fibonacci hashing varies its position within the stride, so
         // that periodic keys do not bias the sample.
         let sample_position = |i: u32| {
             let jitter = (u64::from(i.wrapping_mul(0x9e37_79b9)) * u64::from(stride)) >> 32;
             part.start + i * stride + jitter as u32
         };
-        let thread_items = InterpolationSorter::<W, ITEMS>::load_thread_items(0, count, |sample_indices| {
-            row.load(part, sample_indices.map(sample_position))
-        });
+        let thread_items =
+            InterpolationSorter::<W, ITEMS>::load_thread_items(0, sample_count, |sample_indices| {
+                row.load(part, sample_indices.map(sample_position))
+            });
         let store_splitter = |rank: u32, ordered, index| {
-            let bucket = rank / per_bucket;
-            if bucket > 0 && bucket * per_bucket.get() == rank {
+            let bucket = rank / samples_per_bucket;
+            if bucket > 0 && bucket * samples_per_bucket.get() == rank {
                 // The shifts convert the splitter's position in sorted order to its node in the tree.
                 self.splitters.set((1 << levels | bucket) >> bucket.trailing_zeros() >> 1, ordered, index);
             }
         };
-        self.sorter.sort(count, count, row.selected.last_index(), |i| thread_items[i]);
-        self.sorter.for_each_best(count, store_splitter);
+        // Sort the whole sample: the sorter's `k` is the sample's size.
+        self.sorter.sort(sample_count, sample_count, row.selected.last_index(), |i| thread_items[i]);
+        self.sorter.for_each_best(sample_count, store_splitter);
         block::sync();
     }
 
@@ -155,7 +162,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     fn count_items<K: Key<Ordered = W>, const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &GridGroup<THREADS, BUCKETS>,
+        group: &GridGroup<THREADS, BUCKETS>,
         row: &GridSortRow<'_, K>,
         portion: GridSortPart,
         levels: u32,
@@ -167,7 +174,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
             let buckets = self.find_buckets(&items, levels);
             for i in 0..ITEMS_PER_BATCH {
                 if positions[i] < end {
-                    grid.count_in_bucket(buckets[i]);
+                    group.count_in_bucket(buckets[i]);
                     if portion.has_only_indices {
                         row.records_of(portion).set(positions[i], items[i].0, items[i].1);
                     }
@@ -179,7 +186,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     /// Sums the histograms of all blocks, reserves slots in each bucket for this block's items, and stores
     /// the first reserved slots in `next_slots`. The first bucket begins at slot `start` of the row.
     ///
-    /// Returns the histogram, which then holds the end of each bucket, relative to `start`. It passes one
+    /// Returns the histogram, which then holds the end of each bucket, relative to `start`. It executes one
     /// barrier of the group.
     ///
     /// # Safety
@@ -188,20 +195,21 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     #[inline(always)]
     unsafe fn reserve_slots<const THREADS: u32, const BUCKETS: u32>(
         &self,
-        grid: &mut GridGroup<THREADS, BUCKETS>,
+        group: &mut GridGroup<THREADS, BUCKETS>,
         start: u32,
     ) -> Shared<u32> {
-        let (histogram, per_thread) = (grid.block.histogram, const { BUCKETS / THREADS });
-        let thread_buckets = || (0..per_thread).map(|i| thread::index() * per_thread + i);
+        let (histogram, buckets_per_thread) = (group.block.histogram, const { BUCKETS / THREADS });
+        let thread_buckets = || (0..buckets_per_thread).map(|i| thread::index() * buckets_per_thread + i);
         block::sync();
+        // Save this block's own counts in `next_slots`, before the group's sums overwrite them.
         thread_buckets().for_each(|bucket| self.next_slots.store(bucket, histogram.load(bucket)));
-        grid.sum_histograms();
-        let sum = thread_buckets().map(|bucket| histogram.load(bucket)).sum();
-        let mut end = block_exclusive_sum_no_total(THREADS, grid.block.scratch, sum);
+        group.sum_histograms();
+        let thread_sum = thread_buckets().map(|bucket| histogram.load(bucket)).sum();
+        let mut end = block_exclusive_sum_no_total(THREADS, group.block.scratch, thread_sum);
         for bucket in thread_buckets() {
-            let block_count = self.next_slots.load(bucket);
-            let offset_in_bucket = if block_count > 0 && grid.size() > 1 {
-                grid.reserve_in_bucket(bucket, block_count)
+            let items_from_block = self.next_slots.load(bucket);
+            let offset_in_bucket = if items_from_block > 0 && group.size() > 1 {
+                group.reserve_in_bucket(bucket, items_from_block)
             } else {
                 0
             };
@@ -234,12 +242,14 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
             InterpolationSorter::<W, ITEMS>::load_thread_items(tile.start, count, |positions| {
                 row.load(tile, positions)
             });
-        let mut slots = [0; ITEMS];
+        let mut placements = [0; ITEMS];
         if InterpolationSorter::<W, ITEMS>::thread_has_items(count) {
-            slots = self.find_buckets(&thread_items, levels);
+            placements = self.find_buckets(&thread_items, levels);
         }
-        sorter.assign_positions(count, count, count, &mut slots);
-        sorter.store_items(count, &slots, |i| thread_items[i]);
+        // Turn each item's bucket into its position in the list. `count` also serves as `k` and as the size
+        // limit of a bucket, so that all items are kept.
+        sorter.assign_positions(count, count, count, &mut placements);
+        sorter.store_items(count, &placements, |i| thread_items[i]);
         for position in strided(thread::index(), count, THREADS) {
             let bucket = sorter.item_buckets.load(position).into();
             let row_slot =

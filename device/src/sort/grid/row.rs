@@ -46,16 +46,17 @@ impl GridSortPart {
     }
 }
 
-/// A segment's row of the workspace, together with the calling block's stack of postponed parts.
+/// A segment's row of the workspace, together with the calling block's stack of *postponed* parts. These are
+/// buckets that were too large for the block to sort at once, and that it has yet to distribute again.
 pub(super) struct GridSortRow<'p, K: Key> {
     pub(super) selected: SortInput<'p, K>,
     /// The number of records that fit in each half of the row.
     half_capacity: u32,
     /// The top of the stack of parts that this block has postponed, or an empty part if there is none.
     ///
-    /// The stack is a linked list inside the row, so its depth is unlimited. A postponed part's range is
-    /// unused in the other half of the row, and the first record of that range describes the next part on the
-    /// stack.
+    /// The stack is a linked list inside the row, so its depth is unlimited. A postponed part occupies its
+    /// range in only one half of the row. The first record of the same range in the other half is therefore
+    /// free, and describes the next part on the stack.
     postponed: GridSortPart,
 }
 
@@ -100,6 +101,8 @@ impl<'p, K: Key> GridSortRow<'p, K> {
     pub(super) fn postpone(&mut self, part: GridSortPart) {
         let GridSortPart { start, count, half, .. } = self.postponed;
         if thread::index() == 0 {
+            // Link to the previous top of the stack. The record's key holds that part's count, and the
+            // record's index holds its start and its half.
             self.records_of(part.in_other_half()).set(
                 part.start,
                 K::Ordered::from_shifted(count, 0),

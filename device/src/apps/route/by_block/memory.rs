@@ -9,6 +9,7 @@ use cluster_topk_abi::policy::RouterBlockPolicy;
 const MAX_WARPS: u32 = RouterBlockPolicy::MAX_WARPS;
 const TOTAL_LIST_SLOTS: u32 = MAX_WARPS * RouterBlockPolicy::MAX_K;
 
+/// The handles to the regions of the block's shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct RouterBlockMemory {
     /// The key of each thread's expert. At the end, the first warp reuses this region as scratch memory.

@@ -23,8 +23,8 @@ use cluster_topk_abi::logits::to_descending_key;
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 use memory::RouterBlockMemory;
 
-/// The key of a missing expert or group. It is worse than [`to_descending_key`] of any number, and adding 1
-/// to it does not overflow.
+/// The key of a missing expert or group. A real key is [`to_descending_key`] of a score, so smaller keys are
+/// better. This key is worse than all of them, and the ranking can still add 1 to it without an overflow.
 const ABSENT_KEY: u32 = u32::MAX - 1;
 
 /// Routes one token per block.
@@ -38,7 +38,8 @@ const ABSENT_KEY: u32 = u32::MAX - 1;
 pub unsafe fn run(params: &RouteParams) {
     let (token, shape) = (RouterToken::new(params, thread::block_index()), params.shape);
     let is_first_warp = thread::warp_index() == 0;
-    // The vote makes this branch uniform across the block, as are all later branches around barriers.
+    // `sync_all` makes all threads agree, so the whole block takes the same branch. All later branches that
+    // contain a barrier are uniform too.
     if token.may_be_padding() && block::sync_all(token.is_padding()) {
         if is_first_warp {
             token.write_padding();
@@ -46,11 +47,12 @@ pub unsafe fn run(params: &RouteParams) {
         return;
     }
     let assigned_expert = thread_expert(params);
-    // A thread without an expert loads expert 0, since a duplicate changes neither a maximum nor a vote.
+    // A thread without an expert loads expert 0. A duplicate logit affects neither the maximum of the logits,
+    // nor the test of whether all of them are very negative.
     let expert = assigned_expert.unwrap_or(0);
     let bias = match params.bias {
         0 => 0.0,
-        biases => f32::from_bits(Global::new(biases, shape.experts.into()).load(expert.into())),
+        bias_address => f32::from_bits(Global::new(bias_address, shape.experts.into()).load(expert.into())),
     };
     let (logit, memory) = (token.logit(expert), RouterBlockMemory::carve());
 
@@ -69,6 +71,7 @@ pub unsafe fn run(params: &RouteParams) {
     rank::merge_lists(shape, memory);
     block::sync();
     if is_first_warp {
+        // The keys are no longer needed, so their memory serves as scratch space.
         token.write(
             memory.ranked_experts.load(thread::lane().min(shape.k - 1)),
             has_infinite_logit,

@@ -12,6 +12,7 @@ use cluster_topk_abi::policy::RouterBlockPolicy;
 
 /// The length of each warp's sorted list of its best experts.
 const SLOTS_PER_LIST: u32 = RouterBlockPolicy::MAX_K;
+/// The maximum number of groups of experts. Each group takes one warp.
 const MAX_GROUPS: u32 = RouterBlockPolicy::MAX_WARPS;
 /// The number of lists that a thread loads before it compares any of their keys.
 const LISTS_PER_BATCH: u32 = 4;
@@ -44,14 +45,15 @@ pub(super) unsafe fn fill_warp_list(
         if thread::lane() == 0 {
             memory.group_keys.store(thread::warp_index(), warp_group_key);
         }
+        // `eligible_list_mask` compares all `MAX_GROUPS` keys, so fill the unused ones.
         if (groups..MAX_GROUPS).contains(&thread::index()) {
             memory.group_keys.store(thread::index(), ABSENT_KEY);
         }
     }
 }
 
-/// Returns the key by which this warp's group is rated. Each lane passes its `key`, and the `rank` of that
-/// key in the warp.
+/// Returns the key by which this warp's group is rated: the key of its best expert, or the key of the sum of
+/// its two best scores. Each lane passes its `key`, and the `rank` of that key in the warp.
 ///
 /// # Safety
 ///
@@ -60,9 +62,9 @@ pub(super) unsafe fn fill_warp_list(
 unsafe fn group_key(params: &RouteParams, key: u32, rank: u32) -> u32 {
     let best = warp::reduce_min(FULL_MASK, key);
     let second = warp::reduce_min(FULL_MASK, if rank == 0 { ABSENT_KEY } else { key });
-    let sum =
+    let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
-    if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum }
+    if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum_key }
 }
 
 /// Merges the lists of the selected groups, and writes the k best experts to `memory.ranked_experts` in
@@ -86,8 +88,9 @@ pub(super) unsafe fn merge_lists(shape: RouterShape, memory: RouterBlockMemory) 
     let (key, expert) = (memory.list_keys.load(slot), memory.list_experts.load(slot));
     while remaining_lists != 0 {
         for _ in 0..LISTS_PER_BATCH {
-            // The last batch is padded with the thread's own list, whose limit of 0 adds nothing to the rank.
-            // In an earlier list, equal keys count as better too.
+            // Count the keys below `limit`. An earlier list wins ties, so its limit is one higher. The
+            // thread's own list is already counted in `rank`, so its limit is 0, and it can pad the last
+            // batch.
             let list = if remaining_lists == 0 { thread_list } else { remaining_lists.trailing_zeros() };
             let limit = if list == thread_list { 0 } else { key + u32::from(list < thread_list) };
             rank += (0..SLOTS_PER_LIST / 4)
@@ -120,8 +123,8 @@ unsafe fn eligible_list_mask(shape: RouterShape, memory: RouterBlockMemory) -> u
 /// smaller keys, plus the number of equal keys at lower indices.
 #[inline(always)]
 fn rank_among<const N: u32>(keys: Shared<u32>, index: u32, key: u32) -> u32 {
-    // Each vector of four keys is compared with a single limit, which includes ties if the vector precedes
-    // `index`. Only the vector that contains `index` needs its ties counted separately.
+    // The keys are loaded in vectors of four. In a vector that precedes `index`, ties count too, so its keys
+    // are compared with `key + 1`. Only the vector that contains `index` needs its ties counted separately.
     let count_in_vector = |vector: u32| count_below(keys, 4 * vector, key + u32::from(vector < index / 4));
     let neighbors = keys.load16(index / 4 * 4).0;
     let earlier_ties = (0..3).map(|i| u32::from(i < index % 4 && neighbors[i as usize] == key));

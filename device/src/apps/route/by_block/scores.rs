@@ -45,8 +45,8 @@ pub(super) unsafe fn compute_score(
     }
 }
 
-/// Returns `logit`, [shifted](RouterConfig::shifted_logit) if all logits of the block are below
-/// [`EXPONENTIAL_TAIL_LOGIT`] and all biases are 0.
+/// Returns `logit`. If all logits of the block are below [`EXPONENTIAL_TAIL_LOGIT`] and all biases are 0, it
+/// is first [shifted upwards](RouterConfig::shifted_logit), so that the scores do not underflow.
 ///
 /// # Safety
 ///
@@ -71,6 +71,7 @@ unsafe fn shifted_logit(memory: RouterBlockMemory, warps: u32, logit: f32, bias:
 /// The conditions of [`compute_score`] apply, and `warps` must be the number of warps in the block.
 #[inline(always)]
 unsafe fn block_max_logit(memory: RouterBlockMemory, warps: u32, logit: f32) -> f32 {
+    // The largest logit has the smallest key.
     let warp_max_key = warp::reduce_min(FULL_MASK, max_logit_key(&[logit]));
     if thread::lane() == 0 {
         memory.warp_max_keys.store(thread::warp_index(), warp_max_key);
@@ -79,8 +80,8 @@ unsafe fn block_max_logit(memory: RouterBlockMemory, warps: u32, logit: f32) -> 
     from_descending_key(warp::reduce_min(FULL_MASK, memory.warp_max_keys.load(thread::lane().min(warps - 1))))
 }
 
-/// Returns the [`softmax_divisor`] for the terms of all `experts` experts. Every warp computes the whole sum,
-/// in the same order as the CPU engine.
+/// Returns the [denominator of the softmax](softmax_divisor), given this thread's `term`. Every warp adds up
+/// the terms of all experts, in the same order as the CPU engine.
 ///
 /// # Safety
 ///
@@ -88,7 +89,7 @@ unsafe fn block_max_logit(memory: RouterBlockMemory, warps: u32, logit: f32) -> 
 #[inline(always)]
 unsafe fn block_softmax_divisor(
     memory: RouterBlockMemory,
-    experts: u32,
+    expert_count: u32,
     expert: Option<u32>,
     term: f32,
 ) -> f32 {
@@ -99,10 +100,11 @@ unsafe fn block_softmax_divisor(
     }
     block::sync();
     let mut lane_sum = 0.0;
-    for first in strided(0, experts, TERMS_PER_BATCH * WARP_SIZE) {
+    for first in strided(0, expert_count, TERMS_PER_BATCH * WARP_SIZE) {
         for i in 0..TERMS_PER_BATCH {
             let index = first + i * WARP_SIZE + thread::lane();
-            lane_sum += f32::from_bits(memory.softmax_terms.load_if_below(index, index, experts, 0));
+            // An index from `expert_count` on is not loaded, and yields 0.
+            lane_sum += f32::from_bits(memory.softmax_terms.load_if_below(index, index, expert_count, 0));
         }
     }
     softmax_divisor(lane_sum)

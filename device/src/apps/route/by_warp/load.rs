@@ -56,6 +56,7 @@ pub(super) unsafe fn logits<const ITEMS: usize>(
     token: RouterToken<'_>,
     experts: LaneExpertRange,
 ) -> [f32; ITEMS] {
+    // `params.scores` is the call's input, which this module calls the logits.
     let (params, offset) = (token.params, token.logit_offset(experts.first));
     let is_aligned = params.is_aligned != 0;
     if params.score_bytes == 4 {
@@ -63,6 +64,7 @@ pub(super) unsafe fn logits<const ITEMS: usize>(
             .map(f32::from_bits);
     }
     let bits = load_elements::<u16, ITEMS>(params.scores + 2 * offset, experts.count, is_aligned);
+    // The logits have 2 bytes, and are `bf16` or `f16`.
     if params.is_bf16 != 0 {
         bits.map(|bits| logit_from_bits(bits, 2, true))
     } else {
@@ -70,9 +72,9 @@ pub(super) unsafe fn logits<const ITEMS: usize>(
     }
 }
 
-/// Loads `count` elements from `address`, and returns their bits. The rest of the result repeats the first
-/// element. If `is_aligned` is true, the elements are loaded in vectors of four, and the rest of the result
-/// repeats the first vector.
+/// Loads `count` elements from `address`, and returns their bits. The remaining entries of the result repeat
+/// the first element. If `is_aligned` is true, the elements are loaded in vectors of four, and the remaining
+/// entries repeat the first vector.
 ///
 /// # Safety
 ///

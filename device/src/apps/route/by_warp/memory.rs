@@ -8,6 +8,9 @@ use crate::primitives::item_set::ItemSet;
 use cluster_topk_abi::params::RouteParams;
 use core::array::from_fn;
 
+/// The index of the word in [`RouterWarpMemory::ranked_slots`] that holds the number of candidates.
+const CANDIDATE_COUNT_INDEX: u32 = WARP_SIZE;
+
 /// The shared memory of a warp that routes one token, with `ITEMS` experts per lane. Item `i` of lane `l` has
 /// the *slot* `l × ITEMS + i`.
 #[derive(Clone, Copy)]
@@ -38,7 +41,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
         let ranked_slots = Shared::<u32>::carve(base_offset + 8 * (Self::SLOTS + WARP_SIZE), WARP_SIZE + 1);
         candidates.store(thread::lane(), u64::MAX);
         if thread::lane() == 0 {
-            ranked_slots.store(WARP_SIZE, 0);
+            ranked_slots.store(CANDIDATE_COUNT_INDEX, 0);
         }
         Self { keys_and_scores, candidates, ranked_slots }
     }
@@ -66,7 +69,8 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
         warp::sync(FULL_MASK);
     }
 
-    /// Appends the items in `lane_items` to the warp's list of candidates.
+    /// Appends this lane's candidates to the warp's list. `lane_items` says which of the lane's items they
+    /// are.
     ///
     /// # Safety
     ///
@@ -74,7 +78,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     /// [`store_keys_and_scores`](Self::store_keys_and_scores). They may pass at most 32 items in total.
     #[inline(always)]
     pub(super) unsafe fn append_candidates(self, lane_items: ItemSet) {
-        let mut position = self.ranked_slots.fetch_add(WARP_SIZE, lane_items.count());
+        let mut position = self.ranked_slots.fetch_add(CANDIDATE_COUNT_INDEX, lane_items.count());
         lane_items.for_each(|item| {
             let slot = thread::lane() * ITEMS as u32 + item;
             let halves = self.candidates.cast::<u32>();
@@ -92,7 +96,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     /// All 32 lanes must call this function together, after [`append_candidates`](Self::append_candidates).
     #[inline(always)]
     pub(super) unsafe fn rank_candidates(self) {
-        let candidate_count = self.ranked_slots.load(WARP_SIZE);
+        let candidate_count = self.ranked_slots.load(CANDIDATE_COUNT_INDEX);
         let (candidate, mut compared, mut rank) = (self.candidates.load(thread::lane()), 0, 0);
         loop {
             for i in 0..4 {

@@ -1,9 +1,10 @@
 //! Routes a token with one warp.
 //!
 //! Each lane holds adjacent experts of one group in registers, so the order of the lanes matches the order of
-//! the experts. The lanes of a group find the group's two best keys with shuffles. The k-th best of the
-//! lanes' best keys serves as a bound, as in [`warp`](crate::select::warp). Up to 32 *candidates* that pass
-//! the bound are listed, and each one gets its rank by counting the better candidates.
+//! the experts. A lane's experts are its *items*. The lanes of a group find the group's two best keys with
+//! shuffles. The k-th best of the lanes' best keys serves as a bound, as in the
+//! [warp algorithm](crate::select::warp). Up to 32 candidates that pass the bound are listed, and each one
+//! gets its rank by counting the better candidates.
 
 mod load;
 mod memory;
@@ -40,7 +41,8 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
         return;
     }
     let token = RouterToken::new(params, token_index);
-    // The vote makes this branch uniform across the warp, as are all later branches around warp operations.
+    // The vote makes all lanes agree, so the whole warp takes the same branch. All later branches that
+    // contain a warp-wide operation are uniform too.
     if warp::all(FULL_MASK, token.is_padding()) {
         return token.write_padding();
     }
@@ -52,8 +54,10 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let (scores, has_infinite_logit) = if rule.selects_by_logits {
         (logits, false)
     } else {
-        // The shift drops the sign bit, so that −0.0 also counts as no bias.
-        let has_no_bias = || warp::all(FULL_MASK, biases.iter().fold(0, |all, bits| all | bits) << 1 == 0);
+        // Very negative logits may be shifted only if all biases are 0. `<< 1` drops the sign bit, so that
+        // −0.0 counts as 0 too.
+        let has_no_bias =
+            || warp::all(FULL_MASK, biases.iter().fold(0, |any_bits, bits| any_bits | bits) << 1 == 0);
         compute_scores(rule.scoring, logits, experts, memory.scratch(), has_no_bias)
     };
     let keys = compute_keys(&scores, &biases, experts.count);
@@ -76,10 +80,11 @@ fn compute_keys<const ITEMS: usize>(
     let keys: [u32; ITEMS] = from_fn(|item| {
         to_descending_key(RouterShape::add_scores(scores[item], f32::from_bits(biases[item])))
     });
-    // With the routers of most models, every lane is full.
+    // In the routers of most models, every lane has `ITEMS` experts.
     if count >= ITEMS as u32 {
         return keys;
     }
+    // `opaque` keeps the compiler from moving the comparisons below ahead of that early return.
     let count = opaque(count);
     from_fn(|item| if (item as u32) < count { keys[item] } else { ABSENT_KEY })
 }
@@ -97,6 +102,7 @@ unsafe fn lane_selected_expert<const ITEMS: usize>(
     experts: LaneExpertRange,
     k: u32,
 ) -> ScoredExpert {
+    // A slot is `lane × ITEMS + item`, so the expert is that lane's first expert plus `item`.
     let (slot, items) = (memory.slot_at_rank(thread::lane().min(k - 1)), ITEMS as u32);
     ScoredExpert {
         expert: warp::shuffle(FULL_MASK, experts.first, slot / items) + slot % items,

@@ -9,6 +9,7 @@ use crate::primitives::warp_exclusive_sum;
 use cluster_topk_abi::logits::{from_descending_key, to_descending_key};
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 
+/// Returns the best and the second best of `keys`. Smaller keys are better.
 #[inline(always)]
 fn best_two<const ITEMS: usize>(keys: &[u32; ITEMS]) -> (u32, u32) {
     keys.iter()
@@ -35,23 +36,25 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
             [best, second].map(|key| warp::shuffle_xor(FULL_MASK, key, distance));
         (best, second) = (best.min(other_best), second.min(other_second).min(best.max(other_best)));
     }
-    let sum =
+    // A group is rated by the sum of its two best scores, or by its best score alone.
+    let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
-    let mut group_key = if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum };
+    let mut group_key = if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum_key };
     // Each iteration selects the best remaining group, with ties going to the lower index, and marks it by
     // setting its key to `ABSENT_KEY`.
     repeat_unrolled(params.shape.selected_groups, || {
         let is_tied = group_key == warp::reduce_min(FULL_MASK, group_key);
+        // The lanes of the other groups pass `ABSENT_KEY` only because it is larger than any group index.
         if group == warp::reduce_min(FULL_MASK, if is_tied { group } else { ABSENT_KEY }) {
             group_key = ABSENT_KEY;
         }
     });
-    // This can also be true in a lane without a group, which is harmless because such a lane has no experts.
+    // A lane without a group may also have this key, which is harmless because such a lane has no experts.
     group_key == ABSENT_KEY
 }
 
-/// Chooses between `k` and 32 candidates in the warp, which include the `k` best experts of the eligible
-/// lanes. Returns the candidates among this lane's items.
+/// Returns this lane's candidates. The whole warp has at least `k` and at most 32 candidates, and they
+/// include the `k` best experts of the eligible lanes. A lane is eligible if its group has been selected.
 ///
 /// # Safety
 ///
@@ -64,18 +67,20 @@ pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
     k: u32,
 ) -> ItemSet {
     let best = if is_eligible { best_two(keys).0 } else { ABSENT_KEY };
+    // Derive a bound from the lanes' best keys. The clamp keeps `ABSENT_KEY` from passing it.
     let bound = kth_distinct_bound(best, k).0.min(ABSENT_KEY - 1);
     let candidates = if is_eligible { ItemSet::matching(keys, |key| key <= bound) } else { ItemSet::EMPTY };
     if warp::reduce_add(FULL_MASK, candidates.count()) <= WARP_SIZE {
         return candidates;
     }
     let keys = &keys.map(|key| if is_eligible { key } else { ABSENT_KEY });
-    // Either at most 32 keys pass the new bound, or the bound is the k-th key. In the second case, it is
-    // enough to keep as many of its ties as fit, starting with the lowest index.
+    // Too many keys pass, so tighten the bound until at most 32 do. If ties make that impossible, the new
+    // bound is the k-th key, and it is enough to keep as many of its ties as fit.
     let bound = bisect_for_bound(keys, warp::reduce_min(FULL_MASK, best), bound, k, WARP_SIZE - k);
     let (candidates, tied) =
         (ItemSet::matching(keys, |key| key <= bound), ItemSet::matching(keys, |key| key == bound));
     let slots_for_ties = WARP_SIZE - warp::reduce_add(FULL_MASK, candidates.difference(tied).count());
+    // The lower lanes fill the slots first. Remove this lane's ties that get no slot.
     candidates.difference(
         tied.difference(tied.take(slots_for_ties.saturating_sub(warp_exclusive_sum(tied.count())))),
     )

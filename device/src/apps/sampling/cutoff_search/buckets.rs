@@ -24,8 +24,8 @@ impl CutoffBuckets {
     ///
     /// By default the buckets extend down to a weight of e^−22, because the top-p cutoff is rarely lower. A
     /// top-k cutoff often is lower, if the model is confident of one token. So if the search begins with
-    /// top-k, the buckets extend at least 64 below the best logit. They never extend below `row_range`,
-    /// because the logits of a nearly flat row would otherwise share only a few buckets.
+    /// top-k, the buckets extend at least down to the best logit minus 64. They never extend below
+    /// `row_range`, because the logits of a nearly flat row would otherwise share only a few buckets.
     #[inline(always)]
     pub(super) fn new(row_range: LogitInterval, temperature: f32, begins_with_top_k: bool) -> Self {
         let (extent, row_extent) = (22.0 * temperature, row_range.max_logit - row_range.min_logit);
@@ -40,8 +40,8 @@ impl CutoffBuckets {
         multiply_add(self.best_logit - logit, self.buckets_per_logit, ROUNDING_BIAS)
     }
 
-    /// Returns the index of a logit's bucket, clamped to `max_bucket`. NaN maps to `max_bucket`. If the best
-    /// logit maps to `max_bucket`, which happens for example if it is +∞, then so do all other logits.
+    /// Returns the index of a logit's bucket, clamped to `max_bucket`. NaN maps to `max_bucket`. In a
+    /// degenerate row, such as one whose best logit is +∞, every logit maps to `max_bucket`.
     #[inline(always)]
     pub(super) fn clamped_bucket(self, logit: f32, max_bucket: u32) -> u32 {
         self.biased_bucket(logit).to_bits().wrapping_sub(ROUNDING_BIAS.to_bits()).min(max_bucket)
@@ -50,6 +50,7 @@ impl CutoffBuckets {
     /// Returns the approximate range of the sort keys in a bucket.
     #[inline(always)]
     pub(super) fn approximate_key_range(self, bucket: u32) -> SortKeyRange {
+        // `opaque` keeps the compiler from dividing early, and holding the result in a register.
         let width = 1.0 / f32::from_bits(opaque(self.buckets_per_logit.to_bits()));
         let max_logit = self.best_logit - (bucket as f32 - 0.5) * width;
         SortKeyRange::from_logits(max_logit, max_logit - width)

@@ -17,9 +17,9 @@ use cluster_topk_abi::logits::{exp, is_above_neg_infinity};
 use cluster_topk_abi::sampling::{CutoffLimit, SamplingRule};
 use core::array::from_fn;
 
-/// Returns a bucket that bounds the top-k cutoff: that bucket and the earlier ones contain more than `k`
-/// tokens that count for top-k. It uses only each thread's best logit, and returns the [`TAIL_BUCKET`] if
-/// those logits give no bound.
+/// Returns a bucket that bounds the top-k cutoff: that bucket and the earlier ones contain more than `k` of
+/// the tokens that [top-k chooses from](super::CountedTokens). It uses only each thread's best logit, and
+/// returns the [`TAIL_BUCKET`] if those logits give no bound.
 ///
 /// # Safety
 ///
@@ -39,6 +39,7 @@ pub(super) unsafe fn top_k_bucket_bound<K: Scalar>(
     block::sync();
     let is_counted = row.counts_for_top_k(thread_best_logit, row.weight_after_min_p(thread_best_logit));
     fine.add_tokens([row.buckets.clamped_bucket(thread_best_logit, lane_tail_bucket())], [is_counted.into()]);
+    // Merge the counts as well as the weights, and sum all `THREADS` buckets.
     fine.merge_across_group(true);
     fine.sum_runs(THREADS);
     if is_control_thread() {
@@ -47,9 +48,8 @@ pub(super) unsafe fn top_k_bucket_bound<K: Scalar>(
     fine.narrow_search(state).index
 }
 
-/// Builds the `coarse` histogram of the row, which is complete at least up to the bucket `bound`. If
-/// `has_counts` is false, it sums only weights. Returns this thread's tiles that may have contributed to the
-/// histogram.
+/// Builds the `coarse` histogram of the row, which is complete at least up to `last_bucket`. If `has_counts`
+/// is false, it sums only weights. Returns this thread's tiles that may have contributed to the histogram.
 ///
 /// # Safety
 ///
@@ -58,17 +58,20 @@ pub(super) unsafe fn top_k_bucket_bound<K: Scalar>(
 pub(super) unsafe fn build_histogram<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
     extremes: LogitExtremes,
-    bound: u32,
+    last_bucket: u32,
     has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) -> TileBitmask {
     let mut tiles = TileBitmask::MAX;
-    match FastExponent::for_rule(row.rule).filter(|_| bound == TAIL_BUCKET) {
+    // The branch-free pass is for rows that need all buckets, and whose rule allows `FastExponent`.
+    match FastExponent::for_rule(row.rule).filter(|_| last_bucket == TAIL_BUCKET) {
         _ if extremes.row_range.max_logit == extremes.row_range.min_logit => {
             add_constant_row(row, has_counts, coarse)
         }
-        Some(exponents) => add_all_logits(row, exponents, has_counts, coarse),
-        None => tiles = add_logits_within_bound(row, bound, extremes.thread_best_logit, has_counts, coarse),
+        Some(fast_exponent) => add_all_logits(row, fast_exponent, has_counts, coarse),
+        None => {
+            tiles = add_logits_within_bound(row, last_bucket, extremes.thread_best_logit, has_counts, coarse)
+        }
     }
     coarse.merge_across_group(has_counts);
     coarse.sum_runs(THREADS);
@@ -80,15 +83,15 @@ pub(super) unsafe fn build_histogram<K: Scalar>(
 #[inline(always)]
 fn add_all_logits<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    exponents: FastExponent,
+    fast_exponent: FastExponent,
     has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) {
-    let tail = lane_tail_bucket();
+    let tail_bucket = lane_tail_bucket();
     row.logits.visit_all_tiles(|tile| {
-        let exponents = tile.map(|logit| exponents.exponent(logit));
+        let exponents = tile.map(|logit| fast_exponent.exponent(logit));
         let (weights, mut buckets) =
-            (exponents.map(exp), tile.map(|logit| row.buckets.clamped_bucket(logit, tail)));
+            (exponents.map(exp), tile.map(|logit| row.buckets.clamped_bucket(logit, tail_bucket)));
         if has_counts {
             let weight_after_min_p = |i: usize| row.rule.apply_min_p(exponents[i], weights[i]);
             coarse.add_tokens(
@@ -97,8 +100,8 @@ fn add_all_logits<K: Scalar>(
             );
         }
         if row.rule.has_min_p() {
-            // `rematerialize_rule` keeps the compiler from removing this branch by applying min-p to every
-            // row.
+            // The weights of the tokens that min-p removes go to a separate bucket. Without
+            // `rematerialize_rule`, the compiler would remove this branch, and apply min-p to every row.
             let (min_exponent, rejected_bucket) =
                 (rematerialize_rule(row.rule).min_exponent, lane_rejected_bucket());
             buckets = from_fn(|i| if exponents[i] < min_exponent { rejected_bucket } else { buckets[i] });
@@ -107,17 +110,17 @@ fn add_all_logits<K: Scalar>(
     });
 }
 
-/// Adds this thread's logits that fall into the buckets up to `bound`, and returns the tiles that contain
-/// any.
+/// Adds this thread's logits that fall into the buckets up to `last_bucket`, and returns the tiles that
+/// contain such a logit.
 #[inline(always)]
 fn add_logits_within_bound<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,
-    bound: u32,
+    last_bucket: u32,
     thread_best_logit: f32,
     has_counts: bool,
     coarse: &mut CutoffHistogram,
 ) -> TileBitmask {
-    let is_within_bound = |logit: f32| is_above_neg_infinity(logit) & (row.bucket(logit) <= bound);
+    let is_within_bound = |logit: f32| is_above_neg_infinity(logit) & (row.bucket(logit) <= last_bucket);
     row.logits.visit_matching(
         if is_within_bound(thread_best_logit) { TileBitmask::MAX } else { 0 },
         is_within_bound,
@@ -157,6 +160,7 @@ unsafe fn add_constant_row<K: Scalar>(
     let (bucket, count) = (row.bucket(row.rule.best_logit), warp::reduce_add(FULL_MASK, thread_count));
     if rematerialize::thread_index().is_multiple_of(WARP_SIZE) {
         coarse.add_tokens([bucket], [if has_counts { count } else { 0 }]);
+        // Every token has the best logit, and therefore the weight 1.
         coarse.add_weights_of_one(bucket, count);
     }
 }

@@ -52,6 +52,7 @@ impl CutoffFinalists {
     #[inline(always)]
     pub(super) unsafe fn find_cutoff(&self, state: &mut CutoffState) {
         if rematerialize::thread_index() == 0 {
+            // This placeholder remains if no finalist turns out to be the cutoff token.
             state.set_cutoff(u64::MAX, 0, WideSum::default());
         }
         block::sync();
@@ -62,17 +63,18 @@ impl CutoffFinalists {
             let sums_at =
                 |index: u32| TokenSums { token_count: 1, fixed_weight: WideSum::from_u64(weight_at(index)) };
             let sort_key = pairs.load(2 * thread);
-            let mut before = state.sums_before();
+            let mut sums_before = state.sums_before();
             for other in 0..count {
                 let other_sums = sums_at(other);
-                before = before.plus(if pairs.load(2 * other) < sort_key {
+                sums_before = sums_before.plus(if pairs.load(2 * other) < sort_key {
                     other_sums
                 } else {
                     TokenSums::default()
                 });
             }
-            if before.crosses_limit_with(sums_at(thread), state.limit()) {
-                state.set_cutoff(sort_key, weight_at(thread), before.fixed_weight);
+            // The cutoff token is the one that takes the sums from within the limit to above it.
+            if sums_before.crosses_limit_with(sums_at(thread), state.limit()) {
+                state.set_cutoff(sort_key, weight_at(thread), sums_before.fixed_weight);
             }
         }
         block::sync();

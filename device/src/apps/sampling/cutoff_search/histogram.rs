@@ -21,8 +21,9 @@ use core::array::from_fn;
 
 /// The first bucket of the *tail*, which holds all logits that are too low for the earlier buckets.
 ///
-/// The tail is a run of 32 buckets that count as one. Most logits of a language model fall into it, and
-/// atomic additions to a single word would be serialised, so each lane adds to its own bucket of the run.
+/// The tail is a run of 32 buckets that the search treats as a single bucket. Most logits of a language model
+/// fall into it, and atomic additions to a single word would be serialised, so each lane adds to its own
+/// bucket of the run.
 pub(super) const TAIL_BUCKET: u32 = MIN_P_REJECTED_BUCKET - WARP_SIZE;
 
 /// The first bucket of the last run, which collects the weight of the tokens that min-p removes. As in the
@@ -68,13 +69,15 @@ impl CutoffHistogram {
     #[inline(always)]
     fn load(&self, bucket: u32) -> BucketWords {
         let words = self.words.get();
-        [0, 1, 2, 3].map(|part| words.load(word_index(part, bucket)))
+        [0, 1, 2, 3].map(|word_number| words.load(word_index(word_number, bucket)))
     }
 
     #[inline(always)]
     fn store(&mut self, bucket: u32, values: BucketWords) {
         let words = self.words.get_mut();
-        (0..).zip(&values).for_each(|(part, &word)| words.store(word_index(part, bucket), word));
+        (0..)
+            .zip(&values)
+            .for_each(|(word_number, &word)| words.store(word_index(word_number, bucket), word));
     }
 
     /// Clears this thread's bucket. A barrier must follow before the histogram is used.
@@ -95,11 +98,11 @@ impl CutoffHistogram {
     #[inline(always)]
     pub(super) fn add_fixed_weight(&mut self, bucket: u32, weight: u64) {
         let (words, mut remaining) = (self.words.get_mut(), weight);
-        for part in 1..4 {
+        for word_number in 1..4 {
             remaining = if remaining as u32 == 0 {
                 remaining >> 32
             } else {
-                add_low_half(words, part, bucket, remaining)
+                add_low_half(words, word_number, bucket, remaining)
             };
         }
     }
@@ -114,6 +117,7 @@ impl CutoffHistogram {
         let middles: LogitTile<u64> = from_fn(|i| add_low_half(words, 1, buckets[i], weights[i]));
         let carries: LogitTile<u64> = from_fn(|i| add_low_half(words, 2, buckets[i], middles[i]));
         if carries.iter().fold(0, |any, &carry| any | carry as u32) != 0 {
+            // `opaque` keeps the compiler from computing the mask outside this branch.
             let carry_mask = item_mask_where(carries, |carry| opaque(carry as u32));
             for_each_flagged(buckets, carry_mask, |bucket, _| words.add(word_index(3, bucket), 1));
         }
@@ -122,6 +126,7 @@ impl CutoffHistogram {
     /// Adds the fixed-point weight of `count` tokens that each have the weight 1.
     #[inline(always)]
     pub(super) fn add_weights_of_one(&mut self, bucket: u32, count: u32) {
+        // The weight 1 is 2^63 in fixed point, so these words hold `count × 2^63`.
         self.add_words(bucket, [0, 0, count << 31, count >> 1]);
     }
 
@@ -138,7 +143,8 @@ impl CutoffHistogram {
     /// false, only the weights are merged.
     ///
     /// The buckets are divided into [`padded_width`](group::padded_width) parts, and one block sums each
-    /// part. That block uses one thread for each pair of a bucket and a peer block.
+    /// part. For each bucket of the part, that block has one thread per *peer* block. The thread adds the
+    /// peer's bucket to the local one, and then writes the sum back to the peer.
     ///
     /// # Safety
     ///
@@ -150,21 +156,21 @@ impl CutoffHistogram {
         }
         group::sync();
         let words = self.words.get_mut();
-        for rank in strided(group::rank(), group::padded_width(), group::width()) {
+        for part in strided(group::rank(), group::padded_width(), group::width()) {
             let part_size_log2 = THREADS.ilog2() - group::width_log2();
             let peer = rematerialize::thread_index() >> part_size_log2;
-            let bucket = (rank << part_size_log2) + rematerialize::thread_index() % (1 << part_size_log2);
+            let bucket = (part << part_size_log2) + rematerialize::thread_index() % (1 << part_size_log2);
             let is_remote_peer = (peer != group::rank()) & (peer < group::width());
             let mut peer_words = [0; 4];
             if is_remote_peer {
-                let word = |part: u32| group::load_from(peer, words, word_index(part, bucket));
+                let word = |word_number: u32| group::load_from(peer, words, word_index(word_number, bucket));
                 peer_words = [if has_counts { word(0) } else { 0 }, word(1), word(2), word(3)];
                 self.add_words(bucket, peer_words);
             }
             block::sync();
-            for (part, (&sum, &old)) in (0..).zip(self.load(bucket).iter().zip(&peer_words)) {
-                if is_remote_peer & (sum != old) {
-                    group::store_to(peer, words, word_index(part, bucket), sum);
+            for (word_number, (&sum, &peer_word)) in (0..).zip(self.load(bucket).iter().zip(&peer_words)) {
+                if is_remote_peer & (sum != peer_word) {
+                    group::store_to(peer, words, word_index(word_number, bucket), sum);
                 }
             }
         }
@@ -202,8 +208,14 @@ impl CutoffHistogram {
     pub(super) unsafe fn total_after_min_p(&self) -> TokenSums {
         block::sync();
         let (words, run) = (self.words.get(), rematerialize::thread_index() % WARP_SIZE);
-        sums_from_words(warp_sum_words([0, 1, 2, 3].map(|part| {
-            words.load_if_below(word_index(part, THREADS + run), run, MIN_P_REJECTED_BUCKET / WARP_SIZE, 0)
+        // Lane `i` loads the sums of run `i`. The last run, which holds the removed weight, reads as 0.
+        sums_from_words(warp_sum_words([0, 1, 2, 3].map(|word_number| {
+            words.load_if_below(
+                word_index(word_number, THREADS + run),
+                run,
+                MIN_P_REJECTED_BUCKET / WARP_SIZE,
+                0,
+            )
         })))
     }
 
@@ -234,9 +246,9 @@ impl CutoffHistogram {
         state.bucket()
     }
 
-    /// Returns the bucket that contains the cutoff token of `limit`, or else the [`TAIL_BUCKET`], and the
-    /// sums of all tokens before that bucket. `before` is the sums of the tokens that precede the whole
-    /// histogram.
+    /// Returns the bucket that contains the cutoff token of `limit`, and the sums of all tokens before that
+    /// bucket. If no bucket before the tail contains the token, the bucket is the [`TAIL_BUCKET`]. `before`
+    /// must hold the sums of the tokens that precede the whole histogram.
     ///
     /// # Safety
     ///
@@ -260,8 +272,8 @@ impl CutoffHistogram {
                 first_index + cutoff_lane
             };
             if (first_index != THREADS) | (index == TAIL_BUCKET) {
-                // No weight is above 1, so a bucket's weight is a lower bound on its token count. This
-                // matters if the histogram does not count tokens.
+                // No weight is above 1, so the integer part of a bucket's weight is a lower bound on its
+                // token count. This matters if the histogram does not count tokens.
                 let min_token_count = lane_sums.token_count.max((lane_sums.fixed_weight.0[0] >> 31) as u32);
                 return (
                     CutoffBucket {
@@ -276,17 +288,17 @@ impl CutoffHistogram {
     }
 }
 
-/// Returns the shared-memory index of word number `part` of a bucket's [`BucketWords`].
+/// Returns the shared-memory index of one of a bucket's four [`BucketWords`].
 #[inline(always)]
-const fn word_index(part: u32, bucket: u32) -> u32 {
-    part * (THREADS + WARP_SIZE) + bucket
+const fn word_index(word_number: u32, bucket: u32) -> u32 {
+    word_number * (THREADS + WARP_SIZE) + bucket
 }
 
-/// Atomically adds the low 32 bits of `value` to word `part` of a bucket. Returns what must be added to the
-/// next word: the high 32 bits of `value`, plus the carry.
+/// Atomically adds the low 32 bits of `value` to word `word_number` of a bucket. Returns what must be added
+/// to the next word: the high 32 bits of `value`, plus the carry.
 #[inline(always)]
-fn add_low_half(words: Shared<u32>, part: u32, bucket: u32, value: u64) -> u64 {
-    value.wrapping_add(words.fetch_add(word_index(part, bucket), value as u32).into()) >> 32
+fn add_low_half(words: Shared<u32>, word_number: u32, bucket: u32, value: u64) -> u64 {
+    value.wrapping_add(words.fetch_add(word_index(word_number, bucket), value as u32).into()) >> 32
 }
 
 #[inline(always)]
@@ -308,8 +320,9 @@ unsafe fn warp_sum_words([tokens, low, middle, high]: BucketWords) -> BucketWord
     [sum(tokens), low as u32, middle as u32, sum(high).wrapping_add((middle >> 32) as u32)]
 }
 
-/// Returns the lane whose `lane_sums` include the cutoff token, or else the last lane, and the sums of all
-/// tokens before that lane. `before_warp` is the sums of the tokens that precede lane 0.
+/// Returns the lane whose `lane_sums` include the cutoff token, and the sums of all tokens before that lane.
+/// If no lane has the token, the result is for the last lane. `before_warp` must hold the sums of the tokens
+/// that precede lane 0.
 ///
 /// # Safety
 ///

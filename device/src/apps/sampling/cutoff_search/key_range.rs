@@ -1,4 +1,5 @@
-//! Ranges of [sort keys](SamplingRule::sort_key), and their subdivision into histogram buckets.
+//! Ranges of [sort keys](SamplingRule::sort_key), and their subdivision into *parts*. A histogram has one
+//! bucket for each part.
 
 use crate::apps::sampling::THREADS;
 use crate::apps::sampling::reduction::{BlockReductionSlot, warp_min_u64};
@@ -52,8 +53,9 @@ impl SortKeyRange {
             as u32
     }
 
-    /// Returns the sort keys in `enclosing` whose [`part_index`](Self::part_index) is `index`. The first and
-    /// last parts extend to the ends of `enclosing`, because `part_index` clamps.
+    /// Returns the sort keys in `enclosing` whose [`part_index`](Self::part_index) is `index`. `enclosing` is
+    /// the range that holds all remaining keys, and may be wider than `self`. The first and last parts extend
+    /// to its ends, because `part_index` assigns the keys outside `self` to them.
     #[inline(always)]
     pub(super) fn part(self, index: u32, enclosing: Self) -> Self {
         let first = self.first.wrapping_add(u64::from(index) << self.part_size_log2());
@@ -73,6 +75,7 @@ impl SortKeyRange {
     /// The whole warp must call this together.
     #[inline(always)]
     unsafe fn union_over_warp(self) -> Self {
+        // Inverting the bits turns the minimum into a maximum.
         Self { first: warp_min_u64(self.first), last: !warp_min_u64(!self.last) }
     }
 
@@ -84,7 +87,8 @@ impl SortKeyRange {
     #[inline(always)]
     pub(super) unsafe fn union_over_block(self, slot: BlockReductionSlot) -> Self {
         let Self { first, last } = self.union_over_warp();
-        // The block has 32 warps, so every lane receives a warp's range, and the neutral value is never used.
+        // Lane `i` receives the range of warp `i`. The block has 32 warps, so the fallback value 0 is never
+        // used.
         let [first, last] = slot.exchange_between_warps(THREADS, [first, last], 0);
         Self { first, last }.union_over_warp()
     }

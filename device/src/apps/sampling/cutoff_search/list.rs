@@ -68,22 +68,23 @@ impl CutoffList {
     pub(super) unsafe fn all_gather(&mut self) -> bool {
         block::sync();
         let (sort_keys, counts) = (self.sort_keys.get_mut(), self.counts.get_mut());
-        let block_count = counts.load(group::rank());
+        let pushed_count = counts.load(group::rank());
         if !group::has_multiple_blocks() {
-            return block_count <= block_capacity();
+            return pushed_count <= block_capacity();
         }
         if peer_rank() != group::rank() && peer_rank() < group::width() {
             for index in thread_indices(
                 block_offset(group::rank()),
-                if block_count <= block_capacity() { block_count } else { 0 },
+                if pushed_count <= block_capacity() { pushed_count } else { 0 },
             ) {
                 group::store_to(peer_rank(), sort_keys, index, sort_keys.load(index));
             }
             if rematerialize::thread_index() == peer_rank() * WARP_SIZE {
-                group::store_to(peer_rank(), counts, group::rank(), block_count);
+                group::store_to(peer_rank(), counts, group::rank(), pushed_count);
             }
         }
         group::sync();
+        // Lane `i` checks the count of block `i`. A lane without a block loads nothing, and gets 0.
         let lane = rematerialize::thread_index() % WARP_SIZE;
         warp::all(FULL_MASK, counts.load_if_below(lane, lane, group::width(), 0) <= block_capacity())
     }

@@ -1,13 +1,13 @@
 //! Finds the top-k or top-p cutoff of a long row without sorting it. A search looks for the *cutoff token*:
-//! the first token, from best to worst, at which the running count or weight exceeds a [`CutoffLimit`]. The
-//! [parent module](super) defines the other terms.
+//! the first token, from best to worst, at which the running count or weight exceeds a [`CutoffLimit`].
 //!
-//! 1. One histogram is built for all searches of the row. It [sums](count) the count and the weight of the
-//!    tokens in each [bucket](buckets). With a small `k`, the threads' largest logits give a bound that
-//!    excludes most tokens from the histogram.
+//! 1. One *coarse* histogram is built for all searches of the row. It [sums](count) the count and the weight
+//!    of the tokens in each [bucket](buckets). The *tail bucket* holds all logits that are too low for the
+//!    other buckets. With a small `k`, the threads' largest logits give a bound that excludes most tokens
+//!    from the histogram.
 //! 2. A pass [gathers](gather) the sort keys of the cutoff token's bucket into a list. Later passes read only
 //!    the tiles that have a token in that bucket or a better one.
-//! 3. While many tokens remain, a histogram of their sort keys [narrows the range](rank).
+//! 3. While many tokens remain, a *fine* histogram of their sort keys [narrows the range](rank).
 //! 4. The last few tokens, the [finalists], are compared with each other.
 //!
 //! A bucket that does not fit in the list is [overfull]. Further passes narrow such a bucket until it fits,
@@ -15,7 +15,26 @@
 //!
 //! The blocks of a [group] add up their histograms and concatenate their lists. Both contain integers, so all
 //! blocks get the same results and take the same branches. This holds even if the logits change while the
-//! kernel runs. The token is wrong in that case, but each round still narrows the range.
+//! kernel runs. The search then finds a wrong cutoff token, but still terminates, because each pass narrows
+//! the range.
+//!
+//! # Terms
+//!
+//! The [parent module](super) has the full list. The ones that the search uses most are:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | sort key | an integer made of a token's logit and column. Better tokens have smaller sort keys, and come *before* worse ones |
+//! | fixed-point weight | a token's unnormalised probability as an integer, so that sums are exact |
+//! | sums | the count and the total fixed-point weight of a set of tokens |
+//! | group | the blocks that share the row |
+//! | tile | the eight logits that a thread loads at once |
+//! | control thread | the thread that does a block's single-threaded work |
+//! | slot | the shared memory that one reduction uses as scratch space |
+//!
+//! The search has few registers to spare. It therefore calls `rematerialize::thread_index` and
+//! [`rematerialize_rule`](super::rematerialize_rule), which return the thread's index and the sampling rule
+//! unchanged, but stop the compiler from holding derived values in registers.
 
 mod buckets;
 mod count;
@@ -86,8 +105,8 @@ impl CutoffSearchMemory {
     /// Estimates the top-k cutoff from the threads' best logits, without a pass over the row. A full search
     /// can still follow.
     ///
-    /// Returns a sort key that is at least that of the `k`-th token, and roughly how many tokens have a sort
-    /// key up to it. Returns `None` if `k` is at least [`THREADS`], or if all logits are equal.
+    /// Returns `(bound, count)`. The `k` best tokens all have sort keys of at most `bound`, and about `count`
+    /// tokens pass the bound. Returns `None` if `k` is at least [`THREADS`], or if all logits are equal.
     ///
     /// # Safety
     ///
@@ -105,11 +124,13 @@ impl CutoffSearchMemory {
         let row = CutoffRow::new(logits, filters, extremes, CountedTokens::NonzeroWeight);
         match count::top_k_bucket_bound(&row, extremes, filters.k, &mut self.fine_histogram, &mut self.state)
         {
-            // The tokens in the tail have negligible weight, so they are left out of the estimated count.
+            // There is no bound, so all tokens pass. The tokens in the tail bucket have negligible weight, so
+            // the count leaves them out.
             TAIL_BUCKET => Some((u64::MAX, filters.k)),
             bucket => {
-                let cutoff = SamplingRule::sort_key(row.buckets.logit_lower_bound(bucket), u32::MAX);
-                Some((cutoff, self.state.sums_before().token_count + self.state.bucket().token_count))
+                // The column `u32::MAX` makes the bound include all tokens with this logit.
+                let bound = SamplingRule::sort_key(row.buckets.logit_lower_bound(bucket), u32::MAX);
+                Some((bound, self.state.sums_before().token_count + self.state.bucket().token_count))
             }
         }
     }
@@ -128,7 +149,7 @@ pub(super) struct CutoffSearch<'l, 'p, K> {
     row: CutoffRow<'l, 'p, K>,
     memory: &'l mut CutoffSearchMemory,
     /// Whether an earlier step may have filled the list, which must then be cleared before it is used again.
-    has_gathered: bool,
+    list_needs_clearing: bool,
 }
 
 impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
@@ -141,7 +162,7 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         extremes: LogitExtremes,
         counted: CountedTokens,
     ) -> Self {
-        Self { row: CutoffRow::new(logits, filters, extremes, counted), memory, has_gathered: false }
+        Self { row: CutoffRow::new(logits, filters, extremes, counted), memory, list_needs_clearing: false }
     }
 
     /// Builds the histogram of the row, and returns the first step to run.
@@ -157,12 +178,21 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
             ..
         } = self;
         let has_top_k = filters.k < row.logits.length();
-        let bound = match filters.begins_with_top_k(row.logits.length()) {
+        // The histogram needs only the buckets up to this one. `TAIL_BUCKET` is the last, so it excludes
+        // nothing.
+        let last_bucket = match filters.begins_with_top_k(row.logits.length()) {
             true => count::top_k_bucket_bound(row, extremes, filters.k, fine_histogram, state),
             false => TAIL_BUCKET,
         };
-        row.remaining_tiles =
-            all_tiles_if_dense(count::build_histogram(row, extremes, bound, has_top_k, coarse_histogram));
+        // Later passes skip the tiles that contributed nothing, unless so many remain that skipping would not
+        // pay.
+        row.remaining_tiles = all_tiles_if_dense(count::build_histogram(
+            row,
+            extremes,
+            last_bucket,
+            has_top_k,
+            coarse_histogram,
+        ));
         let after_min_p = coarse_histogram.total_after_min_p();
         if is_control_thread() {
             let vocabulary_weight = after_min_p.fixed_weight.plus(coarse_histogram.rejected_weight());
@@ -222,11 +252,11 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
     unsafe fn gather_cutoff_bucket(&mut self) -> bool {
         let CutoffSearchMemory { coarse_histogram, list, state, .. } = self.memory;
         let bucket = coarse_histogram.narrow_search(state);
-        let has_gathered = replace(&mut self.has_gathered, true);
+        let list_needs_clearing = replace(&mut self.list_needs_clearing, true);
         if !gather::can_gather(bucket) {
             return false;
         }
-        if has_gathered {
+        if list_needs_clearing {
             list.clear();
             group::sync();
         }

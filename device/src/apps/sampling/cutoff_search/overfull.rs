@@ -72,6 +72,7 @@ pub(super) unsafe fn narrow_until_list_fits<K: Scalar>(
             |logit| interval.contains(logit),
             |logit, _| row.add_to_histogram(fine, interval.part_index(logit), logit),
         );
+        // Merge the counts as well as the weights.
         fine.merge_across_group(true);
         fine.sum_runs(LogitInterval::MAX_PARTS);
         let part = fine.narrow_search(state);
@@ -103,8 +104,8 @@ unsafe fn gather_remaining<K: Scalar>(
     list.all_gather()
 }
 
-/// Returns the same set of tokens, with its interval and its tiles shrunk to fit them. Most of the row may
-/// still remain, so there are no branches on individual logits.
+/// Returns the same set of tokens, described by the tightest interval and by only the tiles that contain
+/// them. These tokens may still be most of the row, so the pass avoids branches on individual logits.
 ///
 /// # Safety
 ///

@@ -33,6 +33,7 @@ pub(super) unsafe fn find_cutoff_in_list<K: Scalar>(
     let mut remaining_count = list.count();
     let mut is_first_round = true;
     while remaining_count > CutoffSearchLayout::MAX_FINALISTS {
+        // Each round divides `histogram_range` into parts, and keeps only the part with the cutoff token.
         fine.clear();
         let mut histogram_range = SortKeyRange::EMPTY;
         if is_first_round {
@@ -55,8 +56,8 @@ pub(super) unsafe fn find_cutoff_in_list<K: Scalar>(
         let part = fine.narrow_search(state);
         (remaining_range, remaining_count) =
             (histogram_range.part(part.index, remaining_range), part.token_count);
-        // This is always false. `opaque` keeps the compiler from peeling the first round, which would
-        // duplicate the loop's code.
+        // This assigns `false`. With a literal, the compiler would give the first round its own copy of the
+        // loop's code.
         is_first_round = opaque(0) != 0;
     }
     list.for_each_in_range(remaining_range, |sort_key| {

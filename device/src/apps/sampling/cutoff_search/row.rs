@@ -10,7 +10,7 @@ use crate::arch::Scalar;
 use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::SamplingRule;
 
-/// Selects which tokens count towards the `k` tokens that top-k keeps.
+/// Defines the tokens that top-k chooses from. Only these tokens are counted in a histogram.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum CountedTokens {
     /// Every token whose logit is above −∞. The filter kernel uses this.
@@ -25,7 +25,8 @@ pub(super) struct CutoffRow<'l, 'p, K> {
     pub(super) rule: SamplingRule,
     pub(super) buckets: CutoffBuckets,
     pub(super) counted_tokens: CountedTokens,
-    /// This thread's tiles that may contain the cutoff token of a later search, or any token before it.
+    /// This thread's tiles that later passes must still read. They include every tile that may contain the
+    /// cutoff token of a later search, or a better token.
     pub(super) remaining_tiles: TileBitmask,
 }
 
@@ -54,7 +55,7 @@ impl<'l, 'p, K: Scalar> CutoffRow<'l, 'p, K> {
         rematerialize_rule(self.rule).weight_after_min_p(logit)
     }
 
-    /// Returns whether a token counts for top-k. `weight` is its
+    /// Returns whether a token is one of those that [top-k chooses from](CountedTokens). `weight` is its
     /// [weight after min-p](Self::weight_after_min_p).
     #[inline(always)]
     pub(super) fn counts_for_top_k(&self, logit: f32, weight: f32) -> bool {
@@ -65,7 +66,8 @@ impl<'l, 'p, K: Scalar> CutoffRow<'l, 'p, K> {
         }
     }
 
-    /// Adds a token's count and weight to a bucket of the `fine` histogram, if the token counts for top-k.
+    /// Adds a token's count and weight to a bucket of the `fine` histogram, if it is one of the tokens that
+    /// top-k chooses from.
     #[inline(always)]
     pub(super) fn add_to_histogram(&self, fine: &mut CutoffHistogram, bucket: u32, logit: f32) {
         let weight = self.weight_after_min_p(logit);

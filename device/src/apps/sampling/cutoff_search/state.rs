@@ -10,8 +10,8 @@ use cluster_topk_abi::sampling::{CutoffLimit, TokenSums, WideSum};
 #[derive(Clone, Copy)]
 pub(super) struct CutoffBucket {
     pub(super) index: u32,
-    /// The number of tokens in the bucket that count for top-k. If the histogram sums only weights, this is a
-    /// lower bound.
+    /// The number of tokens in the bucket that [top-k chooses from](super::CountedTokens). If the histogram
+    /// sums only weights, this is a lower bound.
     pub(super) token_count: u32,
 }
 
@@ -67,7 +67,7 @@ impl CutoffState {
         }
     }
 
-    /// Records that the cutoff token is in the given bucket. `before` is the sums of all tokens before the
+    /// Records that the cutoff token is in the given bucket. `before` holds the sums of all tokens before the
     /// bucket.
     #[inline(always)]
     pub(super) fn narrow_to_bucket(
@@ -97,7 +97,8 @@ impl CutoffState {
         }
     }
 
-    /// Records how many ties precede the cutoff token, for when all remaining tokens have the same logit.
+    /// Records the number of tokens that tie with the cutoff token and come before it. The search uses this
+    /// when all remaining tokens have the same logit.
     #[inline(always)]
     pub(super) fn set_skipped_ties(&mut self, count: u32) {
         self.0.get_mut().store(Self::SKIPPED_TIES_WORD, count.into());

@@ -29,6 +29,8 @@ pub(super) unsafe fn find_cutoff_among_ties<K: Scalar>(
 ) {
     let tie_weight = || SamplingRule::weight_to_fixed(row.weight_after_min_p(logit));
     if is_control_thread() {
+        // Compute how many ties fit within the limit. The row length is an upper bound on that number, and
+        // `opaque` keeps the compiler from holding values derived from it in registers.
         let (tie_weight, length) = (tie_weight(), opaque(row.logits.length()));
         state.set_skipped_ties(state.sums_before().max_ties_within_limit(state.limit(), tie_weight, length));
     }
@@ -55,14 +57,14 @@ unsafe fn find_tied_token<K: Scalar>(
     state: &CutoffState,
     slot: &mut GroupReductionSlot,
 ) -> u32 {
-    // Without `opaque`, the compiler would compute this at the start of the search, and keep it in a
+    // Without `opaque`, the compiler would divide at the start of the search, and keep the result in a
     // register.
     let tokens_per_block = opaque(row.logits.length()).div_ceil(group::width().max(1));
     let tokens_per_warp = tokens_per_block.div_ceil(THREADS * ITEMS_PER_TILE) * TOKENS_PER_WARP_TILE;
     let start = (group::rank() * THREADS + rematerialize::thread_index()) / WARP_SIZE * tokens_per_warp;
     let mut thread_ties = 0;
     row.logits.visit_tiles_in_order(start..start + tokens_per_warp, |tile, _| {
-        thread_ties += item_mask_where(tile, |other| (other == logit).into()).count_ones();
+        thread_ties += item_mask_where(tile, |token_logit| (token_logit == logit).into()).count_ones();
     });
     let ties_before_warp = slot.sync_and_reuse().sum_before_warp(thread_ties);
     // The number of this warp's ties that still have to be skipped. Once the token has been passed, this
@@ -74,9 +76,10 @@ unsafe fn find_tied_token<K: Scalar>(
         start..if has_token { start + tokens_per_warp } else { start },
         |tile, first_token| {
             let lower_lanes = (1 << (first_token % WARP_SIZE)) - 1;
-            for (item, &other) in (0..).zip(&tile) {
-                let tied_lanes = warp::ballot(FULL_MASK, other == logit);
-                let is_cutoff_token = (other == logit) & ((tied_lanes & lower_lanes).count_ones() == to_skip);
+            for (item, &token_logit) in (0..).zip(&tile) {
+                let tied_lanes = warp::ballot(FULL_MASK, token_logit == logit);
+                let is_cutoff_token =
+                    (token_logit == logit) & ((tied_lanes & lower_lanes).count_ones() == to_skip);
                 token = if is_cutoff_token { first_token + item * WARP_SIZE } else { token };
                 to_skip = to_skip.wrapping_sub(tied_lanes.count_ones());
             }
@@ -100,6 +103,7 @@ pub(super) unsafe fn count_ties_after<K: Scalar>(
     row.logits.visit_matching(
         row.remaining_tiles,
         |logit| logit == SamplingRule::logit_from_sort_key(sort_key),
+        // The low half of a sort key is the token.
         |_, token| thread_ties += u32::from(token > sort_key as u32),
     );
     slot.sum(thread_ties)

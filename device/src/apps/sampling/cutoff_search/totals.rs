@@ -53,12 +53,14 @@ impl WeightTotals {
     }
 
     /// Returns the weight limit for the top-p search. The limit is below the survivors' total weight, so the
-    /// cutoff token is always a survivor. If a top-p over the vocabulary keeps all survivors, it is the last
-    /// one.
+    /// cutoff token is always a survivor. If a top-p over the vocabulary would keep all survivors, the cutoff
+    /// token is the last survivor.
     #[inline(always)]
     pub(in super::super) fn top_p_limit(&self, rule: SamplingRule) -> WideSum {
         let (survivors, vocabulary) =
             (self.survivor_weight(), load_wide_sum(self.0.get(), Self::VOCABULARY_WEIGHT_WORD));
+        // The vocabulary's weight is stored as 0 if top-p does not refer to it. A real total includes the
+        // best token's weight, so its high part is never 0.
         let limit = rule.top_p_limit(if vocabulary.0[0] == 0 { survivors } else { vocabulary });
         if survivors.exceeds(limit) { limit } else { survivors.minus_one() }
     }

@@ -1,8 +1,9 @@
 //! Finds the cutoff token of a [`CutoffLimit`] in a short row, in two steps:
 //!
 //! 1. Bisection finds the cutoff token's logit. Each round halves an interval that contains that logit. Every
-//!    few rounds, the interval is shrunk to fit the row's logits inside it, until only one value remains.
-//!    Thanks to the shrinking, neither an outlier nor two close logits cost a round for each bit.
+//!    few rounds, a pass *shrinks* the interval: it moves both ends inwards to the nearest logits of the row.
+//!    The search ends when only one value remains. Without the shrinking, an outlier or two very close logits
+//!    would take a round for nearly every bit.
 //! 2. All tokens with that logit have the same weight, so counting them is enough to find the cutoff token.
 
 use super::row::{TeamItemMask, TeamRow};
@@ -28,7 +29,8 @@ pub(super) struct CutoffBisection<'r> {
     remaining_interval: LogitInterval,
     /// An estimate of the number of tokens in `remaining_interval`.
     remaining_tokens: u32,
-    /// If false, every search returns `None`, although the team still takes part in its warp's searches.
+    /// If false, every search returns `None`. The team still runs the searches that other teams of its warp
+    /// need.
     is_enabled: bool,
 }
 
@@ -95,18 +97,20 @@ impl<'r> CutoffBisection<'r> {
         };
         let tie_mask = row.tie_mask(logit);
         let tie_count = row.team.sum(tie_mask.count_ones());
-        let (mut skipped, mut weight_before) = (0, WideSum::default());
+        let (mut ties_before_cutoff, mut weight_before) = (0, WideSum::default());
+        // Find out how many of the ties fit within the limit. With a single tie, that token is the cutoff
+        // token.
         if WITH_WEIGHT || any_team(is_needed & (tie_count > 1)) {
             let token_count = if is_weight_limit { 0 } else { row.count_tokens_above(logit) };
             let (sums_above, tie_weight) = (
                 TokenSums { token_count, fixed_weight: row.fixed_weight_above(logit) },
                 self.rule.fixed_weight_after_min_p(logit),
             );
-            skipped =
+            ties_before_cutoff =
                 if is_needed { sums_above.max_ties_within_limit(limit, tie_weight, tie_count) } else { 0 };
-            weight_before = sums_above.plus(TokenSums::for_ties(skipped, tie_weight)).fixed_weight;
+            weight_before = sums_above.plus(TokenSums::for_ties(ties_before_cutoff, tie_weight)).fixed_weight;
         }
-        let token = nth_flagged_token(row, tie_mask, skipped);
+        let token = nth_flagged_token(row, tie_mask, ties_before_cutoff);
         if !is_needed {
             return None;
         }
@@ -125,7 +129,8 @@ impl<'r> CutoffBisection<'r> {
     unsafe fn logit_at_weight_limit(&self, max_weight: WideSum, is_needed: bool) -> f32 {
         /// Twice the relative error of a thread's float sum, which leaves room for the few other roundings.
         const RELATIVE_ERROR: f32 = TeamLayout::MAX_ITEMS_PER_THREAD as f32 * f32::EPSILON;
-        /// A token whose exponent is this far below 0 has a fixed-point weight of 0.
+        /// A token whose logit is more than this many temperatures below the best has a fixed-point weight of
+        /// 0.
         const ZERO_WEIGHT_DISTANCE: f32 = 45.0;
         let row = self.row;
         // The threads' float sums are scaled and added as integers. The scale maps the whole row's weight to
@@ -134,8 +139,8 @@ impl<'r> CutoffBisection<'r> {
         let limit = max_weight.to_weight() * scale;
         let slack = limit * RELATIVE_ERROR + (row.team.threads() + 4) as f32;
         let (min_uncertain, max_uncertain) = ((limit - slack) as u32, (limit + slack) as u32);
-        // Callers often exclude tokens by giving them very low logits. Those would cost many rounds, so the
-        // interval stops where the weights become 0.
+        // Callers often exclude tokens by giving them very low logits. Bisecting down to those logits would
+        // take many rounds, so the interval stops where the weights become 0.
         let min_logit = self
             .remaining_interval
             .min_logit
@@ -171,8 +176,9 @@ impl<'r> CutoffBisection<'r> {
         let mut rounds = ROUNDS_PER_SHRINK + warp::reduce_max(FULL_MASK, (self.remaining_tokens | 1).ilog2());
         let mut is_searching = is_needed & interval.has_multiple_values();
         while any_team(is_searching) {
-            // Invariant: the cutoff token's logit is above `exclusive_min`. The first pivot separates the two
-            // ends of the interval, so each iteration of the outer loop drops at least one of them.
+            // Invariant: the cutoff token's logit is above `exclusive_min`, and at most `max_logit`. The
+            // first pivot separates the two ends of the interval, so each iteration of the outer loop drops
+            // at least one of those two logits.
             let (LogitInterval { mut max_logit, mut min_logit }, mut exclusive_min) =
                 (interval, f32::NEG_INFINITY);
             loop {
@@ -199,20 +205,23 @@ impl<'r> CutoffBisection<'r> {
     }
 }
 
-/// Returns the token of the flagged item that has exactly `skipped` flagged items before it in the row.
+/// Returns the token of the flagged item that has exactly `flagged_before` flagged items before it in the
+/// row. Each thread flags its own items in `item_mask`.
 ///
 /// # Safety
 ///
 /// The conditions of [`TeamRow`] apply.
 #[inline(always)]
-unsafe fn nth_flagged_token(row: &TeamRow<'_>, item_mask: TeamItemMask, skipped: u32) -> u32 {
-    if !any_team(skipped > 0) {
-        // For a thread with no flagged item, this token is past the end of the row.
+unsafe fn nth_flagged_token(row: &TeamRow<'_>, item_mask: TeamItemMask, flagged_before: u32) -> u32 {
+    if !any_team(flagged_before > 0) {
+        // Take the first flagged token of the team. A thread with no flagged item offers a token past the end
+        // of the row.
         return row.team.min_each([row.team.token(item_mask.trailing_zeros())])[0];
     }
+    // Binary search for the token, one bit at a time.
     let (mut token, mut bit) = (0, 1 << (row.length | 1).ilog2());
     while bit != 0 {
-        token |= if row.count_flagged_before(item_mask, token | bit) <= skipped { bit } else { 0 };
+        token |= if row.count_flagged_before(item_mask, token | bit) <= flagged_before { bit } else { 0 };
         bit /= 2;
     }
     token

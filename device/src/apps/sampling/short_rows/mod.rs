@@ -4,11 +4,16 @@
 //! For a few thousand logits, the histograms and lists of a cutoff search would cost more than all the work
 //! on the logits themselves. A team instead loads its row into registers, and finds the cutoffs by bisection.
 //! It applies the same rules as the CPU engine, [`SamplingRule::find_cutoff_and_weight`] and
-//! [`FilterRule::find_cutoff`]. The rules see a single copy of the logits, so a row that changes during the
-//! kernel cannot make them inconsistent.
+//! [`FilterRule::find_cutoff`]. Every step works on the copy in registers, so the steps agree with each other
+//! even if the row changes in memory while the kernel runs.
 //!
 //! The teams of a warp run in lockstep. If only one row needs a step, the other teams run it too and ignore
 //! the result.
+//!
+//! The [parent module](super) defines the terms. In short, a thread's logits are its *items*. A *sort key*
+//! orders the tokens from best to worst, and the *cutoff* is the sort key of the last token that survives
+//! top-k and top-p. A *fixed-point weight* is an unnormalised probability as an integer, so that sums are
+//! exact.
 
 mod bisection;
 mod row;
@@ -47,35 +52,40 @@ pub unsafe fn sample<K: Scalar, const HAS_IDS: bool>(
         logits = logits.with_required_ids([params.ids, params.id_pitch], team.row());
     }
     let mut row = TeamRow::load(&team, &logits);
-    let partial_rule = rule_for_row([&params.temperature, &params.min_p, &params.top_p], team.row());
+    let rule_without_best_logit =
+        rule_for_row([&params.temperature, &params.min_p, &params.top_p], team.row());
     let k = read_segment_scalar(&params.k, team.row().into());
     let race = race_for_row(params, team.row());
 
     let extremes = row.logit_range();
-    // `FilterRule::new` turns a greedy row into an ordinary row with `k` = 1.
+    // `FilterRule::new` turns a greedy row into an ordinary row with `k` = 1. The `false` means that top-k
+    // does not keep the ties of the k-th token.
     let FilterRule { sampling: rule, k, .. } = FilterRule::new(
-        SamplingRule { best_logit: extremes.max_logit, ..partial_rule },
+        SamplingRule { best_logit: extremes.max_logit, ..rule_without_best_logit },
         k,
         params.max_k,
         false,
     );
     let vocabulary_weight = row.compute_weights(rule, params.is_top_p_over_vocabulary != 0);
     let row_sums = row.token_sums(k);
+    // `k` is 0 if the row has no logit above −∞. Such a row needs no search.
     let bisection = CutoffBisection::new(&row, rule, (extremes, row_sums), k > 0);
-    let (cutoff, total) = rule.find_cutoff_and_weight((k, row_sums, vocabulary_weight), bisection);
+    let (cutoff, survivor_weight) = rule.find_cutoff_and_weight((k, row_sums, vocabulary_weight), bisection);
     let cutoff = if k == 0 { FilterRule::REJECT_ALL_CUTOFF } else { cutoff };
     let thread_best = row.thread_best_contender((rule, cutoff), race, |token| logits.id(token));
     let team_min = |value: u64| min_u64_by_halves(value, |half| team.min_each([half])[0]);
     let winning_entry = team_min(thread_best.race_entry);
     let mut has_winner = thread_best.race_entry == winning_entry;
     if HAS_IDS {
+        // Columns with the same id can have the same race entry. The one with the smallest sort key wins.
         has_winner &=
             thread_best.sort_key() == team_min(if has_winner { thread_best.sort_key() } else { u64::MAX });
     }
-    // A team without a row has no winner and no writer thread, so it writes nothing.
+    // If no token survives, all threads hold `NO_ENTRY`, so only the team's writer thread writes. A team
+    // without a row has neither a survivor nor a writer thread, so it writes nothing.
     if has_winner & ((winning_entry != ExponentialRace::NO_ENTRY) | team.is_writer_thread()) {
         write_sampled_token(params, team.row(), (thread_best, rule.best_logit), || {
-            rule.log_probability(thread_best.logit, total)
+            rule.log_probability(thread_best.logit, survivor_weight)
         });
     }
 }
@@ -91,16 +101,17 @@ pub unsafe fn filter<K: Scalar>(TeamParams { base: params, layout }: &TeamFilter
     let team = Team::new(*layout);
     let logits = team_logits::<K>(&team, &params.logit_rows, params.is_bf16);
     let mut row = TeamRow::load(&team, &logits);
-    let partial_rule = rule_for_row(params.float_parameters.each_ref(), team.row());
+    let rule_without_best_logit = rule_for_row(params.float_parameters.each_ref(), team.row());
     let k = read_segment_scalar(&params.k, team.row().into());
 
     let extremes = row.logit_range();
     let rule = FilterRule::new(
-        SamplingRule { best_logit: extremes.max_logit, ..partial_rule },
+        SamplingRule { best_logit: extremes.max_logit, ..rule_without_best_logit },
         k,
         params.max_k,
         params.keeps_ties != 0,
     );
+    // The cutoff is known without a search if top-k and top-p keep either all tokens or none.
     let trivial_cutoff = rule.trivial_cutoff(logits.length());
     let mut vocabulary_weight = None;
     if any_team(rule.sampling.top_p < 1.0) {
@@ -146,7 +157,8 @@ pub unsafe fn log_softmax<K: Scalar>(TeamParams { base: params, layout }: &TeamL
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], team.row());
     let (row, output) =
         (TeamRow::load(&team, &logits), LogSoftmaxOutput::for_row(params, &logits, team.row()));
-    // A team without a row starts past the end of the output, so it writes nothing.
+    // `first_rank` is the position of this thread's first output token, which is the thread's index in its
+    // team. A team without a row starts past the end of the output, so it writes nothing.
     let first_rank = if team.has_row() { team.token(0) } else { u32::MAX };
     let first_logit = output.logit(first_rank);
     let softmax = output.softmax(row.logit_range().max_logit);

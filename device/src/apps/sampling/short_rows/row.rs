@@ -14,8 +14,9 @@ use core::array::from_fn;
 const MAX_ITEMS: usize = TeamLayout::MAX_ITEMS_PER_THREAD as usize;
 const ITEMS_PER_CHUNK: usize = TeamLayout::ITEMS_PER_CHUNK as usize;
 
-/// Evaluates `$body` once for each chunk of a thread that has `$items` items, with `$first` bound to the
-/// index of the chunk's first item. The first chunk is always evaluated.
+/// Evaluates `$body` once for each *chunk* of a thread that has `$items` items. A chunk is
+/// [`ITEMS_PER_CHUNK`] consecutive items, and `$first` is bound to the index of its first item. The first
+/// chunk is always evaluated.
 ///
 /// The chunks are unrolled, because indexing with a runtime value would move the row to local memory. A
 /// `heavy` pass tests for the end of the row before each chunk. A `light` pass tests only before every second
@@ -80,8 +81,10 @@ impl<'t> TeamRow<'t> {
         let (mut logits, mut load_next) =
             (splat(source.absent_logit()), source.strided_loader(team.token(0), team.threads()));
         // Issue all loads before using any logit, so that their latencies overlap.
+        // (`heavy` and `light` only set how often the loop tests for the end of the row. See `for_chunks!`.)
         for_items!(heavy, items, |item| logits[item] = f32::from_bits(load_next().widen() as u32));
         if K::BYTES < 4 {
+            // So far, `logits` holds the raw bits of 16-bit logits. Convert them in place.
             for_chunks!(heavy, items, |first| {
                 let chunk = source.widen_to_f32::<ITEMS_PER_CHUNK>(from_fn(|i| {
                     K::truncate(logits[first + i].to_bits().into())
@@ -124,6 +127,8 @@ impl<'t> TeamRow<'t> {
             thread_range.min_logit =
                 if logit > lower { thread_range.min_logit.min(logit) } else { thread_range.min_logit };
         });
+        // The largest logit has the smallest descending key. Inverting the other key lets the same minimum
+        // reduction find the smallest logit too.
         let [max_key, inverted_min_key] = self.team.min_each([
             to_descending_key(thread_range.max_logit),
             !to_descending_key(thread_range.min_logit),
@@ -176,7 +181,10 @@ impl<'t> TeamRow<'t> {
         vocabulary_weight
     }
 
-    /// Returns the highest-scoring contender among this thread's tokens whose sort key is at most `cutoff`.
+    /// Returns this thread's highest-scoring *contender* among the tokens whose sort key is at most `cutoff`.
+    /// A contender is a token that the cheap score bounds of the [race](crate::apps::sampling::race) cannot
+    /// rule out.
+    ///
     /// `id_of` maps a token to its id. [`compute_weights`](Self::compute_weights) must have run.
     ///
     /// # Safety
@@ -191,7 +199,8 @@ impl<'t> TeamRow<'t> {
     ) -> BestContender {
         let Self { team, items_per_thread: items, logits, weights, .. } = self;
         let bounds = ScoreBounds::new(race, rule);
-        // The upper bounds reuse the registers of the weights.
+        // The upper bounds on the scores reuse the registers of the weights. The thread's *favourite* is its
+        // token with the highest upper bound.
         let (mut upper_bounds, mut favorite) = (weights, RaceFavorite::EMPTY);
         let mut survivor_mask: TeamItemMask = 0;
         for_items!(heavy, items, |item| {
@@ -203,8 +212,8 @@ impl<'t> TeamRow<'t> {
             survivor_mask |= TeamItemMask::from(survives) << item;
             favorite = favorite.with_token(upper_bounds[item], logit, token);
         });
-        let threshold = favorite.score_threshold((rule, cutoff), (bounds, id_of(favorite.token())), |word| {
-            team.min_each([word])[0]
+        let threshold = favorite.score_threshold((rule, cutoff), (bounds, id_of(favorite.token())), |key| {
+            team.min_each([key])[0]
         });
         let mut contender_mask: TeamItemMask = 0;
         for_items!(light, items, |item| contender_mask |=
@@ -215,6 +224,8 @@ impl<'t> TeamRow<'t> {
         while contender_mask != 0 {
             let (next_item, mut logit) = (contender_mask.trailing_zeros(), 0.0);
             contender_mask &= contender_mask - 1;
+            // This reads `logits[next_item]` without a runtime index, which would move the row to local
+            // memory.
             for_items!(light, items, |item| logit =
                 if item as u32 == next_item { logits[item] } else { logit });
             thread_best.consider((rule, race), logit, [team.token(next_item), id_of(team.token(next_item))]);

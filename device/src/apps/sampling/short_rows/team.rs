@@ -16,8 +16,9 @@ use core::cell::Cell;
 pub(super) struct Team {
     layout: TeamLayout,
     /// The offset, in words, of the shared-memory slot for the next reduction over several warps. Two slots
-    /// are used alternately. A thread that writes one slot again has passed the barrier in the other slot's
-    /// reduction, so all threads have finished reading the first slot.
+    /// are used alternately, so that consecutive reductions need no extra barrier. By the time a thread
+    /// writes one slot again, all threads have reached the barrier of the other slot's reduction, and so have
+    /// finished reading.
     next_slot_offset: Cell<u32>,
 }
 
@@ -110,8 +111,8 @@ impl Team {
             });
         }
         if threads_log2 < WARP_SIZE.ilog2() {
-            // A smaller team executes all shuffles and ignores the extra ones, which is cheaper than
-            // branching.
+            // The team has 2, 4 or 8 threads. It always executes three shuffles and ignores those that it
+            // does not need, which is cheaper than branching.
             for step in 0..WARP_SIZE.ilog2() - 2 {
                 values = values.map(|value| {
                     let other = warp::shuffle_xor(FULL_MASK, value, 1 << step);
@@ -134,6 +135,7 @@ impl Team {
             (0..N).for_each(|i| slot.store(i as u32 * WARPS + thread::index() / WARP_SIZE, values[i]));
         }
         block::sync();
+        // Lane `i` loads the result of warp `i`. A lane for which the team has no warp gets `neutral`.
         from_fn(|i| {
             reduce_in_warp(slot.load_if_below(
                 i as u32 * WARPS + lane,
@@ -176,8 +178,8 @@ impl Team {
     /// The conditions of [`Team`] apply.
     #[inline(always)]
     pub(super) unsafe fn sum_wide(&self, WideSum([high, low]): WideSum) -> WideSum {
-        // `high` and `low` have up to 45 bits each, including the softmax's NaN flag. Each is split in two,
-        // so that the sums over up to 256 threads fit in 32 bits.
+        // `high` and `low` have up to 45 bits each, even with the flag that a softmax adds to a sum to record
+        // a NaN. Each is split in two, so that the sums over up to 256 threads fit in 32 bits.
         const LOW_BITS: u32 = 22;
         let upper = |half: u64| (half >> LOW_BITS) as u32;
         let lower = |half: u64| half as u32 % (1 << LOW_BITS);
