@@ -1,10 +1,14 @@
 //! Assigns rows to blocks, for launches in which the assignment depends on the row lengths.
 //!
-//! In a *divided* launch every block reads all lengths and computes the same assignment. Some blocks are
-//! reserved for the short rows. A block's *quota* is the total length of the long rows divided by the number
-//! of other blocks. A row of two quotas or more is *split*: it gets one block for each whole quota, and these
-//! blocks get no other work. The rows that stay whole are dealt out to the remaining blocks, alternately in
-//! ascending and descending block order. No row therefore waits for the selection from a split row.
+//! In a *divided* launch every block reads all lengths and computes the same assignment:
+//!
+//! 1. Some blocks are reserved for the short rows.
+//! 2. The *quota* is the total length of the long rows, divided by the number of blocks that are not
+//!    reserved.
+//! 3. A row of two quotas or more is *split* into *parts*. It gets one block for each whole quota, and these
+//!    blocks get no other work, so no row has to wait until a split row is finished.
+//! 4. The rows that stay whole are dealt out to the remaining blocks, alternately in ascending and descending
+//!    block order.
 //!
 //! In a launch that is not divided, each block reads the lengths of a range of adjacent rows, and takes the
 //! rows that are long enough. Shorter rows are left to another launch.
@@ -32,7 +36,7 @@ impl RowJob {
     pub(super) fn for_this_group<const THREADS: u32, const IN_CLUSTER: bool>(extent: RowExtent) -> Self {
         let ServingGroup { rank, size } = ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster();
         let row = ServingGroup::<THREADS, IN_CLUSTER>::cluster_index();
-        Self { row, extent, reader: RowReader { rank, size } }
+        Self { row, extent, reader: RowReader { rank, block_count: size } }
     }
 }
 
@@ -54,6 +58,7 @@ impl JobQueue {
 #[inline(always)]
 pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut JobQueue) -> bool {
     let job_index = jobs.completed_count.get().load(0) + 1;
+    // A job index from `MAX_ROWS` on is not loaded, and gives `NO_ROW`.
     let row = jobs.rows.get().load_if_below(job_index, job_index, ServingMemory::MAX_ROWS, NO_ROW);
     if row == NO_ROW {
         return false;
@@ -100,12 +105,15 @@ impl LengthTotals {
     /// Floating-point reciprocals avoid three integer divisions, which every block would have to wait for.
     #[inline(always)]
     fn blocks_per_unit(self, rows: u32, blocks: u32) -> f32 {
-        // Enough blocks must be reserved that their job lists can hold all rows except one split row.
+        // Reserve a block for each short row, up to half of all blocks. In any case, reserve so many that
+        // their job queues can hold all rows except one split row.
         let reserved_blocks =
             self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(ServingMemory::MAX_ROWS));
         let ratio_for_long_rows =
             blocks.saturating_sub(reserved_blocks) as f32 * reciprocal(self.long_row_units as f32);
         let ratio_for_all_rows = blocks as f32 * reciprocal(self.length_units as f32);
+        // Take the smaller ratio, so that a long row never gets more than its proportional share of all
+        // blocks.
         if ratio_for_all_rows < ratio_for_long_rows { ratio_for_all_rows } else { ratio_for_long_rows }
     }
 }
@@ -180,7 +188,7 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
         self.first_row + warp * WARP_SIZE * self.rows_per_thread < self.end_row
     }
 
-    /// Calls `visit(row, offset)` for each of this thread's rows, where `offset` is `row - first_row`.
+    /// Calls `visit(row, offset)` for each of this thread's rows, where `offset` is `row - self.first_row`.
     #[inline(always)]
     fn for_each_thread_row(&self, mut visit: impl FnMut(u32, u32)) {
         let first = self.first_row + thread::index() * self.rows_per_thread;
@@ -243,6 +251,7 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     unsafe fn count_jobs(&mut self, memory: &mut LengthSurveyMemory) -> JobCounts {
         let params = self.params;
         if IS_DIVIDED {
+            // Lane `i` takes the totals of warp `i`.
             let warp_totals = memory.warp_totals.get();
             let Vec16([length_units, long_row_units, short_rows, _]) =
                 if self.warp_has_rows(lane()) { warp_totals.load16(4 * lane()) } else { Vec16([0; 4]) };
@@ -284,38 +293,40 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     ///
     /// # Safety
     ///
-    /// All lanes of a warp that has rows must call this together. `before_in_warp` must be the result of
+    /// All lanes of a warp that has rows must call this together. `earlier_lane_jobs` must be the result of
     /// [`count_jobs`](Self::count_jobs), and a barrier must have followed that call.
     #[inline(always)]
     unsafe fn claim_jobs(
         &self,
-        before_in_warp: JobCounts,
+        earlier_lane_jobs: JobCounts,
         memory: &LengthSurveyMemory,
         queue: &mut JobQueue,
         split: &mut SplitRowState,
     ) {
+        // Lane `i` takes the job counts of warp `i`.
         let warp_job_counts = memory.warp_job_counts.get();
         let warp_jobs = if self.warp_has_rows(lane()) { warp_job_counts.load(lane()) } else { 0 };
         let total = JobCounts(warp::reduce_add(warp::FULL_MASK, warp_jobs));
-        let before_warp = warp::reduce_add(
+        let earlier_warp_jobs = warp::reduce_add(
             warp::FULL_MASK,
             if lane() < thread_index() / WARP_SIZE { warp_jobs } else { 0 },
         );
-        let mut before = JobCounts(before_warp + before_in_warp.0);
+        let mut earlier_jobs = JobCounts(earlier_warp_jobs + earlier_lane_jobs.0);
         self.for_each_extent(&memory.extents, |row, extent| {
             let jobs = self.jobs_for_length(extent.len);
             let mut reader = RowReader::SINGLE_BLOCK;
             // The row's position among this block's jobs, or `NO_ROW` if the block does not work on the row.
             let job_index = if jobs.whole_rows() == 0 {
+                // The row is split, or has no job. The parts of all split rows go to consecutive blocks.
                 reader = RowReader {
-                    rank: thread::block_index().wrapping_sub(before.parts()),
-                    size: jobs.parts(),
+                    rank: thread::block_index().wrapping_sub(earlier_jobs.parts()),
+                    block_count: jobs.parts(),
                 };
-                if reader.rank < reader.size { 0 } else { NO_ROW }
+                if reader.rank < reader.block_count { 0 } else { NO_ROW }
             } else if IS_DIVIDED {
-                job_index_of_whole_row(before.whole_rows(), total.parts())
+                job_index_of_whole_row(earlier_jobs.whole_rows(), total.parts())
             } else {
-                before.whole_rows()
+                earlier_jobs.whole_rows()
             };
             if (1..ServingMemory::MAX_ROWS).contains(&job_index) {
                 queue.rows.get_mut().store(job_index, row);
@@ -323,10 +334,13 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
             // Two threads can claim the first job only if the lengths change during the launch.
             if job_index == 0 && queue.first_job_claims.get_mut().fetch_add(0, 1) == 0 {
                 if IS_DIVIDED {
-                    // `row` and `before.parts() / 2` both increase from one split row to the next, so each
-                    // split row gets its own slab.
-                    let slab = row.min(before.parts() / 2).min((thread::block_count() / 2).saturating_sub(1));
-                    let first_part = before.parts().min(thread::block_count().saturating_sub(reader.size));
+                    // Choose the row's slab, the part of the workspace that receives its candidates. A split
+                    // row has at least two parts, so `row` and `earlier_jobs.parts() / 2` both increase from
+                    // one split row to the next. Each split row therefore gets its own slab.
+                    let slab =
+                        row.min(earlier_jobs.parts() / 2).min((thread::block_count() / 2).saturating_sub(1));
+                    let first_part =
+                        earlier_jobs.parts().min(thread::block_count().saturating_sub(reader.block_count));
                     let plan = &self.params.plan;
                     split.slab_index.get_mut().store(0, slab);
                     split
@@ -336,7 +350,7 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
                 }
                 queue.set_current(RowJob { row, extent, reader }, 0);
             }
-            before.0 += jobs.0;
+            earlier_jobs.0 += jobs.0;
         });
     }
 }
@@ -359,6 +373,7 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
         survey.end_row - survey.first_row,
     ));
     let has_rows = survey.warp_has_rows(thread_index() / WARP_SIZE);
+    // The last warp, which is the least likely to have rows, empties the queue.
     if thread_index() >= THREADS - WARP_SIZE {
         let list = jobs.rows.get_mut();
         strided(4 * lane(), ServingMemory::MAX_ROWS, 4 * WARP_SIZE)
@@ -374,10 +389,10 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
         survey.load_lengths(memory);
     }
     block::sync();
-    let before_in_warp = if has_rows { survey.count_jobs(memory) } else { JobCounts::NONE };
+    let earlier_lane_jobs = if has_rows { survey.count_jobs(memory) } else { JobCounts::NONE };
     block::sync();
     if has_rows {
-        survey.claim_jobs(before_in_warp, memory, jobs, split);
+        survey.claim_jobs(earlier_lane_jobs, memory, jobs, split);
     }
     block::sync();
     jobs.first_job_claims.get().load(0) > 0

@@ -7,7 +7,7 @@ use crate::arch::{opaque, warp};
 use crate::primitives::region::ReadOnlyShared;
 use crate::primitives::{HistogramBucket, strided, warp_exclusive_sum, warp_inclusive_sum};
 
-/// Returns the count of coarse bucket `lane`, which is the sum of the 32 counts from `32 * lane` on.
+/// Returns the sum of the 32 counts from `32 * lane` on. Such a range of buckets is a *coarse bucket*.
 ///
 /// `loads_in_flight` is the number of vectors that are loaded at a time, and must be a constant: 2, 4 or 8. A
 /// larger number is faster, but each vector takes four registers.
@@ -24,8 +24,8 @@ pub(super) fn coarse_bucket_count(counts: ReadOnlyShared<u32>, lane: u32, loads_
         .sum()
 }
 
-/// Finds the bucket that holds the item of `rank` (counted from 1), where each lane is one bucket with
-/// `count` items. The bucket's index is 32 if there are fewer than `rank` items.
+/// Finds the bucket that holds the item of `rank` (counted from 1) in a histogram with one bucket per lane.
+/// `count` is the count of this lane's bucket. The returned index is 32 if there are fewer than `rank` items.
 ///
 /// # Safety
 ///
@@ -53,6 +53,7 @@ pub(super) unsafe fn find_bucket_of_rank<const N: u32>(
     if N == 1 {
         return find_lane_of_rank(counts.load(lane()), rank);
     }
+    // Each lane takes `N` adjacent buckets. If `N` is 4, the two vectors are the same.
     let vectors = [0, N - 4].map(|offset| counts.load16(N * lane() + offset).0);
     let lane_counts = || (0..N as usize).map(|i| vectors[i / 4][i % 4]);
     // `remaining` is the number of items between the end of the current bucket and the item of `rank`. It is
@@ -61,9 +62,11 @@ pub(super) unsafe fn find_bucket_of_rank<const N: u32>(
     let (mut signs, mut min_remaining) = (0, rank - 1);
     for count in lane_counts() {
         remaining = remaining.wrapping_sub(count);
+        // Shift the sign bit into `signs`. The `f32` only carries the bits.
         signs = push_sign_bit(signs, f32::from_bits(remaining));
         min_remaining = min_remaining.min(remaining);
     }
+    // A negative `remaining` is huge as a `u32`, so the minimum belongs to the bucket before the item's.
     let index = N * WARP_SIZE - warp::reduce_add(warp::FULL_MASK, signs.count_ones());
     HistogramBucket {
         index,

@@ -1,6 +1,9 @@
 //! The kernel for a [divided](super::assign) launch. A row that is not split is handled as in
-//! [`run`](super::run). A [split](super::split) row has three more possible [outcomes](JobOutcome). Each of
-//! them either ends the block's job, or leads to the next one:
+//! [`run`](super::run).
+//!
+//! The blocks of a [split](super::split) row normally write their candidates to the row's *slab* in the
+//! workspace, and the block that finishes last selects from them. If that fails, the job has one of three
+//! more [outcomes](JobOutcome). Each of these steps either ends the block's job, or leads to the next step:
 //!
 //! 1. [`RECOVER_PART`](JobOutcome::RECOVER_PART): a block selects from its own part of the row.
 //! 2. [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB): the last block selects from the items that all blocks
@@ -20,12 +23,12 @@ use cluster_topk_abi::params::ServingParams;
 impl JobOutcome {
     /// The other blocks of the row have finished, so this block must run the general path on the whole row.
     pub(super) const READ_ROW_ALONE: Self = Self(4);
-    /// The block cannot publish its candidates, because it has too many or has found a NaN on the fast path.
-    /// It must select from its own part of the row, using its
+    /// The block cannot write its candidates to the slab, because it has too many or has found a NaN on the
+    /// fast path. It must select from its own part of the row, using its
     /// [`RecoveryState`](super::memory::RecoveryState).
     pub(super) const RECOVER_PART: Self = Self(5);
-    /// The block is the last of its row, but cannot select from the published candidates in the normal way,
-    /// for example because they do not fit in its shared memory.
+    /// The block is the last of its row to finish, but cannot select from the slab in the normal way, for
+    /// example because the slab's candidates do not fit in its shared memory.
     pub(super) const RECOVER_SLAB: Self = Self(6);
 
     #[inline(always)]
@@ -41,6 +44,7 @@ impl JobOutcome {
 /// The conditions of [`run`](super::run) apply, except that the launch must be divided and have no clusters.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(parameter: Parameter<ServingParams>) {
+    // In the generic arguments below, `false` is `IN_CLUSTER` and `true` is `IS_DIVIDED`.
     let memory = &mut ServingBlockMemory::new();
     if !assign::list_jobs::<THREADS, true>(&parameter.get(), &mut memory.jobs, &mut memory.split) {
         return;

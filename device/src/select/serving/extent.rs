@@ -8,7 +8,7 @@ use cluster_topk_abi::params::{FastPathFlags, FastPathParams, SegmentForm, Servi
 /// The start and the length of a row.
 #[derive(Clone, Copy)]
 pub(super) struct RowExtent {
-    /// The offset of the row's first key within its row of the input buffer. Only the fast path uses it.
+    /// The number of keys to skip at the beginning of the input buffer's row. Only the fast path uses it.
     pub(super) start: u32,
     /// The number of keys that the arguments specify. The row is shorter if it would extend past the end of
     /// the input buffer.
@@ -33,11 +33,13 @@ impl RowExtent {
     /// `params` must describe live device memory, and `row` must be a row of the call.
     #[inline(always)]
     pub(super) unsafe fn for_any_row(params: &ServingParams, row: u32) -> Self {
+        // `fast_path.k` is 0 if the call has no fast path.
         if params.fast_path.k != 0 {
             return Self::for_fast_row(&params.fast_path, row);
         }
         let call = &params.call;
         let row = u64::from(row);
+        // `derived_size` returns an end offset for `SegmentForm::Windows`, and a length for `Strided`.
         let end = if call.segment_form == SegmentForm::Offsets {
             read_segment_scalar(&call.offsets, row + 1)
         } else {
@@ -61,11 +63,13 @@ impl RowExtent {
         if params.flags.intersects(FastPathFlags::WIDE_LENGTHS.union(FastPathFlags::WIDE_STARTS)) {
             return Self::for_fast_row_64(params, row);
         }
+        // The `true` asks for the length to be loaded, if the call has lengths in device memory.
         let stored = StoredLength::load(params, row, true);
         if !params.flags.contains(FastPathFlags::STARTS) {
             return Self { start: 0, len: stored.key_count(params, 0) };
         }
         let start = Global::<u32>::new(params.starts, u64::MAX).load(row.into());
+        // A negative start counts as 0.
         let start = if start & params.start_sign_mask == 0 { start } else { 0 };
         Self {
             start,
@@ -130,6 +134,7 @@ impl StoredLength {
             .saturating_sub(self.subtracted_keys)
             .saturating_sub(keys_before_row)
             .min(params.max_len);
+        // The flag `SIGNED_LENGTHS` is bit 31, so it also serves as the mask of the sign bit.
         if self.raw_length & params.flags.intersection(FastPathFlags::SIGNED_LENGTHS).bits() == 0 {
             len
         } else {

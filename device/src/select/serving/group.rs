@@ -58,8 +58,9 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     /// Returns the index of this block's cluster in the grid, or the block's own index without `IN_CLUSTER`.
     #[inline(always)]
     pub(super) fn cluster_index() -> u32 {
-        // A shift is cheaper than `%clusterid`, for which the assembler emits a division. `opaque` makes each
-        // path recompute the index, so that no path keeps it in a register for another.
+        // Divide by the cluster size with a shift. That is cheaper than `%clusterid`, for which the assembler
+        // emits a division. `opaque` makes the compiler recompute the index at each call, instead of keeping
+        // it in a register.
         opaque(thread::block_index())
             .wrapping_shr((opaque(Self::whole_cluster().size) - 1).count_ones() * u32::from(IN_CLUSTER))
     }
@@ -177,7 +178,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     }
 
     /// Returns the minimum and the maximum over all threads of the group. In a cluster, this overwrites the
-    /// block's [published](Self::publish) words.
+    /// words that the block has passed to [`publish`](Self::publish).
     ///
     /// # Safety
     ///
@@ -210,8 +211,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         if self.size <= 4 {
             return reduce_published(memory);
         }
-        // In a large cluster only one warp reads the other blocks' results. If every warp read them, that
-        // would take longer than the extra barrier.
+        // In a large cluster only one warp reads the other blocks' results, and passes them on to its block.
+        // The extra barrier takes less time than the remote reads of all warps would.
         let packed = memory.group_min_max.get_mut();
         if thread_index() < WARP_SIZE {
             let BiasedMinMax { min, biased_max } = reduce_published(memory);
@@ -257,6 +258,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         counter: ReadOnlyShared<u32>,
         memory: &GroupExchange,
     ) -> GroupCandidateSummary {
+        // Each lane reads the bound of one block.
         let [min, max, admits_all, _] = self.published_by(lane() & (self.size - 1), memory);
         let block_summary = GroupCandidateSummary {
             bucket_range: [min, max],
@@ -283,7 +285,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         block_summary
     }
 
-    /// Sums `counts[lane]` over all blocks of the group. `counts` has one element for each of the 32 lanes.
+    /// Returns the count of bucket `lane()`, summed over all blocks of the group. `counts` is a histogram
+    /// with one bucket for each of the 32 lanes.
     ///
     /// # Safety
     ///
@@ -301,7 +304,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         GroupSum { total: counts.load(lane()), prefix: 0 }
     }
 
-    /// Sums `counts[lane]` over a cluster of at most `N` blocks, with all loads in flight together.
+    /// Implements [`sum_lane_count`](Self::sum_lane_count) for a cluster of at most `N` blocks, with all
+    /// loads in flight together.
     ///
     /// # Safety
     ///
@@ -336,7 +340,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
             return counts;
         }
         let (totals, prefixes) = (sums.total.get_mut(), sums.prefix.get_mut());
-        // Each lane loads from a different block, so that all loads are in flight together. A scan across the
+        // A cluster has at most 16 blocks. Each half of a warp handles four counts, and each of its 16 lanes
+        // loads them from a different block, so that all loads are in flight together. A scan across the 16
         // lanes then adds up the blocks.
         let rank = lane() % ServingMemory::MAX_MEMBERS;
         for first in strided(thread_index() / WARP_SIZE * 8, counts.len(), const { THREADS / WARP_SIZE * 8 })

@@ -7,11 +7,11 @@
 //! rank each item within its bucket
 //! ```
 //!
-//! The indexers of sparse attention select long runs of adjacent keys, so a bucket may have an item for each
-//! of its indices. A bucket is *dense* if it has at least one item per 32 indices. An item of a dense bucket
-//! sets its bit in the bucket's bitmap, and finds its rank by counting the lower bits. The items of any other
-//! bucket compare their indices with each other. Either way, an item reads at most one word per 32 indices of
-//! its bucket, and all bitmaps together take at most one word per item.
+//! With sparse attention, the selected keys often form long runs of adjacent indices, so a bucket may have an
+//! item for each of its indices. A bucket is *dense* if it has at least one item per 32 indices. An item of a
+//! dense bucket sets its bit in the bucket's bitmap, and finds its rank by counting the lower bits. The items
+//! of any other bucket compare their indices with each other. Either way, an item reads at most one word per
+//! 32 indices of its bucket, and all bitmaps together take at most one word per item.
 
 use super::{lane, thread_index};
 use crate::arch::shared::Shared;
@@ -83,6 +83,7 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
         let buckets = words.slice(WARP_SIZE, Self::BUCKETS);
         let bitmaps = words.slice(WARP_SIZE + Self::BUCKETS, item_count.next_multiple_of(4));
         let grouped_indices = words.slice(WARP_SIZE + Self::BUCKETS + bitmaps.len(), item_count);
+        // Use the narrowest buckets that cover `max_index`, but at least 32 indices per bucket.
         let bucket_shift = (32 - Self::BUCKETS.ilog2()).saturating_sub(max_index.leading_zeros()).max(5);
         // `opaque` keeps the compiler from recomputing the mask at each use.
         let bitmap_word_mask = opaque(!u32::MAX.wrapping_shl(bucket_shift - 5));
@@ -151,10 +152,12 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
     unsafe fn scan_counts(self) {
         let thread = thread_index();
         let counts = self.buckets.load16(4 * thread).0;
+        // Lane `i` loads the count of warp `i` if that warp precedes this one, and gets 0 otherwise.
         let earlier_warp_count = self.warp_counts.load_if_below(lane(), lane(), thread / WARP_SIZE, 0);
         let mut start =
             warp::reduce_add(warp::FULL_MASK, earlier_warp_count) + warp_exclusive_sum(counts.iter().sum());
         let buckets = counts.map(|count| {
+            // A bucket is dense if it has at least as many items as its bitmap has words.
             let bucket = IndexBucket::new(start, count > self.bitmap_word_mask);
             start += count;
             bucket.0
@@ -165,7 +168,7 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
     /// Returns how many of the grouped indices are smaller than `index`, which must be one of them.
     ///
     /// The result is less than the number of items, even if an index occurs twice because the keys have
-    /// changed.
+    /// changed while the kernel runs.
     #[inline(always)]
     pub(super) fn rank(self, index: u32) -> u32 {
         let bucket = IndexBucket(self.buckets.load(self.bucket_of(index)));

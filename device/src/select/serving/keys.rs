@@ -8,9 +8,10 @@ pub(super) const VECTORS_PER_BATCH: usize = 4;
 
 /// The minimum and the maximum of a set of ordered keys.
 ///
-/// A bias is added to each key before the maximum is taken. The largest keys, such as the worst infinity,
-/// then wrap around to small values, which excludes them from the maximum. The caller subtracts the bias
-/// afterwards.
+/// A bias is added to each key before the maximum is taken. The largest ordered keys, such as that of the
+/// worst infinity, then wrap around to small values, which excludes them from the maximum. The caller
+/// subtracts the bias afterwards. With a bias of 0, which most callers use, `biased_max` is the plain
+/// maximum.
 #[derive(Clone, Copy)]
 pub(super) struct BiasedMinMax {
     pub(super) min: u32,

@@ -9,22 +9,32 @@
 //! modules in this folder are shared by both paths, and [`memory`] says who owns each part of shared memory.
 //! Launches in which several blocks share a row without a cluster use a separate kernel, [`divided`].
 //!
-//! A *group* is the block or the cluster that works on a row. Items are always ordered by key and then by
-//! [tie-break preference](crate::primitives::ties), so the steps are the same for every contract.
+//! Items are always ordered by key and then by [tie-break preference](crate::primitives::ties), so the steps
+//! are the same whether or not the call asks for deterministic ties.
 //!
 //! The kernel has two forms, which differ only in the last step of each path. The *ascending form* writes the
 //! items in index order. The other form writes them sorted by key, or in whichever order is fastest.
 //!
 //! Two rules apply throughout the code:
 //!
-//! * One warp computes the values that are the same for all warps, and leaves them in shared memory. An
-//!   instruction that all 32 warps of a block execute takes eight cycles.
+//! * One warp computes the values that are the same for all warps, and leaves them in shared memory. This
+//!   saves time, because an instruction that all 32 warps of a block execute takes eight cycles.
 //! * A value that lives across a branch is always fully initialised, so it is not an `Option` or an enum with
 //!   fields. If a part of it could be undefined, the assembler would reserve that part's registers for the
 //!   whole loop over the jobs.
 //!
 //! If the keys change while the kernel runs, or the lengths change during a divided launch, the result is
 //! arbitrary, but every loop terminates and no access is out of bounds.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | group | the block or the cluster that works on a row |
+//! | peers | the other blocks of a block's cluster |
+//! | split row | a row that several blocks of a divided launch share; see [`split`] |
+//! | splitter | the histogram bucket that contains the k-th key |
+//! | winners | the items of the splitter that are selected |
+//! | compiler | rustc, which emits PTX. [`opaque`](crate::arch::opaque) hides a value from its optimiser |
+//! | assembler | ptxas, which turns the PTX into machine code and allocates the registers |
 
 mod assign;
 mod bucket_search;
@@ -80,16 +90,18 @@ impl JobOutcome {
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
     let memory = &mut ServingBlockMemory::new();
+    // Try the cheapest case first: a short row whose address follows from the block's index.
     let (mut outcome, mut loaded_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
     if outcome == JobOutcome::DONE {
         return;
     }
     // Each step reloads the parameter and the job, so that neither occupies registers during the other steps.
+    // The generic argument `false` in the calls below is `IS_DIVIDED`.
     let is_assigned_by_length =
         || !IN_CLUSTER && parameter.get().fast_path.flags.contains(FastPathFlags::ASSIGNED_BY_LENGTH);
     let job = |jobs: &JobQueue, extent| {
         if is_assigned_by_length() {
-            // The constant `reader` tells the compiler that the row is not split.
+            // No row is split in this kernel. Setting `reader` to a constant tells the compiler so.
             RowJob { reader: RowReader::SINGLE_BLOCK, ..jobs.current.load() }
         } else {
             RowJob::for_this_group::<THREADS, IN_CLUSTER>(extent)

@@ -23,7 +23,7 @@ pub(super) fn pack_item(value: u32, preference: u32) -> u64 {
     u64::from(value) << 32 | u64::from(preference)
 }
 
-/// An unpacked item together with its rank. The best item has rank 0.
+/// The two halves of a [packed item](pack_item), together with its rank. The best item has rank 0.
 #[derive(Clone, Copy)]
 pub(super) struct RankedItem {
     /// The item's position in the unsorted array.
@@ -55,15 +55,17 @@ pub(super) unsafe fn for_each_ranked<const THREADS: u32>(
         let item = items.load(slot.min(slots.end - 1));
         let mut better_count = 0;
         for batch_start in strided(lane_in_item, items.len(), LOADS_IN_FLIGHT * LANES_PER_ITEM) {
+            // A slot past the end is not loaded. It reads as `u64::MAX`, so it never counts as better.
             for other_slot in (0..LOADS_IN_FLIGHT).map(|i| batch_start + i * LANES_PER_ITEM) {
                 better_count +=
                     u32::from(items.load_if_below(other_slot, other_slot, items.len(), u64::MAX) < item);
             }
         }
+        // Sum the counts of the item's eight lanes.
         let rank = [1, 2, 4].into_iter().fold(better_count, |sum: u32, lane_mask| {
             sum + warp::shuffle_xor(warp::FULL_MASK, sum, lane_mask)
         });
-        // Each iteration uses a different lane of the item's lanes, so that no thread visits two items.
+        // In iteration `i`, lane `i` of the item's eight lanes calls `visit`, so no thread visits two items.
         if lane_in_item == (first - slots.start) / items_per_iteration && slot < slots.end {
             visit(RankedItem { slot, value: (item >> 32) as u32, preference: item as u32, rank });
         }

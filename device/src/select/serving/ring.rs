@@ -24,8 +24,9 @@ pub(super) const LANE_SPAN_WORDS: u32 = 4 * (VECTORS_PER_CHUNK - WARP_SIZE + 1);
 /// Starts copying this lane's vectors of the chunk that begins at vector `chunk_start` of `keys`. `buffer`
 /// must point at this lane's first vector.
 ///
-/// In a partial chunk, vector `end - 1` is copied in place of the vectors from `end` on. If the whole chunk
-/// is past `end`, an empty group of copies is committed.
+/// `end` is the number of vectors in `keys`. In a partial chunk, vector `end - 1` is copied in place of the
+/// vectors from `end` on. Every call commits one `cp.async` group, even if it has nothing to copy, so that
+/// the caller can wait for a chunk by counting groups.
 #[inline(always)]
 pub(super) fn request_chunk<K: Key>(keys: Global<K>, chunk_start: u32, end: u32, buffer: Shared<u32>) {
     if chunk_start + VECTORS_PER_CHUNK <= end {
@@ -58,6 +59,7 @@ pub(super) fn for_each_lane_vector(
     buffer: Shared<u32>,
     visit: impl Fn(Shared<u32>, u32),
 ) {
+    // `opaque` keeps the compiler from unrolling the loop.
     for offset in strided(0, opaque(VECTORS_PER_CHUNK), WARP_SIZE) {
         visit(buffer.slice(4 * offset, 4), (chunk_start + lane() + offset).min(end - 1));
     }

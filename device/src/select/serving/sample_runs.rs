@@ -5,8 +5,8 @@ use crate::arch::Vec16;
 use crate::arch::global::Global;
 use crate::primitives::ordered_key::Key;
 
-/// The number of keys in a run, which makes whole memory sectors. With shorter runs, a sample of the same
-/// size would need more memory requests.
+/// The number of keys in a run. A run is as long as a whole number of 32-byte memory sectors. With shorter
+/// runs, a sample of the same size would need more memory requests.
 pub(super) const KEYS_PER_RUN: u32 = 32;
 /// A thread samples four keys in each *round*. This is the number of rounds whose loads are in flight
 /// together.
@@ -18,12 +18,13 @@ pub(super) fn hash_to_range(hash: u32, count: u32) -> u32 {
     ((u64::from(hash) * u64::from(count)) >> 32) as u32
 }
 
-/// Starts loading the four keys from `index` on, if `index < end`. The keys are returned packed as in memory,
-/// so 16-bit keys fill only the first two words.
+/// Starts loading the four keys from `index` on, or returns zeros if `index >= end`. The keys are returned
+/// packed as in memory, so 16-bit keys fill only the first two words.
 ///
 /// `index` must be a multiple of four, and `keys` must be aligned to 16 bytes.
 #[inline(always)]
 pub(super) fn load_four_keys<K: Key>(keys: Global<K>, index: u32, end: u32) -> Vec16 {
+    // Both loads are predicated on `index < end`. "Once" is a cache hint that the keys are not read again.
     if K::BYTES == 4 {
         return keys.load16_once_if_below(index.into(), index, end);
     }

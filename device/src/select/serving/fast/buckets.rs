@@ -25,8 +25,8 @@ pub(super) struct FastBuckets<const COUNT: u32> {
 impl<const COUNT: u32> FastBuckets<COUNT> {
     const LAST_BUCKET: f32 = (COUNT - 1) as f32;
 
-    /// Returns buckets whose range ends at `max`, and in which the keys from `max - span` to `max` cover the
-    /// given `fraction` of the range.
+    /// Returns buckets whose range has `max` at its top. The keys from `max - span` to `max` cover the upper
+    /// `fraction` of the range.
     #[inline(always)]
     pub(super) fn from_max_and_span(max: f32, span: f32, fraction: f32) -> Self {
         let scale = fraction * reciprocal(span);
@@ -41,6 +41,7 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
     #[inline(always)]
     pub(super) fn zoom_into(self, bucket: u32) -> Self {
         let zoom_factor = 0.75 * Self::LAST_BUCKET;
+        // The middle of `bucket`, on the scale where 0 is the bottom of the range and 1 is the top.
         let middle = multiply_add(bucket as f32, -1.0 / Self::LAST_BUCKET, 1.0);
         let zoomed = Self {
             scale: self.scale * zoom_factor,
@@ -59,8 +60,8 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
         [self.scale.to_bits(), self.offset.to_bits()]
     }
 
-    /// Returns an opaque copy, so that the compiler recomputes the keys' buckets instead of keeping earlier
-    /// results in registers.
+    /// Returns the same buckets, but hides that from the compiler. It then computes each key's bucket again,
+    /// instead of keeping earlier results in registers.
     #[inline(always)]
     pub(super) fn rematerialize(self) -> Self {
         Self { scale: f32::from_bits(opaque(self.scale.to_bits())), ..self }

@@ -10,7 +10,8 @@ use cluster_topk_abi::params::{FastPathParams, SmemSpan};
 pub(super) struct FastSortMemory {
     /// The items that the leader has gathered.
     pub(super) items: SharedRegion<u64>,
-    /// The byte offset of the slot area, which the bucket sort uses as its buffer.
+    /// The byte offset of the [slot area](crate::select::serving::memory), the large region at the end of
+    /// shared memory. The bucket sort uses it as its buffer.
     slots_offset: u32,
     pub(super) sample_sort: SampleSortMemory,
 }
@@ -20,7 +21,8 @@ pub(super) struct SampleSortMemory {
     pub(super) sample: SharedRegion<u64>,
     /// The items of `sample` in sorted order. They are the boundaries between the buckets.
     pub(super) sorted_sample: SharedRegion<u64>,
-    /// One word per bucket. It first counts the bucket's items, and later holds `end << 16 | start`.
+    /// One word per bucket. It first counts the bucket's items, and later holds the bucket's range of
+    /// offsets, as `end << 16 | start`.
     pub(super) bucket_starts: SharedRegion<u32>,
 }
 
@@ -33,12 +35,13 @@ impl SampleSortMemory {
     /// The conditions of [`FastSortMemory::new`] apply.
     #[inline(always)]
     const unsafe fn new() -> Self {
-        let (mut area, max_sample_len) =
+        // A block has at most 1,024 threads.
+        let (mut arena, max_sample_len) =
             (SharedArena::PER_PATH, 1024 * SORT_ITEMS_PER_THREAD as u32 / SAMPLE_STEP);
         Self {
-            sample: area.alloc(max_sample_len),
-            sorted_sample: area.alloc(max_sample_len),
-            bucket_starts: area.alloc(max_sample_len + 1),
+            sample: arena.alloc(max_sample_len),
+            sorted_sample: arena.alloc(max_sample_len),
+            bucket_starts: arena.alloc(max_sample_len + 1),
         }
     }
 }

@@ -6,14 +6,18 @@
 //! Those of them that are selected are the *winners*. If the fast path cannot handle a row, such as one with
 //! a NaN, it writes nothing and leaves the row to the general path.
 //!
-//! If the k-th key has too many ties to rank, the ties are taken in tie-break order instead; see [`plateau`].
-//! For sorted output, the leader finally gathers all items and [sorts](sorted) them.
+//! A *plateau* is a k-th key that has too many ties to rank. The ties are then taken in tie-break order
+//! instead; see [`plateau`]. For sorted output, the leader finally gathers all items and [sorts](sorted)
+//! them.
 //!
 //! The fast path represents a key in two ways:
 //!
 //! * A *normalised key* is an `f32`, negated if the call selects the smallest keys, so larger is better.
 //! * An *item value* is a `u32` for which smaller is better. It is used for [ranking](super::rank) and
 //!   sorting.
+//!
+//! A row is read in aligned vectors of 16 bytes, so its first vector may start with a *head* of keys that do
+//! not belong to the row. A key's *position* counts the head, and its *index* does not.
 
 mod buckets;
 mod long;
@@ -39,15 +43,17 @@ use row::FastRow;
 pub(super) use row::normalized_to_ordered;
 pub(super) use sorted::write_sorted;
 
-/// Selects from a short row of a launch with [direct addressing](FastPathFlags::DIRECT_ADDRESSING), which is
-/// the case that takes the fewest instructions.
+/// Selects from a short row whose address follows from the block's index alone, which is called
+/// [direct addressing](FastPathFlags::DIRECT_ADDRESSING). This case takes the fewest instructions.
 ///
 /// This inlines two extra copies of [`short::select`] into the kernel, one for aligned rows and one for
 /// unaligned rows. Neither contains the code for row starts and job lists.
 ///
-/// In a launch without direct addressing, the outcome is [`JobOutcome::TRY_FAST_PATH`]. The outcome is the
-/// same if the row's length is loaded before its keys and is too large for the registers. Only then is the
-/// returned extent known, so that [`select`] need not load it again.
+/// The outcome is [`JobOutcome::TRY_FAST_PATH`] in two cases:
+///
+/// * The launch does not have direct addressing.
+/// * The row's length was loaded before its keys, and is too large for the registers. This is the only case
+///   in which the returned extent is known. It saves [`select`] from loading the extent again.
 ///
 /// # Safety
 ///
@@ -63,14 +69,15 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
     if !fast_params.flags.contains(FastPathFlags::DIRECT_ADDRESSING) {
         return (JobOutcome::TRY_FAST_PATH, RowExtent::UNKNOWN);
     }
-    // Direct addressing excludes a row map and starts. Clearing their flags lets the compiler drop their
-    // code.
+    // A launch with direct addressing has neither per-row starts nor a row map for its page table. Clearing
+    // their flags lets the compiler drop their code.
     let fast_params =
         &FastPathParams { flags: fast_params.flags.difference(FastPathFlags::ROW_MAP), ..fast_params }
             .without_starts();
     let row_index = ServingGroup::<THREADS, IN_CLUSTER>::cluster_index();
     let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(fast_params, parameter, row_index);
-    // The length is loaded in a branch, so that a launch with early loads does not wait for it.
+    // If `early_load_len` is not 0, `short::select` loads that many keys together with the length. Otherwise
+    // the length is needed first. It is loaded in a branch, so that the other launches do not wait for it.
     if fast_params.early_load_len == 0 {
         let extent = RowExtent::for_fast_row(fast_params, row_index);
         row.len = extent.len;
@@ -81,16 +88,19 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
     if fast_params.flags.contains(FastPathFlags::UNALIGNED) {
         row.align();
         if !short::fits_in_registers(&row) {
-            // The row does not fit in the registers together with its head. Without a head, the vectors are
-            // misaligned, so all keys are loaded one by one.
+            // The row and its head do not fit in the registers together, so drop the head. The vectors are
+            // then misaligned, and all keys are loaded one by one.
             row.head_len = 0;
         }
         // An unaligned launch with direct addressing has no page table or offsets in memory. Telling the
-        // compiler so frees the registers that the head needs.
+        // compiler so frees the registers that the head needs. A `page_shift` of 31 means that there are no
+        // pages.
         let flags = fast_params
             .flags
             .difference(FastPathFlags::PAGE_TABLE | FastPathFlags::SMALL_PAGES | FastPathFlags::WIDE_ENTRIES);
         let params_without_table = &FastPathParams { flags, table: 0, page_shift: 31, ..*fast_params };
+        // The 2 is `spare_vectors`: in addition to the keys, there are free registers for two 16-byte
+        // vectors.
         return (short::select(row.with_fast_params(params_without_table), 2, memory), RowExtent::UNKNOWN);
     }
     let aligned_params = &FastPathParams {
@@ -120,9 +130,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
         flags: fast_params.flags.difference(FastPathFlags::DIRECT_ADDRESSING),
         ..fast_params
     };
+    // `k` is 0 if the call has no fast path.
     if fast_params.k == 0 {
         return JobOutcome::USE_GENERAL_PATH;
     }
+    // Keep the row's values out of the assembler's few uniform registers, where their loads would not
+    // overlap.
     let row_index = as_non_uniform(job.row);
     let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(fast_params, parameter, row_index);
     row.load_row_map_entry();
@@ -136,6 +149,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
         // If a split row fits in the registers of one block, the first block handles it alone.
         JobOutcome::DONE
     } else {
+        // The 4 is `spare_vectors`.
         let outcome = short::select(row, 4, memory);
         if IS_DIVIDED && outcome == JobOutcome::USE_GENERAL_PATH {
             JobOutcome::READ_ROW_ALONE

@@ -14,8 +14,10 @@ use crate::primitives::vectors::f32_to_key;
 use cluster_topk_abi::params::FastPathFlags;
 use core::array::from_fn;
 
-/// Translates the indices of one row, either through the row's page-table entries or by adding its offset.
-/// Without a page table, the row counts as a single page whose entry is the offset.
+/// Translates the indices of one row, either through the row's page table or by adding the row's offset.
+///
+/// A page table has an *entry* for each page of `1 << page_shift` adjacent indices. Without a page table, the
+/// row counts as a single page whose entry is the offset.
 #[derive(Clone, Copy)]
 pub(super) struct FastIndexMap {
     translation: PageTranslation,
@@ -37,6 +39,7 @@ impl FastIndexMap {
     /// Returns the number of pages that the first `len` keys of the row occupy.
     #[inline(always)]
     pub(super) fn page_count(self, len: u32) -> u32 {
+        // `offset_in_page(u32::MAX)` is the page size minus one, so this rounds up.
         self.page_of(len + self.offset_in_page(u32::MAX))
     }
 
@@ -73,8 +76,8 @@ impl FastIndexMap {
         )
     }
 
-    /// Prefetches the page entries for the indices `first..end`. All `threads` threads of the block call
-    /// this, and each prefetches different sectors.
+    /// Prefetches the page entries for the indices `first..end`. All threads of the block call this, and each
+    /// prefetches different memory sectors. `threads` is the size of the block.
     #[inline(always)]
     pub(super) fn prefetch(self, first: u32, end: u32, threads: u32) {
         if self.has_table() {
@@ -95,6 +98,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
     pub(super) fn index_map(&self) -> FastIndexMap {
         let fast_params = self.fast_params;
         let mut table_row = self.row_index;
+        // A row map says which row of the page table each row of keys uses.
         if self.has_flag(FastPathFlags::ROW_MAP) {
             table_row =
                 self.row_map().table_row(self.row_index, self.row_map_entry, fast_params.last_table_row);
@@ -103,6 +107,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         let table = unsafe { ScalarReader::new(fast_params.table_entries()) };
         let translation = PageTranslation {
             entries: table.skip_words(u64::from(table_row) * u64::from(fast_params.table_pitch)),
+            // The factor by which an entry is multiplied. An offset is added as it is, so its factor is 1.
             page_size: 1u32.wrapping_shl(if self.has_flag(FastPathFlags::PAGE_TABLE) {
                 fast_params.page_shift
             } else {
@@ -124,14 +129,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
             if !self.has_flag(FastPathFlags::MAPS_INDICES) {
                 return items.map(|item| item.index);
             }
+            // `rematerialize` makes the compiler compute the map here, instead of keeping it in registers.
             let map = self.rematerialize().index_map();
             let entries = items.map(|item| map.load_entry_if(map.page_of(item.index), item.is_valid));
             from_fn(|i| map.translate(items[i].index, entries[i]))
         });
     }
 
-    /// Writes `items` to every output that the call has. If the call writes 32-bit indices, `translated` is
-    /// called to supply them.
+    /// Writes `items` to every output that the call has. If the call writes 32-bit indices, this calls
+    /// `translated` to get their translated values.
     #[inline(always)]
     fn write_translated<const N: usize>(
         &self,
@@ -140,6 +146,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
     ) {
         let fast_params = self.fast_params;
         if self.has_flag(FastPathFlags::NARROW_INDICES) {
+            // The call writes 32-bit indices. The "raw" indices are the untranslated ones.
             let translated = translated();
             store_valid_items(self.output_row(fast_params.indices_out), items, |i| translated[i]);
             if self.has_flag(FastPathFlags::WRITE_RAW_INDICES) {
@@ -174,6 +181,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
             let keys = self.keys_by_index();
             items.map(|item| keys.load(if item.is_valid { item.index.into() } else { 0 }))
         } else {
+            // Multiplying by `sign` undoes the normalisation.
             items.map(|item| f32_to_key(item.key * self.sign(), self.is_f16()))
         };
         store_valid_items(self.output_row(self.fast_params.keys_out), items, |i| keys[i]);
@@ -223,6 +231,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
     #[inline(always)]
     pub(super) fn write_batch<const N: usize>(&self, items: [FastOutputItem; N], translated: [u32; N]) {
         if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
+            // Reload the parameters here, so that those of the other outputs occupy no registers outside this
+            // branch.
             self.row
                 .with_fast_params(&self.row.parameter.get().fast_path)
                 .rematerialize()
@@ -243,8 +253,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
         store_valid_items(self.indices, items, |i| translated[i]);
     }
 
-    /// Fills the output row after its `count` items and writes `count` itself, if the call asks for either.
-    /// All threads of one block call this.
+    /// Pads the output row after its `count` items, and writes `count` to the array of item counts, if the
+    /// call asks for either. All threads of one block call this.
     #[inline(always)]
     pub(super) fn finish_row(&self, count: u32) {
         if count < self.row.fast_params.fill_or_count_below {

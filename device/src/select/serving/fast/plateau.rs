@@ -67,6 +67,7 @@ impl PlateauPortion {
                 );
             }
             group.sync();
+            // Lane `i` reads the counts of block `i`.
             let Vec16([better, ties, peer_is_neg_infinity, _]) = if lane() < group.size {
                 ServingGroup::<THREADS, IN_CLUSTER>::load16_from_block(
                     ReadOnlyShared::new(published_counts),
@@ -94,7 +95,9 @@ impl PlateauPortion {
         } else {
             0
         };
-        let selected_before = |tie: u32| tie.saturating_sub(first_selected_tie).min(total_selected_ties);
+        // Returns how many ties are selected among the row's first `tie_count` ties.
+        let selected_before =
+            |tie_count: u32| tie_count.saturating_sub(first_selected_tie).min(total_selected_ties);
         Self {
             contains_kth_key: (total_better <= k) & ((missing_items == 0) | is_plateau_neg_infinity),
             selected_ties: selected_before(earlier_ties + counts.tie_count) - selected_before(earlier_ties),

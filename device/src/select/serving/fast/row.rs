@@ -55,20 +55,20 @@ pub(super) struct FastRow<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     /// The whole kernel parameter, for the settings that few calls use, and for reloading `fast_params`.
     pub(super) parameter: Parameter<ServingParams>,
     pub(super) row_index: u32,
-    /// The number of keys in the buffer's row that precede this row's first key.
+    /// The number of keys to skip at the beginning of the input buffer's row.
     pub(super) start: u32,
     /// The number of keys in the first vector that precede the row's first key.
     pub(super) head_len: u32,
     pub(super) len: u32,
-    /// The low 32 bits of this row's entry in the page table's row map, if there is a row map. The load may
-    /// still be in flight.
+    /// The low 32 bits of this row's entry in the *row map*, an optional array that says which row of the
+    /// page table each row of keys uses. The load may still be in flight.
     pub(super) row_map_entry: u32,
     key: PhantomData<K>,
 }
 
 impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THREADS, IN_CLUSTER> {
-    /// Returns row `row_index` before its extent is known. Its `len` is the number of keys that may be loaded
-    /// early, together with the actual length.
+    /// Returns row `row_index` before its length has been loaded. `len` is set to the number of keys that may
+    /// be loaded without waiting for the length: either the maximum length, or 0.
     ///
     /// # Safety
     ///
@@ -211,7 +211,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         FastRow { fast_params, parameter, row_index, start, head_len, len, row_map_entry, key }
     }
 
-    /// Converts a key to `f32`. The key's bits must be left-aligned in `bits`.
+    /// Converts a key to `f32`. A 16-bit key must be in the upper half of `bits`.
     #[inline(always)]
     pub(super) fn bits_to_f32(&self, bits: u32) -> f32 {
         key_bits_to_f32(bits, self.is_f16())
@@ -228,7 +228,8 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         if self.has_flag(FastPathFlags::SMALLEST) { -1.0 } else { 1.0 }
     }
 
-    /// Returns the normalised key for a key whose bits are left-aligned in `bits`. Both zeros become +0.
+    /// Returns the normalised key for `bits`, in which a 16-bit key must be in the upper half. Both zeros
+    /// become +0.
     #[inline(always)]
     pub(super) fn normalize_key(&self, bits: u32) -> f32 {
         multiply_add(self.bits_to_f32(bits), self.sign(), 0.0)
@@ -241,18 +242,21 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
         indices.map(|index| left_aligned_bits(keys.load(index.into()))).map(|bits| self.normalize_key(bits))
     }
 
-    /// Returns the magnitude from which a key counts as an outlier, which would stretch the range of the
-    /// buckets.
+    /// Returns the smallest magnitude at which a key counts as an outlier. Outliers are ignored when the
+    /// range of the buckets is chosen, because they would stretch it.
     ///
     /// Models use such keys to mask an entry or to force its selection. They typically use the largest `f16`,
-    /// or 1e9. The limit of 9e8 also covers 1e9 rounded to `bf16`.
+    /// or 1e9. The limit of 9e8 is a little lower, so that 1e9 still reaches it after rounding to `bf16`.
     #[inline(always)]
     pub(super) fn outlier_magnitude(&self) -> f32 {
         if self.is_f16() { 65_504.0 } else { 9e8 }
     }
 
+    /// Returns the mapping between this row's indices and their
+    /// [tie-break preferences](crate::primitives::ties).
     #[inline(always)]
     pub(super) fn preference(&self) -> TiePreference {
+        // The tie-break flag has the same bit in `FastPathFlags` as in `Flags`.
         TiePreference::from_flags(Flags::from_bits_retain(self.fast_params.flags.bits()), self.len)
     }
 

@@ -36,6 +36,7 @@ pub(super) const PADDING_ITEMS: u32 = 3;
 pub(super) unsafe fn has_many_ties(items: ReadOnlyShared<u64>) -> bool {
     // An odd stride spreads the lanes over the banks of shared memory.
     let slot = (lane() * ((items.len() / WARP_SIZE) | 1)).min(items.len() - 1);
+    // Load only the upper half of the item, which is its item value.
     let value = items.cast::<u32>().load(2 * slot + 1);
     let next_lane_value = warp::shuffle(warp::FULL_MASK, value, (lane() + 1) % WARP_SIZE);
     warp::ballot(warp::FULL_MASK, value == next_lane_value).count_ones() >= WARP_SIZE / 4
@@ -43,8 +44,9 @@ pub(super) unsafe fn has_many_ties(items: ReadOnlyShared<u64>) -> bool {
 
 /// The sample sort, as the fallback of the bucket sort.
 pub(super) struct BlockSampleSort<'m> {
-    /// The bucket sort is skipped if the item values span more than this and `has_enough_items` is true.
+    /// The bucket sort is skipped if the item values span more than this, and `has_enough_items` is true.
     pub(super) max_bucket_sort_span: u32,
+    /// Whether there are enough items for the sample sort to be used in place of the bucket sort.
     pub(super) has_enough_items: bool,
     pub(super) scratch: &'m mut SharedRegion<u64>,
     pub(super) memory: &'m mut SampleSortMemory,
@@ -83,6 +85,7 @@ unsafe fn sort<const THREADS: u32>(
     let (thread, count, sample_len) = (thread_index(), items.len(), items.len() / SAMPLE_STEP);
     let (grouped, starts) = (scratch.get_mut(), bucket_starts.get_mut());
     let slot_of = |i: usize| thread + i as u32 * THREADS;
+    // Take one item from each `SAMPLE_STEP` adjacent items, and sort these by ranking them.
     if thread < sample_len {
         sample
             .get_mut()
@@ -97,6 +100,7 @@ unsafe fn sort<const THREADS: u32>(
     });
     block::sync();
 
+    // Find each item's bucket, and compute where the buckets start. Slots from `count` on are not loaded.
     let thread_items: [u64; SORT_ITEMS_PER_THREAD] =
         from_fn(|i| items.load_if_below(slot_of(i), slot_of(i), count, 0));
     let buckets = count_below(thread_items, sorted_sample.get().slice(0, sample_len));
@@ -110,9 +114,11 @@ unsafe fn sort<const THREADS: u32>(
     }
     block::sync();
     // Move each item to its bucket in `grouped`. That frees `items`, so each of its slots temporarily holds
-    // the extent of the bucket to which the slot belongs. The extent goes in the upper half, which leaves a
-    // valid index, 0, in the lower half: if an item occurs twice, one such word is never overwritten by an
-    // item.
+    // the extent (`end << 16 | start`) of the bucket to which the slot belongs.
+    //
+    // The extent goes in the upper half of the slot. If an item occurs twice, both copies get the same rank,
+    // and one slot keeps its extent. The lower half of that slot is then read as an index, and 0 is a valid
+    // one.
     (0..SORT_ITEMS_PER_THREAD).filter(|&i| slot_of(i) < count).for_each(|i| {
         let extent = starts.load(buckets[i]);
         let slot = (extent & 0xffff) + slots_in_bucket[i];
@@ -124,6 +130,7 @@ unsafe fn sort<const THREADS: u32>(
     }
     block::sync();
 
+    // Rank each item within its bucket.
     let extents: [u32; SORT_ITEMS_PER_THREAD] =
         from_fn(|i| (items.load_if_below(slot_of(i), slot_of(i), count, 0) >> 32) as u32);
     block::sync();

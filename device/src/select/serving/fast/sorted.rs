@@ -4,8 +4,8 @@
 //! and then the items that are better than the splitter. The leader sorts the list and writes the best `k`.
 //!
 //! An item is a 64-bit word with the item value in its upper half, as for [ranking](super::super::rank). Ties
-//! are selected by tie-break preference, but sorted by index. The lower half therefore holds the preference
-//! for an item in the splitter, and the index for any other item.
+//! are selected by [tie-break preference](crate::primitives::ties), but sorted by index. The lower half
+//! therefore holds the preference for an item in the splitter, and the index for any other item.
 
 use super::super::group::ServingGroup;
 use super::super::memory::{FastRowHeader, FastSortArguments, GatheredCounts, GroupExchange, SharedCell};
@@ -30,11 +30,11 @@ use cluster_topk_abi::policy::ServingMemory;
 /// The maximum number of items for the rank sort, which compares each item with all others. For more items,
 /// the bucket sort is faster.
 const MAX_RANK_SORT_ITEMS: u32 = 208;
-/// The bucket sort is skipped if the item values span more than this, which is 32 powers of two of an `f32`.
-/// A zero or an infinity among the keys typically has that effect.
+/// The bucket sort is skipped if the item values span more than this, which is the span of 32 powers of two
+/// of an `f32`. A zero or an infinity among the keys typically has that effect.
 const MAX_BUCKET_SORT_SPAN: u32 = 32 << 23;
-/// Replaces [`MAX_BUCKET_SORT_SPAN`] if there are many ties. The bucket sort then works well only if the keys
-/// have so few distinct values that it spreads the ties over buckets by index.
+/// Replaces [`MAX_BUCKET_SORT_SPAN`] if there are many ties. Equal keys would overfill a bucket, unless the
+/// span is so small that the bucket sort also uses the indices to choose the buckets.
 const MAX_SPAN_WITH_TIES: u32 = 8;
 /// The number of lanes that work together on one item in the rank sort.
 const LANES_PER_ITEM: u32 = 2;
@@ -62,13 +62,13 @@ impl GatheredCounts {
         stored_counts: &mut SharedCell<Self>,
     ) -> JobOutcome {
         // The last threads of the block do this, because they have the fewest keys.
-        let from_last = THREADS - 1 - thread_index();
-        if from_last < ITEMS_PER_ITERATION {
+        let reversed_thread = THREADS - 1 - thread_index();
+        if reversed_thread < ITEMS_PER_ITERATION {
             let item_count = self.better_count + self.splitter_count;
             if item_count <= MAX_RANK_SORT_ITEMS {
-                items.get_mut().store(item_count + from_last, u64::MAX);
+                items.get_mut().store(item_count + reversed_thread, u64::MAX);
             }
-            if from_last == 0 {
+            if reversed_thread == 0 {
                 stored_counts.store(self);
             }
         }
@@ -113,6 +113,7 @@ pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN
             exchange,
         );
     }
+    // Pad the output row or write its item count, if the call needs that.
     if better_count + needed < fast_params.fill_or_count_below {
         FastRow::<K, THREADS, IN_CLUSTER>::from_header(
             &parameter.get().fast_path,
@@ -139,21 +140,22 @@ unsafe fn rank_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bool
 ) {
     let fast_params = &parameter.get().fast_path;
     let (list, item_count) = (items.get(), better_count + splitter_count);
-    let index = thread_index();
-    let lane_in_item = index % LANES_PER_ITEM;
+    let thread = thread_index();
+    let lane_in_item = thread % LANES_PER_ITEM;
     for first in
-        strided(index / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM), item_count, THREADS / LANES_PER_ITEM)
+        strided(thread / WARP_SIZE * (WARP_SIZE / LANES_PER_ITEM), item_count, THREADS / LANES_PER_ITEM)
     {
-        let item = list.load(first + index % WARP_SIZE / LANES_PER_ITEM);
+        let item = list.load(first + thread % WARP_SIZE / LANES_PER_ITEM);
         let mut partial_rank = 0;
-        for next in strided(0, item_count, ITEMS_PER_ITERATION) {
-            let others = list.slice(next + 2 * lane_in_item, ITEMS_PER_ITERATION);
+        for batch_start in strided(0, item_count, ITEMS_PER_ITERATION) {
+            let others = list.slice(batch_start + 2 * lane_in_item, ITEMS_PER_ITERATION);
             for i in 0..ITEMS_PER_ITERATION / (2 * LANES_PER_ITEM) {
                 let pair = others.load16(2 * LANES_PER_ITEM * i);
                 partial_rank =
                     count_if_less(count_if_less(partial_rank, pair.get(0), item), pair.get(1), item);
             }
         }
+        // Add the count of the item's other lane.
         let rank = partial_rank + warp::shuffle_xor(warp::FULL_MASK, partial_rank, 1);
         if (lane_in_item == 0) & (item != u64::MAX) & (rank < better_count + needed) {
             let row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(fast_params, parameter, row_header);
@@ -185,6 +187,7 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
     // If one sort cannot both select and order the items, or there are too many for it, rank the items in the
     // splitter first. The winners get their indices back, and move to the slots just before the better items.
     if !preference_is_index | (unsorted.len() > max_sorted_items) {
+        // This thread's winner as `(rank, item)`. The rank stays `u32::MAX` if the thread has none.
         let mut winner = (u32::MAX, 0);
         for_each_winner::<THREADS>(ReadOnlyShared::new(unsorted), splitter_count, needed, |item| {
             winner = (item.rank, pack_item(item.value, row.preference().index_of(item.preference)));
@@ -196,8 +199,8 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
         }
         block::sync();
     }
-    // The bucket sort spreads ties by index only if it sees a small range of values. The low bits that a
-    // 16-bit key does not have are therefore shifted out of the item values.
+    // The bucket sort spreads ties over its buckets only if it sees a small range of values. So shift out the
+    // low bits that a 16-bit key does not have. An `f16` has 13 fewer mantissa bits than an `f32`.
     let unused_bits = if row.is_f16() { 13 } else { 32 - 8 * K::BYTES };
     let halves = unsorted.cast::<u32>();
     let buffer = memory.sort_buffer::<THREADS>(unsorted.len());
@@ -213,6 +216,8 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
         memory: &mut memory.sample_sort,
         exchange,
     };
+    // The arguments are the item count, the largest index, an item's index, an item's value, the fallback,
+    // and the closure that receives each sorted item.
     buffer.sort(
         unsorted.len(),
         row.len - 1,
@@ -221,6 +226,8 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
         fallback_sort,
         |slot, value, index| {
             if slot < better_count + needed {
+                // Convert the value back to a key, and clear the unused bits, which the conversion may have
+                // set.
                 let bits = item_value_to_key(value << unused_bits).to_bits() & u32::MAX << unused_bits;
                 let item = FastOutputItem { slot, index, key: f32::from_bits(bits), is_valid: true };
                 row.with_fast_params(&parameter.get().fast_path).write_generic([item]);

@@ -35,6 +35,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let total = part.total;
         let list = memory.list.get_mut();
         let preference = self.preference();
+        // `TAKE_FIRST_KEYS` lists the indices 0, 1, 2 and so on, which need no sort.
         let is_in_order = self.header.method_and_reader().0 == GeneralMethod::TAKE_FIRST_KEYS;
         let sorter = IndexSorter::<THREADS>::new(&mut memory.sort_memory.0, total, preference.max_value());
         if !is_in_order {
@@ -53,16 +54,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let rank = |index| if is_in_order { index } else { sorter.rank(index) };
 
         begin_stage!("write");
+        // `rematerialize` makes each step reload the parameters, so that they occupy no registers before it.
         let row = self.rematerialize();
         let GeneralDestination { map, indices, finish_threshold, writes_directly } =
             row.destination(total, &memory.destination);
         if let Some(map) = map.filter(|_| writes_directly) {
+            // A thread handles four items at a time, or only two in a block of 1,024 threads.
             if const { THREADS < 1024 } {
                 row.write_ranked::<4>(map, indices, index_at, rank);
             } else {
                 row.write_ranked::<2>(map, indices, index_at, rank);
             }
         } else {
+            // Put the sorted items back into the list, for the code that supports all outputs and options.
             for index in strided(thread_index(), total, THREADS).map(index_at) {
                 list.store(rank(index), preference.for_index(index));
             }
@@ -70,6 +74,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             row.rematerialize().write_generic(OutputPart::whole(total), &memory.list);
             self.rematerialize().write_kth(total, &memory.list, exchange);
         }
+        // Pad the output row or write its item count, if the call needs that.
         if total < finish_threshold {
             self.rematerialize().finish_row(total);
         }

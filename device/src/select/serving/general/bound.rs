@@ -1,5 +1,6 @@
-//! Finds the bound with which a streamed row is filtered. The bound is the item of a planned rank in the
-//! [sample](super::sample), or a slightly worse one. The keys that pass the bound are the *candidates*.
+//! Finds the bound with which a streamed row is filtered. The planner chooses a rank, and the bound is the
+//! item of that rank in the [sample](super::sample), or a slightly worse one. The keys that pass the bound
+//! are the *candidates*.
 
 use super::super::bucket_search::find_bucket_of_rank;
 use super::super::group::ServingGroup;
@@ -48,7 +49,8 @@ struct GeneralBoundSearch {
 }
 
 impl GeneralBoundSearch {
-    /// Calls `visit` with each of this thread's sampled values that is in `min..=max`.
+    /// Calls `visit` with each of this thread's sampled values that is in `min..=max`. A thread has up to
+    /// four such values, its *columns*.
     #[inline(always)]
     fn for_each_in_range(&self, columns: &GeneralSampleColumns, mut visit: impl FnMut(u32)) {
         for (i, &value) in columns.values.iter().enumerate() {
@@ -73,7 +75,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         memory: &mut GeneralMemory,
         exchange: &mut GroupExchange,
     ) -> SampleQuality {
-        let start_stream = || self.rematerialize().start_stream(&mut memory.slots, &mut memory.edge_keys);
+        // `rematerialize` makes each step reload the parameters, so that they occupy no registers before it.
+        let start_stream =
+            || self.rematerialize().start_stream(&mut memory.slot_region, &mut memory.edge_keys);
         let mut columns = self.take_sample(self.planned_sample().step, attempt, start_stream);
         begin_stage!("bound");
         let row = self.rematerialize();
@@ -98,10 +102,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             let BiasedMinMax { min, biased_max } =
                 ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(min_max, exchange);
             (search.min, search.max) = (min, biased_max.max(min));
+            // Only the first pass uses a bias, which keeps the worst infinity out of the range.
             if search.pass == 0 {
                 search.max = biased_max.wrapping_sub(order.infinity_wrap_bias).max(min);
                 search.initial_range = [min, search.max];
             } else if min == biased_max && !search.is_breaking_ties {
+                // All remaining sampled keys are equal, so search among their tie-break values from here on.
                 let row = self.rematerialize();
                 columns = row.sample_ties(row.planned_sample().step, attempt, min);
                 search = GeneralBoundSearch {
@@ -112,6 +118,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     ..search
                 };
             }
+            // A gap puts all keys near zero into one bucket, which helps only in the first passes.
             let has_gap = search.pass < 2 && !search.is_breaking_ties;
             let buckets = GeneralBuckets::new(search.min, search.max, order, has_gap, SAMPLE_BUCKETS);
             search.for_each_in_range(&columns, |value| counts.add(buckets.bucket_of(value), 1));
@@ -147,8 +154,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Returns whether the sampled values up to `max_value` are concentrated in too few runs to trust the
-    /// sample.
+    /// Returns whether the sampled values up to `max_value` are concentrated in so few runs of adjacent keys
+    /// that the sample is [unreliable](super::super::split::correlation).
     ///
     /// # Safety
     ///
@@ -173,14 +180,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     #[inline(always)]
     fn planned_sample(&self) -> KeySamplePlan {
-        if self.reader().size > 1 { self.params.plan.multi_block_sample } else { self.params.plan.sample }
+        if self.reader().block_count > 1 {
+            self.params.plan.multi_block_sample
+        } else {
+            self.params.plan.sample
+        }
     }
 
     /// Returns this thread's contribution to the range of the first pass.
     ///
-    /// The range ends at the worst of the threads' best keys, so it contains at least one key per thread. For
-    /// a small rank, it ends at the worst of the best keys of each four threads. Either way, the range should
-    /// contain enough keys to reach the rank, but not many more.
+    /// Normally each thread contributes its best key, so the range contains at least one key per thread. For
+    /// a small rank, only the best key of each four threads counts, which gives a shorter range. Either way,
+    /// the range should contain enough keys to reach the rank, but not many more.
     ///
     /// # Safety
     ///
@@ -219,27 +230,32 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let mut cutoff = Cutoff::ALL;
         if bucket.index < SAMPLE_BUCKETS {
             (search.min, search.max) = buckets.bucket_range(bucket.index);
+            // The bound will be the end of the bucket. That is close enough if few of the bucket's items are
+            // worse than the item of the planned rank.
             let is_close = bucket.count <= search.rank + KeySamplePlan::rank_slack(rank);
             let is_one_item = search.is_breaking_ties && search.min == search.max;
             if !is_close && !is_one_item {
                 return false;
             }
             cutoff = if search.is_breaking_ties {
+                // A sampled key's index is known only to within `step`, so allow that much more.
                 Cutoff { ordered: search.tied_key, preference: search.max + step }
             } else {
                 Cutoff { ordered: search.max, preference: u32::MAX }
             };
             max_key = cutoff.ordered;
         } else if search.pass == 0 && search.max < u32::MAX {
+            // The first range had too few items, so continue with the values after it.
             (search.min, search.max) = (search.max + 1, u32::MAX);
             return false;
         }
+        // The last attempt uses no bound.
         if attempt == MAX_SAMPLE_ATTEMPTS {
             cutoff = Cutoff::ALL;
         }
         // A sparse sample may contain none of the k best keys, so the candidates' histogram extends beyond
-        // the best sampled key, by at most a factor of two. Its range must exclude `u32::MAX`, which marks
-        // empty slots.
+        // the best sampled key. The extension is at most one power of two, which is an eighth of
+        // `top_octaves_span`. The range must exclude `u32::MAX`, which marks empty slots.
         let max_key = max_key.min(u32::MAX - 1);
         let min_key = min_key.min(max_key);
         let extension = (max_key - min_key).min(self.params.order.top_octaves_span / 8);

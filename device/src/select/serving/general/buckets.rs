@@ -8,7 +8,8 @@ use crate::primitives::region::ReadOnlyShared;
 use cluster_topk_abi::params::WordKeyOrder;
 use core::hint::select_unpredictable;
 
-/// Returns the value by which a search orders an item while it breaks the ties with `tied_key`.
+/// Returns the value that replaces an item's key once a search has found that the k-th key is `tied_key`, and
+/// must choose among the ties. The search can then treat these values like ordered keys.
 ///
 /// A better key maps to 0, a tied key to its preference plus one, and a worse key to [`EMPTY_SLOT`].
 #[inline(always)]
@@ -27,7 +28,8 @@ pub(super) fn tie_break_value(tied_key: u32, ordered: u32, preference: u32) -> u
 /// all count as a single value.
 ///
 /// Half of all floats are between −1 and 1, but typically few keys are. If the range includes zero, the gap
-/// therefore collapses all magnitudes except the largest few powers of two into the bucket of zero.
+/// therefore covers all magnitudes except the largest eight powers of two, so that they share the bucket of
+/// zero.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralBuckets {
     min: u32,
@@ -42,18 +44,21 @@ pub(super) struct GeneralBuckets {
 impl GeneralBuckets {
     /// Divides `min..=max` into at most `bucket_count` buckets, where `bucket_count` is a power of two.
     ///
-    /// A gap could leave most keys in one bucket in every pass, so callers set `has_gap` only for the early
-    /// passes over keys.
+    /// If the keys are inside the gap, they stay in one bucket however many passes run. Callers therefore set
+    /// `has_gap` only for the first two passes, and never for tie-break values.
     #[inline(always)]
     pub(super) fn new(min: u32, max: u32, order: &WordKeyOrder, has_gap: bool, bucket_count: u32) -> Self {
         let zero = order.ordered_zero;
+        // `top_octaves_span` is the number of ordered keys in eight powers of two.
         let uncollapsed_span = if has_gap { order.top_octaves_span } else { u32::MAX };
         let span = max.wrapping_sub(min);
         let below_zero = zero.wrapping_sub(min);
         let above_zero = max.wrapping_sub(zero);
+        // `below_zero <= span` means that the range includes zero.
         let gap_radius =
             if below_zero <= span { below_zero.max(above_zero).saturating_sub(uncollapsed_span) } else { 0 };
         let gap_len = below_zero.min(gap_radius) + above_zero.min(gap_radius);
+        // Use the smallest shift with which the values outside the gap fit in the buckets.
         let shift =
             bucket_count.leading_zeros().saturating_add(1).saturating_sub((span - gap_len).leading_zeros());
         Self { min, span, gap_end: below_zero.wrapping_add(above_zero.min(gap_radius)), gap_len, shift }
@@ -69,6 +74,8 @@ impl GeneralBuckets {
     #[inline(always)]
     pub(super) fn bucket_of(&self, value: u32) -> u32 {
         let offset = value.wrapping_sub(self.min);
+        // Offsets before the gap stay, offsets in it become its start, and offsets after it move down by
+        // `gap_len`.
         offset.min(offset.max(self.gap_end).wrapping_sub(self.gap_len)).wrapping_shr(self.shift)
     }
 
@@ -82,6 +89,7 @@ impl GeneralBuckets {
     /// Returns the smallest and the largest value of `bucket`.
     #[inline(always)]
     pub(super) fn bucket_range(&self, bucket: u32) -> (u32, u32) {
+        // `first` and `last` are offsets in the range with the gap removed.
         let last = self.span - self.gap_len;
         let first = bucket.wrapping_shl(self.shift).min(last);
         let last = (first | !u32::MAX.wrapping_shl(self.shift)).min(last);

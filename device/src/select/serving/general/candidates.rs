@@ -34,7 +34,8 @@ impl FirstPassOutcome {
     const NEEDS_MORE_PASSES: Self = Self(1);
     /// There are too few candidates or too many for the slots, so the row must be sampled and streamed again.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
-    /// No attempts are left. The search starts over, and rereads all keys from global memory in each pass.
+    /// No attempts at sampling a bound are left. The search starts over without a bound, and rereads all keys
+    /// from global memory in each pass.
     pub(super) const REREAD_IN_EACH_PASS: Self = Self(3);
 }
 
@@ -80,6 +81,7 @@ pub(super) struct CandidateWriter {
     histogram: CandidateHistogram,
     /// The slots for the candidates' keys, excluding the part that the ring buffers occupy.
     keys: Shared<u32>,
+    /// The candidates' [tie-break preferences](crate::primitives::ties), in the same order as `keys`.
     preferences: Shared<u32>,
 }
 
@@ -88,17 +90,17 @@ impl CandidateWriter {
     pub(super) fn new(
         plan: &ServingPlan,
         buckets: &SharedCell<GeneralBuckets>,
-        slots: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
     ) -> Self {
         let candidate_count = counts.candidate_count.get_mut();
         let histogram = CandidateHistogram::new(buckets, &mut counts.histogram);
-        let (slots, capacity) = (slots.get_mut(), plan.candidate_capacity());
+        let (slot_region, capacity) = (slot_region.get_mut(), plan.candidate_capacity());
         Self {
             candidate_count,
             histogram,
-            keys: slots.slice(0, capacity),
-            preferences: slots.slice(plan.slot_capacity, capacity),
+            keys: slot_region.slice(0, capacity),
+            preferences: slot_region.slice(plan.slot_capacity, capacity),
         }
     }
 
@@ -132,6 +134,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         buckets: &mut SharedCell<GeneralBuckets>,
         exchange: &mut GroupExchange,
     ) {
+        // The `true` gives the buckets a gap, which puts all keys near zero into one bucket.
         buckets.store(GeneralBuckets::new(min_key, max_key, &self.params.order, true, CANDIDATE_BUCKETS));
         self.group.publish([min_key, max_key, admits_all.into(), 0], exchange);
     }
@@ -139,11 +142,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// Pads the candidates with empty slots to a multiple of four, because later passes load four slots at a
     /// time. A barrier must follow.
     #[inline(always)]
-    pub(super) fn pad_slots(&self, slots: GeneralSlots, values: &mut SharedRegion<u32>) -> GeneralSlots {
+    pub(super) fn pad_slots(&self, slots: GeneralSlots, slot_region: &mut SharedRegion<u32>) -> GeneralSlots {
         let count = slots.count.next_multiple_of(4);
         for slot in strided(slots.count + thread_index(), count, THREADS) {
-            values.get_mut().store(slot, EMPTY_SLOT);
-            values.get_mut().store(self.params.plan.slot_capacity + slot, u32::MAX);
+            slot_region.get_mut().store(slot, EMPTY_SLOT);
+            // The slot's preference is stored in the second half of the region.
+            slot_region.get_mut().store(self.params.plan.slot_capacity + slot, u32::MAX);
         }
         GeneralSlots { count, ..slots }
     }
@@ -166,6 +170,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         begin_stage!("scan");
         block::sync();
         if thread_index() < WARP_SIZE {
+            // Each lane sums 32 adjacent buckets into one coarse bucket, with 8 loads in flight.
             counts
                 .coarse_histogram
                 .get_mut()
@@ -176,6 +181,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
         let words = first_pass_result.get_mut();
         if thread_index() < WARP_SIZE {
+            // `rematerialize` makes this step reload the parameters, so that they occupy no registers until
+            // here.
             let FirstPassResult { outcome, splitter, candidate_count, selected_count } = self
                 .rematerialize()
                 .evaluate_first_pass(is_split, is_last_attempt, counts, &bound.candidate_buckets, exchange);
@@ -219,10 +226,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ) -> FirstPassResult {
         let plan = &self.params.plan;
         let counter = counts.candidate_count.get();
+        // Each lane gets the count of one coarse bucket, summed over the group's blocks.
         let coarse = self.group.sum_lane_count(counts.coarse_histogram.get());
         let summary = self.group.summarize_candidates(counter, exchange);
         let k = self.window().selected_count();
         let selected_count = k.min(summary.total);
+        // The last block of a split row has already checked that the candidates fit.
         let fits = is_split || summary.max_per_block <= plan.candidate_capacity();
         let is_bound_usable = summary.bounds_agree && fits && (summary.total >= k || summary.admits_all);
         let [min_key, max_key] = summary.bucket_range;
@@ -236,8 +245,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if !is_bound_usable && !is_last_attempt {
             return FirstPassResult { outcome: FirstPassOutcome::RETRY_WITH_NEW_BOUND, ..empty_result };
         }
-        // The bounds can differ only if the keys have changed. Blocks with different buckets would disagree
-        // about which barriers to wait at, so nothing is selected in that case.
+        // The blocks can have used different bounds only if the keys have changed while the kernel runs. Such
+        // blocks would disagree about which barriers to wait at, so nothing is selected in that case.
         if !summary.bounds_agree || selected_count == 0 {
             return empty_result;
         }
@@ -251,13 +260,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             };
         }
 
-        // If no bucket holds the k-th key, the splitter is the range of ordered keys after the last bucket.
+        // Start with the splitter for the case that no bucket holds the k-th key: all ordered keys after the
+        // last bucket.
         let coarse_bucket = find_lane_of_rank(coarse.total, selected_count);
         let mut splitter =
             GeneralSplitter::from_range(max_key + 1, u32::MAX, selected_count - coarse_bucket.count_before);
         let mut lane_better_in_earlier_blocks = if lane() < coarse_bucket.index { coarse.prefix } else { 0 };
         let mut outcome = FirstPassOutcome::NEEDS_MORE_PASSES;
         if coarse_bucket.index < WARP_SIZE {
+            // Repeat the search among the 32 buckets of the coarse bucket.
             let fine = self
                 .group
                 .sum_lane_count(counts.histogram.get().slice(WARP_SIZE * coarse_bucket.index, WARP_SIZE));

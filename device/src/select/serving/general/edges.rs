@@ -32,15 +32,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Loads the edge keys into `edges` while the sample is being loaded, so that the filter need not wait
-    /// for them. The first warp calls this.
+    /// Loads the edge keys into `edges` while the sample is being loaded, so that
+    /// [`filter_edges`](Self::filter_edges) need not wait for them. The first warp calls this.
     #[inline(always)]
     pub(super) fn load_edges(&self, edges: &mut SharedRegion<u32>) {
         self.with_thread_edge(|index, edge| edges.get_mut().store(edge, load_key(&self.window(), index)));
     }
 
-    /// Stores the edge keys that pass `cutoff` as candidates. The first warp calls this, or all threads if
-    /// the row has no vectors.
+    /// Stores the edge keys that pass `cutoff`, the row's bound, as candidates. The first warp calls this, or
+    /// all threads if the row has no vectors.
     #[inline(always)]
     pub(super) fn filter_edges(
         &self,
@@ -54,6 +54,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             }
         };
         if self.vectors().count == 0 {
+            // Load all keys one by one, with `VECTORS_PER_BATCH` loads in flight.
             return self.for_each_global_key::<VECTORS_PER_BATCH>(filter);
         }
         self.with_thread_edge(|index, edge| {

@@ -22,12 +22,12 @@ pub(super) struct GeneralSlots {
     /// The number of slots in use.
     pub(super) count: u32,
     /// Whether the slots hold a contiguous range of the row. Otherwise they hold candidates in any order,
-    /// whose preferences are stored in the second half of the slots' memory.
+    /// whose preferences are stored in the second half of the slot region.
     pub(super) are_contiguous: bool,
     /// If the slots are contiguous, the index of the key in slot 0. It is a wrapped negative number if empty
     /// slots precede key 0.
     pub(super) first_index: u32,
-    /// Whether the slots are unused, so that each pass must reread the keys from global memory.
+    /// Whether the keys stay in global memory, so that each pass must reread them. The slots are then unused.
     pub(super) are_in_global_memory: bool,
 }
 
@@ -82,11 +82,12 @@ impl<K: Key> AlignedVectors<K> {
         unsafe { Global::new(self.address, u64::from(self.count) * u64::from(Self::KEYS_PER_VECTOR)) }
     }
 
-    /// Loads the vectors `first`, `first + step`, and so on, skipping any from `end` on. `first` must be
-    /// below `end`.
+    /// Loads the vectors `first`, `first + step`, and so on. A vector from `end` on is not loaded, and reads
+    /// as zeros. `first` must be below `end`.
     #[inline(always)]
     fn load_batch(&self, first: u32, step: u32, end: u32) -> [Vec16; VECTORS_PER_BATCH] {
         let keys = self.keys().slice(u64::from(first) * u64::from(Self::KEYS_PER_VECTOR), u64::MAX);
+        // "Once" is a cache hint that the keys are not read again.
         core::array::from_fn(|i| match i as u32 * step {
             0 => keys.load16_once(0),
             offset => keys.load16_once_if_below((offset * Self::KEYS_PER_VECTOR).into(), offset, end - first),
@@ -96,12 +97,13 @@ impl<K: Key> AlignedVectors<K> {
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Loads this block's contiguous part of the row into its slots, as ordered keys. Also returns the
-    /// minimum and the maximum of the keys that this thread has loaded.
+    /// minimum and the maximum of the keys that this thread has loaded. The maximum has a
+    /// [bias](BiasedMinMax) that excludes the worst infinity.
     ///
     /// The vectors stay aligned in the slots, so the edge keys at each end are padded with empty slots to a
     /// whole vector.
     #[inline(always)]
-    pub(super) fn fill_slots(&self, slots: &mut SharedRegion<u32>) -> (GeneralSlots, BiasedMinMax) {
+    pub(super) fn fill_slots(&self, slot_region: &mut SharedRegion<u32>) -> (GeneralSlots, BiasedMinMax) {
         begin_stage!("hold");
         let window = self.window();
         let order = &self.params.order;
@@ -112,6 +114,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let rank = self.group.rank;
         let first = vectors.count.min(rank * vectors_per_block);
         let end = vectors.count.min((rank + 1) * vectors_per_block);
+        // The first block also takes the keys before the vectors (the head), and the last block takes the
+        // keys after them (the tail).
         let head_slots = if rank == 0 && vectors.head_len > 0 { keys_per_vector } else { 0 };
         let first_index = (vectors.head_len + first * keys_per_vector).wrapping_sub(head_slots);
         let tail_start = head_slots + (end - first) * keys_per_vector;
@@ -127,7 +131,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         } else {
             0
         };
-        let slots = slots.get_mut();
+        let slot_region = slot_region.get_mut();
         let mut min_max = BiasedMinMax::EMPTY;
         for batch_start in strided(first + thread_index(), end, const { VECTORS_PER_BATCH as u32 * THREADS })
         {
@@ -141,7 +145,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                         ordered_keys
                             .iter()
                             .for_each(|&ordered| min_max.include(ordered, order.infinity_wrap_bias));
-                        slots.store16(
+                        slot_region.store16(
                             head_slots + (vector_index - first) * keys_per_vector + key_offset as u32,
                             Vec16(ordered_keys),
                         );
@@ -152,7 +156,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if edge_slot < count {
             let ordered = if index < len { order.ordered_key(edge_key) } else { EMPTY_SLOT };
             min_max.include(ordered, order.infinity_wrap_bias);
-            slots.store(edge_slot, ordered);
+            slot_region.store(edge_slot, ordered);
         }
         (GeneralSlots { count, are_contiguous: true, first_index, are_in_global_memory: false }, min_max)
     }
@@ -167,9 +171,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let len = window.len();
         let mask = &window.mask;
         let reader = self.reader();
-        let threads = self.reader().size * THREADS;
+        let threads = self.reader().block_count * THREADS;
         // Consecutive sets of 32 keys go to different blocks, so that even a short row is divided evenly.
-        let first = (thread_index() & !(WARP_SIZE - 1)) * reader.size + reader.rank * WARP_SIZE + lane();
+        let first =
+            (thread_index() & !(WARP_SIZE - 1)) * reader.block_count + reader.rank * WARP_SIZE + lane();
         for batch_start in strided(first, len, N as u32 * threads) {
             let indices: [u32; N] = core::array::from_fn(|i| batch_start + i as u32 * threads);
             let keys = indices.map(|index| load_key(window, index.min(len - 1)));
@@ -185,7 +190,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 }
 
-/// Loads key `index` of `window`, and returns its bits left-aligned in a word.
+/// Loads key `index` of `window`, and returns its bits. A 16-bit key is in the upper half of the result.
 #[inline(always)]
 pub(super) fn load_key<K: Key>(window: &Segment<'_, K>, index: u32) -> u32 {
     left_aligned_bits(window.keys.load(window.range.element(index)))

@@ -15,17 +15,17 @@ use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::{Flags, ServingParams};
 use cluster_topk_abi::sanitize::SegmentRange;
 
-/// The [window](GeneralRow::window): the offset of its first key (two words), its length, and its number of
-/// output items.
+/// The [window](GeneralRow::window): the offset of its first key (two words), its length, and the length of
+/// its output row.
 const WINDOW_OFFSET: u32 = 0;
-/// The whole row: the offset of its first key (two words), its length, and its number of output items.
+/// The whole row: the offset of its first key (two words), its length, and the length of its output row.
 const WHOLE_ROW_OFFSET: u32 = 4;
 /// The window's [`AlignedVectors`]: their address (two words), the number of keys before them, and their
 /// count.
 const VECTORS_OFFSET: u32 = 8;
 /// The [`GeneralMethod`], followed by the rank and the size of the [`RowReader`].
 const METHOD_OFFSET: u32 = 12;
-/// The offset of the row's first word in the call's mask (two words).
+/// The offset of the row's first word in the call's mask, which says which keys may be selected (two words).
 const MASK_OFFSET: u32 = 16;
 const HAS_MASK_OFFSET: u32 = 18;
 /// Nonzero if the window has vectors, and no key can be absent.
@@ -52,8 +52,8 @@ impl GeneralRowHeader {
     /// Loads the method and the reader. A barrier must have followed [`store_for_job`](Self::store_for_job).
     #[inline(always)]
     pub(super) fn method_and_reader(&self) -> (GeneralMethod, RowReader) {
-        let Vec16([method, rank, size, _]) = self.0.get().load16(METHOD_OFFSET);
-        (GeneralMethod(method), RowReader { rank, size })
+        let Vec16([method, rank, block_count, _]) = self.0.get().load16(METHOD_OFFSET);
+        (GeneralMethod(method), RowReader { rank, block_count })
     }
 
     /// Locates the row of `job`, chooses the method, and stores the header.
@@ -69,54 +69,60 @@ impl GeneralRowHeader {
         job: RowJob,
     ) {
         let ServingParams { call, plan, .. } = params;
-        let whole = if job.extent.is_known() && call.flags.contains(Flags::PADDED_ROWS) {
-            // Reuse the known length, because loading it again would delay the loads of the keys.
-            let full = Segment::<K>::for_checked_call(call, job.row.into());
-            Segment { range: SegmentRange { len: job.extent.len, ..full.range }, ..full }
+        let whole_row = if job.extent.is_known() && call.flags.contains(Flags::PADDED_ROWS) {
+            // The host has checked that the row would be inside the buffer even at the maximum length. Reuse
+            // the known length, because loading it again would delay the loads of the keys.
+            let max_len_row = Segment::<K>::for_checked_call(call, job.row.into());
+            Segment { range: SegmentRange { len: job.extent.len, ..max_len_row.range }, ..max_len_row }
         } else {
             Segment::<K>::without_window(call, job.row.into())
         };
-        let window = whole.window();
+        let window = whole_row.window();
+        // `skipped_key` is 0 unless the call skips −∞.
         let has_no_absent_keys = !window.mask.is_present && params.order.skipped_key == 0;
         let is_contiguous = call.key_element_stride == 1;
         let takes_first_keys =
             window.selected_count() == 0 || window.selected_count() == window.len() && has_no_absent_keys;
         let uses_all_blocks = window.len() > plan.max_single_block_len && !takes_first_keys;
         let reader = if uses_all_blocks { job.reader } else { RowReader::SINGLE_BLOCK };
-        let fits = if IN_CLUSTER {
-            ServingGroup::<THREADS, true> { rank: reader.rank, size: reader.size }
+        let fits_in_slots = if IN_CLUSTER {
+            ServingGroup::<THREADS, true> { rank: reader.rank, size: reader.block_count }
                 .portion_per_block(window.len())
                 <= plan.max_resident_keys
         } else {
-            reader.size == 1 && window.len() <= plan.max_resident_keys
+            reader.block_count == 1 && window.len() <= plan.max_resident_keys
         };
         let method = if !uses_all_blocks && job.reader.rank > 0 {
             GeneralMethod::SKIP_ROW
         } else if takes_first_keys {
             GeneralMethod::TAKE_FIRST_KEYS
-        } else if has_no_absent_keys && is_contiguous && fits {
+        } else if has_no_absent_keys && is_contiguous && fits_in_slots {
             GeneralMethod::RESIDENT
         } else {
             GeneralMethod::STREAMED
         };
 
         let words = self.0.get_mut();
-        words.store16(METHOD_OFFSET, Vec16([method.0, reader.rank, reader.size, 0]));
+        words.store16(METHOD_OFFSET, Vec16([method.0, reader.rank, reader.block_count, 0]));
+        // Stores a 64-bit value, followed by two 32-bit values.
         let store = |offset, wide: u64, third, fourth| {
             words.store16(offset, Vec16([wide as u32, (wide >> 32) as u32, third, fourth]));
         };
         store(WINDOW_OFFSET, window.range.first, window.len(), window.output_len());
-        store(WHOLE_ROW_OFFSET, whole.range.first, whole.len(), whole.output_len());
+        store(WHOLE_ROW_OFFSET, whole_row.range.first, whole_row.len(), whole_row.output_len());
         let vectors = AlignedVectors::new(
             &window,
             is_contiguous && (method == GeneralMethod::RESIDENT || plan.streaming_warps > 0),
         );
         store(VECTORS_OFFSET, vectors.address, vectors.head_len, vectors.count);
-        let mask =
-            if window.mask.is_present { table_row(&call.options.eligibility.rows, whole.id).0 } else { 0 };
+        let mask_offset = if window.mask.is_present {
+            table_row(&call.options.eligibility.rows, whole_row.id).0
+        } else {
+            0
+        };
         store(
             MASK_OFFSET,
-            mask,
+            mask_offset,
             window.mask.is_present.into(),
             (has_no_absent_keys && vectors.count > 0).into(),
         );

@@ -1,5 +1,6 @@
-//! Tests which keys of a streamed chunk pass the bound. This test is most of the cost of a streamed key, so
-//! the common key orders have special versions that take two or three instructions per key.
+//! Tests which keys of a streamed [chunk](super::super::ring) pass the bound. This test is most of the cost
+//! of a streamed key, so the common key orders have special versions that take two or three instructions per
+//! key.
 
 use super::super::keys::VECTORS_PER_BATCH;
 use super::fill::AlignedVectors;
@@ -26,7 +27,7 @@ pub(super) struct KeyTest {
 /// A key passes if, as an `f32`, it is not less than `limit`. NaNs therefore pass.
 const KIND_FLOAT: u32 = 0;
 /// A key passes if `key * factor + addend <= limit`, in wrapping arithmetic on the key's bits.
-const KIND_INTERVAL: u32 = 1;
+const KIND_AFFINE: u32 = 1;
 /// A key passes if the call does not skip it, and its ordered key is at most `limit`.
 const KIND_ORDERED: u32 = 2;
 const KIND_NEVER: u32 = 3;
@@ -38,11 +39,12 @@ impl KeyTest {
     /// Returns the cheapest test that passes the keys whose ordered key is at most `max_key`.
     #[inline(always)]
     pub(super) fn for_max_key<K: Key>(max_key: u32, order: &WordKeyOrder) -> Self {
+        // A 16-bit key is tested in the upper half of a word, whose lower half may hold anything.
         let unused_bits = if K::BYTES == 2 { 0xffff } else { 0 };
         if let Some(float_limit) = order.float_bound_test(max_key) {
             Self { kind: KIND_FLOAT, limit: float_limit.to_bits(), ..Self::NEVER }
         } else if let Some([factor, addend, limit]) = order.affine_bound_test(max_key, unused_bits) {
-            Self { kind: KIND_INTERVAL, factor, addend, limit }
+            Self { kind: KIND_AFFINE, factor, addend, limit }
         } else {
             Self { kind: KIND_ORDERED, limit: max_key, ..Self::NEVER }
         }
@@ -65,10 +67,13 @@ impl KeyTest {
     pub(super) fn pass_mask<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordKeyOrder) -> u32 {
         let batch: [Vec16; VECTORS_PER_BATCH] = from_fn(|i| load(i as u32));
         let word_of = |i: usize| batch[i / K::PER_VEC16].0[i * K::BYTES as usize / 4 % 4];
+        // The keys are tested in *quads* of four. `push_bits_at_most` and `push_bits_not_less` compare a quad
+        // with the limit, and shift the four results into the mask. The first quad goes last, so it gets the
+        // lowest bits.
         let quads = (0..VECTORS_PER_BATCH * K::PER_VEC16 / 4).rev();
         // The kinds are checked one after another, with the most common kind first. Without `opaque`, the
-        // compiler would turn this chain into a search among the kinds.
-        if self.kind == KIND_INTERVAL {
+        // compiler would reorder this chain into a search among the kinds.
+        if self.kind == KIND_AFFINE {
             // For the 16-bit key in the lower half of a word, the shifted factor also moves the key to the
             // top bits.
             let factors = [opaque(self.factor << (32 - 8 * K::BYTES)), self.factor];

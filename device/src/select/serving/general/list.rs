@@ -40,6 +40,7 @@ impl GeneralItemList {
     /// The outcome is stored in the field `needed`, because an enum with fields would take more registers.
     #[inline(always)]
     pub(super) const fn without_work(next: JobOutcome) -> Self {
+        // A part that is empty and does not start at 0 makes `has_work` false.
         Self { needed: next.0, ..Self::without_splitter(OutputPart { first: 1, len: 0, total: 0 }) }
     }
 
@@ -55,7 +56,7 @@ impl GeneralItemList {
     }
 
     /// Returns whether the block has anything to write. The block whose part starts at position 0 always
-    /// does, because it must finish the row even if no item is selected.
+    /// does, because it must pad the output row and write the item count even if no item is selected.
     #[inline(always)]
     pub(super) fn has_work(&self) -> bool {
         self.part.len > 0 || self.part.first == 0
@@ -93,21 +94,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         slots: GeneralSlots,
         splitter: GeneralSplitter,
         total: u32,
-        GeneralMemory { counts, splitter_items, list, slots: values, .. }: &mut GeneralMemory,
+        GeneralMemory { counts, splitter_items, list, slot_region, .. }: &mut GeneralMemory,
     ) -> GeneralItemList {
         begin_stage!("list");
         if slots.are_contiguous {
-            self.list_resident(slots, &splitter, values, counts, list, splitter_items);
+            self.list_resident(slots, &splitter, slot_region, counts, list, splitter_items);
         } else {
-            let values = values.get();
+            let slot_region = slot_region.get();
             let mut dispatch = self.item_dispatcher(&splitter, total, counts, list, splitter_items);
-            let preferences = values.slice(self.params.plan.slot_capacity, slots.count);
+            let preferences = slot_region.slice(self.params.plan.slot_capacity, slots.count);
             strided(thread_index(), slots.count, THREADS)
-                .for_each(|i| dispatch(values.load(i), preferences.load(i)));
+                .for_each(|i| dispatch(slot_region.load(i), preferences.load(i)));
             self.for_each_reread_key(slots, &splitter, dispatch);
         }
         let group = self.group;
-        // The output begins with the leader's list and the splitter's selected items. The other lists follow.
+        // The output begins with the leader's list and the splitter's selected items, of which there are
+        // `splitter.rank`. The other blocks' lists follow.
         let first = (splitter.rank + splitter.better_in_earlier_blocks).min(total);
         let block_item_count = || counts.listed_count.get().load(0).min(total - first);
         let sends_list = group.rank > 0 && self.gathers_in_leader();
@@ -120,6 +122,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
         group.sync();
         if group.rank > 0 {
+            // Only the leader's part may start at 0; see `has_work`.
             return GeneralItemList::without_splitter(OutputPart {
                 first: first.max(1),
                 len: if sends_list { 0 } else { block_item_count() },
@@ -181,12 +184,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         slots: GeneralSlots,
         splitter: &GeneralSplitter,
-        values: &SharedRegion<u32>,
+        slot_region: &SharedRegion<u32>,
         counts: &mut GeneralCounts,
         list: &mut SharedRegion<u32>,
         splitter_items: &mut SharedRegion<u64>,
     ) {
-        let (values, list) = (values.get(), list.get_mut());
+        let (slot_region, list) = (slot_region.get(), list.get_mut());
         let preference = self.preference();
         let preference_of = |slot| preference.for_index(slots.first_index.wrapping_add(slot));
         for first in strided(4 * thread_index(), slots.count, 32 * THREADS) {
@@ -196,13 +199,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             let mut within_or_better_mask = 0u32;
             let mut last_loaded = first;
             for slot in strided(first, slots.count.min(first + 32 * THREADS), 4 * THREADS) {
-                let four_values = values.load16(slot).0;
+                let four_values = slot_region.load16(slot).0;
                 better_mask = better_mask << 4
                     | ItemSet::matching(&four_values, |value| value < splitter.min).low_word();
                 within_or_better_mask = within_or_better_mask << 4
                     | ItemSet::matching(&four_values, |value| value <= splitter.max).low_word();
                 last_loaded = slot;
             }
+            // Each four bits of a mask are `4 * THREADS` slots before the previous four.
             let slot_of = |bit: u32| last_loaded + bit - opaque(bit / 4) * (4 * THREADS + 4);
             let mut next_position = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
             for_each_set_bit(better_mask, |bit| {
@@ -210,7 +214,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 next_position += 1;
             });
             for_each_set_bit(within_or_better_mask & !better_mask, |bit| {
-                let item = pack_item(values.load(slot_of(bit)), preference_of(slot_of(bit)));
+                let item = pack_item(slot_region.load(slot_of(bit)), preference_of(slot_of(bit)));
                 let position = splitter.count_in_earlier_blocks + counts.sent_count.get_mut().fetch_add(0, 1);
                 self.group.send_to_leader(splitter_items, position, item);
             });

@@ -28,10 +28,10 @@ pub(super) struct GeneralMemory {
     /// The selected items that this block writes. Each is stored as its tie-break preference, which gives its
     /// index.
     pub(super) list: SharedRegion<u32>,
-    /// The ordered keys. A resident row uses the whole region for keys. A streamed row has its candidates'
-    /// keys in the first half and their preferences in the second half. While the block streams, the end of
-    /// each half holds one buffer of each warp's ring.
-    pub(super) slots: SharedRegion<u32>,
+    /// The memory of the slots. A resident row uses the whole region for its ordered keys. A streamed row has
+    /// its candidates' ordered keys in the first half, and their preferences in the second half. While the
+    /// block streams, the end of each half holds one buffer of each warp's [ring](super::super::ring).
+    pub(super) slot_region: SharedRegion<u32>,
     /// Scratch space for sorting, which overlays the slots once the items are listed.
     pub(super) sort_memory: GeneralSortMemory,
     pub(super) recovery: RecoveryMemory,
@@ -44,7 +44,7 @@ pub(super) struct RecoveryMemory {
     pub(super) items: SharedRegion<u64>,
     /// The number of items that have been appended, including any that did not fit.
     pub(super) item_count: SharedRegion<u32>,
-    /// The number of items to read from the current source.
+    /// The number of items that the recovery reads from its current source, such as the slab.
     pub(super) source_len: SharedRegion<u32>,
     /// The histogram of one radix digit of the items. It overlays [`GeneralCounts::histogram`].
     pub(super) histogram: SharedRegion<u32>,
@@ -71,8 +71,8 @@ pub(super) struct GeneralCounts {
     whole_region: SharedRegion<u32>,
 }
 
-/// A cluster's sums of the coarse histogram, and of the fine buckets in the coarse bucket that holds the k-th
-/// key.
+/// A cluster's sums of the coarse histogram, and of the *fine* buckets that make up the coarse bucket with
+/// the k-th key.
 pub(super) struct GeneralClusterSums {
     pub(super) coarse: ClusterSums,
     pub(super) fine: ClusterSums,
@@ -80,7 +80,7 @@ pub(super) struct GeneralClusterSums {
 
 /// The shared memory that holds the bound of a streamed row, and the state of the search for that bound.
 pub(super) struct GeneralBoundMemory {
-    /// The cutoff and the key tests that are derived from it, as
+    /// The bound as a [`Cutoff`](crate::stages::cutoff::Cutoff), and the key tests that are derived from it.
     /// [`set_cutoff`](super::GeneralRow::set_cutoff) stores them.
     pub(super) cutoff: SharedRegion<u32>,
     /// The buckets in which the candidates are counted.
@@ -140,7 +140,7 @@ impl GeneralMemory {
             destination: arena.alloc(8),
             splitter_items: arena.alloc(ServingMemory::max_ranked_keys(threads)),
             list: region(spans.list),
-            slots: region(spans.slots),
+            slot_region: region(spans.slots),
             sort_memory: GeneralSortMemory(region(spans.sort_scratch)),
             recovery: RecoveryMemory {
                 items: region(spans.recovery_items),
@@ -161,6 +161,7 @@ impl GeneralCounts {
         &mut self,
         buckets: &'b GeneralBuckets,
     ) -> impl Fn(u32) + Copy + use<'b> {
+        // The dummy word is stored before the histogram, so its index is a wrapped negative number.
         let dummy_index = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
         let histogram = self.histogram.get_mut();
         move |value| histogram.add(buckets.bucket_or(value, dummy_index), 1)

@@ -23,6 +23,12 @@
 //! | list | the array in shared memory in which a block collects its selected items |
 //! | window | the row without the keys at its two ends that an option forces into the result |
 //! | absent key | a key that cannot be selected, because a mask excludes it or the call skips −∞ |
+//! | preference | a key's rank in the [tie-break order](crate::primitives::ties). It also identifies the key's index |
+//! | split row | a row that is shared by several blocks that are not a cluster |
+//! | slab | the part of the workspace in which the blocks of a split row collect their candidates |
+//!
+//! Most steps are called on [`row.rematerialize()`](GeneralRow::rematerialize). That does not change the row.
+//! It makes the step reload the kernel's parameters, so that they occupy no registers during earlier steps.
 
 mod ascending;
 mod bound;
@@ -84,7 +90,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     if method == GeneralMethod::SKIP_ROW {
         return JobOutcome::DONE;
     }
-    // The constant tells the compiler that the row is not split.
+    // Without clusters or a divided launch, a block always reads its row alone. The constant tells the
+    // compiler so.
     let reader = if IN_CLUSTER || IS_DIVIDED { reader } else { RowReader::SINGLE_BLOCK };
     let row = GeneralRow::<K, THREADS, IN_CLUSTER>::new(parameter, reader, general_header);
     let memory = &mut GeneralMemory::new::<THREADS>(&row.params.plan);
@@ -98,6 +105,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
         _ if row.is_split() & outcome.needs_recovery() => row.rematerialize().recover(outcome, split, memory),
         _ => row.select_streamed(memory, exchange, split),
     };
+    // If the block has nothing to write, the list carries the job's next outcome instead.
     if !item_list.has_work() {
         if !IS_DIVIDED {
             return JobOutcome::DONE;
@@ -129,12 +137,13 @@ struct GeneralRow<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     key: PhantomData<K>,
 }
 
-/// The number of samples that are tried before the kernel gives up on finding a bound. It then rereads the
-/// row in every pass, which works for any number of candidates. With independent keys, about one sample in
-/// 10,000 fails.
+/// The number of samples that are tried before the kernel gives up on finding a bound. The attempt with this
+/// number, counted from 0, uses no bound, and rereads the row in every pass. With independent keys, about one
+/// sample in 10,000 fails.
 const MAX_SAMPLE_ATTEMPTS: u32 = 2;
-/// The number of the attempt that replaces attempt 0 if the first sample of a split row is
-/// [correlated](super::split::correlation). Attempt 1 follows it.
+/// A special attempt number. If the sample of attempt 0 of a split row is
+/// [correlated](super::split::correlation), this attempt takes a new sample, and is then followed by attempt
+/// 1.
 const RESAMPLE_ATTEMPT: u32 = MAX_SAMPLE_ATTEMPTS + 1;
 
 impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, THREADS, IN_CLUSTER> {
@@ -142,7 +151,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
     #[inline(always)]
     fn new(parameter: Parameter<ServingParams>, reader: RowReader, header: &'m GeneralRowHeader) -> Self {
         let group = if IN_CLUSTER {
-            ServingGroup { rank: reader.rank, size: reader.size }
+            ServingGroup { rank: reader.rank, size: reader.block_count }
         } else {
             ServingGroup::SINGLE_BLOCK
         };
@@ -162,12 +171,13 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         exchange: &mut GroupExchange,
     ) -> GeneralItemList {
         memory.counts.clear::<THREADS>();
-        let (slots, min_max) = self.fill_slots(&mut memory.slots);
+        let (slots, min_max) = self.fill_slots(&mut memory.slot_region);
         let min_max = self.group.reduce_min_max(min_max, exchange);
         // The biased maximum ignores the worst infinity, which often marks a masked key and would stretch the
-        // histogram's range.
+        // histogram's range. Subtracting the bias gives the maximum of the other keys.
         let max_key = min_max.biased_max.wrapping_sub(self.params.order.infinity_wrap_bias);
         let k = self.window().selected_count();
+        // The 0 is the number of passes that have already run.
         let splitter = self.rematerialize().find_splitter(
             slots,
             GeneralSplitter::from_range(min_max.min, max_key, k),
@@ -195,6 +205,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         let first_pass = loop {
             let is_last_attempt = attempt == MAX_SAMPLE_ATTEMPTS;
             if self.rematerialize().find_bound(attempt, memory, exchange) == SampleQuality::Correlated {
+                // Wait for the stream's copies, because the next attempt starts the stream again.
                 copy::wait::<0>();
                 block::sync();
                 attempt = opaque(RESAMPLE_ATTEMPT);
@@ -203,7 +214,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
             self.rematerialize().collect_candidates(
                 &memory.bound,
                 &memory.edge_keys,
-                &mut memory.slots,
+                &mut memory.slot_region,
                 &mut memory.counts,
             );
             let is_split = self.is_split();
@@ -211,7 +222,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
                 let control_flow = self.rematerialize().publish_candidates(
                     split,
                     &memory.bound,
-                    &mut memory.slots,
+                    &mut memory.slot_region,
                     &mut memory.counts,
                 );
                 if let ControlFlow::Break(outcome) = control_flow {
@@ -241,8 +252,10 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
             slots = if rereads_keys {
                 GeneralSlots::IN_GLOBAL_MEMORY
             } else {
-                self.rematerialize().pad_slots(slots, &mut memory.slots)
+                self.rematerialize().pad_slots(slots, &mut memory.slot_region)
             };
+            // The third argument is the number of passes that have already run. A search that rereads the
+            // keys starts again from 0.
             splitter = self.rematerialize().find_splitter(
                 slots,
                 splitter,
@@ -256,7 +269,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
 
     #[inline(always)]
     fn is_split(&self) -> bool {
-        !IN_CLUSTER && self.split_reader.size > 1
+        !IN_CLUSTER && self.split_reader.block_count > 1
     }
 
     /// Returns the block's rank among all blocks that read the row, whether they are a cluster or share a
@@ -264,14 +277,15 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
     #[inline(always)]
     fn reader(&self) -> RowReader {
         if IN_CLUSTER {
-            RowReader { rank: self.group.rank, size: self.group.size }
+            RowReader { rank: self.group.rank, block_count: self.group.size }
         } else {
             self.split_reader
         }
     }
 
-    /// Returns a copy of `self` that the compiler cannot identify with the original. A step that is called on
-    /// the copy recomputes the values that it needs, so that earlier steps do not keep them in registers.
+    /// Returns an identical row, but hides that from the compiler. A step that is called on the result
+    /// reloads the parameters and recomputes the values that it needs, so that they occupy no registers
+    /// before the step.
     #[inline(always)]
     fn rematerialize(&self) -> Self {
         let group = if IN_CLUSTER {
@@ -282,6 +296,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         Self { params: self.parameter.get(), group, ..*self }
     }
 
+    /// Returns the mapping between the window's indices and their tie-break preferences.
     #[inline(always)]
     fn preference(&self) -> TiePreference {
         TiePreference::from_flags(self.params.call.flags, self.window().len())

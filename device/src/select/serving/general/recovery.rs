@@ -2,7 +2,8 @@
 //! there are too many or the fast path has found a NaN.
 //!
 //! Recovery selects exactly, with a [`RunningTopK`]. It reads up to three sources in order, and so avoids
-//! having one block read the whole row:
+//! having one block read the whole row. The *pieces* are the ranges of the row that a block has streamed, and
+//! a *plateau* is a frequent key just outside the bound.
 //!
 //! ```text
 //! BLOCK_PART     the block's own pieces of the row; the block then publishes at most k items
@@ -66,6 +67,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         GeneralMemory { recovery: memory, counts, list, .. }: &mut GeneralMemory,
     ) -> GeneralItemList {
         begin_stage!("rescue");
+        // `select_from_source` sets the limit.
         let mut best = RunningTopK::<THREADS> { memory, k: self.window().selected_count(), limit: 0 };
         let mut source = if outcome == JobOutcome::RECOVER_PART {
             RecoverySource::BLOCK_PART
@@ -73,6 +75,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             RecoverySource::SLAB
         };
         loop {
+            // `rematerialize` makes this step reload the parameters, so that they occupy no registers until
+            // here.
             let count = self.rematerialize().select_from_source(source, state, &mut best);
             let items = best.memory.items.get();
             let RecoveryState { cutoff, is_above_plateau, .. } = state.recovery.load();
@@ -80,10 +84,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 let entry = |position| {
                     pack_ordered_entry((items.load(position) >> 32) as u32, items.load(position) as u32)
                 };
-                let (params, parts) = (&self.parameter.get(), self.split_reader.size);
+                let (params, block_count) = (&self.parameter.get(), self.split_reader.block_count);
+                // Publish `count` entries, but report too many candidates, so that the last block recovers
+                // too.
                 if split::publish_to_slab::<THREADS>(
                     params,
-                    parts,
+                    block_count,
                     state,
                     counts,
                     [count, TOO_MANY_CANDIDATES],
@@ -93,6 +99,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     return GeneralItemList::without_work(JobOutcome::DONE);
                 }
             } else if (count == best.k) | (cutoff == Cutoff::ALL) {
+                // The selection is complete. The list takes each item's lower half, which is its preference.
                 strided(thread_index(), count, THREADS)
                     .for_each(|position| list.get_mut().store(position, items.load(position) as u32));
                 block::sync();
@@ -121,13 +128,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ) -> u32 {
         let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
         let len = if source == RecoverySource::PLATEAU_TIES {
+            // The plateau is the first ordered key after the cutoff.
             best.limit = pack_item(cutoff.ordered.wrapping_add(1), u32::MAX);
             self.window().len().min(TIE_SEARCH_KEYS_PER_THREAD * THREADS)
         } else {
             best.limit = pack_item(cutoff.ordered, cutoff.preference);
             if thread_index() == 0 {
                 let len = if source == RecoverySource::SLAB {
-                    split::slab_entry_count(&self.params, self.split_reader.size, state)
+                    split::slab_entry_count(&self.params, self.split_reader.block_count, state)
                 } else {
                     self.padded_part_len(pieces)
                 };
@@ -139,21 +147,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let mut processed = 0;
         loop {
             let first = processed + thread_index() / WARP_SIZE * ITEMS_PER_WARP;
-            let row = self.rematerialize();
+            let reloaded_row = self.rematerialize();
             let items = if source == RecoverySource::SLAB {
-                row.load_slab_items(first, len, state)
+                reloaded_row.load_slab_items(first, len, state)
             } else {
                 let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
                 let (indices, min_key) = if source == RecoverySource::PLATEAU_TIES {
-                    let index = |i: u32| if i < len { row.preference().index_of(i) } else { u32::MAX };
+                    let index =
+                        |i: u32| if i < len { reloaded_row.preference().index_of(i) } else { u32::MAX };
                     (
                         from_fn(|i| index(first + i as u32 * WARP_SIZE + lane())),
                         cutoff.ordered.wrapping_add(1),
                     )
                 } else {
-                    (row.lane_indices_in_part(first, len, pieces), 0)
+                    (reloaded_row.lane_indices_in_part(first, len, pieces), 0)
                 };
-                row.load_row_items(indices, min_key)
+                reloaded_row.load_row_items(indices, min_key)
             };
             processed += ITEMS_PER_THREAD as u32 * THREADS;
             let count = best.insert(items, processed >= len);
@@ -165,13 +174,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     /// Returns the number of positions that the recovery visits in this block's part of the row.
     ///
-    /// The length of the block's pieces is rounded up to whole pieces, and then to a multiple of
-    /// [`ITEMS_PER_WARP`]. A final batch of `ITEMS_PER_WARP` positions covers the keys outside all pieces.
+    /// The block visits one whole piece per round. The total is rounded up to a multiple of
+    /// [`ITEMS_PER_WARP`], and a final batch of `ITEMS_PER_WARP` positions covers the keys outside all
+    /// pieces.
     #[inline(always)]
     fn padded_part_len(&self, PieceLayout { first_index, end_index, piece_shift, .. }: PieceLayout) -> u32 {
         let rounds = end_index
             .wrapping_sub(first_index)
-            .div_ceil(self.split_reader.size.wrapping_shl(piece_shift).max(1));
+            .div_ceil(self.split_reader.block_count.wrapping_shl(piece_shift).max(1));
         rounds.wrapping_shl(piece_shift).next_multiple_of(ITEMS_PER_WARP) + ITEMS_PER_WARP
     }
 
@@ -180,10 +190,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// key gets an index past the end of the row.
     #[inline(always)]
     fn lane_indices_in_part(&self, first: u32, len: u32, pieces: PieceLayout) -> [u32; ITEMS_PER_THREAD] {
-        let RowReader { rank, size } = self.split_reader;
+        let RowReader { rank, block_count } = self.split_reader;
         if first + ITEMS_PER_WARP == len {
-            // In the final batch, even lanes take the keys before the pieces, and odd lanes take the keys
-            // after them.
+            // The final batch covers the keys outside all pieces, which only the row's first block reads.
+            // Even lanes take the keys before the pieces, and odd lanes take the keys after them.
             let distance = lane() / 2;
             let index_before_pieces =
                 if (distance as i32) < pieces.first_index as i32 { distance } else { u32::MAX };
@@ -192,11 +202,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             return from_fn(|i| if i == 0 && rank == 0 { index } else { u32::MAX });
         }
         let round = first.wrapping_shr(pieces.piece_shift);
-        let piece = round * size + piece_in_round(self.split_reader, round % pieces.period.max(1));
+        let piece = round * block_count + piece_in_round(self.split_reader, round % pieces.period.max(1));
         let offset_in_piece = first - round.wrapping_shl(pieces.piece_shift) + lane();
         let lane_start =
             pieces.first_index.wrapping_add(piece.wrapping_shl(pieces.piece_shift) + offset_in_piece);
-        let stride = if pieces.piece_shift == WARP_SIZE.ilog2() { WARP_SIZE * size } else { WARP_SIZE };
+        // If a piece has only one key per lane, the lane's next key is in the next round.
+        let stride =
+            if pieces.piece_shift == WARP_SIZE.ilog2() { WARP_SIZE * block_count } else { WARP_SIZE };
         from_fn(|i| {
             let index = lane_start.wrapping_add(i as u32 * stride);
             if index < pieces.end_index { index } else { u32::MAX }
@@ -229,19 +241,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// The block must be the last block of its row.
     #[inline(always)]
     unsafe fn load_slab_items(&self, first: u32, len: u32, state: &SplitRowState) -> [u64; ITEMS_PER_THREAD] {
-        let slab = split::row_slab(&self.params, self.split_reader.size, state);
+        let slab = split::row_slab(&self.params, self.split_reader.block_count, state);
         let preference = self.preference();
         let positions: [u32; ITEMS_PER_THREAD] = from_fn(|i| first + i as u32 * WARP_SIZE + lane());
+        // Entries from `len` on are not loaded.
         let entries = positions.map(|position| slab.load_once_if_below(position.into(), position, len, 0));
         from_fn(|i| {
-            let (key, index, is_ordered) = unpack_entry(entries[i]);
-            // If the keys or the lengths have changed, the slab may hold arbitrary values.
-            let index = index.min(preference.max_value());
+            // An entry from the general path has an ordered key and a preference. An entry from the fast path
+            // has an `f32` key and an index, which must be converted.
+            let (key, index_or_preference, is_ordered) = unpack_entry(entries[i]);
+            // If the keys or the lengths have changed during the launch, the slab may hold arbitrary values.
+            let index_or_preference = index_or_preference.min(preference.max_value());
             let fast_path_item = pack_item(
                 normalized_to_ordered::<K>(f32::from_bits(key), &self.params),
-                preference.for_index(index),
+                preference.for_index(index_or_preference),
             );
-            let item = if is_ordered { pack_item(key, index) } else { fast_path_item };
+            let item = if is_ordered { pack_item(key, index_or_preference) } else { fast_path_item };
             if positions[i] < len { item } else { NO_ITEM }
         })
     }

@@ -78,8 +78,8 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
     }
 
     /// Appends this thread's items that pass the limit, as long as the buffer has fewer than `end` items.
-    /// Returns the items that were not stored, with [`NO_ITEM`] in the other positions. Items that fail the
-    /// limit may be omitted.
+    /// Returns `items` with each stored item replaced by [`NO_ITEM`]. An item that fails the limit is either
+    /// returned unchanged or also replaced.
     #[inline(always)]
     fn append<const N: usize>(&mut self, items: [u64; N], end: u32) -> [u64; N] {
         let limit = self.limit.min(NO_ITEM - 1);
@@ -112,6 +112,7 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
         for first in strided(0, count, MOVED_ITEMS_PER_THREAD as u32 * THREADS) {
             let items: [u64; MOVED_ITEMS_PER_THREAD] = from_fn(|i| {
                 let position = first + i as u32 * THREADS + thread_index();
+                // Positions from `count` on are not loaded, and read as `NO_ITEM`.
                 self.memory.items.get().load_if_below(position, position, count, NO_ITEM)
             });
             // Compacting in place is safe, because an item only moves to a position that has already been
@@ -120,12 +121,13 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             self.append(items, self.k);
         }
         block::sync();
-        // If the keys or the lengths have changed, an item may occur twice, so more than `k` may have passed.
+        // If the keys or the lengths have changed during the launch, an item may occur twice. More than `k`
+        // items may then have passed, although only `k` were stored.
         self.set_count(self.k);
     }
 
-    /// Returns a limit that is at least the k-th best of the buffer's `count` items, and less than the next
-    /// item.
+    /// Returns a limit that exactly the `k` best of the buffer's `count` items pass. A radix selection finds
+    /// it, starting with the highest digit.
     ///
     /// # Safety
     ///
@@ -147,6 +149,7 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             if thread_index() < WARP_SIZE {
                 let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
                 warp::sync(warp::FULL_MASK);
+                // Clear the histogram for the next pass.
                 [0, 4]
                     .into_iter()
                     .for_each(|offset| histogram.get_mut().store16(8 * lane() + offset, Vec16([0; 4])));
@@ -159,6 +162,7 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             block::sync();
             let Vec16([digit, bucket_count, rank_in_bucket, _]) = pass_result.get().load16(0);
             (prefix, rank) = (prefix | u64::from(digit).wrapping_shl(shift), rank_in_bucket);
+            // If all items in the bucket are selected, the limit is the bucket's last value.
             if (rank == bucket_count) | (shift == 0) {
                 return prefix | !u64::MAX.wrapping_shl(shift);
             }

@@ -22,8 +22,8 @@ use core::array::from_fn;
 #[derive(Clone, Copy)]
 pub(super) struct GeneralSampleColumns {
     pub(super) values: [u32; 4],
-    /// Has a bit for each column that holds a value. No sentinel can be used, because any `u32` is a valid
-    /// value.
+    /// Has a bit for each column that holds a value. An empty column cannot be marked by a special value,
+    /// because any `u32` is a valid ordered key.
     pub(super) valid_mask: u32,
 }
 
@@ -31,7 +31,8 @@ impl GeneralSampleColumns {
     const EMPTY: Self = Self { values: [u32::MAX; 4], valid_mask: 0 };
 }
 
-/// Returns the position of the sample's key `sample_index`, counted from the row's first aligned vector.
+/// Returns the position of the sample's key `sample_index`, counted from the row's first aligned vector. The
+/// sample consists of *runs* of adjacent keys, and a hash chooses one out of every `step` runs.
 #[inline(always)]
 fn sampled_key_position(sample_index: u32, step: u32) -> u32 {
     let run = sample_index / KEYS_PER_RUN;
@@ -51,6 +52,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         start_stream: impl FnMut(),
     ) -> GeneralSampleColumns {
         begin_stage!("sample");
+        // `has_dense_vectors` means that the keys are contiguous, and that none can be absent.
         if attempt == 0 && self.has_dense_vectors() {
             self.sample_by_vectors(step, start_stream)
         } else {
@@ -102,6 +104,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     columns.values = from_fn(|column| columns.values[column].min(ordered(column)));
                 }
             }
+            // `opaque` keeps the compiler from unrolling the loop.
             first_round = opaque(first_round + ROUNDS_IN_FLIGHT as u32);
             if !has_keys(first_round) {
                 return columns;

@@ -22,7 +22,8 @@ use crate::primitives::{HistogramBucket, strided};
 use cluster_topk_abi::policy::ServingMemory;
 use core::array::from_fn;
 
-/// The range `min..=max` of slot values that contains the k-th item.
+/// The range `min..=max` of slot values that contains the k-th item. A slot's *value* is its ordered key, or
+/// later its [tie-break value](tie_break_value).
 #[derive(Clone, Copy)]
 pub(super) struct GeneralSplitter {
     pub(super) min: u32,
@@ -62,16 +63,16 @@ impl GeneralSplitter {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Calls `visit(first_slot, values)` for each set of four adjacent slots that this thread handles.
+    /// Calls `visit(first_slot, four_values)` for each set of four adjacent slots that this thread handles.
     #[inline(always)]
     fn for_each_four_slots(
         &self,
         slots: GeneralSlots,
-        values: ReadOnlyShared<u32>,
+        slot_region: ReadOnlyShared<u32>,
         mut visit: impl FnMut(u32, [u32; 4]),
     ) {
         strided(4 * thread_index(), slots.count, 4 * THREADS)
-            .for_each(|slot| visit(slot, values.load16(slot).0));
+            .for_each(|slot| visit(slot, slot_region.load16(slot).0));
     }
 
     /// Returns the tie-break preferences of the four slots from `slot` on.
@@ -79,14 +80,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     fn four_preferences(
         &self,
         slots: GeneralSlots,
-        values: ReadOnlyShared<u32>,
+        slot_region: ReadOnlyShared<u32>,
         slot: u32,
         preference: TiePreference,
     ) -> [u32; 4] {
         if slots.are_contiguous {
             preference.for_four_indices(slots.first_index.wrapping_add(slot))
         } else {
-            values.load16(self.params.plan.slot_capacity + slot).0
+            slot_region.load16(self.params.plan.slot_capacity + slot).0
         }
     }
 
@@ -108,6 +109,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 }
             };
             let visit = |ordered, preference| visit(value(ordered, preference), preference);
+            // `rematerialize` makes this step reload the parameters, so that they occupy no registers until
+            // here. The 1 is the number of keys that are loaded at a time.
             self.rematerialize().for_each_global_key::<1>(visit);
         }
     }
@@ -128,14 +131,21 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         slots: GeneralSlots,
         mut splitter: GeneralSplitter,
         mut pass: u32,
-        GeneralMemory { counts, sums, slots: values, .. }: &mut GeneralMemory,
+        GeneralMemory { counts, sums, slot_region, .. }: &mut GeneralMemory,
         exchange: &mut GroupExchange,
     ) -> GeneralSplitter {
         loop {
             if pass > 0 {
-                self.rematerialize().tighten_to_key_range(slots, &mut splitter, values, counts, exchange);
+                self.rematerialize().tighten_to_key_range(
+                    slots,
+                    &mut splitter,
+                    slot_region,
+                    counts,
+                    exchange,
+                );
             }
             begin_stage!("count");
+            // A gap puts all keys near zero into one bucket, which helps only in the first passes.
             let has_gap = pass < 2 && !splitter.is_breaking_ties;
             let buckets = GeneralBuckets::new(
                 splitter.min,
@@ -147,12 +157,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             // In the first pass over reread keys, the first bucket also counts all keys below the range.
             let counts_better_keys = slots.are_in_global_memory && pass == 0;
             let pass_min = splitter.min;
-            let count = counts.bucket_counter(&buckets);
-            self.for_each_four_slots(slots, values.get(), |_, four_values| {
-                four_values.into_iter().for_each(count)
+            let add_to_histogram = counts.bucket_counter(&buckets);
+            self.for_each_four_slots(slots, slot_region.get(), |_, four_values| {
+                four_values.into_iter().for_each(add_to_histogram)
             });
             self.for_each_reread_key(slots, &splitter, |value, _| {
-                count(value.max(if counts_better_keys { pass_min } else { 0 }))
+                add_to_histogram(value.max(if counts_better_keys { pass_min } else { 0 }))
             });
             self.rematerialize().build_coarse_histogram(counts);
             let is_found = self.rematerialize().narrow_to_bucket(&mut splitter, &buckets, counts, sums);
@@ -161,7 +171,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             }
             let is_small = splitter.count <= ServingMemory::max_ranked_keys(THREADS);
             let is_one_item = splitter.is_breaking_ties && splitter.min == splitter.max;
-            // After the first pass, the buckets can have too few items only if the keys have changed.
+            // If the first pass has not found the item, it is worse than the initial range, so the search
+            // continues there. A later pass can fail only if the keys have changed while the kernel runs.
             let is_done = if is_found { is_small || is_one_item } else { pass > 0 };
             if is_done {
                 return splitter;
@@ -170,7 +181,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Sums the fine buckets of each coarse bucket, and then waits for the whole group.
+    /// Builds the coarse histogram, and then waits for the whole group. A *coarse bucket* is the sum of 128
+    /// adjacent *fine buckets* of the histogram.
     ///
     /// # Safety
     ///
@@ -213,6 +225,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let coarse = counts.coarse_histogram.get();
         let lane = lane();
         let coarse_bucket_count = self.params.plan.buckets / ServingMemory::FINE_BUCKETS_PER_COARSE;
+        // Finds the bucket of the k-th item in the coarse or the fine histogram, updates the counts in
+        // `splitter`, and returns the bucket's index.
         let mut search_level =
             |counts: ReadOnlyShared<u32>,
              sums: &mut ClusterSums,
@@ -246,7 +260,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 
     /// Prepares another pass: clears the counts, and shrinks `splitter` to the range of the values that
-    /// actually occur in it. If only one key remains, the search switches to breaking the ties with that key.
+    /// actually occur in it. If all these values are the same key, the search switches to breaking that key's
+    /// ties.
     ///
     /// # Safety
     ///
@@ -256,7 +271,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         slots: GeneralSlots,
         splitter: &mut GeneralSplitter,
-        values: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
         exchange: &mut GroupExchange,
     ) {
@@ -265,13 +280,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         counts.clear::<THREADS>();
         loop {
             if splitter.min == splitter.max && !splitter.is_breaking_ties {
-                self.rewrite_for_tie_break(slots, splitter, values);
+                self.rewrite_for_tie_break(slots, splitter, slot_region);
             }
+            // No bias is used here, so `biased_max` is the plain maximum.
             let min_max = if slots.are_in_global_memory {
                 // Rereading the keys to find their range would take as long as the pass that it might save.
                 BiasedMinMax { min: splitter.min, biased_max: splitter.max }
             } else {
-                self.min_max_in_splitter(slots, splitter, values.get())
+                self.min_max_in_splitter(slots, splitter, slot_region.get())
             };
             let BiasedMinMax { min, biased_max } = self.group.reduce_min_max(min_max, exchange);
             (splitter.min, splitter.max) = (min, biased_max.max(min));
@@ -290,11 +306,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         slots: GeneralSlots,
         splitter: &mut GeneralSplitter,
-        values: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
     ) {
         let key = splitter.min;
         let preference = self.preference();
-        let values = values.get_mut();
+        let slot_region = slot_region.get_mut();
         *splitter = GeneralSplitter {
             min: 1,
             max: self.window().len(),
@@ -302,9 +318,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             tied_key: key,
             ..*splitter
         };
-        self.for_each_four_slots(slots, ReadOnlyShared::new(values), |slot, keys| {
-            let preferences = self.four_preferences(slots, ReadOnlyShared::new(values), slot, preference);
-            values.store16(slot, Vec16(from_fn(|i| tie_break_value(key, keys[i], preferences[i]))));
+        self.for_each_four_slots(slots, ReadOnlyShared::new(slot_region), |slot, keys| {
+            let preferences =
+                self.four_preferences(slots, ReadOnlyShared::new(slot_region), slot, preference);
+            slot_region.store16(slot, Vec16(from_fn(|i| tie_break_value(key, keys[i], preferences[i]))));
         });
     }
 
@@ -314,7 +331,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         slots: GeneralSlots,
         splitter: &GeneralSplitter,
-        values: ReadOnlyShared<u32>,
+        slot_region: ReadOnlyShared<u32>,
     ) -> BiasedMinMax {
         let GeneralSplitter { min, max, .. } = *splitter;
         // Track the smallest distance from each end of the splitter. For a value outside the splitter, both
@@ -327,19 +344,19 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if max == EMPTY_SLOT {
             // The splitter includes the value of empty slots, so these must be excluded by their preference.
             let preference = self.preference();
-            self.for_each_four_slots(slots, values, |slot, four_values| {
-                let preferences = self.four_preferences(slots, values, slot, preference);
+            self.for_each_four_slots(slots, slot_region, |slot, four_values| {
+                let preferences = self.four_preferences(slots, slot_region, slot, preference);
                 (0..4)
                     .filter(|&i| preferences[i] <= preference.max_value())
                     .for_each(|i| add(four_values[i]));
             });
         } else {
-            self.for_each_four_slots(slots, values, |_, four_values| {
+            self.for_each_four_slots(slots, slot_region, |_, four_values| {
                 four_values.into_iter().for_each(&mut add)
             });
         }
-        // If the splitter covers all values, a thread without any values takes the first branch. Its initial
-        // distances then also give `BiasedMinMax::EMPTY`.
+        // If the splitter covers the whole `u32` range, even a thread without any values takes the first
+        // branch. Its initial distances then give `BiasedMinMax::EMPTY`, so the result is still correct.
         let [above_min, below_max] = distances;
         if above_min <= max - min {
             BiasedMinMax { min: min + above_min, biased_max: max - below_max }

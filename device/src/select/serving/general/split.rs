@@ -38,18 +38,22 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
     ) -> ControlFlow<JobOutcome> {
-        let (plan, parts) = (&self.params.plan, self.split_reader.size);
+        let (plan, block_count) = (&self.params.plan, self.split_reader.block_count);
         block::sync();
         let count = counts.candidate_count.get().load(0);
         let mut recovery_outcome = JobOutcome::RECOVER_PART;
-        if candidates_fit(plan, parts, count) {
+        if candidates_fit(plan, block_count, count) {
             let slots = slot_region.get();
             let entry = |slot| pack_ordered_entry(slots.load(slot), slots.load(plan.slot_capacity + slot));
-            let total = publish_to_slab::<THREADS>(&self.params, parts, state, counts, [count; 2], entry);
+            // The block writes `count` entries, and also reports that count to the last block.
+            let total =
+                publish_to_slab::<THREADS>(&self.params, block_count, state, counts, [count; 2], entry);
             if total == NOT_LAST_BLOCK {
                 return ControlFlow::Break(JobOutcome::DONE);
             }
             if total <= plan.slab_capacity {
+                // `rematerialize` makes this step reload the parameters, so that they occupy no registers
+                // until here.
                 self.rematerialize().load_slab_candidates(
                     total,
                     state,
@@ -78,20 +82,23 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         total: u32,
         state: &SplitRowState,
         buckets: &SharedCell<GeneralBuckets>,
-        slots: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         histogram: &mut SharedRegion<u32>,
     ) {
-        let slots = slots.get_mut();
-        let slab = row_slab(&self.params, self.split_reader.size, state);
+        let slot_region = slot_region.get_mut();
+        let slab = row_slab(&self.params, self.split_reader.block_count, state);
         let candidate_histogram = CandidateHistogram::new(buckets, histogram);
         for first in strided(thread_index(), total, ENTRIES_PER_THREAD as u32 * THREADS) {
             let positions: [u32; ENTRIES_PER_THREAD] = from_fn(|i| first + i as u32 * THREADS);
-            let entries = positions.map(|slot| slab.load_once_if_below(slot.into(), slot, total, 0));
+            // Entries from `total` on are not loaded. "Once" is a cache hint that the entries are not read
+            // again.
+            let entries =
+                positions.map(|position| slab.load_once_if_below(position.into(), position, total, 0));
             for i in 0..ENTRIES_PER_THREAD {
                 if positions[i] < total {
                     let (ordered, preference, _) = unpack_entry(entries[i]);
-                    slots.store(positions[i], ordered);
-                    slots.store(self.params.plan.slot_capacity + positions[i], preference);
+                    slot_region.store(positions[i], ordered);
+                    slot_region.store(self.params.plan.slot_capacity + positions[i], preference);
                     candidate_histogram.add(ordered);
                 }
             }

@@ -1,7 +1,9 @@
 //! Streams a row that does not fit in the slots, and collects the keys that pass the bound.
 //!
-//! Each streaming warp has a [ring](super::super::ring) of two buffers. The buffers are stored after the
-//! candidates, one in each half of the slots.
+//! Each streaming warp reads the row in *chunks* of 2 KiB, through a [ring](super::super::ring) of two
+//! buffers. The buffers are stored after the candidates, one in each half of the slot region.
+//!
+//! The bound is a [`Cutoff`]: an ordered key, and the largest preference that passes among that key's ties.
 
 use super::super::keys::{VECTORS_PER_BATCH, for_each_set_bit};
 use super::super::memory::{PieceLayout, RecoveryState};
@@ -31,10 +33,12 @@ const TEST_WITHOUT_TIES_OFFSET: u32 = 4;
 const CUTOFF_OFFSET: u32 = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Returns the index of the first vector of the block's chunk `chunk_index`.
+    /// Returns the index of the first vector of the block's chunk `chunk_index`. The row's blocks read
+    /// interleaved chunks.
     #[inline(always)]
     fn chunk_start(&self, chunk_index: u32) -> u32 {
-        VECTORS_PER_CHUNK * (chunk_index * self.reader().size + piece_in_round(self.reader(), chunk_index))
+        VECTORS_PER_CHUNK
+            * (chunk_index * self.reader().block_count + piece_in_round(self.reader(), chunk_index))
     }
 
     /// Returns the state that a block of a split row must record in order to [recover](super::recovery).
@@ -56,6 +60,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 first_index: head_len,
                 end_index: head_len + count * keys_per_vector,
                 piece_shift: (VECTORS_PER_CHUNK * keys_per_vector).ilog2(),
+                // The assignment of chunks to blocks never repeats.
                 period: u32::MAX,
             }
         };
@@ -64,27 +69,29 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     /// Returns the two buffers of this warp's ring, each starting at this lane's first vector.
     #[inline(always)]
-    fn ring_buffers(&self, slots: &mut SharedRegion<u32>) -> [Shared<u32>; 2] {
+    fn ring_buffers(&self, slot_region: &mut SharedRegion<u32>) -> [Shared<u32>; 2] {
         let plan = &self.params.plan;
         let index = thread_index();
         let first =
             plan.candidate_capacity() + 4 * (index / WARP_SIZE * VECTORS_PER_CHUNK + index % WARP_SIZE);
-        [first, first + plan.slot_capacity].map(|first| slots.get_mut().slice(first, LANE_SPAN_WORDS))
+        [first, first + plan.slot_capacity].map(|first| slot_region.get_mut().slice(first, LANE_SPAN_WORDS))
     }
 
     /// Starts copying each warp's first two chunks into its ring, and loads the [edge keys](super::edges).
     /// [`collect_candidates`](Self::collect_candidates) continues from there.
     #[inline(always)]
-    pub(super) fn start_stream(&self, slots: &mut SharedRegion<u32>, edges: &mut SharedRegion<u32>) {
+    pub(super) fn start_stream(&self, slot_region: &mut SharedRegion<u32>, edges: &mut SharedRegion<u32>) {
         let warp = thread_index() / WARP_SIZE;
         let streaming_warps = self.params.plan.streaming_warps;
         if warp < streaming_warps {
             let vectors = self.vectors();
-            let [first, second] = self.ring_buffers(slots);
+            let [first, second] = self.ring_buffers(slot_region);
             request_chunk(vectors.keys(), self.chunk_start(warp), vectors.count, first);
             request_chunk(vectors.keys(), self.chunk_start(warp + streaming_warps), vectors.count, second);
         }
         if warp == 0 {
+            // `rematerialize` makes this step reload the parameters, so that they occupy no registers until
+            // here.
             self.rematerialize().load_edges(edges);
         }
     }
@@ -101,6 +108,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         KeyTest::for_max_key::<K>(cutoff.ordered, order).store(words, TEST_WITH_TIES_OFFSET);
         let mut vectors_with_ties = [0, u32::MAX];
         if cutoff.preference != u32::MAX {
+            // Only some ties pass. Store a test without ties, and find the range of vectors whose ties are
+            // kept.
             let next_better_key = cutoff.ordered.checked_sub(1);
             next_better_key
                 .map_or(KeyTest::NEVER, |next_better_key| KeyTest::for_max_key::<K>(next_better_key, order))
@@ -124,7 +133,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         bound: &GeneralBoundMemory,
         edges: &SharedRegion<u32>,
-        slots: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
     ) {
         begin_stage!("filter");
@@ -132,11 +141,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         if warp == 0 || self.vectors().count == 0 {
             let Vec16([ordered, preference, ..]) = bound.cutoff.get().load16(CUTOFF_OFFSET);
             let row = self.rematerialize();
-            let writer = CandidateWriter::new(&row.params.plan, &bound.candidate_buckets, slots, counts);
+            let writer =
+                CandidateWriter::new(&row.params.plan, &bound.candidate_buckets, slot_region, counts);
             row.filter_edges(Cutoff { ordered, preference }, edges, writer);
         }
         if warp < self.params.plan.streaming_warps {
-            self.rematerialize().filter_chunks(warp, bound, slots, counts);
+            self.rematerialize().filter_chunks(warp, bound, slot_region, counts);
         }
     }
 
@@ -146,7 +156,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         &self,
         mut chunk_index: u32,
         bound: &GeneralBoundMemory,
-        slots: &mut SharedRegion<u32>,
+        slot_region: &mut SharedRegion<u32>,
         counts: &mut GeneralCounts,
     ) {
         let plan = &self.params.plan;
@@ -155,7 +165,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let keys_per_vector = AlignedVectors::<K>::KEYS_PER_VECTOR;
         let cutoff_words = bound.cutoff.get();
         let Vec16([.., ties_start, ties_len]) = cutoff_words.load16(CUTOFF_OFFSET);
-        let writer = CandidateWriter::new(plan, &bound.candidate_buckets, slots, counts);
+        let writer = CandidateWriter::new(plan, &bound.candidate_buckets, slot_region, counts);
         let has_mask = self.has_mask();
         // From one key to the next, the preference either rises or falls by one.
         let [first_preference, next_preference, ..] =
@@ -163,7 +173,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let preference_step = opaque(next_preference.wrapping_sub(first_preference));
         let mut chunk_start = self.chunk_start(chunk_index);
         let mut next_chunk_start = self.chunk_start(chunk_index + plan.streaming_warps);
-        let [mut buffer, mut next_buffer] = self.ring_buffers(slots);
+        let [mut buffer, mut next_buffer] = self.ring_buffers(slot_region);
         // The chunks are in increasing order, so once a chunk is past the end of the row, all later ones are
         // too.
         while chunk_start < vectors.count {
@@ -172,6 +182,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 cutoff_words,
                 if keeps_ties { TEST_WITH_TIES_OFFSET } else { TEST_WITHOUT_TIES_OFFSET },
             );
+            // Wait until only the copy of the next chunk is still in flight.
             copy::wait::<1>();
             let mut pass_mask = test.pass_mask::<K>(|i| buffer.load16(4 * WARP_SIZE * i), order);
             if has_mask | (chunk_start + VECTORS_PER_CHUNK > vectors.count) {
@@ -183,6 +194,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     .wrapping_mul(preference_step)
                     .wrapping_add(first_preference);
                 for_each_set_bit(pass_mask, |bit| {
+                    // The lane's vectors are 32 vectors apart, so skip the other 31 lanes' keys for each
+                    // whole vector.
                     let key_offset =
                         bit + opaque(bit / keys_per_vector) * ((WARP_SIZE - 1) * keys_per_vector);
                     let key = left_aligned_bits(buffer.cast::<K>().load(key_offset));
@@ -202,8 +215,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Returns a bitmask of this lane's keys in the chunk at `chunk_start` that are within the row's vectors
-    /// and that the row's mask allows.
+    /// Returns a bitmask of this lane's keys in the chunk at `chunk_start`. A key's bit is set if the key is
+    /// within the row's vectors, and the call's mask, if there is one, allows the key to be selected.
     #[inline(always)]
     fn valid_key_mask(&self, chunk_start: u32) -> u32 {
         let vectors = self.vectors();

@@ -43,15 +43,15 @@ impl SplitterWinner {
 
 /// Where and how a row's indices are written, as [`GeneralRow::prepare_write`] has determined.
 pub(super) struct GeneralDestination<'p> {
-    /// The translation of the indices. It is `Some` only for the output that inference servers ask for:
-    /// 32-bit indices, with or without keys.
+    /// The translation of the indices by an offset or a page table, in 32-bit arithmetic. It is `Some` only
+    /// for the output that inference servers ask for: 32-bit indices, with or without keys.
     pub(super) map: Option<NarrowIndexMap<'p>>,
     /// The output row of indices. It is valid only if `map` is `Some`.
     pub(super) indices: Global<u32>,
     /// A row with fewer selected items than this needs a call of [`GeneralRow::finish_row`].
     pub(super) finish_threshold: u32,
-    /// Whether the items can be written without first completing the list. This requires a `map`, and that no
-    /// later step, such as a sort by key, reads the list.
+    /// Whether each winner of the splitter can be written straight to the output, instead of being added to
+    /// the list first. This requires a `map`, and that no later step, such as a sort by key, reads the list.
     pub(super) writes_directly: bool,
 }
 
@@ -61,6 +61,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         self.params.call.flags.intersects(Flags::SORTED.union(Flags::BY_INDEX))
     }
 
+    /// Returns whether the call asks for the k-th key, or for the number of keys that are better than it.
     #[inline(always)]
     fn outputs_kth(&self) -> bool {
         self.params.call.options.kth_keys | self.params.call.options.better_counts != 0
@@ -78,24 +79,26 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     pub(super) fn prepare_write(&self, destination: &mut SharedRegion<u32>) {
         let call = &self.params.call;
         let options = &self.params.call.options;
-        let whole = self.whole_row();
-        let map = SegmentIndexMap::new(&options.index_map, whole.id);
-        let keys_per_block = self.group.portion_per_block(whole.len());
+        let whole_row = self.whole_row();
+        let map = SegmentIndexMap::new(&options.index_map, whole_row.id);
+        let keys_per_block = self.group.portion_per_block(whole_row.len());
         map.prefetch(self.group.rank * keys_per_block, keys_per_block, lane());
         let has_indices = matches!(call.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
+        // The narrow map is used only for 32-bit indices, without untranslated ("raw") indices and without
+        // keys that an option forces into the result.
         let map = map.to_narrow_words(
             has_indices
                 && options.raw_indices == 0
                 && options.eligibility.forced_first | options.eligibility.forced_last == 0,
         );
         let padded_len = if call.flags.contains(Flags::FILL) {
-            options.fill_len.max(whole.output_len().into())
+            options.fill_len.max(whole_row.output_len().into())
         } else {
             0
         };
         let finish_threshold =
             if options.item_counts == 0 { padded_len.min(u32::MAX.into()) as u32 } else { u32::MAX };
-        let indices = call.values_out.wrapping_add(whole.output_start().wrapping_mul(4));
+        let indices = call.values_out.wrapping_add(whole_row.output_start().wrapping_mul(4));
         let needs_list = if IS_ASCENDING { self.outputs_kth() } else { self.gathers_in_leader() };
         let writes_directly = NarrowIndexMap::are_valid_words(map) && !needs_list;
         if lane() == 0 {
@@ -156,12 +159,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             winner = SplitterWinner::NONE;
             part.len = if self.gathers_in_leader() { part.total } else { part.len + needed };
             block::sync();
+            // `rematerialize` makes each step reload the parameters, so that they occupy no registers before
+            // it.
             self.rematerialize().write_kth(part.total, &memory.list, exchange);
             self.rematerialize().sort_list(part.total, &mut memory.list, &mut memory.sort_memory);
         }
         begin_stage!("write");
         let GeneralDestination { map, indices, finish_threshold, .. } =
             self.destination(part.total, &memory.destination);
+        // A thread handles four items at a time, or only two in a block of 1,024 threads.
         match map {
             Some(map) if const { THREADS < 1024 } => {
                 self.write_32_bit_indices::<4>(part, winner, map, indices, &memory.list)
@@ -177,6 +183,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// Writes the items in `list` to `part` of the output row. This supports all outputs and options.
     #[inline(always)]
     pub(super) fn write_generic(&self, part: OutputPart, list: &SharedRegion<u32>) {
+        // The listed indices are relative to the window, which starts after the first `forced_first` keys.
         let forced_first = self.params.call.options.eligibility.forced_first;
         let index = |position| self.listed_index(position, list.get()).wrapping_add(forced_first);
         self.whole_row().write_row::<1>(self.output_row(), thread_index(), THREADS, part, index);
@@ -275,8 +282,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         // written.
         let [winner_entry] =
             if winner.is_some() { map.load_entries([index_of(winner.preference)]) } else { [0] };
-        // The warps take the items in reverse order, because the first warps are busy ranking the splitter's
-        // items.
+        // The warps take the items in reverse warp order, because the first warps are busy ranking the
+        // splitter's items.
         let first = thread_index() ^ (THREADS - WARP_SIZE);
         for batch_start in strided(first, part.len, N as u32 * THREADS) {
             // Positions past the end load the last item again. This avoids a branch, so all loads are in

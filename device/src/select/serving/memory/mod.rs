@@ -1,7 +1,8 @@
 //! The layout of a block's shared memory.
 //!
-//! Only this file and each path's own `memory` module create [regions](SharedRegion). A step of the kernel
-//! receives the regions that it uses as arguments, and takes those that it writes by `&mut`.
+//! Only this module and each path's own `memory` module create [regions](SharedRegion), which are arrays in
+//! shared memory. A step of the kernel receives the regions that it uses as arguments, and takes those that
+//! it writes by `&mut`. From the lowest address to the highest, shared memory holds:
 //!
 //! ```text
 //! SharedArena::SCRATCH      scratch space that is valid only during one block-wide reduction
@@ -9,18 +10,19 @@
 //! SharedArena::PER_PATH     the state and the counters of one path          ┐
 //! the histogram                                                             │ overlaid
 //! the list                  the selected items                              │
-//! the slots                 the keys, and later the scratch space of a sort ┘
+//! the slot area             the keys, and later the scratch space of a sort ┘
 //! ```
 //!
-//! **Overlays.** A block runs only one phase at a time: the survey of the row lengths, or one of the paths.
+//! **Overlays.** A block runs only one phase at a time: the pass over the row lengths, or one of the paths.
 //! Each phase therefore has its own layout for the overlaid parts. A phase that follows another must pass a
 //! block barrier before it writes to those parts, and a path must pass a group barrier before it leaves a row
-//! to another path. A region that is written before that barrier, or that another path reads, belongs in
+//! to another path. A region that is written before these barriers, or that another path reads, belongs in
 //! [`ServingBlockMemory`].
 //!
 //! A [`SharedArena`] allocates regions that do not overlap. Each layout is also evaluated as a constant, so a
 //! layout that does not fit its arena fails to compile. Regions whose position or size depends on the call
-//! are created from [`SmemSpan`]s, which the test `map_of_plans` checks.
+//! are created from [`SmemSpan`]s. The test `map_of_plans` checks that spans which are in use at the same
+//! time do not overlap.
 
 mod state;
 
@@ -88,6 +90,7 @@ impl SharedArena {
     /// The conditions of [`alloc`](Self::alloc) apply.
     #[inline(always)]
     pub(super) const unsafe fn tail_and_histogram(&mut self, buckets: u32) -> SharedRegion<u32> {
+        // Pad the start of the region to a multiple of 16 bytes.
         self.alloc_from_end(self.end % 16 / 4);
         SharedRegion::new(self.end, (ServingMemory::HISTOGRAM_OFFSET - self.end) / 4 + buckets)
     }
@@ -229,7 +232,8 @@ pub(super) struct JobQueue {
     pub(super) first_job_claims: SharedRegion<u32>,
 }
 
-/// The state of a block that works on a part of a [split](super::split) row.
+/// The state of a block that works on a part of a [split](super::split) row. The row's *slab* is the part of
+/// the workspace in which its blocks collect their candidates.
 pub(super) struct SplitRowState {
     /// The index of the row's slab, which selects the slab's counters.
     pub(super) slab_index: SharedRegion<u32>,
@@ -237,6 +241,7 @@ pub(super) struct SplitRowState {
     pub(super) slab_offset: SharedRegion<u32>,
     /// Which of the slab's two counter sets this launch uses.
     pub(super) counter_set: SharedRegion<u32>,
+    /// Stored only if the block cannot finish its part in the normal way.
     pub(super) recovery: SharedCell<RecoveryState>,
 }
 
@@ -266,8 +271,8 @@ pub(super) struct LengthSurveyMemory {
     pub(super) warp_totals: SharedRegion<u32>,
     /// For each warp, the number of jobs that its rows need.
     pub(super) warp_job_counts: SharedRegion<u32>,
-    /// The extent of each row that the block examines, cached so that it is loaded only once. It overlays the
-    /// slots.
+    /// The start and the length of each row that the block examines, cached so that they are loaded only
+    /// once. This region overlays the slot area.
     pub(super) extents: SharedRegion<u64>,
 }
 

@@ -8,15 +8,16 @@ use crate::arch::shared::Shared;
 use crate::primitives::region::{ReadOnlyShared, SharedRegion};
 use crate::stages::cutoff::Cutoff;
 
-/// A block's rank among the `size` blocks that read a row. Those blocks are a cluster, or share a split row.
+/// Identifies a block among the blocks that read a row. Those blocks are either a cluster, or share a
+/// [split](super::super::split) row.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RowReader {
     pub(in super::super) rank: u32,
-    pub(in super::super) size: u32,
+    pub(in super::super) block_count: u32,
 }
 
 impl RowReader {
-    pub(in super::super) const SINGLE_BLOCK: Self = Self { rank: 0, size: 1 };
+    pub(in super::super) const SINGLE_BLOCK: Self = Self { rank: 0, block_count: 1 };
 }
 
 /// A block's work on one row.
@@ -24,7 +25,8 @@ impl RowReader {
 pub(in super::super) struct RowJob {
     pub(in super::super) row: u32,
     /// [`RowExtent::UNKNOWN`] if the extent has not been loaded yet. If rows are assigned by length, a single
-    /// thread has loaded it, so all threads of the block agree on it even if the lengths change.
+    /// thread has loaded it, so all threads of the block agree on it even if the lengths change during the
+    /// launch.
     pub(in super::super) extent: RowExtent,
     pub(in super::super) reader: RowReader,
 }
@@ -35,7 +37,7 @@ impl SharedCellValue for RowJob {
     #[inline(always)]
     fn store(self, words: Shared<u32>) {
         let Self { row, extent, reader } = self;
-        words.store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.size]));
+        words.store16(0, Vec16([row, extent.start, extent.len, reader.rank << 16 | reader.block_count]));
     }
 
     #[inline(always)]
@@ -44,7 +46,7 @@ impl SharedCellValue for RowJob {
         Self {
             row,
             extent: RowExtent { start, len },
-            reader: RowReader { rank: packed_reader >> 16, size: packed_reader & 0xffff },
+            reader: RowReader { rank: packed_reader >> 16, block_count: packed_reader & 0xffff },
         }
     }
 }
@@ -53,15 +55,17 @@ impl SharedCellValue for RowJob {
 /// them are candidates. The general path uses this record to redo the block's selection exactly.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RecoveryState {
-    /// The bound. Each block that needs no recovery publishes all of its items that pass this cutoff.
+    /// The bound. Each block that needs no recovery passes on all of its items that are at least as good as
+    /// this.
     pub(in super::super) cutoff: Cutoff<u32>,
-    /// Whether the ordered key just after the cutoff is a plateau, a key that occurs many times. If there are
+    /// Whether the best key that fails the cutoff is a plateau, a key that occurs many times. If there are
     /// fewer than `k` candidates, keys from the plateau make up the difference.
     pub(in super::super) is_above_plateau: bool,
     pub(in super::super) pieces: PieceLayout,
 }
 
-/// How the keys of a split row are divided into the pieces that its blocks read.
+/// How the keys of a split row are divided into *pieces* of equal length. In each *round*, every block of the
+/// row reads one piece.
 #[derive(Clone, Copy)]
 pub(in super::super) struct PieceLayout {
     /// The index at which the first piece begins. It is a wrapped negative number if the piece begins at an
@@ -69,7 +73,8 @@ pub(in super::super) struct PieceLayout {
     pub(in super::super) first_index: u32,
     /// The index after the last key of the pieces. The first block also reads any keys outside the pieces.
     pub(in super::super) end_index: u32,
-    /// A piece has `1 << piece_shift` keys: either 32, which is one per lane, or a whole number of chunks.
+    /// A piece has `1 << piece_shift` keys: either 32, which is one per lane, or a whole number of
+    /// [chunks](super::super::ring).
     pub(in super::super) piece_shift: u32,
     /// The number of rounds after which the [assignment](super::super::split::piece_in_round) of pieces to
     /// blocks repeats.
@@ -118,8 +123,8 @@ impl GeneralRowHeader {
     }
 }
 
-/// The fast path's description of a row: its index, its start, its length, and its entry in the page table's
-/// row map.
+/// The fast path's description of a row: `[row_index, start, len, row_map_entry]`. These are fields of
+/// `FastRow`, which explains them.
 pub(in super::super) struct FastRowHeader(pub(in super::super) [u32; 4]);
 
 impl SharedCellValue for FastRowHeader {
@@ -162,8 +167,8 @@ impl SharedCellValue for GatheredCounts {
     }
 }
 
-/// The arguments of the fast path's sort. The kernel has several inlined copies of the fast path but only one
-/// of the sort, and has no spare registers in which to pass the arguments.
+/// The arguments of the fast path's sort. The kernel has several inlined copies of the fast path, which share
+/// one copy of the sort. They pass the arguments in shared memory, because no registers are free.
 pub(in super::super) struct FastSortArguments {
     /// The fast path for long rows also reloads this header, so that the row need not stay in registers.
     pub(in super::super) row_header: SharedCell<FastRowHeader>,

@@ -14,19 +14,19 @@ use crate::primitives::region::SharedRegion;
 /// The number of adjacent lanes that load one run together, with four keys each.
 pub(in super::super) const LANES_PER_RUN: u32 = KEYS_PER_RUN / 4;
 
-/// Two counts share one word: the pairs are counted in this many low bits, and the passing columns above
-/// them.
+/// [`is_sample_correlated`] keeps two counts in one word. This many low bits count the pairs of passing
+/// columns that share a run, and the bits above them count the passing columns.
 const PAIR_COUNT_BITS: u32 = 18;
 
-/// Returns whether the sample's columns that pass the bound share a run more often than chance explains.
+/// Returns whether the sampled keys that pass the bound share a run more often than chance explains.
 ///
-/// A thread samples four keys per round, and its four *columns* are the element-wise best keys over all
-/// rounds. `passing` is the number of this thread's columns that pass, and `runs` is the number of runs in
-/// the first round.
+/// A thread samples four keys per round, but keeps only a few values, its *columns*. Each column is the best
+/// of several of the thread's keys. `passing` is the number of this thread's columns that pass the bound, and
+/// `runs` is the number of runs in the first round.
 ///
 /// If the keys are independent and n columns pass, about n² / `runs` ordered pairs of them belong to the
-/// lanes of the same run. The threshold adds a margin, so that only about one such sample in 10,000 is
-/// rejected.
+/// lanes of the same run. The threshold adds a margin, so that only about one sample of independent keys in
+/// 10,000 is rejected.
 ///
 /// # Safety
 ///
@@ -40,12 +40,14 @@ pub(in super::super) unsafe fn is_sample_correlated(
     // Each of the warp's four runs is summed in its own byte.
     let shift = lane() / LANES_PER_RUN * 8;
     let passing_in_run = warp::reduce_add(warp::FULL_MASK, passing << shift) >> shift & 0xff;
-    // Adds `passing` to the count of columns, and `passing * (passing_in_run - 1)` to the count of pairs.
+    // Add `passing` to the count of columns, and `passing * (passing_in_run - 1)` to the count of pairs. The
+    // index is 0, in a disguise that keeps the assembler from first summing over the lanes.
     if passing != 0 {
         sum.get_mut().add(non_uniform_zero(), passing * (passing_in_run + ((1 << PAIR_COUNT_BITS) - 1)));
     }
     block::sync();
     let packed = sum.get().load(0);
     let (columns, pairs) = (packed >> PAIR_COUNT_BITS, packed % (1 << PAIR_COUNT_BITS));
+    // This is `pairs > 1.5 n² / runs + n / 2 + 6`, where n is `columns`.
     2 * runs * pairs > (3 * columns + runs) * columns + 12 * runs
 }

@@ -2,15 +2,15 @@
 //! the row, and put their candidates into the row's *slab*, a part of the workspace. The block that finishes
 //! last selects from the slab, so no block waits for another.
 //!
-//! By then the other blocks have moved on, so the last block would have to reread the row alone if the bound
-//! turned out to be bad. Two measures make that rare:
+//! When the last block selects, the other blocks have already finished. If the bound turns out to be bad, the
+//! last block would therefore have to reread the row alone. Two measures make that rare:
 //!
 //! * A bound that is too tight leaves too few items in the slab. The blocks therefore [check their
-//!   sample](correlation) first.
+//!   sample](correlation) first, and take a sparser second sample if the first one fails the check.
 //! * If the bound is too loose, or a block finds a NaN on the fast path, that block starts a
 //!   [recovery](super::memory::RecoveryState). It selects from its own pieces, and contributes at most `k`
-//!   items, for which the slab always has space. If a row's first sample fails the check, the row gets a
-//!   sparser second sample. By our estimate, the second bound is too loose in up to about 1 of 100 such rows.
+//!   items, for which the slab always has space. By our estimate, up to about 1 of 100 second samples give
+//!   too loose a bound.
 //!
 //! A sample that passes the check still gives too tight a bound in about 1 of 10,000 rows, and always does
 //! for adversarial keys. Only then does the last block read the whole row alone.
@@ -39,8 +39,9 @@ const FINISHED_BLOCKS_WORD: u64 = 1;
 /// What one candidate adds to [`FINISHED_BLOCKS_WORD`]. It exceeds any number of blocks, so the two counts
 /// stay separate.
 const CANDIDATE_INCREMENT: u32 = ServingPlan::MAX_PARTS_PER_ROW + 1;
-/// Limits the search for the ties of a plateau to this many keys per thread, counted from the end of the row
-/// that the tie-break prefers.
+/// If many keys tie with the k-th key, the last block searches the row for the ties that it needs. It starts
+/// at the end that the tie-break prefers. This is the number of keys per thread within which the blocks
+/// expect to find those ties, and after which a recovery stops searching.
 pub(super) const TIE_SEARCH_KEYS_PER_THREAD: u32 = 48;
 
 /// The candidate count that a recovering block reports. No block's shared memory holds that many, so the last
@@ -52,8 +53,8 @@ pub(super) const NOT_LAST_BLOCK: u32 = u32::MAX;
 const ENTRIES_PER_THREAD: u32 = 8;
 
 /// Flags a slab entry that holds an ordered key in its lower half and a tie-break preference in its upper
-/// half. An entry without the flag comes from the fast path, and holds a normalised `f32` key and an index
-/// instead.
+/// half. An entry without the flag comes from the fast path, and holds the bits of an `f32` key (negated if
+/// the call selects the smallest keys) and an index instead.
 const ORDERED_ENTRY_FLAG: u64 = 1 << 63;
 
 /// Packs an ordered key and its tie-break preference into a slab entry.
@@ -68,15 +69,16 @@ pub(super) fn unpack_entry(entry: u64) -> (u32, u32, bool) {
     (entry as u32, ((entry & !ORDERED_ENTRY_FLAG) >> 32) as u32, entry & ORDERED_ENTRY_FLAG != 0)
 }
 
-/// Returns which piece of a round this block reads. A *round* is `size` consecutive pieces of the row, one
-/// for each block.
+/// Returns which piece of a round this block reads. A *round* is `block_count` consecutive pieces of the row,
+/// one for each block.
 ///
 /// The assignment is rotated by a hash of `seed`. Callers vary the seed from round to round, so that periodic
 /// keys cannot put all the best keys into one block.
 #[inline(always)]
-pub(super) fn piece_in_round(RowReader { rank, size }: RowReader, seed: u32) -> u32 {
-    let piece = rank + hash_to_range(seed.wrapping_mul(0x9E37_79B1), size);
-    piece.min(piece.wrapping_sub(size))
+pub(super) fn piece_in_round(RowReader { rank, block_count }: RowReader, seed: u32) -> u32 {
+    let piece = rank + hash_to_range(seed.wrapping_mul(0x9E37_79B1), block_count);
+    // This is `piece % block_count`, without a division.
+    piece.min(piece.wrapping_sub(block_count))
 }
 
 /// Determines which of the two counter sets this launch uses, and stores the answer in `state`. The block
@@ -90,6 +92,7 @@ pub(super) fn piece_in_round(RowReader { rank, size }: RowReader, seed: u32) -> 
 /// In a divided launch, exactly one warp of each block must call this, once. A barrier must follow.
 #[inline(always)]
 pub(super) unsafe fn choose_counter_set(params: &ServingParams, state: &mut SplitRowState) {
+    // Block 0 adds whatever the other blocks leave of the total.
     let amount = if thread::block_index() == 0 {
         ServingPlan::MAX_DIVIDED_BLOCKS + 1 - thread::block_count()
     } else {
@@ -123,14 +126,18 @@ unsafe fn slab_counters(params: &ServingParams, slab: u32, counter_set: u32) -> 
     )
 }
 
-/// Returns the slab of this block's row, which is split among `parts` blocks.
+/// Returns the slab of this block's row, which is split among `block_count` blocks.
 ///
 /// # Safety
 ///
 /// The block's current row must be split.
 #[inline(always)]
-pub(super) unsafe fn row_slab(params: &ServingParams, parts: u32, state: &SplitRowState) -> Global<u64> {
-    let len = params.plan.slab_capacity + parts * params.plan.slab_capacity_per_part;
+pub(super) unsafe fn row_slab(
+    params: &ServingParams,
+    block_count: u32,
+    state: &SplitRowState,
+) -> Global<u64> {
+    let len = params.plan.slab_capacity + block_count * params.plan.slab_capacity_per_part;
     Global::<u64>::new(params.exchange.slabs, u64::MAX)
         .slice(state.slab_offset.get().load(0).into(), len.into())
 }
@@ -141,17 +148,23 @@ pub(super) unsafe fn row_slab(params: &ServingParams, parts: u32, state: &SplitR
 ///
 /// One thread of the row's last block must call this, after [`publish_to_slab`].
 #[inline(always)]
-pub(super) unsafe fn slab_entry_count(params: &ServingParams, parts: u32, state: &SplitRowState) -> u32 {
+pub(super) unsafe fn slab_entry_count(
+    params: &ServingParams,
+    block_count: u32,
+    state: &SplitRowState,
+) -> u32 {
     let counters = slab_counters(params, state.slab_index.get().load(0), state.counter_set.get().load(0));
-    counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, 0).min(row_slab(params, parts, state).len() as u32)
+    // Adding 0 reads the counter atomically.
+    counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, 0).min(row_slab(params, block_count, state).len() as u32)
 }
 
 /// Returns whether a block's `count` candidates fit both in its shared memory and in its portion of a slab
-/// that `parts` blocks share.
+/// that `block_count` blocks share.
 #[inline(always)]
-pub(super) fn candidates_fit(plan: &ServingPlan, parts: u32, count: u32) -> bool {
+pub(super) fn candidates_fit(plan: &ServingPlan, block_count: u32, count: u32) -> bool {
+    // A block's portion is `slab_capacity_per_part` entries, plus an equal share of `slab_capacity`.
     (count <= plan.candidate_capacity())
-        & (count.saturating_sub(plan.slab_capacity_per_part).wrapping_mul(parts) <= plan.slab_capacity)
+        & (count.saturating_sub(plan.slab_capacity_per_part).wrapping_mul(block_count) <= plan.slab_capacity)
 }
 
 /// The operations that [`publish_to_slab`] needs on the counts of the fast path or the general path.
@@ -168,8 +181,8 @@ pub(super) trait CandidateCounts {
 /// that this block has finished.
 ///
 /// `reported_count` is `entry_count`, or [`TOO_MANY_CANDIDATES`] if the block is recovering. In the last of
-/// the row's `parts` blocks to finish, the function returns the sum of all reported counts. In the other
-/// blocks it returns [`NOT_LAST_BLOCK`]. The result is also left in [`CandidateCounts::candidate_count`].
+/// the row's blocks to finish, the function returns the sum of all reported counts. In the other blocks it
+/// returns [`NOT_LAST_BLOCK`]. The result is also left in [`CandidateCounts::candidate_count`].
 ///
 /// # Safety
 ///
@@ -178,7 +191,7 @@ pub(super) trait CandidateCounts {
 #[inline(always)]
 pub(super) unsafe fn publish_to_slab<const THREADS: u32>(
     params: &ServingParams,
-    parts: u32,
+    block_count: u32,
     state: &SplitRowState,
     counts: &mut impl CandidateCounts,
     [entry_count, reported_count]: [u32; 2],
@@ -193,7 +206,7 @@ pub(super) unsafe fn publish_to_slab<const THREADS: u32>(
     ) {
         let count = (entry_count - first).min(WARP_SIZE * ENTRIES_PER_THREAD);
         let offset = if lane() == 0 { counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, count) } else { 0 };
-        let slab = row_slab(params, parts, state);
+        let slab = row_slab(params, block_count, state);
         let offset = warp::shuffle(warp::FULL_MASK, offset, 0);
         // The slab can overflow only if the lengths have changed during the launch.
         strided(lane(), count.min((slab.len() as u32).saturating_sub(offset)), WARP_SIZE)
@@ -204,9 +217,10 @@ pub(super) unsafe fn publish_to_slab<const THREADS: u32>(
     warp::sync(warp::FULL_MASK);
     if thread_index() == 0 {
         let report = reported_count * CANDIDATE_INCREMENT + 1;
+        // The two fences make every block's entries visible to the last block.
         fence::device();
         let totals = counters.fetch_add_in_grid(FINISHED_BLOCKS_WORD, report).wrapping_add(report);
-        let is_last = totals % CANDIDATE_INCREMENT == parts;
+        let is_last = totals % CANDIDATE_INCREMENT == block_count;
         if is_last {
             fence::device();
         }

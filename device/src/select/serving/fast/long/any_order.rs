@@ -42,12 +42,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 group.send_to_leader(splitter_items, slot, item)
             });
         });
-        // Write after arriving at the cluster barrier. Otherwise the barrier would wait for the stores to
-        // complete.
+        // Write the better keys between arriving at the cluster barrier and waiting at it. If they were
+        // written before the arrival, the barrier would wait for the stores to complete.
         group.sync_overlapping(|| self.write_better_keys(selection, &mut counts.listed_count));
         if group.rank == 0 {
             // Start loading the page entry of the first item that this thread ranks, to overlap it with the
-            // ranking.
+            // ranking. The lower half of an item is its tie-break preference, which gives its index.
             let index_of = |preference| self.row.preference().index_of(preference);
             let first_slot = thread_index() / LANES_PER_ITEM;
             let first_index = index_of(splitter_items.get().load_if_below(
@@ -61,6 +61,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 let index = index_of(item.preference);
                 let entry =
                     if item.slot == first_slot { first_entry } else { map.load_entry_for_index(index) };
+                // Narrowing the splitter overwrites the stored keys, which must then be reloaded from the
+                // row.
                 let key = if bound.filter.load().keys_were_replaced {
                     KEY_TO_RELOAD
                 } else {
@@ -82,7 +84,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         selection: LongRowSelection<'_>,
         listed_count: &mut SharedRegion<u32>,
     ) {
-        // Each case has its own loop, because a combined loop would need more registers than are available.
+        // `EXTRA_OUTPUTS` means that the call writes anything other than one array of 32-bit indices. Each of
+        // the two cases has its own loop, because a combined loop would need more registers than are
+        // available.
         if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
             return self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(selection, |batch| {
                 let items = better_output_items(selection.splitter, batch, listed_count);

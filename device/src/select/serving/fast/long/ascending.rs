@@ -48,6 +48,7 @@ impl SelectionBitmap {
     /// so an atomic addition acts as an OR.
     #[inline(always)]
     fn set_if(self, offset: u32, is_selected: bool) {
+        // An unselected key adds 0, to a different word in each lane.
         let word = select_unpredictable(is_selected, offset / 32, lane());
         self.words.add(word, u32::from(is_selected) << (offset % 32));
     }
@@ -135,10 +136,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         LongRowMemory { bound, counts, splitter_items, list, slots, .. }: &mut LongRowMemory,
     ) {
         let (first_index, key_count) = self.block_key_span();
-        let words = self.bitmap_word_count(splitter.block_candidate_count);
+        let word_count = self.bitmap_word_count(splitter.block_candidate_count);
         let bitmap = SelectionBitmap {
-            words: slots.bitmap.get_mut().slice(0, words),
-            word_prefix: slots.bitmap_word_prefix.get_mut().slice(0, words),
+            words: slots.bitmap.get_mut().slice(0, word_count),
+            word_prefix: slots.bitmap_word_prefix.get_mut().slice(0, word_count),
             chunk_prefix: counts.bitmap_chunk_prefix.get_mut(),
         };
         let selection = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
@@ -153,6 +154,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 first_output_slot + bitmap.rank(index.wrapping_sub(first_index))
             });
         } else {
+            // The sorter works on offsets within the block's part of the row.
             let sorter = IndexSorter::<THREADS>::new(&mut slots.sort_memory, list.len(), key_count - 1);
             sorter.clear();
             block::sync();
@@ -205,8 +207,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let index = self.row.preference().index_of(item.preference);
             if !IN_CLUSTER || index.wrapping_sub(first_index) < key_count {
                 let slot = reserve_slots(&mut counts.listed_count, 1);
-                // If the lengths have changed during the launch, a split row may contain an item twice, and
-                // then there can be more winners than slots.
+                // If the lengths have changed during the launch, the slab of a split row may contain an item
+                // twice, and then there can be more winners than slots.
                 if IN_CLUSTER || slot < list.len() {
                     list.store(slot, index);
                     if bitmap.is_available() {
@@ -214,6 +216,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     }
                 }
             } else if (index as i32) < first_index as i32 {
+                // The comparison above is signed, because `first_index` can be a wrapped negative number.
                 counts.winners_in_earlier_blocks.get_mut().add(0, 1);
             }
         });
@@ -228,7 +231,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     /// Loads the items in slots `first_slot` and `first_slot + THREADS` of `list`, and starts loading their
     /// page entries. If only the second slot is past the end of the list, the last item is loaded in its
-    /// place.
+    /// place. If both are, nothing is loaded from the list, and both indices are 0.
     #[inline(always)]
     fn load_item_pair(&self, list: Shared<u32>, first_slot: u32) -> LongRowItemPair {
         let map = self.row.index_map();
@@ -252,8 +255,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ) {
         begin_stage!("write");
         let map = self.row.index_map();
-        // The parameters of the outputs other than 32-bit indices would need more uniform registers than
-        // exist.
+        // The assembler would load the parameters of all outputs into uniform registers before the loop, and
+        // there are too few of those. `non_uniform` makes it load each parameter where it is used.
         let mut row = self.row;
         row.parameter = row.parameter.non_uniform();
         let mut pair = first_pair;

@@ -30,7 +30,7 @@ pub(super) const BATCH_SIZE_WITH_KEYS: usize = 2;
 pub(super) struct ClassifiedCandidate {
     slot: u32,
     pub(super) index: u32,
-    /// The normalised key, or [`KEY_TO_RELOAD`] if narrowing has replaced it.
+    /// The normalised key, or [`KEY_TO_RELOAD`] if [narrowing](super::narrow) has overwritten the stored key.
     pub(super) key: f32,
     pub(super) is_better: bool,
     pub(super) is_in_splitter: bool,
@@ -63,8 +63,8 @@ pub(super) unsafe fn reserve_better_slots<const N: usize>(
         warp_total += lanes.count_ones();
         slot
     });
-    // The index `lane()` is 0 here. With a constant index, the assembler would sum over the lanes a second
-    // time.
+    // The index `lane()` is 0 here. With a constant index, the assembler would add code that sums over the
+    // lanes, although `warp_total` is already the sum.
     let warp_first_slot = if lane() == 0 { listed_count.get_mut().fetch_add(lane(), warp_total) } else { 0 };
     let warp_first_slot = warp::shuffle(warp::FULL_MASK, warp_first_slot, 0);
     slots_in_warp.map(|slot| warp_first_slot + slot)
@@ -85,6 +85,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let first_slot = first_slot + lane();
             visit(from_fn(|i| {
                 let slot = first_slot + i as u32 * WARP_SIZE;
+                // Slots past the last candidate are not loaded. They get a bucket that is worse than any
+                // splitter.
                 let word = candidates.get().load_if_below(slot, slot, splitter.block_candidate_count, 0);
                 let LongRowCandidate { key, index } = LongRowCandidate::from_word(word);
                 let bucket = select_unpredictable(

@@ -32,10 +32,11 @@ impl LongRowCandidate {
 /// The bound that a key must pass to become a candidate, and the buckets in which candidates are counted.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowFilter {
-    /// The negation of the smallest key that passes. It is never −0, so both zeros pass a bound of zero.
+    /// The negation of the smallest key that passes. A key passes if `key + negated_bound` has a clear sign
+    /// bit. This value is never −0, so both zeros pass a bound of zero.
     pub(super) negated_bound: f32,
     pub(super) buckets: LongRowBuckets,
-    /// False if the sample has a NaN or gave no usable bound. The block then does not filter any keys.
+    /// False if the sample has a NaN or gave no usable bound. The block then collects no candidates.
     pub(super) is_usable: bool,
     /// Whether [narrowing](super::narrow) has overwritten the keys of the candidates.
     pub(super) keys_were_replaced: bool,

@@ -37,8 +37,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             splitter_count,
             needed,
         };
+        // In the leader's list, the items in the splitter come first, and the better items follow.
         let first_better_slot = splitter_count + splitter.better_in_earlier_blocks;
         let selection = LongRowSelection { splitter, filter: &bound.filter, candidates: &slots.candidates };
+        // Narrowing the splitter overwrites the stored keys, which must then be reloaded from the row.
         let keys_were_replaced = bound.filter.load().keys_were_replaced;
         self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(selection, |batch| {
             let keys = if keys_were_replaced {

@@ -1,7 +1,8 @@
 //! The layout of shared memory on the fast path for long rows. It is part of the [block's overall
 //! layout](crate::select::serving::memory).
 //!
-//! The regions in the slot area ([`LongRowSlots`]) overlay each other:
+//! The *slot area* is the large region at the end of shared memory. The regions within it ([`LongRowSlots`])
+//! overlay each other. The table shows what it holds during each step:
 //!
 //! ```text
 //! step                      first `candidate_capacity` slots    rest of the slot area
@@ -10,6 +11,9 @@
 //! index order by bitmap     bitmap_word_prefix                  bitmap
 //! index order by sorting    sort_memory                         sort_memory
 //! ```
+//! The *rings* are the buffers into which the row is copied. The last two steps are alternative ways to put
+//! the selected items in [index order](super::ascending).
+//!
 //!
 //! The bitmap is written while the candidates are still being read, so a block can use it only if it has at
 //! most `candidate_capacity` candidates.
@@ -68,7 +72,8 @@ pub(super) struct LongRowCounts {
     pub(super) sent_count: SharedRegion<u32>,
     /// The number of winners in the blocks of lower rank. Used for output in index order.
     pub(super) winners_in_earlier_blocks: SharedRegion<u32>,
-    /// For each chunk of the bitmap, the number of set bits in the chunks before it.
+    /// For each chunk of 128 words in the [bitmap](LongRowSlots::bitmap), the number of set bits in the
+    /// chunks before it.
     pub(super) bitmap_chunk_prefix: SharedRegion<u32>,
     /// The counter for the [correlation check](crate::select::serving::split::correlation) of a split row's
     /// sample.
@@ -81,7 +86,7 @@ pub(super) struct LongRowCounts {
 
 /// The regions in the slot area. The [module documentation](self) shows which of them overlay each other.
 pub(super) struct LongRowSlots {
-    /// The candidates, each [packed into a word](super::filter::LongRowCandidate::to_word).
+    /// The candidates, each [packed into a `u64`](super::filter::LongRowCandidate::to_word).
     pub(super) candidates: SharedRegion<u64>,
     /// The [ring](crate::select::serving::ring) of each streaming warp.
     pub(super) rings: SharedRegion<u32>,
@@ -112,35 +117,35 @@ impl LongRowMemory {
     #[inline(always)]
     const unsafe fn from_spans(spans: LongRowSpans) -> Self {
         const fn histogram_region(i: u32) -> SharedRegion<u32> {
-            assert!((i + 1) * BUCKETS <= FastPathParams::BUCKETS, "the histograms do not fit their area");
+            assert!((i + 1) * BUCKETS <= FastPathParams::BUCKETS, "the histograms do not fit their arena");
             // SAFETY: every plan has space for `FastPathParams::BUCKETS` buckets, and each `i` is used only
             // once.
             unsafe { SharedRegion::new(ServingMemory::HISTOGRAM_OFFSET + 4 * BUCKETS * i, BUCKETS) }
         }
-        let mut area = SharedArena::PER_PATH;
+        let mut arena = SharedArena::PER_PATH;
         Self {
             counts: LongRowCounts {
                 histogram: histogram_region(0),
-                bitmap_chunk_prefix: area.alloc_from_end(WARP_SIZE),
-                candidate_count: area.alloc_from_end(1),
-                fallback_flag: area.alloc_from_end(1),
-                listed_count: area.alloc_from_end(1),
-                winners_in_earlier_blocks: area.alloc_from_end(1),
-                sent_count: area.alloc_from_end(1),
-                correlation_count: area.alloc_from_end(1),
-                dummy_bucket: area.alloc_from_end(1),
-                whole_region: area.tail_and_histogram(BUCKETS),
+                bitmap_chunk_prefix: arena.alloc_from_end(WARP_SIZE),
+                candidate_count: arena.alloc_from_end(1),
+                fallback_flag: arena.alloc_from_end(1),
+                listed_count: arena.alloc_from_end(1),
+                winners_in_earlier_blocks: arena.alloc_from_end(1),
+                sent_count: arena.alloc_from_end(1),
+                correlation_count: arena.alloc_from_end(1),
+                dummy_bucket: arena.alloc_from_end(1),
+                whole_region: arena.tail_and_histogram(BUCKETS),
             },
-            cleared_per_row: area.tail_and_histogram(2 * BUCKETS),
+            cleared_per_row: arena.tail_and_histogram(2 * BUCKETS),
             bound: LongRowBoundMemory {
-                filter: area.alloc_cell(),
-                sample_summary: area.alloc_cell(),
+                filter: arena.alloc_cell(),
+                sample_summary: arena.alloc_cell(),
                 sample_histogram: histogram_region(1),
             },
             sums: ClusterSums { total: histogram_region(2), prefix: histogram_region(3) },
-            pass_result: area.alloc(8),
-            plateau_counts: area.alloc(4),
-            splitter_items: area.alloc(FastPathParams::MAX_RANKED_KEYS),
+            pass_result: arena.alloc(8),
+            plateau_counts: arena.alloc(4),
+            splitter_items: arena.alloc(FastPathParams::MAX_RANKED_KEYS),
             list: region(spans.list),
             gathered_items: region(spans.sort_list),
             slots: LongRowSlots {
@@ -175,6 +180,7 @@ impl LongRowCounts {
     /// atomic would need a branch.
     #[inline(always)]
     pub(super) fn count_if(&mut self, bucket: u32, is_candidate: bool) {
+        // The dummy word is stored before the histogram, so its index is a wrapped negative number.
         let dummy_index = (self.dummy_bucket.offset() / 4).wrapping_sub(self.histogram.offset() / 4);
         self.histogram.get_mut().add(select_unpredictable(is_candidate, bucket, dummy_index), 1);
     }
@@ -188,12 +194,12 @@ impl LongRowCounts {
     #[inline(always)]
     pub(super) unsafe fn reserve(&mut self, count: u32) -> u32 {
         let inclusive_sum = warp_inclusive_sum(count);
-        // Only the last lane adds to the counter. In that lane `from_last` is 0, so it also serves as the
-        // counter's index. Although the index is opaque, the assembler still emits a second scan for the case
-        // that all lanes reach the atomic, and a vote that skips this scan.
-        let from_last = opaque(WARP_SIZE - 1 - lane());
-        let warp_first_slot = if from_last == 0 {
-            self.candidate_count.get_mut().fetch_add(opaque(from_last), inclusive_sum)
+        // Only the last lane adds to the counter. In that lane `lanes_after` is 0, so it also serves as the
+        // counter's index. `opaque` hides that the index is constant. Even so, the assembler emits its own
+        // scan for the case that all lanes reach the atomic, and a vote that skips this scan.
+        let lanes_after = opaque(WARP_SIZE - 1 - lane());
+        let warp_first_slot = if lanes_after == 0 {
+            self.candidate_count.get_mut().fetch_add(opaque(lanes_after), inclusive_sum)
         } else {
             0
         };

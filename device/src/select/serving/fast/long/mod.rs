@@ -22,6 +22,22 @@
 //! * If the bound falls on a [`plateau`], the tied keys are not kept as candidates, but are searched for
 //!   afterwards.
 //! * A row with a NaN is left to the general path.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | splitter | the histogram bucket that contains the k-th key |
+//! | winners | the candidates in the splitter that are selected |
+//! | filter | the bound, together with the buckets in which the candidates are counted |
+//! | slots | the array in shared memory that holds a block's candidates |
+//! | column | the best of several keys that one thread has sampled; see [`sample`] |
+//! | plateau | a key that occurs so often that its ties would not fit in the slots |
+//! | split row | a row that is shared by several blocks that are not a cluster |
+//! | slab | the part of the workspace in which the blocks of a split row collect their candidates |
+//! | head | the keys before the row's first key in its first aligned 16-byte vector |
+//! | position | a key's index plus the length of the head |
+//! | page entry | the entry of the call's page table through which an output index is translated |
+//! | normalised key | the key as an `f32`, negated if necessary so that larger is better |
+//! | item value | the key as a `u32` for which smaller is better, used for ranking |
 
 mod any_order;
 mod ascending;
@@ -77,6 +93,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     reader: RowReader,
     block_memory: &mut ServingBlockMemory,
 ) -> JobOutcome {
+    // `streaming_warps` is 0 if the planner leaves long rows to the general path.
     if (row.fast_params.long_rows.streaming_warps == 0) | (row.len <= row.fast_params.k) {
         return JobOutcome::USE_GENERAL_PATH;
     }
@@ -98,8 +115,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
             && long_row.is_sample_correlated(columns, filter, &mut memory.counts.correlation_count)
     {
         let fast_params = &row.parameter.get().fast_path;
-        // Reloading the row from shared memory keeps this step from sharing registers with the steps around
-        // it.
+        // Reload the row from shared memory, so that this step does not share registers with the steps around
+        // it. `find_bound` has saved the row in `sort_arguments`, whether or not the call sorts.
         let mut reloaded_row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
             fast_params,
             row.parameter,
@@ -114,11 +131,14 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
             &mut block_memory.exchange,
         );
         if !IN_CLUSTER && !memory.bound.filter.load().is_usable {
+            // Wait for the stream's copies, because the general path reuses their destination.
             copy::wait::<0>();
             return JobOutcome::USE_GENERAL_PATH;
         }
     }
     let (mut outcome, mut splitter) = long_row.find_splitter(memory, block_memory);
+    // Reload the parameters and the row, so that the values for the output occupy no registers while
+    // streaming.
     let params = &row.parameter.get();
     let (fast_params, memory) = (&params.fast_path, &mut LongRowMemory::new(params));
     let mut reloaded_row = FastRow::<K, THREADS, IN_CLUSTER>::from_header(
@@ -136,8 +156,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
             _ if !IS_DIVIDED => JobOutcome::USE_GENERAL_PATH,
             PassOutcome::LEFT_TO_LAST_BLOCK => JobOutcome::DONE,
             PassOutcome::RECOVER_PART => JobOutcome::RECOVER_PART,
-            // The last block may have reset its `reader`, so only the job still shows that the row is split.
-            _ if block_memory.jobs.current.load().reader.size > 1 => JobOutcome::RECOVER_SLAB,
+            // `find_splitter` resets `reader` in the last block of a split row, so ask the job whether the
+            // row is split.
+            _ if block_memory.jobs.current.load().reader.block_count > 1 => JobOutcome::RECOVER_SLAB,
             _ => JobOutcome::USE_GENERAL_PATH,
         };
     }
@@ -183,7 +204,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     fn group(&self) -> ServingGroup<THREADS, IN_CLUSTER> {
         if IN_CLUSTER {
-            ServingGroup { rank: self.reader.rank, size: self.reader.size }
+            ServingGroup { rank: self.reader.rank, size: self.reader.block_count }
         } else {
             ServingGroup::SINGLE_BLOCK
         }
@@ -191,7 +212,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     #[inline(always)]
     fn is_split(&self) -> bool {
-        !IN_CLUSTER && self.reader.size > 1
+        !IN_CLUSTER && self.reader.block_count > 1
     }
 
     /// Collects the candidates, and repeats passes over the row or over the candidates until the splitter can
@@ -211,7 +232,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let mut pass = 0;
         let mut should_stream = true;
         loop {
-            // Candidates from the slab or from an earlier pass are known to fit.
+            // No limit is needed for candidates from the slab or from an earlier pass, because they are known
+            // to fit.
             let mut capacity = u32::MAX;
             if should_stream {
                 self.collect_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);
@@ -227,6 +249,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                             return (PassOutcome::LEFT_TO_LAST_BLOCK, LongRowSplitter::NONE);
                         }
                         CandidateLocation::InSlab => {
+                            // `select` turns this outcome into a recovery from the slab.
                             return (PassOutcome::USE_GENERAL_PATH, LongRowSplitter::NONE);
                         }
                         CandidateLocation::NotPublished => {

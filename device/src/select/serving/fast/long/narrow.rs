@@ -4,7 +4,7 @@
 //! The candidates are counted again, in buckets that cover only the range of the keys in the splitter. To
 //! keep the other candidates out of that range, the keys of better candidates are replaced with +∞, and those
 //! of worse candidates with −∞. If all keys in the splitter are equal, they are replaced with their negated
-//! tie-break preferences.
+//! [tie-break preferences](crate::primitives::ties), so that the preferred ties become the best keys.
 
 use super::super::row::F32_ORDER;
 use super::LongRow;
@@ -41,6 +41,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let filter = stored_filter.load();
         let slots = candidates.get_mut();
         let thread_slots = || strided(thread_index(), splitter.block_candidate_count, THREADS);
+        // Find the range of the keys in the splitter. The bias is 0, so `biased_max` is the plain maximum.
         let mut extremes = BiasedMinMax::EMPTY;
         for slot in thread_slots() {
             let key = LongRowCandidate::from_word(slots.load(slot)).key;

@@ -15,13 +15,14 @@ use crate::select::serving::memory::ClusterSums;
 use crate::select::serving::{IS_ASCENDING, lane, thread_index};
 use cluster_topk_abi::params::FastPathParams;
 
-/// The maximum number of times that a row is streamed. That allows for the sample's bound, a looser bound if
-/// too few keys pass, and an exact bound from the candidates' histogram if too many pass.
+/// The maximum number of times that a row is streamed. That allows one read with the sample's bound, one with
+/// a looser bound if too few keys pass, and one with a bound from the candidates' histogram if too many pass.
 const MAX_ROW_READS: u32 = 3;
 /// The maximum number of passes, including those that only count the stored candidates again.
 const MAX_PASSES: u32 = 6;
 
-/// What a block does after a pass. This is a plain word because it is passed through shared memory.
+/// What a block does after a pass. This is a `u32` rather than an `enum`, because it is passed through shared
+/// memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct PassOutcome(u32);
 
@@ -37,10 +38,11 @@ impl PassOutcome {
     pub(super) const USE_GENERAL_PATH: Self = Self(3);
     /// The row is split, and the block that finishes last will select from the candidates.
     pub(super) const LEFT_TO_LAST_BLOCK: Self = Self(4);
-    /// There are fewer than `k` candidates, but the first bound was just above a [plateau](super::plateau),
-    /// whose ties can make up the difference.
+    /// There are fewer than `k` candidates, but the sample's bound was just above a
+    /// [plateau](super::plateau), whose ties can make up the difference.
     pub(super) const ADD_PLATEAU_TIES: Self = Self(5);
-    /// The row is split, and this block cannot publish its candidates: it has found a NaN, or has too many.
+    /// The row is split, and this block cannot write its candidates to the slab: it has found a NaN, or has
+    /// too many.
     pub(super) const RECOVER_PART: Self = Self(6);
 }
 
@@ -112,14 +114,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let words = pass_result.get_mut();
         self.group().sync();
         let block_candidate_count = counts.candidate_count.get().load(0);
-        let member_counters = self.sum_cluster_counts(counts, sums);
+        let peer_counters = self.sum_cluster_counts(counts, sums);
         if thread_index() < WARP_SIZE {
             let k = self.row.fast_params.k;
             let bucket = find_bucket_of_rank::<8>(
                 if IN_CLUSTER { sums.total.get() } else { counts.histogram.get() },
                 k,
             );
-            let [max_block_candidates, fallback_flag] = member_counters
+            let [max_block_candidates, fallback_flag] = peer_counters
                 .map(|count| if IN_CLUSTER { warp::reduce_max(warp::FULL_MASK, count) } else { count });
             let can_be_ranked = (fallback_flag == 0)
                 & (bucket.index < BUCKETS)
@@ -165,8 +167,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     /// Sums the histograms of the cluster's blocks into `sums`.
     ///
-    /// Each lane of the first warp gets the candidate count and the fallback flag of one block as its result,
-    /// such that the lanes together cover all blocks of the group. The other warps get zeros.
+    /// In each lane of the first warp, returns `[candidate_count, fallback_flag]` of one block, such that the
+    /// lanes together cover all blocks of the group. In the other warps, returns zeros.
     ///
     /// # Safety
     ///
@@ -174,14 +176,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     unsafe fn sum_cluster_counts(&self, counts: &LongRowCounts, sums: &mut ClusterSums) -> [u32; 2] {
         let group = self.group();
-        let mut member_counters = [0; 2];
+        let mut peer_counters = [0; 2];
         if thread_index() < WARP_SIZE {
             // Read only these two counters. A faster peer may already be changing its other counters.
-            member_counters = [&counts.candidate_count, &counts.fallback_flag]
+            peer_counters = [&counts.candidate_count, &counts.fallback_flag]
                 .map(|counter| group.load_from_lane_peer(counter.get(), 0));
         }
         if IN_CLUSTER {
             if thread_index() < BUCKETS {
+                // Each thread sums one bucket over all blocks.
                 let sum = group.sum_lane_count(
                     counts.histogram.get().slice(thread_index() / WARP_SIZE * WARP_SIZE, WARP_SIZE),
                 );
@@ -190,7 +193,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             }
             block::sync();
         }
-        member_counters
+        peer_counters
     }
 
     /// Returns how many candidates the blocks of lower rank have in buckets better than `bucket`, and in
@@ -230,8 +233,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 PassOutcome::USE_GENERAL_PATH
             };
         }
-        // A plateau in any block counts, so that all blocks decide the same way even if the keys have
-        // changed.
+        // Check whether any block has found a plateau, so that all blocks decide the same way. They can
+        // disagree only if the keys have changed while the kernel runs.
         let plateau = f32::from_bits(
             self.group().load_from_lane_peer(bound.sample_summary.words(), SampleSummary::PLATEAU_OFFSET),
         );
@@ -243,6 +246,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             };
         }
         let filter = if has_too_few_candidates {
+            // Loosen the bound: take the sampled key at twice the original rank, doubled again for each
+            // earlier pass.
             let summary = bound.sample_summary.load();
             summary
                 .filter_for_rank(
@@ -251,6 +256,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 )
                 .0
         } else {
+            // Tighten the bound to the lower edge of the splitter.
             let buckets = bound.filter.load().buckets;
             LongRowFilter::new(buckets.lower_edge(splitter.index), buckets)
         };

@@ -36,11 +36,11 @@ use core::array::from_fn;
 const KEYS_PER_THREAD: usize = 12;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Returns whether the sample has a plateau in `bucket`, which is the bucket of its bound.
+    /// Returns whether the sample has a plateau in `bucket`, the bucket that contains the sample's bound.
     ///
     /// If so, this stores a usable filter that passes only the keys above the plateau, and clears
-    /// `fallback_flag`. It does neither if the plateau is +∞, or if the row is split and has too few ties
-    /// near its preferred end.
+    /// `fallback_flag`. There are two exceptions, in which it returns true but changes nothing: the plateau
+    /// is +∞, or the row is split and has too few ties near the end that the tie-break prefers.
     ///
     /// # Safety
     ///
@@ -59,8 +59,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let summary = bound.sample_summary.load();
         let [first_in_bucket, second_in_bucket] =
             columns.map(|key| summary.buckets().bucket_of(key) == bucket.index);
-        // Each lane that has a column in the bucket proposes its key. A warp votes for the last proposal if
-        // the lanes with that key are at least two, and outnumber half of the proposing lanes.
+        // Each lane that has a column in the bucket proposes that column's key. A warp votes for the proposal
+        // of its highest proposing lane, if the lanes with that key number at least two, and more than half
+        // as many as the proposing lanes. The best key with a vote is the plateau.
         let proposal = key_to_item_value(if first_in_bucket { columns[0] } else { columns[1] });
         let proposing_lanes = warp::ballot(warp::FULL_MASK, first_in_bucket | second_in_bucket);
         let last_proposal =
@@ -74,12 +75,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         };
         let best_vote = ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(vote, exchange).min;
 
-        // If no warp has voted, `plateau` is a NaN. The comparison rejects that, and also +∞, above which
-        // there is no bound.
+        // If no warp has voted, `plateau` is a NaN. The comparison with +∞ rejects a NaN, and also +∞ itself,
+        // because no bound is above it.
         let plateau = item_value_to_key(best_vote);
         let is_usable = plateau < f32::INFINITY
             && (!self.is_split() || self.has_ties_near_preferred_end(plateau, exchange));
         if is_usable & (thread_index() == 0) {
+            // `best_vote - 1` is the item value of the next better key.
             bound.filter.store(LongRowFilter::new(item_value_to_key(best_vote - 1), filter.buckets));
             bound.sample_summary.store(SampleSummary { plateau, ..summary });
             fallback_flag.get_mut().store(0, 0);
@@ -102,14 +104,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             return true;
         }
         let step = (row.len / THREADS).min(TIE_SEARCH_KEYS_PER_THREAD);
+        // A key's tie-break preference is its distance from the preferred end.
         let preference = thread_index() * step + hash_to_range(hash_u32(thread_index()), step);
         let [key] = row.load_normalized_keys([row.preference().index_of(preference)]);
+        // Only the block's total is needed, not the prefix sum.
         #[allow(clippy::float_cmp, reason = "a tie means exact equality")]
         let (_, ties) = exchange.team::<THREADS>().exclusive_sum((key == plateau).into());
         ties >= rank_with_margin(row.fast_params.k as f32 * reciprocal(step as f32))
     }
 
-    /// Adds the selected ties to the candidates, of which the group has fewer than `k`.
+    /// Adds the selected ties to the candidates. The group must have fewer than `k` candidates.
     ///
     /// Returns [`PassOutcome::READY_TO_RANK`] with a splitter that selects all candidates. If the k-th key is
     /// not on the plateau, or the slots cannot hold `k` items, returns [`PassOutcome::USE_GENERAL_PATH`].
@@ -129,7 +133,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let plateau = bound.sample_summary.load().plateau;
         let is_neg_infinity = plateau == f32::NEG_INFINITY;
         let skips_ties = is_neg_infinity & self.row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY);
-        // The ties may overwrite the rings. The block's candidates and ties together number at most `k`.
+        // The ties may extend into the ring buffers, which are no longer in use. The block's candidates and
+        // ties together number at most `k`.
         let ties_fit = self.row.fast_params.k <= self.row.parameter.get().plan.slot_capacity;
         let max_ties = if ties_fit & !skips_ties { needed } else { 0 };
         let tie_count =
@@ -183,6 +188,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let (first_index, key_count) = self.block_key_span();
         let start = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
         let end = first_index.wrapping_add(key_count).min(row.len);
+        // Here a preference is a key's distance from the preferred end of the block's part of the row.
         let index_of = |preference: u32| start + row.preference().with_len(end - start).index_of(preference);
 
         let mut found_ties = 0;

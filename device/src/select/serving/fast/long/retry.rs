@@ -91,6 +91,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             block::sync();
             // The opaque value keeps the compiler from unrolling the loop.
             recounts = opaque(recounts + 1);
+            // After the last recount, accept a bound in any bucket.
             let first_rejected_bucket = if recounts == MAX_RECOUNTS { u32::MAX } else { FIRST_SKEWED_BUCKET };
             self.count_sample(columns, range, [step, first_rejected_bucket], bound, fallback_flag);
             block::sync();
@@ -103,9 +104,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// Returns the step for a sample of single keys: the largest step for which the candidates are expected
     /// to fill at most half of their capacity, but no less than the step of the first sample.
     ///
-    /// The sample should be sparse because each key is a separate request to the cache, and all blocks
-    /// request the same keys. With the first sample's step, that would take longer than reading a row of
-    /// millions of keys.
+    /// This sample should be sparse, because each key is a separate request to the cache, and all blocks
+    /// request the same keys. With the first sample's step, these requests would take longer than reading a
+    /// row of millions of keys.
     #[inline(always)]
     fn single_key_sample_step(&self) -> u32 {
         let fast_params = &self.row.fast_params;
@@ -115,9 +116,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             .get()
             .plan
             .slab_capacity
-            .min(fast_params.long_rows.candidate_capacity * self.reader.size);
-        // The rank from `rank_with_margin` admits k + 4 √(k × step) + 5 × step keys, which is at most
-        // 3 × k + 7 × step.
+            .min(fast_params.long_rows.candidate_capacity * self.reader.block_count);
+        // A bound at the rank from `rank_with_margin` admits about k + 4 √(k × step) + 5 × step keys, which
+        // is at most 3 × k + 7 × step.
         let max_step = (capacity / 2).saturating_sub(3 * fast_params.k) / 7;
         max_step.min(self.row.len / (4 * THREADS)).max(self.sample_step())
     }

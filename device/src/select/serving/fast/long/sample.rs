@@ -3,9 +3,10 @@
 //! All blocks of a row take the same sample, so they arrive at the same bound without communicating.
 //!
 //! In each *round*, a thread loads four adjacent keys. The first two belong to the thread's first *column*,
-//! and the other two to its second. Only the best key of each column is counted. For independent keys, that
-//! hardly loosens the bound. If adjacent keys are correlated, the sample is less reliable, but then counting
-//! only one key of each pair doubles the safety margin.
+//! and the other two to its second. Only the best key of each column, over all rounds, is counted in the
+//! sample's histogram. For independent keys, dropping the others hardly loosens the bound. If adjacent keys
+//! are correlated, the sample is less reliable, but then counting only one key of each pair doubles the
+//! safety margin.
 
 use super::super::buckets::ROUNDING_BIAS;
 use super::super::row::F32_ORDER;
@@ -57,8 +58,8 @@ pub(super) struct SampleSummary {
     pub(super) max: f32,
     /// The expected number of the row's `k` best keys that are in the sample.
     pub(super) expected_top_k_count: f32,
-    /// The key of the [plateau](super::plateau) just below the first bound, or a NaN if there is no such
-    /// plateau.
+    /// The key of the [plateau](super::plateau) just below the bound that the sample gave, or a NaN if there
+    /// is no such plateau.
     pub(super) plateau: f32,
 }
 
@@ -87,6 +88,7 @@ impl SharedCellValue for SampleSummary {
 pub(super) fn rank_with_margin(mean: f32) -> u32 {
     // Halving the exponent gives a square root that is at most 6 % too large.
     let root = f32::from_bits((mean.to_bits() + 1f32.to_bits()) >> 1);
+    // Adding `ROUNDING_BIAS` rounds the sum to an integer in the low bits.
     multiply_add(root, 4.0, mean + (5.0 + ROUNDING_BIAS)).to_bits() - ROUNDING_BIAS.to_bits()
 }
 
@@ -114,8 +116,9 @@ impl SampleSummary {
         let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
         let bound = self.buckets().lower_edge(bucket.index);
         let min_candidate = if bucket.index < BUCKETS - 1 { bound } else { self.min };
-        // A sparse sample may miss all of the `k` best keys, so the candidates' buckets then extend above its
-        // maximum.
+        // A sparse sample may miss all of the `k` best keys. If it is expected to contain fewer than 16 of
+        // them, the candidates' buckets therefore extend above its maximum, to up to four times the sampled
+        // span.
         let span =
             (self.max - min_candidate) * (16.0 * reciprocal(self.expected_top_k_count)).clamp(1.0, 4.0);
         (
@@ -139,7 +142,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 
     #[inline(always)]
     fn load_round(&self, round: u32, step: u32) -> SampleRound {
-        // A thread computes one hash, and derives the hash of each round from it with a multiplication.
+        // The sample consists of runs of adjacent keys, and a hash chooses one out of every `step` runs. A
+        // thread computes one hash, and derives the hash of each round from it with a multiplication.
         let run_in_round = thread::index() / (KEYS_PER_RUN / 4);
         let hash = hash_u32(!run_in_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
         let run = (round * (4 * THREADS / KEYS_PER_RUN) + run_in_round) * step + hash_to_range(hash, step);
@@ -157,8 +161,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     #[inline(always)]
     pub(super) fn sample_step(&self) -> u32 {
         let long_params = &self.row.fast_params.long_rows;
-        let planned_step =
-            if self.reader.size > 1 { long_params.multi_block_sample_step } else { long_params.sample_step };
+        let planned_step = if self.reader.block_count > 1 {
+            long_params.multi_block_sample_step
+        } else {
+            long_params.sample_step
+        };
         planned_step.min(self.row.end_position() / (4 * THREADS))
     }
 
@@ -199,6 +206,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 from_fn::<_, ROUNDS_IN_FLIGHT, _>(|i| self.load_round(next_round + i as u32, step))
                     .into_iter()
                     .for_each(&mut add);
+                // `opaque` keeps the compiler from unrolling the loop.
                 next_round = opaque(next_round + ROUNDS_IN_FLIGHT as u32);
             }
         }
@@ -223,6 +231,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let max_key = if max_key >= outlier_magnitude { -outlier_magnitude } else { max_key };
         let min_key = if first < second { first } else { second };
         let min_key = if min_key > -outlier_magnitude { min_key } else { outlier_magnitude };
+        // The reduction works on ordered integers, and uses no bias here.
         let [min, biased_max] = [min_key, max_key].map(|key| F32_ORDER.ordered(key.to_bits()));
         let BiasedMinMax { min, biased_max } = ServingGroup::<THREADS, false>::SINGLE_BLOCK
             .reduce_min_max(BiasedMinMax { min, biased_max }, exchange);
@@ -250,6 +259,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let range = self.sample_range(columns, &mut block_memory.exchange);
         self.count_sample(columns, range, [step, FIRST_SKEWED_BUCKET], bound, fallback_flag);
         if thread_index() == 0 {
+            // Later steps reload the row from this header, whether or not the call sorts.
             self.row.store_header(&mut block_memory.sort_arguments.row_header);
         }
         block::sync();
@@ -300,12 +310,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// columns.
     #[inline(always)]
     pub(super) fn admits_too_many(&self, bucket: HistogramBucket, step: u32) -> bool {
-        let is_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS_PER_THREAD as u32 * THREADS / 4;
+        let may_be_plateau = bucket.index < BUCKETS && bucket.count > COLUMNS_PER_THREAD as u32 * THREADS / 4;
         let capacity = if self.is_split() {
             self.row.parameter.get().plan.slab_capacity
         } else {
-            self.row.fast_params.long_rows.candidate_capacity * self.reader.size
+            self.row.fast_params.long_rows.candidate_capacity * self.reader.block_count
         };
-        is_plateau | ((bucket.count_before + bucket.count) * step > capacity)
+        may_be_plateau | ((bucket.count_before + bucket.count) * step > capacity)
     }
 }

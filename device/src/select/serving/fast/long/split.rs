@@ -51,14 +51,20 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         block::sync();
         let [candidate_count, fallback_flag] =
             [&counts.candidate_count, &counts.fallback_flag].map(|counter| counter.get().load(0));
-        let parts = self.reader.size;
-        if (fallback_flag != 0) | !candidates_fit(&params.plan, parts, candidate_count) {
+        let block_count = self.reader.block_count;
+        if (fallback_flag != 0) | !candidates_fit(&params.plan, block_count, candidate_count) {
             return CandidateLocation::NotPublished;
         }
-        let total_count =
-            publish_to_slab::<THREADS>(params, parts, split_state, counts, [candidate_count; 2], |slot| {
-                candidates.get().load(slot)
-            });
+        // The block writes `candidate_count` entries, and also reports that count to the last block.
+        let total_count = publish_to_slab::<THREADS>(
+            params,
+            block_count,
+            split_state,
+            counts,
+            [candidate_count; 2],
+            |slot| candidates.get().load(slot),
+        );
+        // `NOT_LAST_BLOCK` exceeds any capacity, so this one comparison covers both cases.
         if total_count > params.plan.slab_capacity {
             return if total_count == NOT_LAST_BLOCK {
                 CandidateLocation::LeftToLastBlock
@@ -67,7 +73,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             };
         }
         self.load_slab_candidates(
-            row_slab(params, parts, split_state),
+            row_slab(params, block_count, split_state),
             total_count,
             filter.load().buckets,
             candidates,
@@ -82,8 +88,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     pub(super) fn recovery_state(&self, bound: &LongRowBoundMemory) -> RecoveryState {
         let params = &self.row.parameter.get();
         let plateau = bound.sample_summary.load().plateau;
+        // The threshold is the worst key that passes, or else the plateau, which itself does not pass.
         let threshold = if plateau.is_nan() { -bound.filter.load().negated_bound } else { plateau };
         // Round the threshold to a value of the key type. The result may be on either side of the threshold.
+        // A bound for `f16` keys is first clamped to the largest finite `f16`.
         let max_magnitude =
             if self.row.is_f16() && plateau.is_nan() { self.row.outlier_magnitude() } else { f32::INFINITY };
         let rounded = if threshold > max_magnitude {
@@ -99,10 +107,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let passes = plateau.is_nan() & (rounded >= threshold);
         // The cutoff is inclusive, so if the rounded key does not pass, use the next better ordered key.
         let ordered = normalized_to_ordered::<K>(rounded, params).wrapping_sub((!passes).into());
-        let drops_nothing =
+        // If the plateau is −∞ and the call skips −∞, every key that can be selected passes.
+        let admits_all =
             (plateau == f32::NEG_INFINITY) & self.row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY);
         RecoveryState {
-            cutoff: if drops_nothing { Cutoff::ALL } else { Cutoff { ordered, preference: u32::MAX } },
+            cutoff: if admits_all { Cutoff::ALL } else { Cutoff { ordered, preference: u32::MAX } },
             is_above_plateau: !plateau.is_nan(),
             pieces: self.piece_layout(),
         }
@@ -130,7 +139,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             for i in 0..BATCH_SIZE {
                 let LongRowCandidate { key, index } = LongRowCandidate::from_word(words[i]);
                 counts.count_if(buckets.bucket_of(key), slots[i] < total_count);
-                // If the keys or the lengths have changed, the slab may hold anything, so clamp the index.
+                // If the keys or the lengths have changed during the launch, the slab may hold anything, so
+                // clamp the index.
                 let candidate = LongRowCandidate { key, index: index.min(self.row.len - 1) };
                 if slots[i] < total_count {
                     candidates.get_mut().store(slots[i], candidate.to_word());

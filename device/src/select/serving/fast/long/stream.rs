@@ -1,7 +1,7 @@
 //! Streams a long row through the [rings](crate::select::serving::ring), and collects its candidates.
 //!
 //! A warp reads one *chunk* of 2 KiB at a time. Each block of a cluster reads a contiguous part of the row,
-//! so that it can put its own items in index order. The blocks of a split row read interleaved pieces
+//! so that it can put its own items in index order. The blocks of a split row read interleaved *pieces*
 //! instead, so that a run of good keys does not overflow the slots of one block.
 //!
 //! A lane's *pass mask* has one bit for each of its keys in a chunk, which is set if the key passes the
@@ -50,9 +50,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     const KEYS_PER_VECTOR: u32 = K::PER_VEC16 as u32;
     /// The number of chunks that a warp requests before the bound is known.
     ///
-    /// With two chunks, a block of 32 warps stalls on the memory queue until half of its chunks have arrived.
-    /// 16-bit keys take longer to filter than to load, so for them a block of that size requests only one
-    /// chunk, and starts filtering sooner.
+    /// A block of 32 warps that requests two chunks per warp fills the memory queue, and stalls until half of
+    /// the chunks have arrived. 16-bit keys take longer to filter than to load, so for them such a block
+    /// requests only one chunk per warp, and starts filtering sooner.
     const PREFETCHED_CHUNKS: u32 = if K::BYTES == 2 && THREADS == 1024 { 1 } else { 2 };
 
     #[inline(always)]
@@ -66,8 +66,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         self.group().portion_per_block(self.vector_count().div_ceil(VECTORS_PER_CHUNK)) * VECTORS_PER_CHUNK
     }
 
-    /// Returns the first index and the length of this block's part of the row. The index wraps around if the
-    /// part starts with the row's head, and the part may extend past the end of the row.
+    /// Returns the first index and the length of this block's part of the row. The index is a wrapped
+    /// negative number if the part starts with the row's head, and the part may extend past the end of the
+    /// row.
     #[inline(always)]
     pub(super) fn block_key_span(&self) -> (u32, u32) {
         let key_count = self.vectors_per_block() * Self::KEYS_PER_VECTOR;
@@ -81,11 +82,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// All lanes of the warp must call this together.
     #[inline(always)]
     unsafe fn warp_chunks(&self, rings: &mut SharedRegion<u32>) -> WarpChunks {
-        // The shuffle makes the warp's index uniform. Even so, the assembler checks for divergence before the
-        // votes in the loop over the chunks.
+        // The shuffle tells the assembler that the warp's index is the same in all lanes. Even so, the
+        // assembler checks for divergence before the votes in the loop over the chunks.
         let warp = warp::shuffle(warp::FULL_MASK, thread_index() / WARP_SIZE, 0);
         let streaming_warps = self.row.fast_params.long_rows.streaming_warps;
-        let (rank, size) = (self.reader.rank, self.reader.size);
+        let (rank, block_count) = (self.reader.rank, self.reader.block_count);
         let (first, stride, end) = if IN_CLUSTER {
             let first = rank * self.vectors_per_block();
             (
@@ -94,12 +95,14 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 self.vector_count().min(first + self.vectors_per_block()),
             )
         } else {
+            // A *team* of adjacent warps reads one piece of the row at a time.
             let (team, warp_in_team) =
                 (warp / LongRowParams::WARPS_PER_TEAM, warp % LongRowParams::WARPS_PER_TEAM);
             let piece = piece_in_round(self.reader, team);
             (
-                ((team * size + piece) * LongRowParams::WARPS_PER_TEAM + warp_in_team) * VECTORS_PER_CHUNK,
-                streaming_warps * size * VECTORS_PER_CHUNK,
+                ((team * block_count + piece) * LongRowParams::WARPS_PER_TEAM + warp_in_team)
+                    * VECTORS_PER_CHUNK,
+                streaming_warps * block_count * VECTORS_PER_CHUNK,
                 self.vector_count(),
             )
         };
@@ -132,11 +135,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     pub(super) unsafe fn start_stream(&self, rings: &mut SharedRegion<u32>) {
         let WarpChunks { first, stride, end, buffers } = self.warp_chunks(rings);
         let last_interior_start = self.last_interior_chunk_start(end);
-        // The row's first chunk can be copied like an interior chunk if its first vector may be read whole.
+        // The row's first chunk can be copied without checks if its first vector may be read whole. The flag
+        // `PARTIAL_VECTORS` means that the row's first and last vectors may extend outside the buffer.
         let is_first_whole =
             (first == 0) & (last_interior_start > 0) & !self.row.has_flag(FastPathFlags::PARTIAL_VECTORS);
         let (mut chunk_start, mut buffer, mut is_whole) = (first, buffers[0], is_first_whole);
-        // The code that a cluster runs nearly fills the instruction cache, so there the loop is kept rolled.
+        // The code that a cluster runs nearly fills the instruction cache, so `opaque` keeps the compiler
+        // from unrolling the loop there.
         let chunk_count = if IN_CLUSTER && Self::PREFETCHED_CHUNKS > 1 {
             opaque(Self::PREFETCHED_CHUNKS)
         } else {
@@ -161,8 +166,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         end.min(opaque(self.row.end_position()) / Self::KEYS_PER_VECTOR).saturating_sub(VECTORS_PER_CHUNK)
     }
 
-    /// Returns whether a chunk is an *interior* chunk: it is not the row's first, and it starts no later than
-    /// `last_interior_start`. The wrapping subtraction checks both with one comparison.
+    /// Returns whether a chunk is an *interior* chunk, which has only keys of the row. Such a chunk is not
+    /// the row's first, and starts no later than `last_interior_start`. The wrapping subtraction checks both
+    /// conditions with one comparison.
     #[inline(always)]
     fn is_interior_chunk(chunk_start: u32, last_interior_start: u32) -> bool {
         chunk_start.wrapping_sub(1) < last_interior_start
@@ -245,6 +251,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// mask.
     #[inline(always)]
     fn key_offset_of_bit(bit: u32) -> u32 {
+        // The lane's vectors are 32 vectors apart, so skip the other 31 lanes' keys for each whole vector.
         bit.wrapping_add(
             opaque(bit / Self::KEYS_PER_VECTOR).wrapping_mul((WARP_SIZE - 1) * Self::KEYS_PER_VECTOR),
         )
@@ -294,6 +301,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             if Self::PREFETCHED_CHUNKS == 1 {
                 request(chunk_start + stride, next_buffer);
             }
+            // Wait until only the copy of the next chunk is still in flight.
             copy::wait::<1>();
             let mut pass_mask = self.pass_mask(from_fn(|i| buffer.load16(4 * WARP_SIZE * i as u32)), filter);
             let position = (chunk_start + lane()) * Self::KEYS_PER_VECTOR;
@@ -319,8 +327,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// key and the bound, which takes two instructions.
     ///
     /// A NaN must pass so that it is detected, and it does so only if `fma` clears its sign. PTX guarantees a
-    /// NaN result but leaves its bits unspecified; an H200 returns 0x7fffffff. On a GPU that keeps the sign,
-    /// the test `a_nan_with_its_sign_behind_the_sample` fails, and so does `python -m cluster_topk`.
+    /// NaN result but leaves its bits unspecified; an H200 returns 0x7fffffff. A GPU that keeps the sign
+    /// would fail the test `a_nan_with_its_sign_behind_the_sample`, and the self-check
+    /// `python -m cluster_topk`.
     #[inline(always)]
     fn pass_mask(&self, batch: [Vec16; VECTORS_PER_BATCH], filter: LongRowFilter) -> u32 {
         let mask_with = |to_f32: &dyn Fn(u32) -> f32| {
@@ -373,6 +382,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let bit = highest_bit(pass_mask);
             pass_mask &= !1u32.wrapping_shl(bit);
             let offset = Self::key_offset_of_bit(bit);
+            // In a lane with no keys left, `bit` is `u32::MAX`. That is not below 32, so nothing is loaded.
             let key = self.row.normalize_key(left_aligned_bits(buffer.cast::<K>().load_if_below(
                 offset,
                 bit,

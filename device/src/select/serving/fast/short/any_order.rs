@@ -29,6 +29,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         begin_stage!("list");
         let Self { row, group, page_entries, splitter, .. } = *self;
         let thread_index = thread::index();
+        // Returns the index of the key for a bit of a thread's key mask. `page_entries` also records the
+        // index of the block's first key.
         let index_of = |thread_index, bit| {
             page_entries
                 .first_index
@@ -40,6 +42,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         } else {
             counts.listed_count.get_mut().fetch_add(0, self.better_mask.count_ones())
         };
+        // List each better key as its thread and its bit in that thread's key mask.
         for_each_set_bit(self.better_mask, |bit| {
             list.store(next_slot, thread_index << 5 | bit);
             next_slot += 1;
@@ -55,15 +58,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
             group.send_to_leader(translated_indices, slot, page_entries.translate(index, cached_entries));
         });
         let output = row.output();
+        // Write the better keys while waiting for the other blocks' items to reach the leader.
         group.sync_overlapping(|| {
             begin_stage!("write");
-            // The winners take the first slots of the output row. The last threads of the block start on the
-            // list, because the first threads do the ranking.
+            // The winners take the first slots of the output row, and the better keys follow. The threads
+            // take the list in reverse thread order, because the first threads do the ranking afterwards.
             for i in strided(THREADS - 1 - thread_index, counts.listed_count.get().load(0), THREADS) {
                 let thread_and_bit = list.load(i);
                 let index = index_of(thread_and_bit >> 5, thread_and_bit & 31);
                 output.write(
-                    splitter.rank + splitter.better_in_earlier_blocks + i,
+                    splitter.needed + splitter.better_in_earlier_blocks + i,
                     index,
                     page_entries.translate(index, cached_entries),
                     KEY_TO_RELOAD,
@@ -71,7 +75,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
             }
         });
         if group.rank == 0 {
-            for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.rank, |item| {
+            for_each_winner::<THREADS>(splitter_items.get(), splitter.count, splitter.needed, |item| {
                 output.write(
                     item.rank,
                     row.preference().index_of(item.preference),

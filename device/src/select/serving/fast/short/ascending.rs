@@ -64,6 +64,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 + reserve_slots(&mut counts.sent_count, splitter_mask.count_ones());
             let mut slot = first_slot;
             for_each_set_bit(splitter_mask, |bit| {
+                // `page_entries` also records the index of the block's first key.
                 let index = page_entries
                     .first_index
                     .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread::index(), bit));
@@ -77,9 +78,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         }
         group.sync();
 
-        // The splitter's items are stored in the order of the blocks. Besides its own items, a block ranks
-        // either those of the earlier blocks or, if these are the majority, those of the later blocks. In the
-        // second case, all winners that the block has not counted belong to the earlier blocks.
+        // The splitter's items are stored in the order of the blocks. A block must know how many winners the
+        // earlier blocks have. So besides its own items, it ranks those of the earlier blocks. If the earlier
+        // blocks have the majority of the items, it ranks those of the later blocks instead, and finds the
+        // number by subtraction.
         let ranks_later_blocks = IN_CLUSTER && 2 * splitter.count_in_earlier_blocks > splitter.count;
         let (from, to) = if ranks_later_blocks {
             (splitter.count_in_earlier_blocks, splitter.count)
@@ -94,7 +96,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
             )
         };
         for_each_ranked::<THREADS>(splitter_items.get().slice(0, splitter.count), from..to, |item| {
-            let wins = item.rank < splitter.rank;
+            let wins = item.rank < splitter.needed;
             winner_flags.store(item.slot, wins.into());
             if IN_CLUSTER && wins && (ranks_later_blocks || item.slot < splitter.count_in_earlier_blocks) {
                 counts.peer_winner_count.get_mut().add(0, 1);
@@ -108,7 +110,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
             slot += 1;
         });
         let counted_winners = if IN_CLUSTER { counts.peer_winner_count.get().load(0) } else { 0 };
-        (winner_mask, if ranks_later_blocks { splitter.rank - counted_winners } else { counted_winners })
+        (winner_mask, if ranks_later_blocks { splitter.needed - counted_winners } else { counted_winners })
     }
 
     /// Writes the block's selected keys in index order, starting at `first_output_slot`. `selected_mask` is
@@ -132,6 +134,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
             VectorPrefixCounts::from_mask::<K, THREADS>(selected_mask, warp_counts);
         let list = list.get_mut();
         let bits = ShortRowListEntry::<K>::MASK_BITS;
+        // Fill the list with one entry for each selected key. `field` extracts the bits that belong to
+        // `vector`.
         self.tile.for_each_vector(|vector| {
             let field = |word: u32| word >> (vector as u32 * bits) & !(u32::MAX << bits);
             let vector_in_block = vector as u32 * THREADS + thread::index();
@@ -161,12 +165,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
 
 /// An entry in the list of a block's selected keys.
 ///
-/// All selected keys of a vector get the same entry, and the reader works out which key a slot stands for. If
-/// each store had its own address or value, it would have to wait until the previous store had read its
-/// registers.
+/// All selected keys of a vector get the same entry, and the reader works out which key a slot stands for. A
+/// thread's stores can then share their address and value registers. Otherwise each store would have to wait
+/// until the previous store had read its registers.
 struct ShortRowListEntry<K> {
-    /// From the highest bits to the lowest: the vector's number in the block, the slot of its first selected
-    /// key modulo the keys per vector, and its part of the key mask.
+    /// Three bit fields, from the highest to the lowest:
+    ///
+    /// 1. The vector's number in the block.
+    /// 2. The list slot of the vector's first selected key, modulo the number of keys per vector.
+    /// 3. The vector's part of the key mask.
     word: u32,
     key_type: PhantomData<K>,
 }

@@ -30,15 +30,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         begin_stage!("gather");
         let Self { row, group, page_entries, splitter, better_mask, splitter_mask, .. } = *self;
         let gathered_counts = GatheredCounts {
-            better_count: row.fast_params.k - splitter.missing_items - splitter.rank,
+            better_count: row.fast_params.k - splitter.missing_items - splitter.needed,
             splitter_count: splitter.count,
-            needed: splitter.rank,
+            needed: splitter.needed,
         };
+        // Returns the index of the key for a bit of this thread's key mask. `page_entries` also records the
+        // index of the block's first key.
         let index_of = |bit| {
             page_entries
                 .first_index
                 .wrapping_add(ShortRowTile::<K, THREADS>::position_in_block(thread::index(), bit))
         };
+        // In the leader's list, the items in the splitter come first, and the better items follow.
         if better_mask != 0 {
             let slot_in_block = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
             let mut next_slot = splitter.count + splitter.better_in_earlier_blocks + slot_in_block;
@@ -59,6 +62,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 row.splitter_item(self.tile.item_value_at_bit(bit), index_of(bit)),
             );
         });
+        // Save the row for the sort, which runs after this function has returned.
         if thread::index() == THREADS - 1 {
             row.store_header(&mut sort_arguments.row_header);
         }

@@ -21,16 +21,17 @@ pub(super) struct ShortRowMemory {
     /// 1 for each of the `splitter_items` that is selected, and 0 for the others. Used for output in index
     /// order.
     pub(super) winner_flags: SharedRegion<u32>,
-    /// The packed counts of each warp's selected keys. Used for output in index order.
+    /// For each warp, the numbers of its selected keys in each of its vectors, packed into one word. Used for
+    /// output in index order.
     pub(super) warp_selected_counts: SharedRegion<u32>,
-    /// The packed counts of each warp's ties on a plateau.
+    /// For each warp, the numbers of its ties on a plateau in each of its vectors, packed into one word.
     pub(super) warp_tie_counts: SharedRegion<u32>,
-    /// One word for each key that the block writes, which encodes the key's position. Used for output in any
-    /// order and in index order.
+    /// One word for each key that the block writes, which encodes the key's position. Sorted output does not
+    /// use it.
     pub(super) list: SharedRegion<u32>,
     /// The items that the leader sorts. Overlays `list`.
     pub(super) gathered_items: SharedRegion<u64>,
-    /// One cached page entry per thread, stored in the slot area.
+    /// One cached page entry per thread.
     pub(super) page_entries: SharedRegion<u32>,
 }
 
@@ -41,8 +42,8 @@ pub(super) struct ShortRowCounts {
     pub(super) listed_count: SharedRegion<u32>,
     /// The number of items in the splitter that the block has sent for ranking.
     pub(super) sent_count: SharedRegion<u32>,
-    /// For output in index order, the number of winners in the blocks of lower rank, or else in this block
-    /// and the blocks of higher rank. The block counts whichever side it has ranked.
+    /// Used for output in index order, to find the block's first output slot. It counts the winners either of
+    /// the earlier blocks, or of this block and the later ones, depending on which items the block ranks.
     pub(super) peer_winner_count: SharedRegion<u32>,
     /// The number of times that the histogram has been rebuilt. It is kept here because no register is free.
     pub(super) recounts: SharedRegion<u32>,
@@ -80,28 +81,28 @@ impl ShortRowMemory {
     /// The conditions of [`new`](Self::new) apply, and `spans` must be the spans of the current call.
     #[inline(always)]
     const unsafe fn from_spans(spans: ShortRowSpans) -> Self {
-        let mut area = SharedArena::PER_PATH;
+        let mut arena = SharedArena::PER_PATH;
         Self {
             counts: ShortRowCounts {
                 histogram: SharedRegion::new(ServingMemory::HISTOGRAM_OFFSET, BUCKETS),
-                listed_count: area.alloc_from_end(1),
-                sent_count: area.alloc_from_end(1),
-                peer_winner_count: area.alloc_from_end(1),
-                recounts: area.alloc_from_end(1),
-                whole_region: area.tail_and_histogram(BUCKETS),
+                listed_count: arena.alloc_from_end(1),
+                sent_count: arena.alloc_from_end(1),
+                peer_winner_count: arena.alloc_from_end(1),
+                recounts: arena.alloc_from_end(1),
+                whole_region: arena.tail_and_histogram(BUCKETS),
             },
             search: ShortRowSearchMemory {
-                coarse_histogram: area.alloc(WARP_SIZE),
-                coarse_sums: ClusterSums::new(&mut area, WARP_SIZE),
-                fine_sums: ClusterSums::new(&mut area, WARP_SIZE),
-                splitter: area.alloc(4),
+                coarse_histogram: arena.alloc(WARP_SIZE),
+                coarse_sums: ClusterSums::new(&mut arena, WARP_SIZE),
+                fine_sums: ClusterSums::new(&mut arena, WARP_SIZE),
+                splitter: arena.alloc(4),
             },
-            plateau_counts: area.alloc(4),
-            splitter_items: area.alloc(FastPathParams::MAX_RANKED_KEYS),
-            translated_indices: area.alloc(FastPathParams::MAX_RANKED_KEYS),
-            winner_flags: area.alloc(FastPathParams::MAX_RANKED_KEYS),
-            warp_selected_counts: area.alloc(WARP_SIZE),
-            warp_tie_counts: area.alloc(WARP_SIZE),
+            plateau_counts: arena.alloc(4),
+            splitter_items: arena.alloc(FastPathParams::MAX_RANKED_KEYS),
+            translated_indices: arena.alloc(FastPathParams::MAX_RANKED_KEYS),
+            winner_flags: arena.alloc(FastPathParams::MAX_RANKED_KEYS),
+            warp_selected_counts: arena.alloc(WARP_SIZE),
+            warp_tie_counts: arena.alloc(WARP_SIZE),
             list: region(spans.list),
             gathered_items: region(spans.sort_list),
             page_entries: region(spans.page_entries),

@@ -11,6 +11,19 @@
 //!     each block ranks, and then writes in index order         ascending, prefix_counts
 //!     the leader gathers all items and sorts them              gather
 //! ```
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | splitter | the histogram bucket that contains the k-th key |
+//! | better keys | the keys in the buckets before the splitter, all of which are selected |
+//! | winners | the keys in the splitter that are selected |
+//! | plateau | a k-th key that has too many ties to rank |
+//! | head | the keys before the row's first key in its first aligned 16-byte vector |
+//! | position | a key's index plus the length of the head |
+//! | key mask | a bitmask with two bits for each of a thread's 16 keys; see [`tile`] |
+//! | page entry | the entry of the call's page table through which an output index is translated |
+//! | normalised key | the key as an `f32`, negated if necessary so that larger is better |
+//! | item value | the key as a `u32` for which smaller is better, used for ranking |
 
 mod any_order;
 mod ascending;
@@ -74,8 +87,8 @@ struct ShortRowSelection<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
 /// Selects from a row that fits in registers. Returns [`JobOutcome::USE_GENERAL_PATH`] if the row does not
 /// fit after all, or if its splitter cannot be ranked.
 ///
-/// In a launch with early loads, `row.len` is still the maximum length, and the actual length is loaded here
-/// together with the keys.
+/// If the launch loads the keys without waiting for the row's length (`early_load_len` is not 0), `row.len`
+/// is still the maximum length. The actual length is then loaded here, together with the keys.
 ///
 /// `spare_vectors` is the number of 16-byte vectors for which there are free registers in addition to the
 /// keys. It must be a constant: 2, 4 or 8.
@@ -94,7 +107,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let cluster = ServingGroup::<THREADS, IN_CLUSTER>::whole_cluster();
     let block_capacity = keys_per_block(THREADS);
     let first_position = cluster.rank * block_capacity;
-    // This wraps around if the block starts with the row's head.
+    // This is a wrapped negative number if the block starts with the row's head.
     let first_index = first_position.wrapping_sub(row.head_len);
     let loads_early = fast_params.early_load_len != 0;
 
@@ -104,10 +117,12 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let thread_entry = page_entries.load_thread_entry(row.len.min(first_index.wrapping_add(block_capacity)));
     if loads_early {
         row.len = if row.has_flag(FastPathFlags::WIDE_LENGTHS) {
-            // Reading the parameter again keeps the compiler from hoisting computations out of this branch.
+            // Reading the parameter again, and `rematerialize`, keep the compiler from hoisting computations
+            // out of this branch.
             let fast_params = row.parameter.get().fast_path.without_starts();
             RowExtent::for_fast_row_64(&fast_params, row.rematerialize().row_index).len
         } else {
+            // The 0 is the row's start.
             stored_length.key_count(fast_params, 0)
         };
     }
@@ -144,12 +159,15 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return JobOutcome::USE_GENERAL_PATH;
     }
     // `write_in_any_order` needs fewer barriers than `write_ascending`, but its loop runs once for each
-    // selected key of a warp's busiest lane. Without a cluster, that makes it slower once `k` reaches one key
-    // per thread, so such calls use `write_ascending` too. Only the copy of this function for aligned rows
-    // with direct addressing contains both methods, because ptxas spills registers if the other copies do.
+    // selected key of a warp's busiest lane. Without a cluster, it is the slower of the two once `k` reaches
+    // one key per thread, so such calls use `write_ascending` even if they accept any order.
+    //
+    // The kernel has several inlined copies of this function. Only the copy for aligned rows with direct
+    // addressing contains both writers, because the other copies would spill registers.
     let has_both_writers = !IN_CLUSTER
         && row.has_flag(FastPathFlags::DIRECT_ADDRESSING)
         && !row.has_flag(FastPathFlags::UNALIGNED);
+    // Reload the parameters, so that those for the output occupy no registers during the search.
     let fast_params = &row.parameter.get().fast_path;
     let row = row.with_fast_params(fast_params).rematerialize();
     let selection =
@@ -231,14 +249,17 @@ unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: 
         if splitter.can_be_ranked() {
             return (splitter, masks);
         }
-        // The vote includes a barrier of the group. After it, no peer is still reading this block's
-        // histogram.
+        // The keys in the splitter, `masks[1]`, vote on a plateau. The vote includes a barrier of the group,
+        // after which no peer is still reading this block's histogram.
         votes = plateau::vote_on_plateau_key(tile, masks[1], group, exchange);
         let recounts = memory.counts.recounts.get().load(0);
+        // Stop if the votes agree on a plateau. The last bucket cannot be subdivided, because it also holds
+        // all keys below the range.
         if (votes.min == votes.biased_max) | (splitter.bucket == BUCKETS - 1) | (recounts == MAX_RECOUNTS) {
             break;
         }
-        // A few large keys have stretched the range, as happens with probabilities.
+        // A few large keys have stretched the range, as happens with probabilities. Count again in finer
+        // buckets.
         buckets = buckets.zoom_into(splitter.bucket);
         memory.counts.begin_recount::<THREADS>(recounts + 1);
     }

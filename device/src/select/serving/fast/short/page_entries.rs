@@ -12,7 +12,7 @@ use cluster_topk_abi::params::FastPathFlags;
 #[derive(Clone, Copy)]
 pub(super) struct BlockPageEntries {
     map: FastIndexMap,
-    /// The index of the block's first key. It wraps around if that key is in the row's head.
+    /// The index of the block's first key. It is a wrapped negative number if that key is in the row's head.
     pub(super) first_index: u32,
     /// Whether the block's keys may span more pages than it has threads, in which case the cache is not used.
     has_small_pages: bool,
@@ -27,6 +27,7 @@ impl BlockPageEntries {
         Self { map: row.index_map(), first_index, has_small_pages: row.has_flag(FastPathFlags::SMALL_PAGES) }
     }
 
+    /// Returns the page of the block's first key, or a wrapped −1 if that key is in the row's head.
     #[inline(always)]
     fn first_page(self) -> u32 {
         (self.first_index as i32).wrapping_shr(self.map.page_shift) as u32
@@ -35,7 +36,8 @@ impl BlockPageEntries {
     /// Starts loading the entry that this thread will cache, if its page starts before index `end`.
     #[inline(always)]
     pub(super) fn load_thread_entry(self, end: u32) -> u32 {
-        // The branch keeps the instructions below from being scheduled before the loads of the keys.
+        // Without a table, nothing is loaded, and the entry is the call's constant index offset. This branch
+        // also keeps the instructions below from being scheduled before the loads of the keys.
         if !self.map.has_table() {
             return self.map.load_entry_if(0, false);
         }

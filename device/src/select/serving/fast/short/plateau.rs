@@ -38,8 +38,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     ShortRowMemory { plateau_counts, warp_tie_counts, .. }: &mut ShortRowMemory,
 ) -> (ShortRowSplitter, u32) {
     begin_stage!("plateau");
-    let is_reversed = row.has_flag(FastPathFlags::PREFER_LARGER_INDEX);
+    let prefers_larger_index = row.has_flag(FastPathFlags::PREFER_LARGER_INDEX);
     let worst = key_to_item_value(f32::NEG_INFINITY);
+    // The votes have no bias, so they all agree if their minimum equals their maximum.
     let plateau = if votes.min == votes.biased_max { votes.min } else { worst };
     let is_neg_infinity = plateau == worst;
     let [better, ties] = tile.compare_to_key(plateau);
@@ -47,7 +48,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let first_position = group.rank * keys_per_block(THREADS);
     let mask_before =
         |position: u32| ShortRowTile::<K, THREADS>::mask_before(position.saturating_sub(first_position));
+    // The keys outside the row are −∞, but must not count as ties.
     let ties = ties & mask_before(row.end_position()) & !mask_before(row.head_len);
+    // Only the block's total is needed, not the prefix sum.
     let (_, better_count) = exchange.team::<THREADS>().exclusive_sum(better.count_ones());
     let tie_counts = VectorPrefixCounts::from_mask::<K, THREADS>(ties, warp_tie_counts);
 
@@ -61,11 +64,11 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
         return (ShortRowSplitter::NONE, 0);
     }
     // In index order, the selected ties are either the first or the last ties of the block.
-    let skipped = if is_reversed { tie_counts.block_total - portion.selected_ties } else { 0 };
+    let skipped_ties = if prefers_larger_index { tie_counts.block_total - portion.selected_ties } else { 0 };
     let mut selected_tie_mask = 0;
     if portion.selected_ties > 0 {
         tile.for_each_vector(|vector| {
-            let mut tie_rank = tie_counts.prefix[vector].wrapping_sub(skipped);
+            let mut tie_rank = tie_counts.prefix[vector].wrapping_sub(skipped_ties);
             for bit in ShortRowTile::<K, THREADS>::key_indices(vector).map(|i| 1 << (2 * i)) {
                 selected_tie_mask |= if tie_rank < portion.selected_ties { ties & bit } else { 0 };
                 tie_rank = tie_rank.wrapping_add(u32::from(ties & bit != 0));
@@ -100,6 +103,7 @@ pub(super) unsafe fn vote_on_plateau_key<K: Key, const THREADS: u32, const IN_CL
     let mut proposed = BiasedMinMax::EMPTY;
     let proposing_lanes = warp::ballot(warp::FULL_MASK, splitter_mask != 0);
     if splitter_mask != 0 {
+        // Propose the key of the mask's highest bit, with a bias of 0.
         proposed.include(tile.item_value_at_bit(31 - splitter_mask.leading_zeros()), 0);
     }
     let proposed = proposed.reduce_in_warp();

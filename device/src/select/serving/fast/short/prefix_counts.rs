@@ -35,9 +35,10 @@ impl VectorPrefixCounts {
         // The counts of all vectors are packed into one word, so that a single warp scan sums all of them.
         let has_four_vectors = ShortRowTile::<K, THREADS>::VECTORS_PER_THREAD == 4;
         let packed_counts = if has_four_vectors {
-            let pairs = (mask | mask >> 1) & 0x5555_5555;
-            let pairs = (pairs + (pairs >> 2)) & 0x3333_3333;
-            (pairs + (pairs >> 4)) & 0x0f0f_0f0f
+            // Count the flagged keys in each byte of the mask.
+            let bit_sums = (mask | mask >> 1) & 0x5555_5555;
+            let bit_sums = (bit_sums + (bit_sums >> 2)) & 0x3333_3333;
+            (bit_sums + (bit_sums >> 4)) & 0x0f0f_0f0f
         } else {
             (mask >> 16).count_ones() << 16 | (mask & 0xffff).count_ones()
         };
@@ -49,9 +50,12 @@ impl VectorPrefixCounts {
         }
         block::sync();
 
-        // Lane `i` takes the counts of warp `i`. For each vector, it contributes that warp's keys in the
-        // earlier vectors, and also its keys in the same vector if that warp precedes this one. These sums
-        // need 16 bits each, so a word holds two of them.
+        // In index order, vector 0 of all threads comes first, then vector 1, and so on. The keys that
+        // precede a vector are therefore the block's keys in all earlier vectors, the earlier warps' keys in
+        // the same vector, and the earlier lanes' keys in the same vector.
+        //
+        // Lane `i` loads the counts of warp `i`, or 0 if there is no such warp, and `sum` adds up the first
+        // two parts. These sums need 16 bits each, so a word holds two of them.
         let counts = warp_counts.load_if_below(lane, lane, THREADS / WARP_SIZE, 0);
         let sum = |earlier_vectors: u32, same_vector: u32| {
             warp::reduce_add(
@@ -69,11 +73,14 @@ impl VectorPrefixCounts {
                 block_total,
             };
         }
+        // Widen the four 8-bit counts to 16 bits. `even` has vectors 0 and 2, `odd` has vectors 1 and 3, and
+        // `pair_sums` has the sums 0 + 1 and 2 + 3.
         let split = |word: u32| [word & 0x00ff_00ff, word >> 8 & 0x00ff_00ff];
         let ([even, odd], [lane_even, lane_odd]) = (split(counts), split(lane_prefix));
-        let pairs = even + odd;
-        let (even, odd) = (sum(pairs << 16, even) + lane_even, sum((pairs << 16) + even, odd) + lane_odd);
-        let block_total = warp::reduce_add(warp::FULL_MASK, (pairs >> 16) + (pairs & 0xffff));
+        let pair_sums = even + odd;
+        let (even, odd) =
+            (sum(pair_sums << 16, even) + lane_even, sum((pair_sums << 16) + even, odd) + lane_odd);
+        let block_total = warp::reduce_add(warp::FULL_MASK, (pair_sums >> 16) + (pair_sums & 0xffff));
         Self { prefix: [even & 0xffff, odd & 0xffff, even >> 16, odd >> 16], packed_counts, block_total }
     }
 }

@@ -19,9 +19,8 @@ pub(super) struct ShortRowSplitter {
     pub(super) bucket: u32,
     /// The number of keys in the bucket, over the whole group.
     pub(super) count: u32,
-    /// The rank of the k-th key within the bucket, counted from 1. This many of the bucket's keys are
-    /// selected.
-    pub(super) rank: u32,
+    /// How many of the bucket's keys are selected.
+    pub(super) needed: u32,
     /// The number of keys in better buckets, over the blocks of lower rank.
     pub(super) better_in_earlier_blocks: u32,
     /// The number of keys in this bucket, over the blocks of lower rank.
@@ -35,7 +34,7 @@ impl ShortRowSplitter {
     pub(super) const NONE: Self = Self {
         bucket: 0,
         count: u32::MAX,
-        rank: 0,
+        needed: 0,
         better_in_earlier_blocks: 0,
         count_in_earlier_blocks: 0,
         missing_items: 0,
@@ -50,7 +49,10 @@ impl ShortRowSplitter {
     /// keys.
     ///
     /// The last bucket also counts the padding outside the row. If it is the splitter, its `count` is
-    /// therefore reported as `u32::MAX`. `vectors_in_flight` is passed on to [`coarse_bucket_count`].
+    /// therefore reported as `u32::MAX`, so that it is never ranked.
+    ///
+    /// `vectors_in_flight` is the number of 16-byte vectors of the histogram that a lane loads at a time. It
+    /// must be a constant: 2, 4 or 8.
     ///
     /// # Safety
     ///
@@ -78,9 +80,9 @@ impl ShortRowSplitter {
         }
         let mut rank = k;
         let mut earlier_better = 0;
-        // Searches 32 counts, one per lane, and moves `rank` past the buckets that precede it. Returns the
-        // lane whose bucket contains the rank, and this lane's count over the group and over the earlier
-        // blocks.
+        // Finds the bucket that contains `rank` among 32 buckets, one per lane, and subtracts the counts of
+        // the buckets before it from `rank`. Returns that bucket, and two counts of this lane's own bucket:
+        // over the whole group, and over the earlier blocks.
         let mut search = |sums: ReadOnlyShared<u32>, earlier_sums: &SharedRegion<u32>| {
             let count = sums.load(lane);
             let earlier_count = if group.has_peers() { earlier_sums.get().load(lane) } else { 0 };
@@ -89,7 +91,8 @@ impl ShortRowSplitter {
             earlier_better += if is_before { earlier_count } else { 0 };
             (warp::ballot(warp::FULL_MASK, is_before).count_ones(), count, earlier_count)
         };
-        // In a cluster, four warps add up the blocks' counts, so all four need to know the coarse bucket.
+        // In a cluster, four warps add up the blocks' fine counts, so all four need to know the coarse
+        // bucket.
         let sums = group.sum_counts(ReadOnlyShared::new(coarse), &mut memory.coarse_sums);
         let searching_threads = if group.has_peers() { 4 * WARP_SIZE } else { WARP_SIZE };
         let coarse_bucket =
@@ -107,13 +110,13 @@ impl ShortRowSplitter {
             }
         }
         block::sync();
-        let Vec16([packed, count, rank, earlier_better]) = result.load16(0);
+        let Vec16([packed, count, needed, earlier_better]) = result.load16(0);
         let [count_in_earlier_blocks, better_in_earlier_blocks] =
             if IN_CLUSTER { [packed >> 16, earlier_better] } else { [0; 2] };
         Self {
             bucket: packed & 0xffff,
             count,
-            rank,
+            needed,
             better_in_earlier_blocks,
             count_in_earlier_blocks,
             missing_items: 0,

@@ -55,11 +55,12 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
             + (key / Self::KEYS_PER_VECTOR * Self::BLOCK_STRIDE + key % Self::KEYS_PER_VECTOR)
     }
 
-    /// Returns whether the row ends inside one of this warp's vectors. `len` is the number of positions from
-    /// the block's first key to the end of the row.
+    /// Returns whether the row ends inside one of this warp's vectors. `len` is the number of keys from the
+    /// block's first position to the end of the row.
     #[inline(always)]
     fn row_ends_in_warp(len: u32) -> bool {
-        // The mask drops the bits that say in which of the thread's vectors the row ends.
+        // The mask clears the bits that count whole block strides, so one comparison covers all of the
+        // thread's vectors.
         len.wrapping_sub(thread::warp_index() * Self::WARP_STRIDE)
             & !((Self::VECTORS_PER_THREAD as u32 - 1) * Self::BLOCK_STRIDE)
             < Self::WARP_STRIDE
@@ -98,17 +99,19 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ) -> [Vec16; 4] {
         let (keys, end) = (Self::keys_by_position(row), row.end_position());
         let thread_position = first + Self::position_in_block(thread::index(), 0);
+        // With these two flags, `select_direct` may have dropped the row's head.
         let is_misaligned = row.has_flag(FastPathFlags::DIRECT_ADDRESSING | FastPathFlags::UNALIGNED)
             && keys.elements_to_align16() != 0;
         let warp_has_row_edge = || {
             let warp_position = first + thread::warp_index() * Self::WARP_STRIDE;
-            // The condition is the same in all lanes. The vote is there because the assembler does not hoist
-            // a vote out of its branch.
+            // The condition is the same in all lanes. The ballot is there only because the assembler does not
+            // hoist it, which keeps this code in its branch.
             warp::ballot(
                 warp::FULL_MASK,
                 (warp_position < row.head_len) | Self::row_ends_in_warp(end.wrapping_sub(first)),
             ) != 0
         };
+        // With `PARTIAL_VECTORS`, the row's first and last vectors may extend outside the buffer.
         if is_misaligned || row.has_flag(FastPathFlags::PARTIAL_VECTORS) && warp_has_row_edge() {
             return Self::load_key_by_key(row, opaque(thread_position));
         }
@@ -121,8 +124,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         })
     }
 
-    /// Returns the row's keys, indexed by position. The array is misaligned if the row's head has been
-    /// dropped.
+    /// Returns the row's keys, indexed by position. The array is not aligned to 16 bytes if `head_len` has
+    /// been set to 0 to make an unaligned row fit in the registers.
     #[inline(always)]
     fn keys_by_position<const IN_CLUSTER: bool>(row: &FastRow<'_, K, THREADS, IN_CLUSTER>) -> Global<K> {
         row.keys_by_index().slice(u64::from(row.head_len).wrapping_neg(), u64::MAX)
@@ -138,6 +141,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         let thread_keys = Self::keys_by_position(row).slice(thread_position.into(), u64::MAX);
         let keys: [K; KEYS_PER_THREAD] = from_fn(|i| {
             let offset = Self::position_in_block(0, 2 * i as u32);
+            // Load the key only if its index is below `row.len`. The index of a key in the head wraps around.
             thread_keys.load_once_if_below(
                 offset.into(),
                 (thread_position + offset).wrapping_sub(row.head_len),
@@ -167,8 +171,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         } else {
             from_fn(|i| f32::from_bits(if i % 2 == 0 { word(i) << 16 } else { word(i) & 0xffff_0000 }))
         };
-        // Each of the next three branches uses an opaque value, so that it stays a branch that most warps
-        // skip.
+        // Each of the next three branches uses an opaque value, so that the compiler keeps it as a real
+        // branch, which most warps skip.
         if flags.contains(FastPathFlags::SMALLEST) {
             let sign = opaque(1 << 31);
             keys = keys.map(|key| f32::from_bits(key.to_bits() ^ sign));
@@ -210,6 +214,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ) -> (ShortRowBuckets, bool) {
         let mut extremes = BiasedMinMax::EMPTY;
         if self.remaining_len > 0 {
+            // The range starts empty. Every fifth key contributes to the minimum.
             let (mut min_key, mut max_key) = (outlier_magnitude, -outlier_magnitude);
             self.for_each_vector(|vector| {
                 for i in Self::key_indices(vector) {
@@ -225,13 +230,14 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
                 }
             });
             let max_key = if max_key >= outlier_magnitude { -outlier_magnitude } else { max_key };
-            // The opaque values keep the compiler from removing the enclosing branch.
+            // The opaque values keep the compiler from removing the enclosing branch. No bias is used here.
             let [min, biased_max] = [min_key, max_key].map(|key| F32_ORDER.ordered(opaque(key.to_bits())));
             extremes = BiasedMinMax { min, biased_max };
         }
         let BiasedMinMax { min, biased_max } = group.reduce_min_max(extremes, exchange);
         begin_stage!("count");
         let [min_key, max_key] = [min, biased_max].map(|ordered| f32::from_bits(F32_ORDER.bits(ordered)));
+        // The estimated range takes the upper seven eighths of the buckets.
         (ShortRowBuckets::from_max_and_span(max_key, max_key - min_key, 0.875), max_key.is_nan())
     }
 
@@ -246,8 +252,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         buckets: ShortRowBuckets,
         histogram: &mut SharedRegion<u32>,
     ) {
-        // Shift the array by the bits of the bias, so that the bits of a biased bucket can be used as the
-        // index.
+        // The bits of a biased bucket are `bias_bits + bucket`. Start the array `bias_bits` elements early,
+        // so that these bits can be used directly as the index.
         let bias_bits = ROUNDING_BIAS.to_bits();
         let counts = histogram.get_mut().slice(bias_bits.wrapping_neg(), bias_bits + BUCKETS);
         self.for_each_vector(|vector| {
@@ -262,12 +268,14 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         if self.remaining_len == 0 {
             return [0; 2];
         }
-        // Recompute the keys' buckets, because there are no registers in which to keep them.
+        // `rematerialize` makes the compiler compute the keys' buckets again, because there are no registers
+        // in which to keep them.
         let buckets = buckets.rematerialize();
         // The masks are built with float arithmetic, which is exact here and has twice the throughput of
         // integer arithmetic. `comparison` is 1 for a better key, ½ for a key in the splitter, and 0 for a
         // worse key.
         let middle = multiply_add(f32::from_bits(ROUNDING_BIAS.to_bits() + splitter), 0.5, 0.5);
+        // Each half accumulates the 16 mask bits of eight keys in the low bits of its mantissa.
         let mut halves = [ROUNDING_BIAS; 2];
         self.for_each_vector(|vector| {
             for i in Self::key_indices(vector) {
@@ -277,6 +285,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
             }
         });
         let [low, high] = halves.map(f32::to_bits);
+        // The odd bits flag the better keys, and the even bits the keys in the splitter.
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| (high << 16 | low & 0xffff) & bits)
     }
 
@@ -309,6 +318,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     /// Returns the item value of the key that belongs to `bit` of a [key mask](self).
     #[inline(always)]
     pub(super) fn item_value_at_bit(&self, bit: u32) -> u32 {
+        // Pick key `bit / 2` in two steps of one out of four. Indexing would force the keys into local
+        // memory.
         let quad_keys =
             from_fn(|quad| select_element(from_fn(|i| self.keys[4 * quad + i].to_bits()), bit / 2));
         !F32_ORDER.ordered(select_element(quad_keys, bit / 8))
