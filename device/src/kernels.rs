@@ -19,15 +19,16 @@ use cluster_topk_abi::policy::tunables::*;
 pub struct Kernel {
     /// The entry point's symbol: the name of its module, plus a suffix that is unique within the module.
     pub entry: &'static str,
-    /// The name of the CUDA module that contains the kernel. It consists of the family, the form (if any) and
-    /// the key width in bits.
+    /// The name of the CUDA module that contains the kernel, such as `warp_options_32`. It consists of the
+    /// kernel's family, its form (if any) and the key width in bits.
     pub module: &'static str,
     /// The maximum number of threads per block (`.maxntid`).
     pub max_threads: u32,
     /// The number of blocks that must fit on an SM at once, which limits the registers per thread
     /// (`.minnctapersm`).
     pub min_blocks_per_sm: u32,
-    /// Whether the kernel is a selection kernel of one of the planner's families, or a sort that follows one.
+    /// Whether the kernel runs one of the [selection algorithms](crate::select), or sorts their results. It
+    /// is false for the kernels of [`apps`](crate::apps).
     pub selects_or_sorts: bool,
     /// Whether the kernel uses clusters. If so, it is compiled for sm_90, and otherwise only for sm_80.
     pub needs_cluster: bool,
@@ -71,6 +72,8 @@ macro_rules! kernels {
             })+)?
         )*
     };
+    // The remaining rules are internal. `@row` builds one element of `KERNELS`, and the one-line rules after
+    // it compute the element's flags.
     (@row $target:ident $module:expr, $suffix:literal, $threads:tt, $blocks:tt, $form:ident, $params:ident) => {
         Kernel {
             entry: concat!($module, $suffix),
@@ -101,6 +104,8 @@ macro_rules! kernels {
     (@is_prefill $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
+    // The argument of the kernel's function. The serving and prefill kernels get a handle from which they
+    // load each parameter on demand. All other kernels get a reference.
     (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::kernel_parameter!($name) }};
     (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument $type:ident, $params:ident, $name:expr) => { &$params };
@@ -108,6 +113,8 @@ macro_rules! kernels {
     (@key 16) => { u16 };
     (@key 32) => { u32 };
     (@key 64) => { u64 };
+    // Each of `@form`, `@entry` and `@for` drops the kernel unless this build has the matching Cargo
+    // features. `@define` then emits the entry point.
     (@form options $($rest:tt)*) => { #[cfg(feature = "options")] kernels! { @entry $($rest)* } };
     (@form ascending $($rest:tt)*) => { #[cfg(feature = "ascending")] kernels! { @entry $($rest)* } };
     (@entry ServingParams $($rest:tt)*) => { #[cfg(feature = "serving")] kernels! { @for $($rest)* } };
@@ -132,7 +139,7 @@ macro_rules! kernels {
 }
 
 /// Calls [`kernels`] with one entry for each tile size in `cluster_topk_abi::with_tiles`, followed by the
-/// other entries.
+/// other entries. A *tile* is the set of registers in which a subwarp, a warp or a block holds a segment.
 macro_rules! kernels_with_tiles {
     ([$($family:ident $target:ident $module:literal $suffix:literal, $block:literal: $keys:literal $(/ $groups:literal)? x $threads:literal,
         $($bits:tt => $blocks:tt),+ $(| options: $($option_bits:tt => $option_blocks:tt),+)?;)*] $($others:tt)*) => {
@@ -144,7 +151,8 @@ macro_rules! kernels_with_tiles {
     };
 }
 
-/// The kernel functions, under the family names that the table of tile sizes uses.
+/// The kernel functions, under the family names that the table of tile sizes uses. The two block families run
+/// the same function, with different numbers of threads.
 mod tiled {
     pub(super) use crate::select::block::{run as Block, run as BlockOfMoreThreads};
     pub(super) use crate::select::{subwarp::run as Subwarp, warp::run_tile as Warp};
@@ -152,14 +160,18 @@ mod tiled {
 
 cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "network" "", 128: network::run::<K>[KernelParams], 8 => 8, 16 => 8, 32 => 8;
+    // The generic argument after `K` is the number of warps per block.
     any "warp" "_by_length", 128: warp::run_by_length::<K, 4>[KernelParams], 16 => 6, 32 => 6 | options: 16 => 6, 32 => 6;
 
+    // The gather algorithm, on a cluster and on a grid. Despite its name, the grid kernel does not use a
+    // cooperative launch. Its last two generic arguments are the number of histogram buckets, and whether it
+    // supports options.
     cluster "sampled_cluster" "", SAMPLED_CLUSTER_THREADS: gather::sampled_cluster::run::<K, SAMPLED_CLUSTER_THREADS>[KernelParams],
         8 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 16 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 32 => SAMPLED_CLUSTER_BLOCKS_PER_SM, 64 => SAMPLED_CLUSTER_BLOCKS_PER_SM;
     any "sampled_cooperative" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, false>[KernelParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
-    // This form writes its items like a kernel without options, so it is compiled without the feature
-    // `options`.
+    // The grid kernel's form with options writes its items in the same way as a kernel without options, so it
+    // is compiled without the feature `options`.
     any "sampled_cooperative_options" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, true>[KernelParams],
         16 => 1, 32 => 1;
 
@@ -170,7 +182,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     cluster "radix_large_k" "", RADIX_THREADS: cluster_radix::run::<K, LargeKTuning<DefaultTuning>>[KernelParams],
         8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
 
-    // The suffix is the number of threads per block.
+    // The suffix is the number of threads per block. The `bool` says whether the blocks form clusters.
     any "serving" "_t256", 256: serving::run::<K, 256, false>[ServingParams], 16 => 4, 32 => 4 | ascending: 16 => 4, 32 => 4;
     any "serving" "_t512", 512: serving::run::<K, 512, false>[ServingParams], 16 => 2, 32 => 2 | ascending: 16 => 2, 32 => 2;
     any "serving" "_t1024", 1024: serving::run::<K, 1024, false>[ServingParams], 16 => 1, 32 => 1 | ascending: 16 => 1, 32 => 1;
@@ -188,6 +200,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
 
     any "sort_block" "", 1024: sort::block::run::<K, { sort::items_per_thread::<K>() }>[SortParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_block" "_segment", 1024: sort::segment::run::<K, { sort::items_per_thread::<K>() }>[KernelParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;
+    // 2048 is the number of histogram buckets.
     any "sort_grid" "", GRID_THREADS: sort::grid::run::<K, { sort::items_per_thread::<K>() }, GRID_THREADS, 2048>[GridSortParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
     any "sort_grid" "_small", GRID_THREADS: sort::grid::run::<K, { sort::SMALL_ITEMS_PER_THREAD }, GRID_THREADS, 2048>[GridSortParams],
@@ -210,6 +223,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "route" "x32", 128: route::by_warp::run::<32>[RouteParams], 32 => 3;
     any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
     any "route" "_by_block", 512: route::by_block::run[RouteParams], 32 => 2;
+    // The `draw` kernels sample tokens. The `bool` says whether the caller passes token ids.
     any "draw" "_sorted", 1024: sampling::sorted::run::<K>[SamplingParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted", 1024: sampling::unsorted::run::<K, false>[SamplingParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted_ids", 1024: sampling::unsorted::run::<K, true>[SamplingParams], 16 => 1, 32 => 1;
@@ -225,6 +239,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     cluster "draw_cluster" "_filter", 1024: sampling::filter::run::<K>[FilterParams], 16 => 1, 32 => 1;
     any "join_lists" "", 256: join_lists::run::<K>[JoinParams], 8 => 3, 16 => 3, 32 => 3, 64 => 3;
     any "join_lists" "_mark", 256: join_lists::write_id_mask[IdMaskParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
+    // The `place` kernels write the selected items as sparse rows or as packed rows.
     any "place" "_scatter", 256: scatter_and_pack::scatter::<K, 256>[ScatterParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_count", 256: scatter_and_pack::count_items[CountItemsParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "place" "_list", 1024: scatter_and_pack::write_offsets_and_list[PackParams], 8 => 1, 16 => 1, 32 => 1, 64 => 1;

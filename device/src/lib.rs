@@ -23,8 +23,9 @@
 //! * Leave no path to a panic. Do not index a slice with a run-time index, call `unwrap`, or divide by a
 //!   run-time value that the compiler cannot prove to be nonzero. `cargo xtask device check` fails if a
 //!   kernel can panic.
-//! * Read a kernel's by-value parameters field by field. Indexing an array among them with a run-time index
-//!   makes the compiler copy them to local memory, which also fails that check.
+//! * Read a kernel's by-value parameters field by field. If they contain an array, do not index it with a
+//!   run-time index. The compiler would then copy the parameters to local memory, which the same check
+//!   rejects.
 #![no_std]
 #![cfg_attr(
     target_arch = "nvptx64",

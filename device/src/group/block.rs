@@ -1,4 +1,5 @@
-//! A [`Group`] that consists of a single thread block. The larger groups use it for their block-local steps.
+//! A [`Group`] that consists of a single thread block. A cluster or grid group contains one for the steps
+//! that each of its blocks takes alone.
 
 use super::Group;
 use crate::arch::shared::Shared;
@@ -46,8 +47,8 @@ impl<const THREADS: u32, const BUCKETS: u32> BlockGroup<THREADS, BUCKETS> {
         Self { broadcast_words, scratch, histogram, scratch_start }
     }
 
-    /// Returns the scratch memory for a step that rarely runs. The offset is hidden from the compiler, which
-    /// would otherwise compute the step's addresses in advance and keep them in registers.
+    /// Returns the scratch memory, for use in a step that rarely runs. `opaque` hides the offset from the
+    /// compiler, which would otherwise compute the step's addresses in advance and keep them in registers.
     #[inline(always)]
     pub(crate) fn rematerialized_scratch(&self) -> Shared<u32> {
         // SAFETY: the caller of the constructor guarantees that the launch provides the scratch memory.

@@ -62,12 +62,12 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
         let (rank, size) = (self.rank(), self.size());
         for bucket in strided(rank * THREADS + thread::index(), BUCKETS, size * THREADS) {
             let mut sum = 0u32;
-            for member in 0..size {
+            for block_rank in 0..size {
                 // SAFETY: the caller of `new` guarantees that every block of the cluster is running.
-                sum = sum.wrapping_add(unsafe { self.block.histogram.map_to_rank(member) }.load(bucket));
+                sum = sum.wrapping_add(unsafe { self.block.histogram.map_to_rank(block_rank) }.load(bucket));
             }
-            for member in 0..size {
-                self.block.histogram.map_to_rank(member).store(bucket, sum);
+            for block_rank in 0..size {
+                self.block.histogram.map_to_rank(block_rank).store(bucket, sum);
             }
         }
         cluster::sync();
@@ -76,6 +76,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
+        // Preset the result, so that all blocks get the same bucket even if the keys have changed while the
+        // kernel ran, and the histogram holds fewer than `k` items.
         if thread::index() == 0 {
             clear_bucket_result::<THREADS>(self.block.scratch);
         }
@@ -91,13 +93,14 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
             self.block.broadcast_words.store(0, count);
         }
         cluster::sync();
-        let mut first = 0u32;
-        for member in 0..self.rank() {
+        let mut first_slot = 0u32;
+        for block_rank in 0..self.rank() {
             // SAFETY: the caller of `new` guarantees that every block of the cluster is running.
-            first = first.wrapping_add(unsafe { self.block.broadcast_words.map_to_rank(member) }.load(0));
+            first_slot = first_slot
+                .wrapping_add(unsafe { self.block.broadcast_words.map_to_rank(block_rank) }.load(0));
         }
         // All blocks must have read the counts before a later call overwrites them.
         cluster::sync();
-        first
+        first_slot
     }
 }

@@ -5,8 +5,8 @@
 //! The blocks communicate through the group's *exchange region* in the workspace, which is zero when the
 //! kernel starts. The region holds an arrival counter, the state of the roll call, and three *areas*. Each
 //! area has a few counters and a histogram. The blocks add to the current area, wait at a barrier, and then
-//! read the sums. Every barrier advances the group to the next area, so one area can be cleared while the
-//! other two are in use.
+//! read the sums. Every barrier advances the group to the next area in a cycle. So while the blocks add to
+//! one area and read the previous one, the third can be cleared.
 //!
 //! At a barrier, each block increments the arrival counter and spins until all blocks have arrived. All
 //! blocks of the group must therefore be resident at the same time, which the [`RollCall`] guarantees.
@@ -36,9 +36,11 @@ const LIMITS_OFFSET: u64 = 4;
 /// Word offset of the roll call's state in the exchange region. Word 0 is the arrival counter.
 const ROLL_CALL_OFFSET: u64 = 1;
 
-/// The broadcast word that tells a block's threads whether the block was the last to arrive at a barrier.
+/// The index of the word in [`BlockGroup::broadcast_words`] that tells a block's threads whether the block
+/// was the last to arrive at a barrier.
 const IS_LAST_WORD: u32 = 0;
-/// The broadcast word that tells a block's threads the first slot that the block has reserved.
+/// The index of the word in [`BlockGroup::broadcast_words`] that tells a block's threads the first slot that
+/// the block has reserved.
 const RESERVED_START_WORD: u32 = 1;
 
 /// A group of blocks that synchronise through global memory. Each block has `THREADS` threads and a histogram
@@ -47,6 +49,7 @@ const RESERVED_START_WORD: u32 = 1;
 pub struct GridGroup<const THREADS: u32, const BUCKETS: u32> {
     rank: u32,
     size: u32,
+    /// The number of barriers of the group that this block has passed. It determines the current area.
     barriers_passed: u32,
     /// The group's exchange region in the workspace.
     exchange: Global<u32>,
@@ -72,7 +75,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         let words = const { GridWorkspace::exchange_words(BUCKETS) };
         let exchange = Global::new(address, words as u64);
         let block = BlockGroup::new(memory);
-        // The roll call can borrow `IS_LAST_WORD`, because `sync` writes it only after a block barrier.
+        // The roll call broadcasts its result in `IS_LAST_WORD`. That is safe, because `sync` overwrites the
+        // word only after a block barrier.
         let (rank, size) = roll_call
             .answer(exchange.slice(ROLL_CALL_OFFSET, 1), block.broadcast_words.slice(IS_LAST_WORD, 1))?;
         Some(Self { rank, size, barriers_passed: 0, exchange, block })
@@ -85,18 +89,19 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         Self { rank: 0, size: 1, ..*self }
     }
 
-    /// Returns the area to which the blocks write after they have passed `barrier` barriers.
+    /// Returns the area to which the blocks write after they have passed `barrier_count` barriers.
     #[inline(always)]
-    fn exchange_area(&self, barrier: u32) -> Global<u32> {
+    fn exchange_area(&self, barrier_count: u32) -> Global<u32> {
         let words = const { GridWorkspace::area_words(BUCKETS) };
-        let first = GridWorkspace::COUNTER_WORDS + barrier % GridWorkspace::AREA_COUNT * words;
+        // The areas follow the words that hold the arrival counter and the state of the roll call.
+        let first = GridWorkspace::COUNTER_WORDS + barrier_count % GridWorkspace::AREA_COUNT * words;
         self.exchange.slice(first.into(), words.into())
     }
 
-    /// Returns the histogram to which the blocks add after they have passed `barrier` barriers.
+    /// Returns the histogram to which the blocks add after they have passed `barrier_count` barriers.
     #[inline(always)]
-    fn area_histogram(&self, barrier: u32) -> Global<u32> {
-        self.exchange_area(barrier).slice(GridWorkspace::COUNTER_WORDS.into(), BUCKETS.into())
+    fn area_histogram(&self, barrier_count: u32) -> Global<u32> {
+        self.exchange_area(barrier_count).slice(GridWorkspace::COUNTER_WORDS.into(), BUCKETS.into())
     }
 
     /// Reserves `count` consecutive slots of bucket `bucket` for this block, and returns the first slot. The
@@ -154,8 +159,9 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     #[inline(always)]
     pub unsafe fn reserve_from_counter(&self, counter: GridCounter, count: u32) -> u32 {
         if thread::index() == 0 {
-            let first = self.exchange_area(self.barriers_passed).fetch_add_in_grid(counter as u64, count);
-            self.block.broadcast_words.store(RESERVED_START_WORD, first);
+            let first_slot =
+                self.exchange_area(self.barriers_passed).fetch_add_in_grid(counter as u64, count);
+            self.block.broadcast_words.store(RESERVED_START_WORD, first_slot);
         }
         block::sync();
         self.block.broadcast_words.load(RESERVED_START_WORD)
@@ -179,22 +185,23 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         // Clear the next area, if it has been used before. Every block had finished reading that area by
         // the time it arrived at the previous barrier.
         if self.rank == 0 && self.barriers_passed >= GridWorkspace::AREA_COUNT - 1 {
-            let next = self.exchange_area(self.barriers_passed + 1);
+            let next_area = self.exchange_area(self.barriers_passed + 1);
             for word in strided(thread::index(), const { GridWorkspace::area_words(BUCKETS) }, THREADS) {
-                next.store(word.into(), 0);
+                next_area.store(word.into(), 0);
             }
         }
         block::sync();
         self.barriers_passed += 1;
         if thread::index() == 0 {
-            let expected = self.barriers_passed.wrapping_mul(self.size);
+            // The arrival counter, which is word 0 of the exchange region, is never reset.
+            let expected_arrivals = self.barriers_passed.wrapping_mul(self.size);
             // The block barrier above orders all writes of the block before this point. The fence makes
             // those writes visible to any block that sees the arrival.
             fence::device();
             let arrived = self.exchange.fetch_add_in_grid(0, 1).wrapping_add(1);
-            self.block.broadcast_words.store(IS_LAST_WORD, u32::from(arrived == expected));
-            if arrived != expected {
-                self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(expected) as i32 >= 0);
+            self.block.broadcast_words.store(IS_LAST_WORD, u32::from(arrived == expected_arrivals));
+            if arrived != expected_arrivals {
+                self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(expected_arrivals) as i32 >= 0);
             }
             fence::device();
         }
@@ -251,6 +258,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for GridGroup<THREADS, BUCKET
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
+        // Preset the result, so that all blocks get the same bucket even if the keys have changed while the
+        // kernel ran, and the histogram holds fewer than `k` items.
         if self.size > 1 && thread::index() == 0 {
             clear_bucket_result::<THREADS>(self.block.scratch);
         }

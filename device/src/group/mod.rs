@@ -67,8 +67,8 @@ pub trait Group {
         false
     }
 
-    /// Reserves `count` consecutive slots for this block, and returns the first slot. The blocks' ranges
-    /// start at slot 0 and leave no gaps, but their order is unspecified.
+    /// Reserves `count` consecutive slots of an output that the group shares, and returns the first of them.
+    /// The blocks' ranges start at slot 0 and leave no gaps, but their order is unspecified.
     ///
     /// # Safety
     ///

@@ -3,9 +3,9 @@
 //! barrier synchronisation for GPUs" (OOPSLA 2016).
 //!
 //! Each block takes a ticket from an atomic counter, and the ticket becomes the block's rank. The roll call
-//! ends when all expected blocks have a ticket, or when the first block times out and *closes* the roll call.
-//! Blocks that arrive after that exit. Every member is already resident, so a barrier among the members
-//! always completes, even if other kernels occupy the remaining SMs.
+//! ends when all expected blocks have a ticket, or when the first block, which has ticket 0, times out and
+//! *closes* the roll call. Blocks that arrive later exit immediately. Every member is already resident, so a
+//! barrier among the members always completes, even if other kernels occupy the remaining SMs.
 //!
 //! The state is one word of global memory. It starts at zero, and is changed only by atomic additions:
 //!
@@ -60,8 +60,8 @@ impl RollCall {
             broadcast_word.store(0, size << SIZE_SHIFT | ticket & TICKET_MASK);
         }
         block::sync();
-        let answer = broadcast_word.load(0);
-        let (rank, size) = (answer & TICKET_MASK, answer >> SIZE_SHIFT);
+        let size_and_rank = broadcast_word.load(0);
+        let (rank, size) = (size_and_rank & TICKET_MASK, size_and_rank >> SIZE_SHIFT);
         (rank < size).then_some((rank, size))
     }
 
@@ -69,6 +69,8 @@ impl RollCall {
     /// `ticket` calls this. The block with ticket 0 closes the roll call if it times out.
     #[inline(always)]
     fn wait_for_size(self, state_word: Global<u32>, ticket: u32) -> u32 {
+        // Until the roll call is closed, the state is just the number of blocks that are present. This is its
+        // value after this block has taken its ticket.
         let mut state = ticket + 1;
         if ticket == 0 {
             let start = cycles();
@@ -90,8 +92,8 @@ impl RollCall {
         state
     }
 
-    /// Returns whether the `present` blocks should start without the others, after waiting for `waited`
-    /// clock cycles.
+    /// Returns whether the blocks that have arrived, of which there are `present`, should start without the
+    /// others. They have waited for `waited` clock cycles.
     ///
     /// The blocks cannot tell whether the other SMs are busy for a moment or until this kernel ends. With a
     /// fixed timeout of a few microseconds, one block could end up doing the work of a hundred, only because
@@ -106,6 +108,7 @@ impl RollCall {
     fn has_waited_enough(self, waited: u32, present: u32) -> bool {
         /// About 4 µs. On an idle H200, all blocks of a launch arrive within an eighth of that time.
         const MIN_WAIT_CYCLES: f32 = 8192.0;
+        /// The fraction of the missing blocks' saving that is added to the timeout.
         const SAVING_FRACTION: f32 = 0.25;
         let (present, expected) = (present as f32, self.expected_blocks as f32);
         // The missing blocks would save `single_block_cycles × (1 / present − 1 / expected)` cycles. Both
@@ -128,29 +131,30 @@ mod tests {
     /// Runs a roll call of three blocks, in which the last block arrives after the first has polled about
     /// `delay` times. Returns each member's rank and group size, and whether the first block closed the roll
     /// call.
-    fn with_a_late_block(delay: u32, seed: u64) -> (Vec<(u32, u32)>, bool) {
+    fn run_with_late_block(delay: u32, seed: u64) -> (Vec<(u32, u32)>, bool) {
         let mut memory = Memory::new();
         let state = memory.add("roll call", Use::Scratch, &[0; 8]);
         let address = memory.address(state);
         let answers = Rc::new(RefCell::new(Vec::new()));
-        let recorded = answers.clone();
+        let kernel_answers = answers.clone();
         let kernel = move || {
             // SAFETY: the buffer has two words, and outlives the launch.
             let words = unsafe { Global::<u32>::new(address, 2) };
             if cluster_topk_emulate::device::block_index() == 2 {
+                // Spend time by polling the unused second word. Each poll succeeds at once.
                 (0..delay).for_each(|_| _ = words.wait_until(1, |_| true));
             }
-            let call = RollCall { expected_blocks: 3, single_block_cycles: 0.0 };
+            let roll_call = RollCall { expected_blocks: 3, single_block_cycles: 0.0 };
             // SAFETY: each block has one thread and one word of shared memory, and the state starts at zero.
-            let answer = unsafe { call.answer(words, Shared::carve(0, 1)) };
-            recorded.borrow_mut().extend(answer);
+            let answer = unsafe { roll_call.answer(words, Shared::carve(0, 1)) };
+            kernel_answers.borrow_mut().extend(answer);
         };
-        let shape = Launch { blocks: 3, threads: 1, cluster_width: 1, shared_bytes: 16 };
-        launch(&mut memory, shape, Schedule { mode: Mode::RoundRobin, seed }, kernel).unwrap();
-        let word = u32::from_le_bytes(memory.bytes(state)[..4].try_into().unwrap());
+        let launch_config = Launch { blocks: 3, threads: 1, cluster_width: 1, shared_bytes: 16 };
+        launch(&mut memory, launch_config, Schedule { mode: Mode::RoundRobin, seed }, kernel).unwrap();
+        let final_state = u32::from_le_bytes(memory.bytes(state)[..4].try_into().unwrap());
         let mut answers = answers.take();
         answers.sort_unstable();
-        (answers, word & CLOSED != 0)
+        (answers, final_state & CLOSED != 0)
     }
 
     /// A block is a member if it takes its ticket after the first block's last poll, but before the roll call
@@ -160,7 +164,7 @@ mod tests {
         let mut outcomes = std::collections::BTreeSet::new();
         // The emulator's clock advances by one cycle per poll, so these delays surround the timeout.
         for (delay, seed) in (8180..8200).flat_map(|delay| (0..4).map(move |seed| (delay, seed))) {
-            let (answers, was_closed) = with_a_late_block(delay, seed);
+            let (answers, was_closed) = run_with_late_block(delay, seed);
             let size = answers.len() as u32;
             assert_eq!(
                 answers,
@@ -175,10 +179,11 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_grows_with_what_the_missing_blocks_would_save() {
+    fn timeout_grows_with_the_number_of_missing_blocks() {
         // 132 blocks would take 10,000 cycles.
-        let call = RollCall { expected_blocks: 132, single_block_cycles: 1_320_000.0 };
-        let wait = |present| (0..).step_by(100).find(|&waited| call.has_waited_enough(waited, present));
-        assert_eq!([130, 66, 1].map(wait), [8300, 10_700, 335_700].map(Some));
+        let roll_call = RollCall { expected_blocks: 132, single_block_cycles: 1_320_000.0 };
+        let timeout_with =
+            |present| (0..).step_by(100).find(|&waited| roll_call.has_waited_enough(waited, present));
+        assert_eq!([130, 66, 1].map(timeout_with), [8300, 10_700, 335_700].map(Some));
     }
 }

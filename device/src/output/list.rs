@@ -10,7 +10,8 @@
 //! 3. If the call asks for index order, sort the list.
 //! 4. Write the output row.
 //!
-//! The indices in the list are relative to the segment's *window*, which is the segment without its
+//! An option can force the first and last few keys of a segment into the result. The indices in the list are
+//! relative to the segment's *window*, which is the segment without these
 //! [forced keys](cluster_topk_abi::params::Eligibility).
 
 use super::row::{OutputPart, OutputRowLayout};
@@ -62,29 +63,27 @@ pub unsafe fn write_warp_list<K: Key>(
     let segment = unsafe { Segment::<K>::without_window(params, opaque(segment_index).into()) };
     let window = Segment { list_offset, ..segment.window() };
     let team = OutputTeam::new();
-    let mut items = WarpIndexList { team, window, count: window.selected_count() };
-    items.team.sync();
+    let mut list = WarpIndexList { team, window, count: window.selected_count() };
+    list.team.sync();
     let options = &params.options;
+    // `skipped_key` is nonzero if the call must never select −∞.
     let may_be_absent = window.mask.is_present || options.rewrite.skipped_key != 0;
-    if may_be_absent && items.count > 0 && items.worst_ordered_key() == items.absent_ordered_key() {
-        items.drop_absent();
+    if may_be_absent && list.count > 0 && list.worst_ordered_key() == list.absent_ordered_key() {
+        list.drop_absent();
     }
-    if options.kth_keys | options.better_counts != 0 && items.count > 0 {
-        items.team.write_kth(
-            &window,
-            items.count,
-            |slot| items.index(slot),
-            |index| items.load_ordered(index),
-        );
+    if options.kth_keys | options.better_counts != 0 && list.count > 0 {
+        list.team.write_kth(&window, list.count, |slot| list.index(slot), |index| list.load_ordered(index));
     }
     if params.flags.contains(Flags::BY_INDEX) {
-        items.sort_by_index(Shared::carve(base_offset, (list_offset - base_offset) / 4));
+        // The warp's shared memory before the list is free by now, and serves as scratch.
+        list.sort_by_index(Shared::carve(base_offset, (list_offset - base_offset) / 4));
     }
     let row = OutputRowLayout { start: segment.output_start(), stride: 1 };
-    let thread_index = items.team.thread_index();
+    let thread_index = list.team.thread_index();
+    // Adding the number of forced keys at the start converts an index in the window to one in the segment.
     let index_of = |slot| window.index_list().load(slot).wrapping_add(options.eligibility.forced_first);
-    segment.write_row::<1>(row, thread_index, WARP_SIZE, OutputPart::whole(items.count), index_of);
-    segment.finish_row(row, thread_index, WARP_SIZE, items.count);
+    segment.write_row::<1>(row, thread_index, WARP_SIZE, OutputPart::whole(list.count), index_of);
+    segment.finish_row(row, thread_index, WARP_SIZE, list.count);
 }
 
 /// A warp's list of selected indices in shared memory, which has `count` valid entries. The methods expect a
@@ -108,7 +107,7 @@ impl<K: Key> WarpIndexList<'_, K> {
         self.window.load_ordered(index, KeyOrder::from_params(self.window.params))
     }
 
-    /// Returns the ordered key that stands for an absent key, which is that of the worst possible key.
+    /// Returns the ordered key of the worst possible key, which stands in for every absent key.
     #[inline(always)]
     fn absent_ordered_key(&self) -> K::Ordered {
         let key_order = KeyOrder::<K>::from_params(self.window.params);
@@ -132,43 +131,47 @@ impl<K: Key> WarpIndexList<'_, K> {
     /// Removes the absent keys from the list, and preserves the order of the other items.
     #[inline(always)]
     fn drop_absent(&mut self) {
-        let (list, mut kept) = (self.window.index_list(), 0);
+        let (list, mut kept_count) = (self.window.index_list(), 0);
         for first in strided(0, self.count, WARP_SIZE) {
             let slot = first + self.team.thread_index();
             let index = (slot < self.count)
                 .then(|| self.index(slot))
                 .filter(|&index| self.load_ordered(index) != self.absent_ordered_key());
             let (kept_in_lower_lanes, kept_in_warp) = self.team.exclusive_sum(index.is_some().into());
-            index.inspect(|&index| list.store(kept + kept_in_lower_lanes, index));
-            kept += kept_in_warp;
+            index.inspect(|&index| list.store(kept_count + kept_in_lower_lanes, index));
+            kept_count += kept_in_warp;
         }
-        self.count = kept;
+        self.count = kept_count;
         if !self.window.rewrites_keys() {
             self.add_worst_keys();
         }
         self.team.sync();
     }
 
-    /// Appends the keys that the mask allows but that equal the worst possible key, until the list is full.
+    /// Appends the keys that the mask allows but that happen to equal the worst possible key, until the list
+    /// is full.
     ///
-    /// Unless keys are rewritten, such keys are indistinguishable from absent keys, so
-    /// [`drop_absent`](Self::drop_absent) has removed them too. The search loads only keys that the mask
-    /// allows. It loads few other keys, because every better key is already in the list.
+    /// Such keys are indistinguishable from absent keys, so [`drop_absent`](Self::drop_absent) has removed
+    /// them too. This cannot happen if the kernel [rewrites](Segment::rewrites_keys) the keys, which reserves
+    /// the worst value for absent keys.
+    ///
+    /// The search is cheap, because it loads only the keys that the mask allows. Each of these is either a
+    /// key to append, or one of the better keys that are already in the list.
     #[inline(always)]
     fn add_worst_keys(&mut self) {
-        let (window, needed) = (&self.window, self.window.selected_count() - self.count);
+        let (window, free_slots) = (&self.window, self.window.selected_count() - self.count);
         let is_reversed = TiePreference::from_flags(window.flags(), window.len()).is_reversed();
-        let words = window.len().div_ceil(WARP_SIZE);
-        let words_per_lane = words.div_ceil(WARP_SIZE);
+        let mask_words = window.len().div_ceil(WARP_SIZE);
+        let words_per_lane = mask_words.div_ceil(WARP_SIZE);
         // Calls `visit` with the index of each worst key in this lane's mask words, in order of tie-break
         // preference, until `visit` returns false.
         let for_each_worst_key = |visit: &mut dyn FnMut(u32) -> bool| {
             for word in strided(
                 self.team.thread_index() * words_per_lane,
-                words.min((self.team.thread_index() + 1) * words_per_lane),
+                mask_words.min((self.team.thread_index() + 1) * words_per_lane),
                 1,
             ) {
-                let first = WARP_SIZE * if is_reversed { words - 1 - word } else { word };
+                let first = WARP_SIZE * if is_reversed { mask_words - 1 - word } else { word };
                 let count = window.remaining_from(first).min(WARP_SIZE);
                 let mut bits = window.mask.load_bits(first, count) & u32::MAX.wrapping_shr(WARP_SIZE - count);
                 while bits != 0 {
@@ -183,21 +186,22 @@ impl<K: Key> WarpIndexList<'_, K> {
         let mut lane_count = 0;
         for_each_worst_key(&mut |_| {
             lane_count += 1;
-            lane_count < needed
+            lane_count < free_slots
         });
-        let (mut rank, warp_count) = self.team.exclusive_sum(lane_count);
-        let added = warp_count.min(needed);
-        if lane_count > 0 && rank < added {
+        let (mut next_rank, warp_count) = self.team.exclusive_sum(lane_count);
+        let added_count = warp_count.min(free_slots);
+        if lane_count > 0 && next_rank < added_count {
             for_each_worst_key(&mut |index| {
                 // Equal keys are listed by ascending index, even if higher indices are preferred.
-                window
-                    .index_list()
-                    .store(self.count + if is_reversed { added - 1 - rank } else { rank }, index);
-                rank += 1;
-                rank < added
+                window.index_list().store(
+                    self.count + if is_reversed { added_count - 1 - next_rank } else { next_rank },
+                    index,
+                );
+                next_rank += 1;
+                next_rank < added_count
             });
         }
-        self.count += added;
+        self.count += added_count;
     }
 
     /// Sorts the list by ascending index. If `scratch` is large enough, the sort builds a bitmap with one bit
@@ -205,27 +209,28 @@ impl<K: Key> WarpIndexList<'_, K> {
     #[inline(always)]
     fn sort_by_index(&self, scratch: Shared<u32>) {
         let list = self.window.index_list();
-        let words = self.window.len().div_ceil(32);
+        let bitmap_words = self.window.len().div_ceil(32);
         let thread_index = self.team.thread_index();
         // The bitonic sort is also used for very few items, for which it takes fewer steps than the bitmap.
-        if words > scratch.len().min(32 * self.count) {
-            let exchange = |low, high| {
+        if bitmap_words > scratch.len().min(32 * self.count) {
+            let compare_and_swap = |low, high| {
                 let (low_index, high_index) = (list.load(low), list.load(high));
                 list.store(low, low_index.min(high_index));
                 list.store(high, low_index.max(high_index));
             };
             // SAFETY: the caller of `OutputTeam::new` guarantees that all lanes are here.
-            return unsafe { bitonic_sort::<WARP_SIZE>(self.count, exchange) };
+            return unsafe { bitonic_sort::<WARP_SIZE>(self.count, compare_and_swap) };
         }
-        strided(thread_index, words, WARP_SIZE).for_each(|word| scratch.store(word, 0));
+        strided(thread_index, bitmap_words, WARP_SIZE).for_each(|word| scratch.store(word, 0));
         self.team.sync();
         // The indices are distinct, so an atomic addition sets a bit without a carry.
         self.lane_indices().for_each(|index| scratch.add(index / 32, 1 << (index % 32)));
         self.team.sync();
         // An odd number of words per lane avoids bank conflicts.
-        let words_per_lane = words.div_ceil(WARP_SIZE) | 1;
-        let lane_words =
-            || strided(thread_index * words_per_lane, words.min((thread_index + 1) * words_per_lane), 1);
+        let words_per_lane = bitmap_words.div_ceil(WARP_SIZE) | 1;
+        let lane_words = || {
+            strided(thread_index * words_per_lane, bitmap_words.min((thread_index + 1) * words_per_lane), 1)
+        };
         let (mut slot, _) =
             self.team.exclusive_sum(lane_words().map(|word| scratch.load(word).count_ones()).sum());
         for word in lane_words() {

@@ -1,5 +1,9 @@
 //! Writes a whole output row for a call with options, including its forced keys, translated indices, padding
 //! and counts.
+//!
+//! The [*forced keys*](cluster_topk_abi::params::Eligibility) are the first and last few keys of a segment,
+//! which an option puts in the result whatever their values. The *selected* items are chosen from the keys
+//! between them, which form the segment's *window*.
 
 use super::index_map::SegmentIndexMap;
 use crate::arch::global::Global;
@@ -17,8 +21,8 @@ pub struct OutputRowLayout {
     pub stride: u64,
 }
 
-/// The range of a segment's selected items that one set of threads writes. It does not count
-/// [forced keys](cluster_topk_abi::params::Eligibility), which are written with the part whose `first` is 0.
+/// The range of a segment's selected items that one set of threads writes. The range does not include the
+/// forced keys. They are written together with the part whose `first` is 0.
 #[derive(Clone, Copy, Debug)]
 pub struct OutputPart {
     /// The position of the part's first item among the selected items.
@@ -44,8 +48,8 @@ impl<K: Key> Segment<'_, K> {
     /// The caller is thread `thread_index` of the `threads` threads that write the part, and it handles `N`
     /// items per iteration. `index_of(i)` returns the segment index of the part's `i`-th item.
     ///
-    /// All [forced keys](cluster_topk_abi::params::Eligibility) precede the selected items in the row. The
-    /// exception is output in index order, where the forced keys from the end of the segment come last.
+    /// All forced keys precede the selected items in the row. The exception is output in index order, where
+    /// the forced keys from the end of the segment come last.
     #[inline(always)]
     pub fn write_row<const N: usize>(
         &self,
@@ -56,18 +60,20 @@ impl<K: Key> Segment<'_, K> {
         index_of: impl Fn(u32) -> u32,
     ) {
         let (params, options) = (self.params, &self.params.options);
+        // The numbers of forced keys at the start and at the end of the segment.
         let (forced_first, forced_last) = options.eligibility.forced_counts(self.len());
         let forced_first = forced_first.min(self.output_len);
         let forced_last = forced_last.min(self.output_len - forced_first);
         let (item_count, element_of) = (forced_first + forced_last + part.total, |slot: u64| {
             row.start.wrapping_add(slot.wrapping_mul(row.stride))
         });
+        // The number of forced keys that precede the selected items in the row.
         let forced_before =
             if params.flags.contains(Flags::BY_INDEX) { forced_first } else { forced_first + forced_last };
         let start_slot = if part.first == 0 { 0 } else { forced_before + part.first };
         let end_slot =
             if part.len == part.total { item_count } else { forced_before + part.first + part.len };
-        let index_at = |slot: u32| match slot.wrapping_sub(forced_before + part.first) {
+        let index_for_slot = |slot: u32| match slot.wrapping_sub(forced_before + part.first) {
             // A selected item. The clamp keeps all accesses in bounds, even if `index_of` returns garbage.
             i if i < part.len => index_of(i).min(self.len().wrapping_sub(1)),
             // A forced key at the beginning of the segment.
@@ -76,12 +82,12 @@ impl<K: Key> Segment<'_, K> {
             _ => self.len() - (if slot < forced_before { forced_before } else { item_count } - slot),
         };
         if start_slot + thread_index < end_slot {
-            let map = SegmentIndexMap::new(&options.index_map, self.id);
-            for next in strided(start_slot + thread_index, end_slot, threads.saturating_mul(N as u32)) {
+            let index_map = SegmentIndexMap::new(&options.index_map, self.id);
+            for first_slot in strided(start_slot + thread_index, end_slot, threads.saturating_mul(N as u32)) {
                 // Slots past the end are clamped to the last item. This avoids a branch, so all loads are in
                 // flight together.
-                let slots: [u32; N] = core::array::from_fn(|i| next + i as u32 * threads);
-                let indices = slots.map(|slot| index_at(slot.min(end_slot - 1)));
+                let slots: [u32; N] = core::array::from_fn(|i| first_slot + i as u32 * threads);
+                let indices = slots.map(|slot| index_for_slot(slot.min(end_slot - 1)));
                 let for_each_item = |store: &dyn Fn(u64, usize)| {
                     (0..N)
                         .filter(|&i| slots[i] < end_slot)
@@ -93,35 +99,38 @@ impl<K: Key> Segment<'_, K> {
                 } else {
                     [K::ZERO; N]
                 };
-                let mapped = map.map_indices(indices);
+                let translated_indices = index_map.map_indices(indices);
                 if writes_keys {
                     for_each_item(&|element, i| self.keys_out().store(element, keys[i]));
                 }
+                // The call may ask for the untranslated indices as an extra output.
                 if options.raw_indices != 0 {
                     for_each_item(&|element, i| {
                         self.set_index(options.raw_indices, element, indices[i].into())
                     });
                 }
                 if !matches!(params.value_kind, ValueKind::None | ValueKind::Payload) {
-                    for_each_item(&|element, i| self.set_index(params.values_out, element, mapped[i]));
+                    for_each_item(&|element, i| {
+                        self.set_index(params.values_out, element, translated_indices[i])
+                    });
                 }
             }
             if params.value_kind == ValueKind::Payload {
                 strided(start_slot + thread_index, end_slot, threads).for_each(|slot| {
-                    self.copy_payload(element_of(slot.into()), self.range.element(index_at(slot)))
+                    self.copy_payload(element_of(slot.into()), self.range.element(index_for_slot(slot)))
                 });
             }
         }
     }
 
     /// Writes the padding after the row's items and the number of items, if the call asks for them.
-    /// `selected` is the number of items without the forced keys. The caller is thread `thread_index` of the
-    /// `threads` threads that write the row.
+    /// `selected_count` is the number of items without the forced keys. The caller is thread `thread_index`
+    /// of the `threads` threads that write the row.
     #[inline(always)]
-    pub fn finish_row(&self, row: OutputRowLayout, thread_index: u32, threads: u32, selected: u32) {
+    pub fn finish_row(&self, row: OutputRowLayout, thread_index: u32, threads: u32, selected_count: u32) {
         let (params, options) = (self.params, &self.params.options);
         let (forced_first, forced_last) = options.eligibility.forced_counts(self.len());
-        let item_count = (forced_first + forced_last).min(self.output_len) + selected;
+        let item_count = (forced_first + forced_last).min(self.output_len) + selected_count;
         let element_of = |slot: u64| row.start.wrapping_add(slot.wrapping_mul(row.stride));
         if params.flags.contains(Flags::FILL) {
             let mut slot = u64::from(item_count) + u64::from(thread_index);

@@ -55,6 +55,7 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
             return (before, unsafe { warp::reduce_add(warp::FULL_MASK, value) });
         }
         // SAFETY: the caller of `new` guarantees that the scratch memory is reserved for the team.
+        // The scratch is sized for the larger needs of `max`.
         let scratch = unsafe { Shared::carve(0, extremes_scratch_len(THREADS)) };
         // SAFETY: all threads of the block are here, and the barrier above has ended the last use of
         // `scratch`.
@@ -76,9 +77,11 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
         unsafe { block_extremes::<W, THREADS>(scratch, value, value) }.1
     }
 
-    /// Writes the k-th key of `window`, which is the worst of its `count` selected items, and the number of
-    /// items that are better. `index_of(i)` returns the index of the `i`-th item, and `ordered_key_at(index)`
-    /// returns the ordered key at an index.
+    /// Writes the call's outputs for the k-th key: the worst of the `count` selected items, and the number of
+    /// items that are better. `window` is the segment without the keys that an option forces into the result.
+    ///
+    /// `index_of(i)` returns the index of the `i`-th item, and `ordered_key_at(index)` returns the
+    /// [ordered key](crate::primitives::ordered_key) at an index.
     #[inline(always)]
     pub(crate) fn write_kth<K: Key, W: OrderedKey>(
         &self,
@@ -88,17 +91,22 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
         ordered_key_at: impl Fn(u32) -> W,
     ) {
         let thread_indices = || strided(self.thread_index(), count, THREADS).map(&index_of);
-        let worst = self.max(thread_indices().map(&ordered_key_at).fold(W::BEST, Ord::max));
+        let kth_ordered = self.max(thread_indices().map(&ordered_key_at).fold(W::BEST, Ord::max));
         // −0.0 and +0.0 tie, so it matters which tie is written. Take the one with the lowest index.
-        let (mut better, mut first_tie) = (0, u32::MAX);
+        let (mut better_count, mut first_tie_index) = (0, u32::MAX);
         for index in thread_indices() {
-            if ordered_key_at(index) < worst { better += 1 } else { first_tie = first_tie.min(index) }
+            if ordered_key_at(index) < kth_ordered {
+                better_count += 1
+            } else {
+                first_tie_index = first_tie_index.min(index)
+            }
         }
-        // The complement of the maximum of the complements is the minimum.
-        let (first_tie, (_, better)) = (!self.max(!first_tie), self.exclusive_sum(better));
+        // The team has no operation for a minimum, so use `min(x) = !max(!x)`.
+        let (first_tie_index, (_, better_count)) =
+            (!self.max(!first_tie_index), self.exclusive_sum(better_count));
         if self.thread_index() == 0 {
-            window.set_kth_key(first_tie);
-            window.set_count(window.params.options.better_counts, better);
+            window.set_kth_key(first_tie_index);
+            window.set_count(window.params.options.better_counts, better_count);
         }
     }
 }

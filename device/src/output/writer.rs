@@ -3,6 +3,9 @@
 //!
 //! An item's *offset* is its position in the output row, which is less than min(k, length). Any thread may
 //! write an item, but each offset must be written by only one thread.
+//!
+//! If the segment is shorter than k, the call may ask for the rest of the row to be padded with its *fill
+//! key* and *fill value*.
 
 use crate::arch::global::Global;
 use crate::arch::thread::WARP_SIZE;
@@ -43,8 +46,9 @@ impl<K: Key> Segment<'_, K> {
         self.write_with_optional_key(offset, index, || None);
     }
 
-    /// Writes the item with index `index` at `offset` in the output row. The key is rebuilt from `ordered`
-    /// where possible. A zero is reloaded from the input, because its ordered key has lost the sign.
+    /// Writes the item with index `index` at `offset` in the output row. The key is rebuilt from its
+    /// [ordered key](crate::primitives::ordered_key) where possible. A float zero is reloaded from the input,
+    /// because its ordered key has lost the sign.
     #[inline(always)]
     pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
         self.write_with_optional_key(offset, index, || key_order.key(ordered));
@@ -65,9 +69,9 @@ impl<K: Key> Segment<'_, K> {
         if has_options(self.params) {
             return self.index_list().store(offset, index);
         }
-        let element = self.range.element(index);
+        let in_element = self.range.element(index);
         let out_element = self.output_start().wrapping_add(u64::from(offset));
-        self.write_element(out_element, element, index, known_key);
+        self.write_element(out_element, in_element, index, known_key);
     }
 
     /// Returns the key at `index`, given its ordered key. The key is reloaded from the input only if
@@ -84,22 +88,23 @@ impl<K: Key> Segment<'_, K> {
     /// the input. `index_of(offset)` returns the index of the item at an offset.
     #[inline(always)]
     pub fn write_from_indices(&self, first: u32, step: u32, count: u32, index_of: impl Fn(u32) -> u32) {
+        // Batching the items pays only if a thread has more than one.
         let row = if count > step { self.key_index_row() } else { None };
         let Some(row) = row else {
             strided(first, count, step).for_each(|offset| self.write_by_index(offset, index_of(offset)));
             return;
         };
-        for first in strided(first, count, ITEMS_PER_BATCH as u32 * step) {
+        for batch_start in strided(first, count, ITEMS_PER_BATCH as u32 * step) {
             // Load all indices, then all keys, and only then store, so that the loads are in flight together.
             let (mut indices, mut keys) = ([0u32; ITEMS_PER_BATCH], [K::ZERO; ITEMS_PER_BATCH]);
             for (i, index) in indices.iter_mut().enumerate() {
-                *index = index_of((first + i as u32 * step).min(count - 1));
+                *index = index_of((batch_start + i as u32 * step).min(count - 1));
             }
             for (key, &index) in keys.iter_mut().zip(&indices) {
                 *key = self.keys.load(self.range.element(index));
             }
             for (i, (&key, &index)) in keys.iter().zip(&indices).enumerate() {
-                let offset = first + i as u32 * step;
+                let offset = batch_start + i as u32 * step;
                 if offset < count {
                     row.write(offset, index, key);
                 }
@@ -118,23 +123,25 @@ impl<K: Key> Segment<'_, K> {
                 row.store_if(offset, offset < row.len() as u32, value(i));
             }
         }
-        let (row, len) = (self.output_start(), self.selected_count().into());
+        let (row_start, len) = (self.output_start(), self.selected_count().into());
         let index = |i: usize| first + i as u32 * WARP_SIZE;
         if self.params.flags.contains(Flags::WRITE_KEYS) {
-            store(self.keys_out().slice(row, len), &offsets, |i| keys[i]);
+            store(self.keys_out().slice(row_start, len), &offsets, |i| keys[i]);
         }
         match self.params.value_kind {
             ValueKind::None => {}
             ValueKind::IndexU32 | ValueKind::IndexI32 => {
-                store(self.values_out().slice(row, len), &offsets, index)
+                store(self.values_out().slice(row_start, len), &offsets, index)
             }
-            ValueKind::IndexI64 => store(self.values_out().slice(row, len), &offsets, |i| index(i) as u64),
+            ValueKind::IndexI64 => {
+                store(self.values_out().slice(row_start, len), &offsets, |i| index(i) as u64)
+            }
             // `opaque` keeps this loop from being unrolled. An array in registers can be indexed only by
             // constants, so each iteration reads `offsets[0]` and then rotates the array.
             ValueKind::Payload => {
                 for i in 0..opaque(N as u32) as usize {
                     if offsets[0] < self.selected_count() && index(i) < self.len() {
-                        self.copy_payload(row + u64::from(offsets[0]), self.range.element(index(i)));
+                        self.copy_payload(row_start + u64::from(offsets[0]), self.range.element(index(i)));
                     }
                     offsets = core::array::from_fn(|j| offsets[(j + 1) % N]);
                 }
@@ -197,16 +204,18 @@ impl<K: Key> Segment<'_, K> {
         fill_element!(self, out_element);
     }
 
-    /// Returns a writer for the output row that needs no branch per item. It exists only in the common case
-    /// that the call writes keys and 32-bit indices, and that the kernel has no options.
+    /// Returns a writer for the output row's keys and indices, which needs no branch per item. Returns `None`
+    /// except in the common case that the call writes keys and 32-bit indices, and the kernel has no options.
     #[inline(always)]
     pub fn key_index_row(&self) -> Option<KeyIndexRow<K>> {
         let has_indices = matches!(self.params.value_kind, ValueKind::IndexU32 | ValueKind::IndexI32);
-        // Compute the row even if `None` is returned. Otherwise its value would be undefined on that path,
+        // Build the writer even if `None` is returned. Otherwise its value would be undefined on that path,
         // and the assembler reserves the registers of an undefined value from the start of the kernel.
-        let (row, k) = (self.output_start(), self.selected_count().into());
-        let row =
-            KeyIndexRow { keys: self.keys_out().slice(row, k), indices: self.values_out().slice(row, k) };
+        let (row_start, k) = (self.output_start(), self.selected_count().into());
+        let row = KeyIndexRow {
+            keys: self.keys_out().slice(row_start, k),
+            indices: self.values_out().slice(row_start, k),
+        };
         (has_indices && self.params.flags.contains(Flags::WRITE_KEYS) && !has_options(self.params))
             .then_some(row)
     }
@@ -226,6 +235,7 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
+    /// Returns the whole output buffer for keys.
     #[inline(always)]
     pub(crate) fn keys_out(&self) -> Global<K> {
         // SAFETY: the host has checked that every output row is within the buffer, which stays alive while
@@ -233,6 +243,7 @@ impl<K: Key> Segment<'_, K> {
         unsafe { Global::new(self.params.keys_out, u64::MAX) }
     }
 
+    /// Returns the whole output buffer for values (indices or payloads), as elements of type `T`.
     #[inline(always)]
     pub(crate) fn values_out<T: Scalar>(&self) -> Global<T> {
         // SAFETY: the host has checked that the buffer is aligned to its elements and contains every output

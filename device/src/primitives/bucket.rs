@@ -23,8 +23,8 @@ pub const fn find_bucket_scratch_words(threads: u32) -> u32 {
     block_scan_scratch_words(threads) + RESULT_WORDS
 }
 
-/// Presets the result of [`find_bucket`] to an empty bucket 0, which it then returns if the histogram holds
-/// fewer than `k` items.
+/// Presets the result in `scratch`, so that [`find_bucket`] returns an empty bucket with index 0 if the
+/// histogram holds fewer than `k` items.
 ///
 /// A histogram can have too few items if the keys change while they are counted. Blocks that work together
 /// call this function so that they all take the same branches even in that case.
@@ -72,6 +72,7 @@ pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     if thread::lane() == 0 {
         scratch.store(thread::warp_index(), warp_sum);
     }
+    // This call includes the first block barrier.
     let count_before_warp = sum_of_previous_warps(THREADS, scratch);
 
     // Only the warp whose buckets contain the k-th item continues the search, and within that warp only the

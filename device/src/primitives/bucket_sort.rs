@@ -21,7 +21,7 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
 use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
-/// A bucket with at most this many items never triggers the fallback sort.
+/// Buckets with up to this many items are always ranked by counting, and never trigger the fallback sort.
 const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
 /// The shared memory that a bucket sort needs in addition to the items.
@@ -82,7 +82,8 @@ impl<W: OrderedKey, I: Scalar> BucketSortResult<W, I> {
 
 /// The sort that [`bucket_sort`] falls back to if the keys are too unevenly distributed for its buckets.
 pub trait FallbackSort<W, I> {
-    /// Whether this sort is fast enough that it may be chosen without trying the buckets first.
+    /// Whether this sort is fast enough to be used right away for some ranges of keys. Only then is
+    /// [`should_skip_buckets`](Self::should_skip_buckets) called.
     const MAY_SKIP_BUCKETS: bool = false;
 
     /// Returns whether to use this sort without trying the buckets, given the range of the ordered keys. It
@@ -174,13 +175,14 @@ pub unsafe fn bucket_sort<
             max_key = max_key.max(item.ordered);
         }
     }
+    // Until the scan below, `bucket_starts` serves as the histogram.
     for bucket in strided(thread::index(), buckets, THREADS) {
         bucket_starts.store(bucket, 0);
     }
     let (min_key, max_key) = block_extremes::<W, THREADS>(extremes, min_key, max_key);
 
     let mut bucket_map = UniformBucketMap::new(min_key, max_key, index_bits, buckets);
-    let is_sorted = if F::MAY_SKIP_BUCKETS && fallback.should_skip_buckets(min_key, max_key) {
+    let uses_fallback = if F::MAY_SKIP_BUCKETS && fallback.should_skip_buckets(min_key, max_key) {
         for (i, item) in thread_items.iter().enumerate() {
             let position = i as u32 * THREADS + thread::index();
             if position < count {
@@ -190,8 +192,8 @@ pub unsafe fn bucket_sort<
         block::sync();
         true
     } else {
-        // Spread the items over the actual range of their indices, which can be a small part of the segment.
-        // That happens with ties that were selected by index, and with the best keys of a sorted segment.
+        // Spread the items over the actual range of their indices. That range can be a small part of the
+        // segment, for example if ties were selected by index, or if the segment is sorted.
         if bucket_map.uses_indices() && count > MAX_RANKED_BY_COUNTING {
             let (mut min_index, mut max_index) = (u32::MAX, 0);
             for (i, item) in thread_items.iter().enumerate() {
@@ -224,27 +226,28 @@ pub unsafe fn bucket_sort<
         let (first_bucket, end_bucket) =
             (thread::index() * buckets / THREADS, (thread::index() + 1) * buckets / THREADS);
         // Each thread scans at most `ITEMS` buckets.
-        let mut sizes = [0u32; ITEMS];
-        for (i, size) in sizes.iter_mut().enumerate() {
+        let mut bucket_sizes = [0u32; ITEMS];
+        for (i, size) in bucket_sizes.iter_mut().enumerate() {
             let bucket = first_bucket + i as u32;
             if bucket < end_bucket {
                 *size = bucket_starts.load(bucket);
             }
         }
-        // For 4,096 items, the bitonic sort takes about as many instructions as ranking in buckets of 256
-        // items.
+        // A bucket with more items is *overfull*, and triggers the fallback sort. The limit is 256 for 4,096
+        // items, where ranking in buckets of that size takes about as many instructions as the bitonic sort.
         let max_bucket_size = (count / 16).clamp(MAX_RANKED_BY_COUNTING, 2 * MAX_RANKED_BY_COUNTING);
         let (mut thread_sum, mut has_overfull) = (0u32, 0u32);
-        for &size in &sizes {
+        for &size in &bucket_sizes {
             thread_sum += size;
             has_overfull |= u32::from(size > max_bucket_size);
         }
         // One scan computes two sums. The low 16 bits count the items, and the high 16 bits count the threads
         // that have an overfull bucket.
         const { assert!(THREADS * ITEMS as u32 <= 0xffff) };
-        let (before, total) = block_exclusive_sum::<THREADS>(scan_scratch, thread_sum + (has_overfull << 16));
-        let mut start = before & 0xffff;
-        for (i, &size) in sizes.iter().enumerate() {
+        let (packed_prefix, packed_total) =
+            block_exclusive_sum::<THREADS>(scan_scratch, thread_sum + (has_overfull << 16));
+        let mut start = packed_prefix & 0xffff;
+        for (i, &size) in bucket_sizes.iter().enumerate() {
             let bucket = first_bucket + i as u32;
             if bucket < end_bucket {
                 bucket_starts.store(bucket, start);
@@ -262,11 +265,12 @@ pub unsafe fn bucket_sort<
             }
         }
         block::sync();
-        total > 0xffff
+        // The high 16 bits are nonzero if any bucket is overfull.
+        packed_total > 0xffff
     };
-    if is_sorted {
+    if uses_fallback {
         // SAFETY: the branch depends only on block-wide extremes and sums, so it is the same in all threads.
         unsafe { fallback.sort::<THREADS>(items, count) };
     }
-    BucketSortResult { items, bucket_starts, bucket_map, is_sorted }
+    BucketSortResult { items, bucket_starts, bucket_map, is_sorted: uses_fallback }
 }

@@ -7,8 +7,8 @@ use crate::arch::thread;
 /// Sets the first `LEN` elements of `words` to 0, with 16-byte stores. `words` must be 16-byte aligned, and
 /// `LEN` must be a multiple of 4.
 ///
-/// All `THREADS` threads of the block must call this function, though not necessarily together. A block
-/// barrier must follow.
+/// All `THREADS` threads of the block must call this function, but they need not do so at the same time. A
+/// block barrier must follow.
 #[inline(always)]
 pub fn clear_shared<const THREADS: u32, const LEN: u32>(words: Shared<u32>) {
     const { assert!(LEN.is_multiple_of(4)) };

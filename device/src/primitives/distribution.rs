@@ -14,14 +14,15 @@ pub trait BucketMap<W>: Copy {
 #[derive(Clone, Copy, Debug)]
 pub struct UniformBucketMap<W> {
     min_key: W,
-    /// A range of ordered keys that is treated as a single key, as `(first, last - first)`.
+    /// A range of ordered keys that is treated as a single key, as `(first, last - first)`. If there is no
+    /// such range, the value is `(W::WORST, W::BEST)`, whose width is 0.
     collapsed_range: (W, W),
     /// The number of low bits of `key - min_key` that are ignored.
     key_shift: u32,
     /// A lower bound on the indices.
     first_index: u32,
     /// The number of high bits of `index - first_index` that become the low bits of the bucket.
-    index_bits: u32,
+    used_index_bits: u32,
     /// The number of low bits of `index - first_index` that are ignored.
     index_shift: u32,
 }
@@ -38,7 +39,7 @@ impl<W: OrderedKey> UniformBucketMap<W> {
             collapsed_range: (W::WORST, W::BEST),
             key_shift: key_bits.saturating_sub(bucket_bits),
             first_index: 0,
-            index_bits: used_index_bits,
+            used_index_bits,
             index_shift: index_bits - used_index_bits,
         }
     }
@@ -56,7 +57,7 @@ impl<W: OrderedKey> UniformBucketMap<W> {
     /// several buckets.
     #[inline(always)]
     pub fn uses_indices(self) -> bool {
-        self.index_bits > 0
+        self.used_index_bits > 0
     }
 
     /// Returns a map like [`new`](Self::new), adapted to floats of both signs. `zero` is the ordered key of
@@ -67,25 +68,27 @@ impl<W: OrderedKey> UniformBucketMap<W> {
     /// magnitude into one bucket.
     #[inline(always)]
     pub fn for_floats(min_key: W, max_key: W, zero: W, index_bits: u32, buckets: u32) -> Self {
-        let (mut collapsed_range, mut collapsed_max) = ((W::WORST, W::BEST), max_key);
+        let (mut collapsed_range, mut max_key_after_collapse) = ((W::WORST, W::BEST), max_key);
         if min_key < zero && zero < max_key {
             let mantissa_bits = const { if W::BYTES == 4 { 23 } else { 52 } };
-            let eight_exponents = W::from_shifted(8, mantissa_bits);
+            // The number of floats that span a factor of 2^8.
+            let eight_powers_of_two = W::from_shifted(8, mantissa_bits);
             let max_magnitude = zero.wrapping_sub(min_key).max(max_key.wrapping_sub(zero));
-            if max_magnitude > eight_exponents {
-                let collapsed_magnitude = max_magnitude.wrapping_sub(eight_exponents);
+            if max_magnitude > eight_powers_of_two {
+                let collapsed_magnitude = max_magnitude.wrapping_sub(eight_powers_of_two);
                 let first = zero.wrapping_sub(collapsed_magnitude.min(zero.wrapping_sub(min_key)));
                 collapsed_range =
                     (first, zero.saturating_add(collapsed_magnitude).min(max_key).wrapping_sub(first));
-                collapsed_max = max_key.wrapping_sub(collapsed_range.1);
+                max_key_after_collapse = max_key.wrapping_sub(collapsed_range.1);
             }
         }
-        Self { collapsed_range, ..Self::new(min_key, collapsed_max, index_bits, buckets) }
+        Self { collapsed_range, ..Self::new(min_key, max_key_after_collapse, index_bits, buckets) }
     }
 
-    /// Returns a map like [`new`](Self::new), for ordered keys that all have the same `equal_bits` low bits.
+    /// Returns a map like [`new`](Self::new), for ordered keys that all agree in their lowest `equal_bits`
+    /// bits. The map ignores these bits, which leaves more buckets for the indices.
     ///
-    /// Returns `None` if more such keys fit in `min_key..=max_key` than there are buckets.
+    /// Returns `None` if `min_key..=max_key` contains more such keys than there are buckets.
     #[inline(always)]
     pub fn for_equal_low_bits(
         min_key: W,
@@ -94,13 +97,18 @@ impl<W: OrderedKey> UniformBucketMap<W> {
         index_bits: u32,
         buckets: u32,
     ) -> Option<Self> {
-        let steps = max_key.wrapping_sub(min_key).shr(equal_bits);
-        let step_map = Self::new(W::BEST, steps, index_bits, buckets);
-        (steps < W::from_shifted(buckets, 0)).then_some(Self { min_key, key_shift: equal_bits, ..step_map })
+        // The possible keys are `min_key + (step << equal_bits)`, for `step` in `0..=max_step`.
+        let max_step = max_key.wrapping_sub(min_key).shr(equal_bits);
+        let step_map = Self::new(W::BEST, max_step, index_bits, buckets);
+        (max_step < W::from_shifted(buckets, 0)).then_some(Self {
+            min_key,
+            key_shift: equal_bits,
+            ..step_map
+        })
     }
 
     /// Returns the map that suits the call's key type: [`for_floats`](Self::for_floats) for 32-bit and 64-bit
-    /// keys, and otherwise [`new`](Self::new). For integer keys, the two are equivalent.
+    /// keys, and otherwise [`new`](Self::new). For integer keys, both functions return the same map.
     #[inline(always)]
     pub fn for_key_order<K: Key<Ordered = W>>(
         min_key: W,
@@ -122,11 +130,12 @@ impl<W: OrderedKey> BucketMap<W> for UniformBucketMap<W> {
     #[inline(always)]
     fn bucket(self, ordered: W, index: u32) -> u32 {
         let (collapsed_start, collapsed_width) = self.collapsed_range;
-        let skipped = ordered.max(collapsed_start).wrapping_sub(collapsed_start).min(collapsed_width);
-        let key_part = ordered.wrapping_sub(self.min_key).wrapping_sub(skipped).shr(self.key_shift).low_u32();
+        let collapsed_below = ordered.max(collapsed_start).wrapping_sub(collapsed_start).min(collapsed_width);
+        let key_part =
+            ordered.wrapping_sub(self.min_key).wrapping_sub(collapsed_below).shr(self.key_shift).low_u32();
         let index_offset = index.wrapping_sub(self.first_index);
         let index_part = if self.uses_indices() { index_offset.wrapping_shr(self.index_shift) } else { 0 };
-        key_part.wrapping_shl(self.index_bits) | index_part
+        key_part.wrapping_shl(self.used_index_bits) | index_part
     }
 }
 
@@ -146,13 +155,13 @@ pub struct SeparateTiesMap<W, const BUCKETS: u32> {
 
 impl<W: OrderedKey, const BUCKETS: u32> SeparateTiesMap<W, BUCKETS> {
     /// Returns the map for better items with ordered keys in `min_key..=max_better_key` and indices of
-    /// `index_bits` bits, and for ties with the key `tied_key` and indices up to `last_tie`.
+    /// `index_bits` bits, and for ties with the key `tied_key` and indices up to `max_tie_index`.
     #[inline(always)]
     pub fn new<K: Key<Ordered = W>>(
         (min_key, max_better_key): (W, W),
         key_order: KeyOrder<K>,
         index_bits: u32,
-        (tied_key, last_tie): (W, u32),
+        (tied_key, max_tie_index): (W, u32),
     ) -> Self {
         Self {
             better_map: UniformBucketMap::for_key_order(
@@ -164,13 +173,13 @@ impl<W: OrderedKey, const BUCKETS: u32> SeparateTiesMap<W, BUCKETS> {
             ),
             max_better_key,
             tied_key,
-            index_shift: last_tie.bit_length().saturating_sub(const { (BUCKETS / 2).ilog2() }),
+            index_shift: max_tie_index.bit_length().saturating_sub(const { (BUCKETS / 2).ilog2() }),
         }
     }
 }
 
 impl<W: OrderedKey, const BUCKETS: u32> BucketMap<W> for SeparateTiesMap<W, BUCKETS> {
-    /// A key between the better keys and the ties, such as a cutoff, is treated as `max_better_key`.
+    /// An ordered key that is between `max_better_key` and `tied_key` is treated as `max_better_key`.
     #[inline(always)]
     fn bucket(self, ordered: W, index: u32) -> u32 {
         if ordered == self.tied_key {
@@ -198,29 +207,31 @@ mod tests {
         let mut ordered: Vec<u32> = keys.iter().map(|key| order.ordered(key.to_bits())).collect();
         ordered.sort_unstable();
         let (min_key, max_key) = (ordered[0], ordered[ordered.len() - 1]);
+        // The indices have 13 bits.
         let map = UniformBucketMap::for_floats(min_key, max_key, order.ordered_zero(), 13, BUCKETS);
         let buckets: Vec<u32> = (0..).zip(&ordered).map(|(index, &key)| map.bucket(key, index)).collect();
         let max_count = buckets.chunk_by(|a, b| a == b).map(<[u32]>::len).max();
         (buckets, max_count.unwrap_or(0))
     }
 
-    /// Uses three small integers stored as floats, so that each key gets 256 buckets for its indices. There
-    /// is no such map if the keys can take more values than there are buckets.
+    /// The keys are the floats 1, 2 and 3, whose lowest 22 bits are all 0, so each key gets 256 buckets for
+    /// its 13-bit indices. The last assertion checks that no map is returned if the range contains more
+    /// possible keys than there are buckets.
     #[test]
     fn equal_low_bits_leave_buckets_for_the_indices() {
         let [one, two, three] = [1f32, 2.0, 3.0].map(f32::to_bits);
-        let distribution = UniformBucketMap::for_equal_low_bits(one, three, 22, 13, BUCKETS).unwrap();
+        let map = UniformBucketMap::for_equal_low_bits(one, three, 22, 13, BUCKETS).unwrap();
         let items = [(one, 0), (one, 8191), (two, 31), (two, 32), (three, 8191)];
-        assert_eq!(items.map(|(key, index)| distribution.bucket(key, index)), [0, 255, 512, 513, 1023]);
-        let fits =
-            |greatest: u32| UniformBucketMap::for_equal_low_bits(0, greatest << 4, 4, 13, BUCKETS).is_some();
-        assert_eq!([BUCKETS - 1, BUCKETS].map(fits), [true, false]);
+        assert_eq!(items.map(|(key, index)| map.bucket(key, index)), [0, 255, 512, 513, 1023]);
+        let has_map =
+            |max_step: u32| UniformBucketMap::for_equal_low_bits(0, max_step << 4, 4, 13, BUCKETS).is_some();
+        assert_eq!([BUCKETS - 1, BUCKETS].map(has_map), [true, false]);
     }
 
     /// The better keys and the ties are each spread over their own half of the buckets. A key between the two
     /// stays in the first half.
     #[test]
-    fn ties_get_buckets_of_their_own() {
+    fn better_keys_and_ties_get_separate_halves() {
         let order = KeyOrder::<u32>::by(KeyType::F32, Direction::Largest);
         let [two, one, zero, tied] =
             [2.0, 1.0, 0.0, f32::NEG_INFINITY].map(|key| order.ordered(key.to_bits()));
@@ -233,14 +244,14 @@ mod tests {
     /// with one sign.
     #[test]
     fn floats_are_spread_over_the_buckets() {
-        let of = |from: f32, to: f32| -> Vec<f32> {
-            (0..2000).map(|nth| from + (to - from) * nth as f32 / 1999.0).collect()
+        let evenly_spaced = |from: f32, to: f32| -> Vec<f32> {
+            (0..2000).map(|i| from + (to - from) * i as f32 / 1999.0).collect()
         };
         for (from, to) in [(1.0, 2.0), (0.5, 8.0), (-1.0, 1.0), (-0.01, 3.0), (-3.0, 0.01), (-1e-30, 1e-20)] {
             for direction in [Direction::Largest, Direction::Smallest] {
-                let (buckets, most) = assign_buckets(&of(from, to), direction);
+                let (buckets, max_count) = assign_buckets(&evenly_spaced(from, to), direction);
                 assert!(buckets.is_sorted() && buckets.last() < Some(&BUCKETS), "{from} {to}");
-                assert!(most <= 32, "{from} {to}: {most} keys in one bucket");
+                assert!(max_count <= 32, "{from} {to}: {max_count} keys in one bucket");
             }
         }
         for keys in [

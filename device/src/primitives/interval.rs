@@ -3,7 +3,8 @@
 
 use super::ordered_key::OrderedKey;
 
-/// An interval `min..=max` of ordered keys, or of indices, that contains the k-th item.
+/// An interval `min..=max` that contains the k-th item. It is an interval of ordered keys, or, once only ties
+/// are left, of the items' [tie-break preferences](super::ties).
 #[derive(Clone, Copy, Debug)]
 pub struct KeyInterval<W> {
     /// The lower end of the interval, inclusive.
@@ -24,9 +25,10 @@ impl<W: OrderedKey> KeyInterval<W> {
 
     /// Returns the subinterval that `bucket` covers, from which `k` items remain to be selected.
     ///
-    /// For any `bucket`, the result is not empty and has at most `2^shift` values. A search that takes its
-    /// shift from [`Self::bucket_shift`] therefore reaches a single value in a bounded number of passes. This
-    /// holds even if the counts are inconsistent because the keys change while the kernel runs.
+    /// For any `bucket`, the result has at least 1 and at most `2^shift` values. A search that takes its
+    /// shift from [`Self::bucket_shift`] therefore reaches a single value in a bounded number of passes. It
+    /// does so even if the keys change while the kernel runs, so that the histograms of two passes contradict
+    /// each other.
     #[inline(always)]
     pub fn narrow_to_bucket(self, bucket: u32, shift: u32, k: u32) -> Self {
         let min = self.min.saturating_add(W::from_shifted(bucket, shift)).min(self.max);

@@ -1,4 +1,4 @@
-//! A subset of the items that a thread holds, stored as a bitmask.
+//! A subset of the items (usually keys) that a thread holds in registers, stored as a bitmask.
 
 use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
@@ -68,8 +68,8 @@ impl ItemSet {
         self.low.count_ones() + self.high.count_ones()
     }
 
-    /// Returns the number of lanes in the warp whose set contains item `first + lane`. `first` must be 0 or
-    /// 32.
+    /// Counts, for each item, the lanes of the warp whose set contains it. Each lane gets the count for item
+    /// `first + lane`. `first` must be 0 or 32.
     ///
     /// The warp transposes its 32 × 32 bit matrix in five shuffles (Warren, *Hacker's Delight*, section 7-3),
     /// whereas one ballot per item would take 32 ballots.
@@ -83,7 +83,7 @@ impl ItemSet {
         let (mut distance, mut low_fields) = (WARP_SIZE / 2, 0xffff_u32);
         while distance > 0 {
             // SAFETY: the caller guarantees that all 32 lanes are here, and the trip count is a constant.
-            let other = unsafe { warp::shuffle_xor(warp::FULL_MASK, bits, distance) };
+            let partner_bits = unsafe { warp::shuffle_xor(warp::FULL_MASK, bits, distance) };
             // The bits form pairs of fields, each `distance` bits wide. The lower of the two lanes trades the
             // high field of each pair for the other lane's low field.
             let (kept_mask, rotation) = if lane & distance == 0 {
@@ -91,7 +91,7 @@ impl ItemSet {
             } else {
                 (!low_fields, WARP_SIZE - distance)
             };
-            bits = (bits & kept_mask) | (other.rotate_left(rotation) & !kept_mask);
+            bits = (bits & kept_mask) | (partner_bits.rotate_left(rotation) & !kept_mask);
             distance /= 2;
             low_fields ^= low_fields << distance;
         }
@@ -113,12 +113,13 @@ impl ItemSet {
     /// Returns the `count` lowest-numbered items of the set.
     #[inline(always)]
     pub fn take(self, count: u32) -> Self {
-        let mut rest = self;
+        let mut remaining = self;
         for _ in 0..count {
-            rest.high &= rest.high.wrapping_sub(u32::from(rest.low == 0));
-            rest.low &= rest.low.wrapping_sub(1);
+            // Remove the lowest item. The high word changes only once the low word is empty.
+            remaining.high &= remaining.high.wrapping_sub(u32::from(remaining.low == 0));
+            remaining.low &= remaining.low.wrapping_sub(1);
         }
-        self.difference(rest)
+        self.difference(remaining)
     }
 
     /// Calls `visit` for each item in the set, in ascending order.
@@ -130,12 +131,13 @@ impl ItemSet {
         });
     }
 
-    /// Calls `visit` for the items in the set in ascending order, until it returns `false`. After a `false`
-    /// for an item below 32, the iteration still continues with item 32 and above.
+    /// Calls `visit` for the items in the set in ascending order, until it returns `false`. The two words of
+    /// the bitmask have separate loops, so a `false` for an item below 32 skips only the other items below
+    /// 32.
     #[inline(always)]
     pub fn for_each_while(self, mut visit: impl FnMut(u32) -> bool) {
-        for (mut word, first) in [(self.low, 0), (self.high, 32)].iter().copied() {
-            while word != 0 && visit(first + word.trailing_zeros()) {
+        for (mut word, first_item) in [(self.low, 0), (self.high, 32)].iter().copied() {
+            while word != 0 && visit(first_item + word.trailing_zeros()) {
                 word &= word.wrapping_sub(1);
             }
         }

@@ -71,20 +71,21 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
         }
     }
 
-    /// Stores an item like [`set`](Self::set), but in the corresponding array of the cluster's block `rank`.
+    /// Stores an item like [`set`](Self::set), but in the corresponding array of the block with rank
+    /// `block_rank` in the cluster.
     ///
     /// # Safety
     ///
     /// The conditions of [`Shared::map_to_rank`] apply to this store.
     #[cfg(feature = "cluster")]
     #[inline(always)]
-    pub unsafe fn set_in_block(self, rank: u32, position: u32, ordered: W, index: u32) {
-        let words = self.words.map_to_rank(rank);
+    pub unsafe fn set_in_block(self, block_rank: u32, position: u32, ordered: W, index: u32) {
+        let words = self.words.map_to_rank(block_rank);
         if W::BYTES == 4 {
             words.store(position, ordered.widen() << 32 | u64::from(index));
         } else {
             words.store(position, ordered.widen());
-            self.indices.map_to_rank(rank).store(position, I::truncate(index.into()));
+            self.indices.map_to_rank(block_rank).store(position, I::truncate(index.into()));
         }
     }
 
@@ -141,6 +142,7 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
         let word = self.words.load(position);
         let (mut rank, mut i) = (0, 0);
         while i + 1 < count {
+            // One 16-byte load fetches two items.
             let pair = self.words.load16(i);
             rank += u32::from(pair.get::<u64>(0) < word) + u32::from(pair.get::<u64>(1) < word);
             i += 2;
@@ -158,23 +160,23 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
             return self.rank_packed(position, count);
         }
         let (ordered, index) = (self.ordered(position), self.index(position));
-        let (mut better_count, mut tie_count, mut earlier_ties) = (0u32, 0u32, 0u32);
+        let (mut better_count, mut tie_count, mut ties_with_lower_index) = (0u32, 0u32, 0u32);
         let mut i = 0;
         while i < count {
             let (other_key, other_index) = (self.ordered(i), self.index(i));
             better_count += u32::from(other_key < ordered);
             tie_count += u32::from(other_key == ordered);
-            earlier_ties += u32::from(other_key == ordered && other_index < index);
+            ties_with_lower_index += u32::from(other_key == ordered && other_index < index);
             i += 1;
         }
         let selected_ties = k.saturating_sub(better_count).min(tie_count);
         // If larger indices are preferred, the ties with the smallest indices are the ones that are not
         // selected.
         let skipped_ties = if preference.is_reversed() { tie_count.wrapping_sub(selected_ties) } else { 0 };
-        if earlier_ties < skipped_ties {
+        if ties_with_lower_index < skipped_ties {
             u32::MAX
         } else {
-            better_count.wrapping_add(earlier_ties).wrapping_sub(skipped_ties)
+            better_count.wrapping_add(ties_with_lower_index).wrapping_sub(skipped_ties)
         }
     }
 
@@ -182,20 +184,20 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
     /// thread may access either item at the same time.
     #[inline(always)]
     pub fn compare_and_swap(self, low: u32, high: u32) {
-        let (word_low, word_high) = (self.words.load(low), self.words.load(high));
+        let (low_word, high_word) = (self.words.load(low), self.words.load(high));
         if W::BYTES == 4 {
-            if word_high < word_low {
-                self.words.store(low, word_high);
-                self.words.store(high, word_low);
+            if high_word < low_word {
+                self.words.store(low, high_word);
+                self.words.store(high, low_word);
             }
             return;
         }
-        let (index_low, index_high) = (self.indices.load(low), self.indices.load(high));
-        if word_high < word_low || (word_high == word_low && index_high.widen() < index_low.widen()) {
-            self.words.store(low, word_high);
-            self.words.store(high, word_low);
-            self.indices.store(low, index_high);
-            self.indices.store(high, index_low);
+        let (low_index, high_index) = (self.indices.load(low), self.indices.load(high));
+        if high_word < low_word || (high_word == low_word && high_index.widen() < low_index.widen()) {
+            self.words.store(low, high_word);
+            self.words.store(high, low_word);
+            self.indices.store(low, high_index);
+            self.indices.store(high, low_index);
         }
     }
 }

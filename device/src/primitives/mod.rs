@@ -13,6 +13,15 @@
 //! | reductions, scans, searches and loops | the functions of this module, [`extremes`], [`item_set`], [`subwarp`] |
 //! | reducing register pressure | [`rematerialize`] |
 //!
+//! # Conventions
+//!
+//! * `K` is the unsigned integer type that holds a key's raw bits.
+//! * An [*ordered key*](ordered_key) is an unsigned integer that compares in the order of the call, so that
+//!   the best key is the smallest. `W` is its type, and a variable named `ordered` holds one.
+//! * Where a thread holds an array of keys in registers, its *item `i`* is element `i` of that array.
+//! * A *vector* is 16 bytes, which one instruction loads or stores.
+//! * A function named `carve` creates a handle to a part of the block's dynamic shared memory.
+//!
 //! Any thread may call a function on its own, unless the function's documentation says otherwise.
 //!
 //! Block-wide functions take scratch space in shared memory. Other threads may still be reading the scratch

@@ -2,12 +2,15 @@
 //!
 //! A kernel with options is compiled from the same source as the plain kernel, and differs in three ways:
 //!
-//! * It selects only from the segment's *window*: the keys between the forced keys at both ends, which are
-//!   always selected.
+//! * It selects only from the segment's *window*. An option can *force* the first and last few keys of a
+//!   segment into the result, whatever their values, and the window consists of the keys between them.
 //! * It replaces each *absent* key with the worst possible key. A key is absent if the options exclude it,
 //!   for example by a mask.
-//! * It leaves the selected items in a [list](crate::output::list), from which a last step removes the absent
-//!   keys.
+//! * It leaves the selected items in a [list](crate::output::list). A last step removes any absent keys from
+//!   the list, and writes the output.
+//!
+//! If the call must never select −∞, the kernel also [*rewrites*](cluster_topk_abi::params::KeyRewrite) each
+//! key to an integer of the same order, in which −∞ is the worst possible key.
 
 use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read_segment_scalar};
@@ -17,7 +20,7 @@ use crate::arch::warp;
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
 /// Returns whether the selection kernel applies the options itself. On a GPU this is a compile-time constant,
-/// so plain kernels contain none of the code for options.
+/// so the kernels without options contain none of the code for options.
 #[inline(always)]
 pub fn has_options(params: &KernelParams) -> bool {
     if cfg!(target_arch = "nvptx64") {
@@ -27,7 +30,8 @@ pub fn has_options(params: &KernelParams) -> bool {
     }
 }
 
-/// Looks up the row of a table that belongs to segment `segment`.
+/// Looks up the row of a mask or of a page table that belongs to segment `segment`. The call may have a *row
+/// map*, which is an array with a row number for each segment. Without one, segment `s` uses row `s`.
 ///
 /// Returns the offset of the row's first element, and whether the row map's entry is negative. An entry
 /// outside the table is clamped to the nearest row.
@@ -44,7 +48,7 @@ pub fn table_row(rows: &TableRows, segment: u64) -> (u64, bool) {
 /// A segment's packed bitmask of the keys that may be selected.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentMask {
-    /// Whether the segment has a mask. If it has, keys past the end of the mask cannot be selected.
+    /// Whether the segment has a mask. If so, keys past the end of the mask cannot be selected.
     pub is_present: bool,
     /// The words of the segment's row of the mask.
     pub words: Global<u32>,
@@ -72,8 +76,8 @@ impl SegmentMask {
         if eligibility.mask == 0 {
             return Self::none();
         }
-        let (first_word, is_negative) = table_row(&eligibility.rows, segment);
-        Self { is_present: !is_negative, first_bit: 0, ..Self::for_window(params, Some(first_word)) }
+        let (first_word, has_negative_row) = table_row(&eligibility.rows, segment);
+        Self { is_present: !has_negative_row, first_bit: 0, ..Self::for_window(params, Some(first_word)) }
     }
 
     /// Returns the mask of a segment's window. `first_word` is the offset of the segment's row in the call's
@@ -99,8 +103,8 @@ impl SegmentMask {
     #[inline(always)]
     pub fn load_bits(&self, index: u32, count: u32) -> u32 {
         let first = self.first_bit + index;
-        let [low, high] = [first, first + count - 1].map(|bit| self.words.load((bit / 32).into()));
-        ((u64::from(high) << 32 | u64::from(low)) >> (first % 32)) as u32
+        let [low_word, high_word] = [first, first + count - 1].map(|bit| self.words.load((bit / 32).into()));
+        ((u64::from(high_word) << 32 | u64::from(low_word)) >> (first % 32)) as u32
     }
 }
 
@@ -114,6 +118,7 @@ impl<K: Key> Segment<'_, K> {
     /// The call's parameters must describe live device memory.
     #[inline(always)]
     pub(crate) unsafe fn window(mut self) -> Self {
+        // The numbers of forced keys at the start and at the end of the segment.
         let (forced_first, forced_last) = self.params.options.eligibility.forced_counts(self.len());
         self.mask = SegmentMask { first_bit: forced_first, ..SegmentMask::for_segment(self.params, self.id) };
         let mask_len = if self.mask.is_present {
@@ -179,7 +184,7 @@ impl<K: Key> Segment<'_, K> {
     ) -> [K; ITEMS] {
         // Lane `i` loads the mask bits for item `i` of all 32 lanes. This takes fewer loads and registers
         // than loading a word of the mask for each key.
-        let mut loaded_bits = 0;
+        let mut allowed_bits = 0;
         if self.changes_keys() && thread::lane() < ITEMS as u32 {
             let (index, count) = (
                 first_index(thread::lane()),
@@ -187,12 +192,14 @@ impl<K: Key> Segment<'_, K> {
             );
             let bits =
                 if self.mask.is_present && count > 0 { self.mask.load_bits(index, count) } else { u32::MAX };
-            loaded_bits = bits & u32::MAX.checked_shr(WARP_SIZE - count).unwrap_or(0);
+            // Only the lowest `count` bits belong to keys of the window.
+            allowed_bits = bits & u32::MAX.checked_shr(WARP_SIZE - count).unwrap_or(0);
         }
         let mut keys = load();
         if self.changes_keys() {
             // SAFETY: the branch depends only on the segment, so all lanes take it.
-            let item_bits = |item: usize| unsafe { warp::shuffle(warp::FULL_MASK, loaded_bits, item as u32) };
+            let item_bits =
+                |item: usize| unsafe { warp::shuffle(warp::FULL_MASK, allowed_bits, item as u32) };
             self.apply_options_to_all(&mut keys, |item| {
                 item_bits(item) & 1u32.wrapping_shl(thread::lane()) != 0
             });

@@ -1,8 +1,8 @@
 //! Translates a key's index through a page table. The translated index is the entry of the key's page times
 //! the page size, plus the key's offset within the page.
 //!
-//! A row that only has an index offset counts as a single page. Its entry is the index offset, and its page
-//! size is 1.
+//! A call may instead just add a per-row offset to its indices. The same formula handles that case: the row's
+//! offset serves as the entry, it is multiplied by 1, and the key's whole index is added.
 
 use super::scalars::ScalarReader;
 
@@ -11,12 +11,12 @@ use super::scalars::ScalarReader;
 pub struct PageTranslation {
     /// The entries of the page table, one for each page of the row.
     pub entries: ScalarReader,
-    /// The factor by which an entry is multiplied.
+    /// The factor by which an entry is multiplied: the number of keys per page, or 1 for a per-row offset.
     pub page_size: u32,
 }
 
 impl PageTranslation {
-    /// Returns the low 32 bits of a translated index. They depend only on the lower half of the page's entry.
+    /// Returns the low 32 bits of a translated index, given the low 32 bits of the page's entry.
     #[inline(always)]
     pub fn translate_u32(self, entry: u32, offset_in_page: u32) -> u32 {
         entry.wrapping_mul(self.page_size).wrapping_add(offset_in_page)

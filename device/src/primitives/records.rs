@@ -6,7 +6,7 @@ use crate::arch::global::Global;
 use crate::arch::thread;
 use cluster_topk_abi::policy::SortWorkspace;
 
-/// An array of *records* in global memory. A record is an ordered key together with its index.
+/// An array of *records*, which are items (ordered keys with their indices) that are stored in global memory.
 #[derive(Clone, Copy, Debug)]
 pub struct GlobalRecords<W> {
     /// One word per record. It holds either a 32-bit ordered key in the high half and the index in the low
@@ -18,8 +18,8 @@ pub struct GlobalRecords<W> {
 }
 
 impl<W: OrderedKey> GlobalRecords<W> {
-    /// Returns one half of the double-buffered [`SortWorkspace`] row at `address`. `half` is 0 or 1, and each
-    /// half holds `capacity` records.
+    /// Returns the records in one half of a row of the [`SortWorkspace`]. The row starts at `address`, and
+    /// its two halves form a double buffer. `half` is 0 or 1, and each half holds `capacity` records.
     ///
     /// # Safety
     ///
@@ -61,20 +61,20 @@ impl<W: OrderedKey> GlobalRecords<W> {
     /// Returns the minimum and the maximum of the ordered keys that this thread has loaded.
     #[inline(always)]
     pub fn copy_to(self, destination: SharedItems<W, u32>, count: u32, threads: u32) -> (W, W) {
-        let (mut next, mut min_key, mut max_key) = (thread::index(), W::WORST, W::BEST);
-        while next < count {
+        let (mut position, mut min_key, mut max_key) = (thread::index(), W::WORST, W::BEST);
+        while position < count {
             // Positions past the end load the last record again. The loads then need no branches, so they are
             // all in flight at the same time.
             let mut batch = [(W::WORST, 0); 8];
             for (i, record) in batch.iter_mut().enumerate() {
-                *record = self.get((next + i as u32 * threads).min(count - 1));
+                *record = self.get((position + i as u32 * threads).min(count - 1));
             }
             for (ordered, index) in &batch {
-                if next < count {
-                    destination.set(next, *ordered, *index);
+                if position < count {
+                    destination.set(position, *ordered, *index);
                 }
                 (min_key, max_key) = (min_key.min(*ordered), max_key.max(*ordered));
-                next += threads;
+                position += threads;
             }
         }
         (min_key, max_key)

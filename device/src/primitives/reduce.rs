@@ -13,8 +13,8 @@ pub const fn warps_per_block(threads: u32) -> u32 {
 /// Reduces `value` over the whole warp with `op`, and returns the result in every lane. `op` must be
 /// associative and commutative.
 ///
-/// For the sum, minimum or maximum of `u32` values, [`warp::reduce_add`] and its siblings take only one
-/// instruction.
+/// For `u32` values, prefer [`warp::reduce_add`], [`warp::reduce_min`] or [`warp::reduce_max`], which take
+/// only one instruction.
 ///
 /// # Safety
 ///

@@ -1,4 +1,5 @@
-//! Regions of shared memory whose types show which functions may write to them.
+//! Handles to shared memory that distinguish reading from writing, so that a function's signature shows which
+//! regions it can modify.
 
 use super::rematerialize;
 #[cfg(feature = "cluster")]
@@ -10,7 +11,7 @@ use core::marker::PhantomData;
 /// A region of shared memory. Unlike [`Shared`], it is not `Copy`, so a function needs `&mut` access to write
 /// to it.
 ///
-/// Its offset and length are normally compile-time constants, so it occupies no registers.
+/// The offset and the length are normally compile-time constants, so a region occupies no registers.
 #[derive(Debug)]
 pub struct SharedRegion<T> {
     offset: u32,
@@ -47,8 +48,8 @@ impl<T: Scalar> SharedRegion<T> {
         self.elements()
     }
 
-    /// Returns a handle whose address is rematerialised. Otherwise the compiler would compute the addresses
-    /// of the elements before a loop, and each would occupy a register.
+    /// Returns a handle whose address is recomputed at each use. Otherwise the compiler would compute the
+    /// addresses of the elements before a loop, and each would occupy a register.
     #[inline(always)]
     fn elements(&self) -> Shared<T> {
         // SAFETY: the caller of `new` guarantees the conditions of `Shared::carve`.

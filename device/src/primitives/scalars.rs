@@ -1,4 +1,5 @@
-//! Reads arrays of 32-bit or 64-bit integers: lengths, starts, row maps and page tables.
+//! Reads a call's arrays of 32-bit or 64-bit integers: the lengths and starts of rows, page tables, and *row
+//! maps*, which say which row of a page table or a mask belongs to each row of keys.
 //!
 //! Each element is loaded as two 32-bit halves. Code that needs only the lower half therefore runs the same
 //! instructions for both widths.
@@ -6,7 +7,8 @@
 use crate::arch::global::Global;
 use cluster_topk_abi::params::ScalarArray;
 
-/// Reads the elements of a [`ScalarArray`], which is either an array in device memory or an immediate value.
+/// Reads the elements of a [`ScalarArray`]. That is either an array in device memory, or an *immediate*: a
+/// single value in the kernel's parameters that stands for every element.
 #[derive(Clone, Copy, Debug)]
 pub struct ScalarReader {
     array: ScalarArray,
@@ -46,6 +48,7 @@ impl ScalarReader {
     #[inline(always)]
     #[must_use]
     pub fn skip(self, first: u64) -> Self {
+        // `word_shift` is 0 for 32-bit elements, and 1 for 64-bit elements.
         self.skip_words(first.wrapping_shl(self.array.word_shift))
     }
 
@@ -57,6 +60,7 @@ impl ScalarReader {
         Self { array: ScalarArray { address, ..self.array }, ..self }
     }
 
+    /// Returns the array as 32-bit words.
     #[inline(always)]
     fn words(self) -> Global<u32> {
         // SAFETY: the caller of `new` guarantees that the array contains every element that is loaded.
@@ -80,6 +84,7 @@ impl ScalarReader {
     #[inline(always)]
     pub fn load_upper_half_if(self, index: u32, condition: bool) -> u32 {
         let immediate_upper = (self.array.immediate >> 32) as u32;
+        // The upper half is word `2 * index + 1`.
         self.words().slice(1, u64::MAX).load_eagerly_if(
             2 * index,
             self.array.is_wide() && condition,
@@ -97,8 +102,8 @@ impl ScalarReader {
     /// sign-extended.
     #[inline(always)]
     pub fn join_halves(self, [lower, upper]: [u32; 2]) -> u64 {
-        let narrow_sign = if self.array.is_wide() { 0 } else { self.array.sign_mask };
-        let extension = ((lower & narrow_sign) as i32 >> 31) as u32;
+        let sign_bit_to_extend = if self.array.is_wide() { 0 } else { self.array.sign_mask };
+        let extension = ((lower & sign_bit_to_extend) as i32 >> 31) as u32;
         u64::from(upper | extension) << 32 | u64::from(lower)
     }
 
@@ -110,7 +115,7 @@ impl ScalarReader {
         if (value >> 32) as u32 & self.array.sign_mask == 0 { value } else { 0 }
     }
 
-    /// Returns `word`, which must be a 32-bit element, or 0 if that element is negative.
+    /// Returns the 32-bit element `word`, or 0 if it is negative. The array's elements must have 32 bits.
     #[inline(always)]
     pub fn non_negative_word(self, word: u32) -> u32 {
         if word & self.array.sign_mask == 0 { word } else { 0 }
@@ -143,8 +148,10 @@ impl ScalarReader {
 
 /// Loads the start and the length of row `row` as 64-bit values. All loads are in flight at the same time.
 ///
-/// The length is element `length_index` of `lengths`, minus `length_deficit`. If `lengths_are_ends` is set,
-/// the start is subtracted too. Negative values become 0.
+/// The length is element `length_index` of `lengths`, minus `length_deficit`. These two arguments let
+/// [several rows share one length](cluster_topk_abi::params::KernelParams::next_n), each being one key
+/// shorter than the next. If `lengths_are_ends` is set, the start is subtracted too. Negative values become
+/// 0.
 #[inline(always)]
 pub fn load_start_and_len(
     [starts, lengths]: [ScalarReader; 2],

@@ -69,15 +69,15 @@ pub unsafe fn block_exclusive_sum_no_total(threads: u32, scratch: Shared<u32>, v
 /// The conditions of [`block_exclusive_sum_no_total`] apply.
 #[inline(always)]
 pub unsafe fn block_exclusive_sum<const THREADS: u32>(scratch: Shared<u32>, value: u32) -> (u32, u32) {
-    let before = block_exclusive_sum_no_total(THREADS, scratch, value);
+    let exclusive = block_exclusive_sum_no_total(THREADS, scratch, value);
     let warp_sum =
         if thread::lane() < const { warps_per_block(THREADS) } { scratch.load(thread::lane()) } else { 0 };
     // SAFETY: the caller guarantees that the whole block is here, and therefore the whole warp.
-    (before, unsafe { warp::reduce_add(warp::FULL_MASK, warp_sum) })
+    (exclusive, unsafe { warp::reduce_add(warp::FULL_MASK, warp_sum) })
 }
 
-/// Waits at a block barrier, and then returns the sum of the words of all previous warps. Each warp must have
-/// stored its word in `scratch`, at the warp's index.
+/// Waits at a block barrier, and then returns the sum of the totals of all warps before this one. Each warp
+/// must have stored its total in `scratch`, at the warp's index.
 ///
 /// # Safety
 ///

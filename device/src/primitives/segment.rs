@@ -1,5 +1,12 @@
 //! One segment of a call: where its keys are stored, how many of them are selected, and where its output row
 //! is.
+//!
+//! An option can force the first and last few keys of a segment into the result. The keys between these are
+//! the segment's [*window*](super::options), and a [`Segment`] describes either the window or the whole
+//! segment.
+//!
+//! Sizes, offsets and values of `k` that come from device memory are [*sanitised*](sanitize): clamped so that
+//! no access is out of bounds.
 
 use super::options::{SegmentMask, has_options};
 use super::ordered_key::{Key, KeyOrder};
@@ -42,11 +49,13 @@ pub fn read_scalar(address: u64, scalar_type: ScalarType) -> i64 {
 /// [end positions](Flags::LENGTHS_ARE_ENDS). The result is not validated, so the caller must clamp it.
 #[inline(always)]
 pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
-    let (next_n, mut size_index, mut deficit) = (params.next_n, segment, 0);
+    // `next_n` consecutive rows share one size, which applies to the last of them. Each of these rows is one
+    // key shorter than the next.
+    let (next_n, mut size_index, mut later_rows) = (params.next_n, segment, 0);
     if next_n > 1 {
-        (size_index, deficit) = ((segment as u32 / next_n).into(), next_n - 1 - segment as u32 % next_n);
+        (size_index, later_rows) = ((segment as u32 / next_n).into(), next_n - 1 - segment as u32 % next_n);
     }
-    let size = (read_segment_scalar(&params.size, size_index).max(0) - i64::from(deficit)).max(0);
+    let size = (read_segment_scalar(&params.size, size_index).max(0) - i64::from(later_rows)).max(0);
     if params.flags.contains(Flags::LENGTHS_ARE_ENDS) {
         size - read_segment_scalar(&params.offsets, segment).max(0)
     } else {
@@ -54,8 +63,8 @@ pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
     }
 }
 
-/// Returns whether the call's sizes must be read with [`derived_size`]. The host treats this as an option, so
-/// it never passes such a call to a kernel without options.
+/// Returns whether the call's sizes must be read with [`derived_size`]. Derived sizes count as an option, so
+/// the host never passes such a call to a selection kernel without options.
 #[inline(always)]
 fn derives_sizes(params: &KernelParams) -> bool {
     params.next_n > 1 || params.flags.contains(Flags::LENGTHS_ARE_ENDS)
@@ -65,13 +74,15 @@ fn derives_sizes(params: &KernelParams) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'p, K> {
     pub(crate) params: &'p KernelParams,
+    /// The call's whole key buffer.
     pub(crate) keys: Global<K>,
+    /// The position of the segment's keys within the key buffer.
     pub(crate) range: SegmentRange,
     /// The segment's index among all segments of the call.
     pub(crate) id: u64,
     /// The number of slots in the segment's output row, which is at most `k`.
     pub(crate) output_len: u32,
-    /// The mask of eligible keys. Only a [window](Self::window) can have one.
+    /// The mask of the keys that may be selected. Only a [window](Self::window) can have one.
     pub(crate) mask: SegmentMask,
     /// The byte offset in shared memory of the list of selected indices. Only kernels with options have such
     /// a list, and they set this field themselves.
@@ -115,6 +126,7 @@ impl<'p, K: Key> Segment<'p, K> {
             // SAFETY: the host has checked that there is a size for each segment.
             let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
             let is_negative = (size as i32) < 0 && params.size.element_type == ScalarType::I32;
+            // Apart from its sizes, the call is like one that the host has checked.
             let mut padded = Self::for_checked_call(params, segment);
             padded.range.len = if is_negative { 0 } else { size.min(params.size.max as u32) };
             return padded;
@@ -123,7 +135,8 @@ impl<'p, K: Key> Segment<'p, K> {
         let keys = unsafe { Global::new(params.keys_in, params.keys_len) };
         let size = read_segment_scalar(&params.size, segment);
         let begin = read_segment_scalar(&params.offsets, segment);
-        // For `SegmentForm::Windows`, the size argument holds the ends of the segments.
+        // The size argument holds the ends of the segments if the form is `SegmentForm::Windows`, which is
+        // unrelated to a segment's window. For strided rows, `end` is ignored.
         let end = if params.segment_form == SegmentForm::Offsets {
             read_segment_scalar(&params.offsets, segment.wrapping_add(1))
         } else {
@@ -135,8 +148,8 @@ impl<'p, K: Key> Segment<'p, K> {
     }
 
     /// Returns the whole segment `segment` like [`without_window`](Self::without_window), but supports
-    /// [derived sizes](derived_size) even if the kernel was compiled without options. It is for the auxiliary
-    /// kernels that apply options before or after a selection.
+    /// [derived sizes](derived_size) even if the kernel was compiled without options. The auxiliary kernels
+    /// that apply options before or after a selection use this constructor.
     ///
     /// # Safety
     ///
@@ -150,7 +163,8 @@ impl<'p, K: Key> Segment<'p, K> {
         }
     }
 
-    /// Returns the strided row `segment` of a call whose sizes must be read with [`derived_size`].
+    /// Returns segment `segment` of a call whose sizes must be read with [`derived_size`]. The segments of
+    /// such a call are rows with a fixed stride.
     ///
     /// # Safety
     ///
@@ -204,9 +218,9 @@ impl<'p, K: Key> Segment<'p, K> {
     /// The number of words that [`store_to_shared`](Self::store_to_shared) writes.
     pub const SHARED_WORDS: u32 = 4;
 
-    /// Saves the segment and the call's flags in shared memory, which frees their registers while the threads
-    /// hold keys. Only one thread may call this function. [`load_from_shared`](Self::load_from_shared)
-    /// restores the values.
+    /// Saves the segment and the call's flags in shared memory, so that their registers are free to hold
+    /// keys. Only one thread may call this function. [`load_from_shared`](Self::load_from_shared) restores
+    /// the values.
     #[inline(always)]
     pub fn store_to_shared(&self, words: Shared<u64>) {
         words.store(0, self.range.first);
@@ -219,11 +233,14 @@ impl<'p, K: Key> Segment<'p, K> {
     /// Fields that were not saved are copied from `self`. A barrier must separate the store from this call.
     #[inline(always)]
     pub fn load_from_shared(&self, words: Shared<u64>) -> (Self, Flags) {
-        let sizes = words.load(2);
-        let range =
-            SegmentRange { first: words.load(0), stride: words.load(1), len: sizes.wrapping_shr(32) as u32 };
+        let packed_lengths = words.load(2);
+        let range = SegmentRange {
+            first: words.load(0),
+            stride: words.load(1),
+            len: packed_lengths.wrapping_shr(32) as u32,
+        };
         let flags = Flags::from_bits_retain(words.load(3) as u32);
-        (Self { range, output_len: sizes as u32, ..*self }, flags)
+        (Self { range, output_len: packed_lengths as u32, ..*self }, flags)
     }
 
     /// Returns the offset of the segment's row in each output, in elements.
@@ -250,8 +267,8 @@ impl<'p, K: Key> Segment<'p, K> {
         self.range.len == 0
     }
 
-    /// Returns the number of keys in the key buffer before the segment's first key. Sanitising moves an empty
-    /// segment to position 0.
+    /// Returns the number of keys in the key buffer before the segment's first key. The result can be 0 for
+    /// any empty segment, because sanitising resets the start of such a segment.
     #[inline(always)]
     pub fn start_in_buffer(&self) -> u64 {
         self.range.first / self.range.stride.max(1)

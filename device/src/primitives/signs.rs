@@ -7,8 +7,8 @@ use cluster_topk_abi::params::{Flags, KernelParams};
 
 /// Whether and how the signs of keys are dropped before the keys are compared.
 ///
-/// The mode is the same in all threads, so one branch covers many keys. A call that does not select by
-/// magnitude pays only for that branch.
+/// The methods test the mode once for a whole array of keys, and all threads take the same branch. A call
+/// that does not select by magnitude pays only for that branch.
 #[derive(Clone, Copy, Debug)]
 pub struct SignMode {
     /// Whether keys are compared by magnitude. If so, a key cannot be recovered from its ordered key.
@@ -25,6 +25,7 @@ impl SignMode {
     pub fn from_params(params: &KernelParams) -> Self {
         Self {
             drops_signs: params.flags.contains(Flags::BY_MAGNITUDE),
+            // `m1` is the mask that flips the bits of negative floats. It is 0 for integers.
             has_float_keys: params.key_masks.m1 != 0,
         }
     }
@@ -74,7 +75,8 @@ impl SignMode {
     }
 }
 
-/// Returns the magnitude of a signed integer key. The mapping for `I64` works for every key width.
+/// Returns the magnitude of a signed integer key. [`Magnitude`] is the same for all signed integer types, so
+/// `I64` stands for any of them.
 #[inline(always)]
 fn integer_magnitude<K: Key>(key: K) -> K {
     const { Magnitude::of(KeyType::I64) }.apply(key)

@@ -1,5 +1,5 @@
-//! A bitonic sort in shared memory. All of its comparators put the smaller item first, so the number of items
-//! need not be a power of two.
+//! A bitonic sort in shared memory. In this variant, every comparator moves the smaller item to the lower
+//! position. Positions past the end can then be skipped, so the number of items need not be a power of two.
 
 use super::strided;
 use crate::arch::thread::{self, WARP_SIZE};
@@ -16,7 +16,7 @@ use crate::arch::{block, warp};
 /// followed the last write to the items, and nothing else may use them during the sort.
 #[inline(always)]
 pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, compare_and_swap: impl Fn(u32, u32)) {
-    let thread = if const { THREADS == WARP_SIZE } { thread::lane() } else { thread::index() };
+    let thread_index = if const { THREADS == WARP_SIZE } { thread::lane() } else { thread::index() };
     // Each iteration merges pairs of sorted runs of `run_len` items.
     let mut run_len = 1;
     while run_len < count {
@@ -26,9 +26,10 @@ pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, compare_and_swap: imp
             // While `half` is at most 32, the 32 comparators of a warp stay within the same 64 items. The
             // warp then need not wait for other warps.
             let comparator_count = ((count + 2 * half - 1) & !(2 * half - 1)) / 2;
-            for comparator in strided(thread, comparator_count, THREADS) {
+            for comparator in strided(thread_index, comparator_count, THREADS) {
                 let offset = comparator & (half - 1);
                 let low = 2 * (comparator - offset) + offset;
+                // The first step of a merge compares each item with its mirror image in the range.
                 let high = if half == run_len {
                     2 * (comparator - offset) + 2 * half - 1 - offset
                 } else {

@@ -5,7 +5,7 @@ use super::ordered_key::OrderedKey;
 use crate::arch::{thread, warp};
 use cluster_topk_abi::policy::SubwarpPolicy;
 
-/// The number of values in a sorted run.
+/// The number of values in each of the sorted runs that [`kth_smallest`] merges.
 const RUN_LEN: usize = SubwarpPolicy::MAX_K as usize;
 
 /// The comparators of Batcher's odd-even merge sort for eight values, with one layer per line.
@@ -40,16 +40,16 @@ pub fn lane<const LANES: u32>() -> u32 {
 /// All 32 lanes must call this function together.
 #[inline(always)]
 pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
-    let (mut before, mut total) = (0, value);
+    let (mut exclusive, mut total) = (0, value);
     for step in 0..LANES.ilog2() {
         // SAFETY: the caller guarantees that all 32 lanes are here, and the trip count is a constant.
-        let other = unsafe { warp::shuffle_xor(warp::FULL_MASK, total, 1 << step) };
+        let partner_total = unsafe { warp::shuffle_xor(warp::FULL_MASK, total, 1 << step) };
         if lane::<LANES>() & 1 << step != 0 {
-            before += other;
+            exclusive += partner_total;
         }
-        total += other;
+        total += partner_total;
     }
-    (before, total)
+    (exclusive, total)
 }
 
 /// Returns the `k`-th smallest of the `values` of all lanes in this subwarp. `k` must be from 1 to 8, and
@@ -73,12 +73,12 @@ pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
         smallest = merge_keep_smallest(smallest, apply_network(SORT_NETWORK, run));
     }
     for step in 0..LANES.ilog2() {
-        let mut other = smallest;
-        for value in &mut other {
+        let mut partner_smallest = smallest;
+        for value in &mut partner_smallest {
             // SAFETY: the caller guarantees that all 32 lanes are here, and the trip counts are constants.
             *value = unsafe { warp::shuffle_xor(warp::FULL_MASK, *value, 1 << step) };
         }
-        smallest = merge_keep_smallest(smallest, other);
+        smallest = merge_keep_smallest(smallest, partner_smallest);
     }
     // Indexing by `k` would put the array in local memory.
     let mut kth = smallest[0];
@@ -91,6 +91,8 @@ pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
 /// Merges two sorted runs, and returns the eight smallest values in sorted order.
 #[inline(always)]
 fn merge_keep_smallest<W: OrderedKey>(mut a: [W; RUN_LEN], b: [W; RUN_LEN]) -> [W; RUN_LEN] {
+    // Pair each value of `a` with its mirror image in `b`. The minima of the pairs are the eight smallest
+    // values, and form a bitonic sequence.
     for i in 0..RUN_LEN {
         a[i] = a[i].min(b[RUN_LEN - 1 - i]);
     }
@@ -116,15 +118,22 @@ mod tests {
     /// By the 0-1 principle, a comparator network is correct for all inputs if it is correct for all inputs
     /// that consist of zeros and ones.
     #[test]
-    fn networks_sort_and_merge_all_zeros_and_ones() {
-        let sorted = |zeros: usize| core::array::from_fn(|at| u32::from(at >= zeros));
+    fn networks_sort_and_merge_every_binary_input() {
+        let sorted_run = |zero_count: usize| core::array::from_fn(|i| u32::from(i >= zero_count));
         for bits in 0..=u8::MAX {
-            let run = core::array::from_fn(|at| u32::from(bits >> at & 1));
-            assert_eq!(apply_network(SORT_NETWORK, run), sorted(bits.count_zeros() as usize), "{bits:08b}");
+            let run = core::array::from_fn(|i| u32::from(bits >> i & 1));
+            assert_eq!(
+                apply_network(SORT_NETWORK, run),
+                sorted_run(bits.count_zeros() as usize),
+                "{bits:08b}"
+            );
         }
-        for one in 0..=RUN_LEN {
-            for other in 0..=RUN_LEN {
-                assert_eq!(merge_keep_smallest(sorted(one), sorted(other)), sorted(one + other));
+        for zeros_in_a in 0..=RUN_LEN {
+            for zeros_in_b in 0..=RUN_LEN {
+                assert_eq!(
+                    merge_keep_smallest(sorted_run(zeros_in_a), sorted_run(zeros_in_b)),
+                    sorted_run(zeros_in_a + zeros_in_b)
+                );
             }
         }
     }

@@ -16,8 +16,9 @@ use cluster_topk_abi::params::Flags;
 pub struct TiePreference {
     /// The largest index in the segment.
     last_index: u32,
-    // This is a `bool`, because the compiler would turn each test of an `enum` into a 64-bit test of the
-    // kernel's parameters.
+    /// Whether larger indices are preferred.
+    // The field is a `bool` and not an `enum`, because the compiler would turn each test of an `enum` into a
+    // 64-bit test of the kernel's parameters.
     is_reversed: bool,
 }
 
@@ -25,14 +26,14 @@ impl TiePreference {
     /// Prefers smaller indices, in a segment of any length.
     pub const SMALLER_INDEX: Self = Self { last_index: u32::MAX - 1, is_reversed: false };
 
-    /// Returns whether it matters which ties are selected. It does if the selected set must be deterministic,
-    /// or if the output is sorted.
+    /// Returns whether it matters which ties are selected, which is the case if the selected set must be
+    /// deterministic or the output is sorted.
     pub fn matters(flags: Flags) -> bool {
         flags.intersects(Flags::SORTED.union(Flags::DETERMINISTIC))
     }
 
-    /// Returns a mask that converts an index to its preference with a single XOR. The preferences are those
-    /// of a segment with 2^31 keys.
+    /// Returns a mask that converts an index to its preference with a single XOR. The preferences are
+    /// numbered as if the segment had 2^31 keys, which does not change their order.
     pub const fn xor_mask(is_reversed: bool) -> u32 {
         if is_reversed { u32::MAX >> 1 } else { 0 }
     }
@@ -74,14 +75,15 @@ impl TiePreference {
     /// Returns the index of the item with the given preference.
     #[inline(always)]
     pub fn index_of(self, preference: u32) -> u32 {
+        // The mapping is its own inverse.
         self.for_index(preference)
     }
 
     /// Finds the vectors that contain a key whose preference is at most `max_preference`. Each vector has
     /// `keys_per_vector` keys, and vector 0 starts at index `head_len`.
     ///
-    /// Returns `(first, bound)`, such that vector `v` contains such a key if `v.wrapping_sub(first) < bound`.
-    /// `bound` may exceed the number of vectors.
+    /// Returns `(first, count)`. Vector `v` contains such a key if `v.wrapping_sub(first) < count`. The range
+    /// may extend past the segment's last vector.
     #[inline(always)]
     pub fn vectors_within(self, max_preference: u32, head_len: u32, keys_per_vector: u32) -> (u32, u32) {
         if self.is_reversed {
@@ -116,19 +118,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vectors_within_are_those_with_a_preferred_key() {
+    fn vectors_within_finds_the_vectors_with_a_preferred_key() {
         for flags in [Flags::empty(), Flags::PREFER_LARGER_INDEX] {
-            for (len, count, head) in [(40, 4, 0), (41, 4, 3), (99, 16, 5), (i32::MAX as u32, 2, 1)] {
-                let (preference, vectors) = (TiePreference::from_flags(flags, len), (len - head) / count);
-                let both_ends = |end: u32| (0..end.min(50)).flat_map(move |nth| [nth, end - 1 - nth]);
-                for greatest in both_ends(len) {
-                    let (first, bound) = preference.vectors_within(greatest, head, count);
-                    for number in both_ends(vectors) {
-                        let mut indices = (0..count).map(|lane| head + number * count + lane);
+            for (len, keys_per_vector, head_len) in
+                [(40, 4, 0), (41, 4, 3), (99, 16, 5), (i32::MAX as u32, 2, 1)]
+            {
+                let preference = TiePreference::from_flags(flags, len);
+                let vector_count = (len - head_len) / keys_per_vector;
+                let first_and_last_50 = |end: u32| (0..end.min(50)).flat_map(move |i| [i, end - 1 - i]);
+                for max_preference in first_and_last_50(len) {
+                    let (first, count) = preference.vectors_within(max_preference, head_len, keys_per_vector);
+                    for vector in first_and_last_50(vector_count) {
+                        let mut indices =
+                            (0..keys_per_vector).map(|i| head_len + vector * keys_per_vector + i);
                         assert_eq!(
-                            number.wrapping_sub(first) < bound,
-                            indices.any(|index| preference.for_index(index) <= greatest),
-                            "vector {number} of {len} keys, preferences up to {greatest}, {flags:?}"
+                            vector.wrapping_sub(first) < count,
+                            indices.any(|index| preference.for_index(index) <= max_preference),
+                            "vector {vector} of {len} keys, preferences up to {max_preference}, {flags:?}"
                         );
                     }
                 }

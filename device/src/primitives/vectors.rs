@@ -76,6 +76,7 @@ pub fn f32_to_key<K: Key>(value: f32, is_f16: bool) -> K {
     /// rebiases the exponent, and turns a subnormal `f16` value into a subnormal `f32`.
     const F16_BIAS_SCALE: f32 = f32::from_bits(15 << 23);
     let bits = value.to_bits();
+    // The sign, followed by the 15 bits of the rebiased exponent and the mantissa.
     let f16_bits = bits >> 16 & 0x8000 | (value * F16_BIAS_SCALE).to_bits() >> 13 & 0x7fff;
     K::truncate((if is_f16 { f16_bits } else { bits >> (32 - 8 * K::BYTES) }).into())
 }

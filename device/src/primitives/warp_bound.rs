@@ -11,11 +11,12 @@ use crate::primitives::ordered_key::OrderedKey;
 /// pass it.
 const MAX_EXTRA_LANES: u32 = 8;
 
-/// Returns a bound that the `value` of at least `k` lanes passes, and a flag.
+/// Finds a bound that the `value` of at least `k` lanes passes, and returns `(bound, best_value_is_tied)`.
 ///
-/// The bound is normally the k-th best distinct value. If there are fewer than `k` distinct values, or if
-/// duplicates let too many lanes pass, the bound is instead the best value that `k` lanes pass. The flag is
-/// set only in that second case, and only if `k` or more lanes tie for the best value of the warp.
+/// The bound is normally the k-th best distinct value, and `best_value_is_tied` is then false. If there are
+/// fewer than `k` distinct values, or if duplicates let too many lanes pass, the bound is instead the k-th
+/// best value, counting duplicates. In that case, `best_value_is_tied` says whether `k` or more lanes have
+/// the best value of the warp.
 ///
 /// # Safety
 ///
@@ -33,6 +34,7 @@ pub(crate) unsafe fn kth_distinct_bound<W: OrderedKey>(value: W, k: u32) -> (W, 
     repeat_unrolled(k, remove_best);
     let kth = W::WORST.wrapping_sub(reversed.wrapping_sub(remaining));
     let passing_count = warp::ballot(warp::FULL_MASK, value <= kth).count_ones();
+    // The subtraction wraps around if fewer than `k` lanes pass, so one comparison checks both limits.
     if passing_count.wrapping_sub(k) <= MAX_EXTRA_LANES && kth != W::WORST {
         return (kth, false);
     }
@@ -40,16 +42,16 @@ pub(crate) unsafe fn kth_distinct_bound<W: OrderedKey>(value: W, k: u32) -> (W, 
     // were many duplicates. Try the values again, best first, and count the lanes that pass each one. The
     // loop ends, because all lanes pass the worst value, which is also the value of lanes without a key.
     remaining = value;
-    let mut is_best = true;
+    let mut is_first_value = true;
     loop {
         // SAFETY: the loop's exit condition is the same in all lanes.
-        let best = unsafe { remaining.warp_min() };
-        let passing_lanes = warp::ballot(warp::FULL_MASK, value <= best);
+        let next_value = unsafe { remaining.warp_min() };
+        let passing_lanes = warp::ballot(warp::FULL_MASK, value <= next_value);
         if passing_lanes.count_ones() >= k {
-            return (best, is_best);
+            return (next_value, is_first_value);
         }
-        is_best = false;
-        if remaining == best {
+        is_first_value = false;
+        if remaining == next_value {
             remaining = W::WORST;
         }
     }

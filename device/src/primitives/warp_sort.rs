@@ -36,8 +36,8 @@ impl<W: OrderedKey> WarpSortItem for (W, u32) {
 /// Sorts the items of a warp in ascending order. In both the input and the output, `items[i]` of lane `l` is
 /// at position `32 * i + l`. `N` must be 1, 2, 4 or 8.
 ///
-/// Only the first `count` positions are guaranteed to be sorted. No item after them may be smaller than any
-/// of the first `count` items.
+/// Only the first `count` positions are guaranteed to be sorted. The items at later positions must be padding
+/// that is at least as large as each of the first `count` items.
 ///
 /// # Safety
 ///
@@ -49,11 +49,14 @@ pub unsafe fn warp_bitonic_sort<T: WarpSortItem, const N: usize>(items: &mut [T;
     // unrolling the loops, which would make the code many times longer.
     let mut run_len = opaque(1);
     while run_len < WARP_SIZE && run_len < count {
+        // The first step of a merge compares each lane with its mirror image in the pair of runs.
         // SAFETY: all lanes have the same `count`, and therefore the same trip count.
         unsafe { compare_swap_lanes(items, 2 * run_len - 1, run_len) };
         warp_bitonic_merge(items, run_len / 2);
         run_len *= 2;
     }
+    // The remaining runs are at least as long as the warp, so merging them combines several items of each
+    // lane.
     if N > 1 {
         merge_registers::<T, N, 1>(items);
     }
@@ -65,13 +68,15 @@ pub unsafe fn warp_bitonic_sort<T: WarpSortItem, const N: usize>(items: &mut [T;
     }
 }
 
-/// Merges pairs of sorted runs, where each run consists of `RUN` consecutive items of all 32 lanes.
+/// Merges pairs of sorted runs of `32 × RUN` items. A run occupies `RUN` consecutive elements of `items`, in
+/// all 32 lanes.
 ///
 /// # Safety
 ///
 /// All 32 lanes must call this function together.
 #[inline(always)]
 unsafe fn merge_registers<T: WarpSortItem, const N: usize, const RUN: usize>(items: &mut [T; N]) {
+    // Compare each item with its mirror image in the pair of runs.
     for low in 0..N {
         if low & RUN == 0 {
             let high = low ^ (2 * RUN - 1);
@@ -86,6 +91,7 @@ unsafe fn merge_registers<T: WarpSortItem, const N: usize, const RUN: usize>(ite
     if RUN > 1 {
         compare_swap_registers::<T, N, 1>(items);
     }
+    // `opaque` keeps the compiler from unrolling the loop of the merge.
     warp_bitonic_merge(items, opaque(WARP_SIZE / 2));
 }
 

@@ -1,4 +1,5 @@
-//! Selects the k best keys of a segment that a warp holds in registers, and assigns their output offsets.
+//! Selects the k best keys of a segment that a warp holds in registers, and assigns each of them an *offset*,
+//! which is its position in the output row.
 
 use super::ordered_key::OrderedKey;
 use super::ties::TiePreference;
@@ -51,22 +52,24 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             }
             // SAFETY: `better_count` is the same in all lanes, so the branch is uniform.
             let min_key = unsafe { min_key.warp_min() };
+            // With a slack of 0, the result is the k-th key, or a value that exactly `k` keys pass.
             kth = bisect_for_bound(&self.keys, min_key, bound, k, 0);
             better_count = self.count_better(kth);
         }
-        let selected_ties = k.wrapping_sub(better_count);
+        let selected_tie_count = k.wrapping_sub(better_count);
         // Ties are numbered in index order, and the first selected tie has number 0. If larger indices are
         // preferred, the unselected ties come first. They get negative numbers, which wrap around and so fail
-        // the test against `selected_ties`.
-        let mut next_tie = 0;
+        // the test against `selected_tie_count`.
+        let mut next_tie_number = 0;
         if preference.is_reversed() {
-            let mut lane_ties = 0;
+            let mut lane_tie_count = 0;
             for (item, &ordered) in self.keys.iter().enumerate() {
-                lane_ties += u32::from(self.is_in_bounds(item) && ordered == kth);
+                lane_tie_count += u32::from(self.is_in_bounds(item) && ordered == kth);
             }
-            next_tie = selected_ties.wrapping_sub(warp::reduce_add(warp::FULL_MASK, lane_ties));
+            next_tie_number =
+                selected_tie_count.wrapping_sub(warp::reduce_add(warp::FULL_MASK, lane_tie_count));
         }
-        let mut next_better = 0;
+        let mut next_better_offset = 0;
         for (item, &ordered) in self.keys.iter().enumerate() {
             let is_valid = self.is_in_bounds(item);
             // SAFETY: the trip count is a constant, so all lanes are here.
@@ -74,16 +77,16 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             let tie_lanes = warp::ballot(warp::FULL_MASK, is_valid && ordered == kth);
             let lanes_below = warp::lanes_below();
             if is_valid && ordered < kth {
-                assign(item, next_better + (better_lanes & lanes_below).count_ones());
+                assign(item, next_better_offset + (better_lanes & lanes_below).count_ones());
             }
-            let tie_number = next_tie.wrapping_add((tie_lanes & lanes_below).count_ones());
-            if is_valid && ordered == kth && tie_number < selected_ties {
+            let tie_number = next_tie_number.wrapping_add((tie_lanes & lanes_below).count_ones());
+            if is_valid && ordered == kth && tie_number < selected_tie_count {
                 assign(item, better_count.wrapping_add(tie_number));
             }
-            next_better += better_lanes.count_ones();
-            next_tie = next_tie.wrapping_add(tie_lanes.count_ones());
+            next_better_offset += better_lanes.count_ones();
+            next_tie_number = next_tie_number.wrapping_add(tie_lanes.count_ones());
         }
-        (next_tie != selected_ties).then_some(kth)
+        (next_tie_number != selected_tie_count).then_some(kth)
     }
 
     /// Returns the number of keys in the whole warp that are better than `ordered`.

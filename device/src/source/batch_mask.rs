@@ -2,10 +2,13 @@
 //! because the key has passed a bound.
 //!
 //! A mask word is divided into *lanes* in the same way as a 32-bit word of packed keys: it has 4 lanes for
-//! 8-bit keys, 2 for 16-bit keys, and otherwise 1. These are SIMD lanes, not the lanes of a warp. The key in
-//! lane `l` of word `w` of vector `v` has its bit in lane `l` of the mask, `4 × v + w` bits below the lane's
-//! top bit. A comparison of packed keys leaves its results in the top bit of each lane, so a single shift
-//! moves all results of a word into position.
+//! 8-bit keys, 2 for 16-bit keys, and otherwise 1. These are SIMD lanes, not the lanes of a warp.
+//!
+//! A vector consists of four words. Consider the key in lane `l` of word `w` of the batch's vector `v`. Its
+//! bit is in the same lane `l` of the mask, `4 × v + w` bits below that lane's top bit. The reason for this
+//! layout is that a comparison of packed keys leaves its results in the top bit of each lane, so a single
+//! shift moves all results of a word into position. A lane of 8 bits has space for only two vectors, so 8-bit
+//! keys continue in a second mask word.
 //!
 //! A *vector mask* has the bits of a single vector, positioned as for `v` = 0.
 
@@ -116,27 +119,27 @@ mod tests {
     /// Checks that each key of a batch has its own bit, and that the bit is decoded to the same key.
     fn check_bits_round_trip<K: Key>() {
         for (vector, key_in_vector) in
-            (0..VECTORS_PER_BATCH).flat_map(|v| (0..K::PER_VEC16).map(move |n| (v, n)))
+            (0..VECTORS_PER_BATCH).flat_map(|vector| (0..K::PER_VEC16).map(move |key| (vector, key)))
         {
             let mask =
                 from_vector_masks::<K>(|i| vector_mask::<K>(|key| (i, key) == (vector, key_in_vector)));
-            let mut found = Vec::new();
+            let mut decoded = Vec::new();
             for_each_set_bit::<K>(mask, |vector, key_in_vector| {
-                found.push((vector as usize, key_in_vector as usize))
+                decoded.push((vector as usize, key_in_vector as usize))
             });
             assert_eq!(
-                (found, count::<K>(mask)),
+                (decoded, count::<K>(mask)),
                 (std::vec![(vector, key_in_vector)], 1),
                 "{} bytes",
                 K::BYTES
             );
         }
-        let all = from_vector_masks::<K>(|_| vector_mask::<K>(|_| true));
-        assert_eq!(count::<K>(all) as usize, VECTORS_PER_BATCH * K::PER_VEC16);
+        let full_mask = from_vector_masks::<K>(|_| vector_mask::<K>(|_| true));
+        assert_eq!(count::<K>(full_mask) as usize, VECTORS_PER_BATCH * K::PER_VEC16);
     }
 
     #[test]
-    fn every_key_has_a_mark() {
+    fn every_key_has_its_own_bit() {
         check_bits_round_trip::<u8>();
         check_bits_round_trip::<u16>();
         check_bits_round_trip::<u32>();

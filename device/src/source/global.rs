@@ -41,8 +41,10 @@ pub struct GlobalKeys<'p, K: Key, const THREADS: u32> {
     head_len: u32,
     /// The number of whole vectors in the segment.
     vector_count: u32,
+    /// This block's rank in its group.
     rank: u32,
     group_size: u32,
+    /// Whether the runs are assigned to the blocks in a [pseudorandom order](Self::shuffled).
     is_shuffled: bool,
 }
 
@@ -106,7 +108,7 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
             vector_indices.map(|vector_index| self.aligned_keys.load16_once(key_offset(vector_index)))
         } else {
             vector_indices.map(|vector_index| {
-                Vec16::from_fn(|lane| self.segment.load_key(self.first_key_index(vector_index) + lane as u32))
+                Vec16::from_fn(|i| self.segment.load_key(self.first_key_index(vector_index) + i as u32))
             })
         };
         self.sign_mode.apply_to_vectors::<K, N>(vectors)
@@ -122,10 +124,11 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
     /// which [`LoadedVector::vector_index`] identifies.
     #[inline(always)]
     pub fn for_each_batch(&self, mut visit: impl FnMut(&[LoadedVector; VECTORS_PER_BATCH])) {
-        let (step, last) = (self.group_size * THREADS, self.vector_count.wrapping_sub(1));
+        let (step, last_vector) = (self.group_size * THREADS, self.vector_count.wrapping_sub(1));
         let mut next = self.first_thread_vector();
-        // Shuffling changes only the bits of the index that select the block, and changes them in the same
-        // way for all lanes of a warp.
+        // Shuffling XORs a hash into the bits of the index that select the block. The hash depends only on
+        // the higher bits, so every run still goes to exactly one block, and all lanes of a warp stay in the
+        // same run.
         let permute = |next: u32| {
             if self.is_shuffled {
                 next ^ ((hash_u32(next & !(self.group_size * WARP_SIZE - 1)) >> 28 & (self.group_size - 1))
@@ -139,7 +142,7 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
                 core::array::from_fn(|i| permute(next) + i as u32 * step);
             // Indices past the end are clamped to the last vector. This avoids a branch, so all loads are in
             // flight together.
-            let vectors = self.load_vectors(vector_indices.map(|vector_index| vector_index.min(last)));
+            let vectors = self.load_vectors(vector_indices.map(|vector_index| vector_index.min(last_vector)));
             let batch = core::array::from_fn(|i| LoadedVector {
                 vector: vectors[i],
                 vector_index: vector_indices[i],
@@ -176,31 +179,32 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         mask: BatchMask,
         mut visit: impl FnMut(u32),
     ) {
-        batch_mask::for_each_set_bit::<K>(mask, |vector, key_in_vector| {
-            let vector = batch[0].vector_index + vector * (self.group_size * THREADS);
-            visit(self.first_key_index(vector) + key_in_vector);
+        batch_mask::for_each_set_bit::<K>(mask, |vector_in_batch, key_in_vector| {
+            let vector_index = batch[0].vector_index + vector_in_batch * (self.group_size * THREADS);
+            visit(self.first_key_index(vector_index) + key_in_vector);
         });
     }
 
-    /// Loads the key at `index`, and returns its ordered key. Callers reload a flagged key this way because a
-    /// vector in registers can be indexed only by constants.
+    /// Loads the key at `index`, and returns its ordered key. Callers reload a flagged key this way even
+    /// though it is still in a register, because registers cannot be indexed at run time.
     #[inline(always)]
     pub fn load_ordered(&self, index: u32) -> K::Ordered {
         self.key_order.ordered(self.sign_mode.apply_to_key(self.segment.load_key(index)))
     }
 
-    /// Prefetches `bytes` bytes of the segment's vectors into the L2 cache, starting at byte `rank × bytes`.
-    /// `bytes` must be a multiple of 16. One thread per block should call this.
+    /// Prefetches `bytes` bytes of the segment's vectors into the L2 cache. The block of rank `r` starts at
+    /// byte `r × bytes`. `bytes` must be a multiple of 16. One thread per block should call this.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {
-        let (vectors, first) = (bytes / 16, self.rank.wrapping_mul(bytes / 16));
-        if self.segment.is_contiguous() && first < self.vector_count {
-            let (first, vectors) = (first * Self::KEYS_PER_VECTOR, vectors.min(self.vector_count - first));
+        let (vectors, first_vector) = (bytes / 16, self.rank.wrapping_mul(bytes / 16));
+        if self.segment.is_contiguous() && first_vector < self.vector_count {
+            let (first_key, vectors) =
+                (first_vector * Self::KEYS_PER_VECTOR, vectors.min(self.vector_count - first_vector));
             // SAFETY: the slice consists of whole vectors, so its address and size are multiples of 16.
             unsafe {
                 bulk::prefetch(
-                    self.aligned_keys.slice(first.into(), (vectors * Self::KEYS_PER_VECTOR).into()),
+                    self.aligned_keys.slice(first_key.into(), (vectors * Self::KEYS_PER_VECTOR).into()),
                 )
             };
         }
@@ -226,10 +230,10 @@ impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, TH
         self.for_each_batch(|batch| {
             for LoadedVector { vector, vector_index } in batch {
                 if *vector_index < self.vector_count {
-                    for lane in 0..K::PER_VEC16 {
+                    for i in 0..K::PER_VEC16 {
                         visit(
-                            self.key_order.ordered(vector.get(lane)),
-                            self.first_key_index(*vector_index) + lane as u32,
+                            self.key_order.ordered(vector.get(i)),
+                            self.first_key_index(*vector_index) + i as u32,
                         );
                     }
                 }
@@ -245,11 +249,8 @@ impl<K: Key, const THREADS: u32> ItemSource<K::Ordered> for GlobalKeys<'_, K, TH
         mut visit: impl FnMut(K::Ordered, u32),
     ) {
         let mask_of_vector = &|LoadedVector { vector, vector_index }: &LoadedVector| {
-            batch_mask::vector_mask::<K>(|lane| {
-                test(
-                    self.key_order.ordered(vector.get(lane)),
-                    self.first_key_index(*vector_index) + lane as u32,
-                )
+            batch_mask::vector_mask::<K>(|i| {
+                test(self.key_order.ordered(vector.get(i)), self.first_key_index(*vector_index) + i as u32)
             })
         };
         self.for_each_batch(|batch| {

@@ -3,6 +3,10 @@
 //! The [`stages`](crate::stages) read items through the trait [`ItemSource`]. The same code therefore works
 //! on a block's whole portion of a segment in global memory ([`GlobalKeys`]), and on the candidates that a
 //! filter has kept in shared memory ([`CandidateSource`]).
+//!
+//! A source yields each item as its [*ordered key*](crate::primitives::ordered_key), which is an unsigned
+//! integer that is smallest for the best key, and its index. Keys in global memory are loaded in *vectors* of
+//! 16 bytes, and a *batch* is the [`VECTORS_PER_BATCH`] vectors that a thread loads at once.
 
 pub mod batch_mask;
 mod global;

@@ -1,4 +1,5 @@
-//! Loads a *tile* of keys from a segment into the registers of a warp or a block.
+//! Loads a *tile* of keys from a segment into the registers of a warp or a block. A tile has `ITEMS` keys for
+//! each of `STEP` threads, and consecutive threads hold consecutive keys.
 
 use crate::arch::thread;
 use crate::primitives::options::has_options;
@@ -20,6 +21,8 @@ impl<K: Key> Segment<'_, K> {
         key_order: KeyOrder<K>,
     ) -> [K::Ordered; ITEMS] {
         if has_options(self.params) {
+            // The options apply to raw keys, so the conversion comes last. `load_with_options` takes a
+            // closure that returns the index of each of lane 0's keys.
             let load = || self.load_tile::<ITEMS, STEP, _>(first, key_order, |keys| *keys);
             return key_order
                 .ordered_array(&self.load_with_options(|item| first - thread::lane() + item * STEP, load));
@@ -43,8 +46,8 @@ impl<K: Key> Segment<'_, K> {
         let source = self.keys.slice(start, self.keys.len().wrapping_sub(start));
         if self.range.stride == 1 && self.range.len >= const { ITEMS as u32 * STEP } {
             // The tile is full, so no load needs a bounds check. Large blocks keep the keys in the L1 cache,
-            // because they reload the selected keys later. Warps and small blocks do not, which takes 2%
-            // less time for 65,536 segments of 256 keys.
+            // because they reload the selected keys later. Warps and small blocks use `load_once`, which does
+            // not keep them, and which takes 2% less time for 65,536 segments of 256 keys.
             for (item, key) in keys.iter_mut().enumerate() {
                 let offset = u64::from(item as u32 * STEP);
                 *key = if const { STEP < 256 } { source.load_once(offset) } else { source.load(offset) };
@@ -52,9 +55,15 @@ impl<K: Key> Segment<'_, K> {
             return convert(&keys);
         }
         let (remaining, worst) = (self.remaining_from(first), key_order.worst_key());
-        let mut load = |step: u64| {
+        let mut load = |element_step: u64| {
             for (item, key) in keys.iter_mut().enumerate() {
-                *key = source.load_once_if_below(item as u64 * step, item as u32 * STEP, remaining, worst);
+                // The load is skipped, and yields `worst`, unless `item * STEP` is below `remaining`.
+                *key = source.load_once_if_below(
+                    item as u64 * element_step,
+                    item as u32 * STEP,
+                    remaining,
+                    worst,
+                );
             }
         };
         if self.range.stride == 1 {

@@ -12,12 +12,13 @@ use crate::source::{GlobalKeys, LoadedVector, batch_mask};
 /// Copies the items of this block that pass `cutoff` to the start of `candidates`, but no more than
 /// `capacity` of them. Returns, in every thread, the number of items that pass, which can exceed `capacity`.
 ///
-/// Thread `t` writes candidates `t`, `t + THREADS`, … last. It may read these immediately, but other threads
-/// may read them only after a barrier.
+/// The last writer of candidates `t`, `t + THREADS`, … is thread `t`. That thread may read them immediately,
+/// but other threads may read them only after a barrier.
 ///
-/// Keys that equal the cutoff's key are kept or dropped a whole vector at a time, depending on the vector's
-/// most preferred index. The filter can therefore keep a few items that the cutoff does not admit, but it
-/// never drops an item that is better than one that it keeps.
+/// The keys are loaded in vectors of 16 bytes. The *ties*, which are the keys that equal the cutoff's key,
+/// are kept or dropped a whole vector at a time, depending on the vector's most preferred index. The filter
+/// can therefore keep a few items that the cutoff does not admit. Even so, every item that it keeps is better
+/// than every item that it drops.
 ///
 /// # Safety
 ///
@@ -37,48 +38,52 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
         counter.store(0, 0);
     }
     block::sync();
-    // Only the indices are stored at first, and `load_candidate_keys` adds the keys at the end. Loading each
-    // key here would make a thread wait for one load after another.
+    // Only the indices are stored at first, with `BEST` as a placeholder for the key. `load_candidate_keys`
+    // adds the keys at the end. Loading each key here would make a thread wait for one load after another.
     let store_index = |slot: u32, index: u32| {
         if slot < capacity {
             candidates.set(slot, K::Ordered::BEST, index);
         }
     };
     let order = keys.key_order;
+    // A *limit* tests raw keys against the cutoff's key, without converting them to ordered keys.
     let inclusive_limit = order.key_limit(order.total_order_limit(cutoff.ordered));
     // The strict limit excludes the cutoff's own key. It applies to the vectors whose ties are dropped.
-    let (strict_limit, better_keys_exist) =
+    let (strict_limit, can_have_better_keys) =
         (order.key_limit(order.total_order_limit_below(cutoff.ordered)), cutoff.ordered != K::Ordered::BEST);
-    let splits_ties = cutoff.preference < preference.max_value();
+    let drops_some_ties = cutoff.preference < preference.max_value();
+    // The range of vectors whose ties are kept.
     let (first_tie_vector, tie_vector_count) =
         preference.vectors_within(cutoff.preference, keys.first_key_index(0), const { K::PER_VEC16 as u32 });
     keys.for_each_batch(|batch| {
-        let (keeps_ties, limit) = (
+        let (keeps_ties, choose_limit) = (
             |vector_index: u32| {
-                !splits_ties || vector_index.wrapping_sub(first_tie_vector) < tie_vector_count
+                !drops_some_ties || vector_index.wrapping_sub(first_tie_vector) < tie_vector_count
             },
             |keeps_ties| if keeps_ties { inclusive_limit } else { strict_limit },
         );
-        let mask_with_ties = |compare: &dyn Fn(Vec16, KeyLimit<K>) -> u32| {
+        // Returns a bitmask of the batch's keys, by calling `compare` on each vector with the limit for that
+        // vector.
+        let mask_with_vector_limits = |compare: &dyn Fn(Vec16, KeyLimit<K>) -> u32| {
             keys.batch_mask(batch, |LoadedVector { vector, vector_index }| {
-                let vector_mask = compare(*vector, limit(keeps_ties(*vector_index)));
-                if keeps_ties(*vector_index) || better_keys_exist { vector_mask } else { 0 }
+                let vector_mask = compare(*vector, choose_limit(keeps_ties(*vector_index)));
+                if keeps_ties(*vector_index) || can_have_better_keys { vector_mask } else { 0 }
             })
         };
-        let mut mask = if splits_ties {
-            mask_with_ties(&batch_mask::within_limit)
+        let mut mask = if drops_some_ties {
+            mask_with_vector_limits(&batch_mask::within_limit)
         } else {
             keys.batch_mask(batch, |loaded| batch_mask::within_limit(loaded.vector, inclusive_limit))
         };
         if order.has_nan_shift() {
-            // The limits misjudge some keys if the order has been rotated to put all NaNs at one end. Find
-            // those keys, and flip their bits in the mask.
-            let misjudged = mask_with_ties(&|vector, limit| {
+            // The limits give the wrong answer for some keys if the order has been rotated to put all NaNs at
+            // one end. Find those keys, and flip their bits in the mask.
+            let wrong_answers = mask_with_vector_limits(&|vector, limit| {
                 let (correction_limit, is_inverted) = order.nan_shift_correction(limit);
                 batch_mask::within_limit(vector, correction_limit)
                     ^ if is_inverted { const { batch_mask::full_vector_mask::<K>() } } else { 0 }
             });
-            mask = [mask[0] ^ misjudged[0], mask[1] ^ misjudged[1]];
+            mask = [mask[0] ^ wrong_answers[0], mask[1] ^ wrong_answers[1]];
         }
         let passed_count = batch_mask::count::<K>(mask);
         if passed_count > 0 {
@@ -89,6 +94,7 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
             });
         }
     });
+    // The few keys before the first and after the last whole vector are tested one by one.
     keys.for_each_edge_key(|ordered, index| {
         if cutoff.admits(ordered, preference.for_index(index)) {
             store_index(counter.fetch_add(0, 1), index);
@@ -108,21 +114,21 @@ pub fn load_candidate_keys<K: Key, const THREADS: u32>(
     candidates: SharedItems<K::Ordered, u32>,
     count: u32,
 ) {
-    let mut next = thread::index();
-    while next < count {
-        // For a slot past the end, the key of slot `next` is loaded again. That avoids a branch, so all four
+    let mut next_slot = thread::index();
+    while next_slot < count {
+        // For a slot past the end, the key of `next_slot` is loaded again. That avoids a branch, so all four
         // loads are in flight together.
         let mut loaded = [(K::Ordered::BEST, 0); 4];
         for (i, item) in loaded.iter_mut().enumerate() {
-            let slot = next + i as u32 * THREADS;
-            let index = candidates.index(if slot < count { slot } else { next });
+            let slot = next_slot + i as u32 * THREADS;
+            let index = candidates.index(if slot < count { slot } else { next_slot });
             *item = (keys.load_ordered(index), index);
         }
         for (ordered, index) in &loaded {
-            if next < count {
-                candidates.set(next, *ordered, *index);
+            if next_slot < count {
+                candidates.set(next_slot, *ordered, *index);
             }
-            next += THREADS;
+            next_slot += THREADS;
         }
     }
 }

@@ -61,7 +61,8 @@ where
     begin_stage!("refine");
     let KthSearch { k, min_key, max_key, slack, may_have_better } = search;
     let mut interval = KeyInterval { min: min_key, max: max_key, k };
-    // If items may be better than the interval, the first pass reserves bucket 0 for them.
+    // If items may be better than the interval, the first pass counts them in bucket 0, and the interval's
+    // own buckets start at 1.
     let mut has_better_bucket = may_have_better;
     // Set once the interval has shrunk to a single key. From then on, `interval` is a range of preferences.
     let mut tied_key: Option<W> = None;
@@ -75,6 +76,8 @@ where
         unsafe { group.clear_histogram() };
         let span = interval.max.wrapping_sub(interval.min);
         let mut shift = interval.bucket_shift(group.bucket_count());
+        // If the interval needs all buckets, none is left for the better items, so make the buckets twice as
+        // wide.
         if has_better_bucket && span.shr(shift).low_u32().wrapping_add(1) == group.bucket_count() {
             shift += 1;
         }
@@ -111,20 +114,21 @@ where
         };
         has_better_bucket = false;
         let is_single_value = interval.min == interval.max;
+        // The search is over if the whole bucket can be admitted, or if it has found a single preference.
         if bucket.count <= k_in_bucket.saturating_add(slack) || (is_single_value && tied_key.is_some()) {
             return match tied_key {
                 Some(ordered) => Cutoff { ordered, preference: interval.max.low_u32() },
                 None => Cutoff { ordered: interval.max, preference: u32::MAX },
             };
         }
-        // The last bucket often holds only a plateau at `max_key`, such as many keys of −∞. Detecting that
-        // case saves the passes that would narrow the bucket down to that key.
-        let is_plateau = || {
-            let mut is_plateau = true;
-            source.for_each(|ordered, _| is_plateau &= !(interval.min..max_key).contains(&ordered));
-            is_plateau
+        // The last bucket often holds only copies of `max_key`, such as many keys of −∞. Detecting that case
+        // saves the passes that would narrow the bucket down to that key.
+        let has_only_max_key = || {
+            let mut has_only_max_key = true;
+            source.for_each(|ordered, _| has_only_max_key &= !(interval.min..max_key).contains(&ordered));
+            has_only_max_key
         };
-        if tied_key.is_none() && interval.max == max_key && group.is_known_true_for_all(is_plateau) {
+        if tied_key.is_none() && interval.max == max_key && group.is_known_true_for_all(has_only_max_key) {
             interval.min = max_key;
         }
     }

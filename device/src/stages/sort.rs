@@ -1,5 +1,5 @@
 //! The sort stage, for calls with sorted output. One block sorts the selected items of a segment in shared
-//! memory, and writes them to the output row. It can sort a few items per thread.
+//! memory, and writes them to the output row. The number of items is limited to a few per thread.
 
 use crate::arch::{begin_stage, thread};
 use crate::primitives::bucket_sort::{BitonicFallback, BucketSortScratch, FallbackSort, bucket_sort};
@@ -36,14 +36,14 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     #[inline(always)]
     pub unsafe fn carve(start: u32, capacity: u32) -> Self {
         let capacity = capacity.min(const { Self::POLICY.capacity() });
-        let memory = BucketSortLayout::new(Self::POLICY, W::BYTES, capacity);
-        let items = SharedItems::carve(start + memory.items, start + memory.indices, capacity);
+        let layout = BucketSortLayout::new(Self::POLICY, W::BYTES, capacity);
+        let items = SharedItems::carve(start + layout.items, start + layout.indices, capacity);
         Self { start, items, capacity }
     }
 
-    /// Stores a selected item in slot `offset` of the buffer. A capacity of 0 means that the output is not
-    /// sorted, and the item is then written directly to that offset of the output row. Any thread may call
-    /// this function, but only one for each offset.
+    /// Stores a selected item in slot `offset` of the buffer. If the buffer's capacity is 0, which means that
+    /// the output is not sorted, writes the item directly to that offset of the output row instead. Any
+    /// thread may call this function, but only one thread for each offset.
     #[inline(always)]
     pub fn set_or_write<K: Key<Ordered = W>>(
         &self,
@@ -125,8 +125,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         visit: impl Fn(u32, W, u32),
     ) {
         begin_stage!("order");
-        let memory = BucketSortLayout::new(Self::POLICY, W::BYTES, self.capacity);
-        let scratch = BucketSortScratch::carve(Self::POLICY, &memory, self.start, count);
+        let layout = BucketSortLayout::new(Self::POLICY, W::BYTES, self.capacity);
+        let scratch = BucketSortScratch::carve(Self::POLICY, &layout, self.start, count);
         let index_at = |slot| index_at(slot).min(max_index);
         let sorted = bucket_sort::<W, u32, THREADS, ITEMS, _>(
             self.items,
@@ -138,8 +138,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
             fallback,
         );
         for slot in strided(thread::index(), count, THREADS) {
-            let (offset, ordered, index) = sorted.ranked_item(slot);
-            visit(offset, ordered, index);
+            let (rank, ordered, index) = sorted.ranked_item(slot);
+            visit(rank, ordered, index);
         }
     }
 }

@@ -17,8 +17,7 @@ pub struct BucketExtent {
 }
 
 impl BucketExtent {
-    /// Returns the fine bucket of an item whose estimated rank is `fraction / 2^32` of the way through this
-    /// extent.
+    /// Returns the fine bucket of an item whose estimated rank is `start + len × fraction / 2^32`.
     #[inline(always)]
     pub(super) fn fine_bucket(self, fraction: u32) -> u32 {
         (self.start + multiply_high(fraction, self.len)) / InterpolationSortLayout::ITEMS_PER_BUCKET
@@ -37,6 +36,7 @@ pub struct SortHistogram {
     /// of 4.
     buckets_per_thread: u32,
     scan_scratch: Shared<u32>,
+    /// The word in which a scan stores its [`kept_count`](Self::kept_count()).
     kept_count: Shared<u32>,
 }
 
@@ -86,19 +86,19 @@ impl SortHistogram {
     }
 
     /// Replaces the count of each bucket with its [extent](BucketExtent). Returns whether any bucket, up to
-    /// the one with the `k`-th item, has more than `limit` items. Takes three block barriers.
+    /// the one with the `k`-th item, has more than `max_allowed_len` items. Takes three block barriers.
     ///
     /// # Safety
     ///
     /// All `threads` threads of the block must call this function together, after they have counted at least
     /// `k` items in total.
     #[inline(always)]
-    pub unsafe fn scan(self, threads: u32, k: u32, limit: u32) -> bool {
+    pub unsafe fn scan(self, threads: u32, k: u32, max_allowed_len: u32) -> bool {
         block::sync();
-        let mut sum = 0;
-        self.for_each_bucket_quad(|bucket| sum += self.words.load16(bucket).0.iter().sum::<u32>());
-        let mut start = block_exclusive_sum_no_total(threads, self.scan_scratch, sum);
-        let holds_kth = start < k && k <= start + sum;
+        let mut thread_sum = 0;
+        self.for_each_bucket_quad(|bucket| thread_sum += self.words.load16(bucket).0.iter().sum::<u32>());
+        let mut start = block_exclusive_sum_no_total(threads, self.scan_scratch, thread_sum);
+        let holds_kth = start < k && k <= start + thread_sum;
         let (mut kept_count, mut max_len) = (0, 0);
         self.for_each_bucket_quad(|bucket| {
             let extents = self.words.load16(bucket).0.map(|len| {
@@ -114,7 +114,7 @@ impl SortHistogram {
         if holds_kth {
             self.kept_count.store(0, kept_count);
         }
-        block::sync_any(max_len > limit)
+        block::sync_any(max_len > max_allowed_len)
     }
 
     /// Returns the extent of `bucket`. The histogram must have been [scanned](Self::scan).
@@ -130,8 +130,9 @@ impl SortHistogram {
         self.words.cast::<u16>().load(2 * bucket).into()
     }
 
-    /// Returns the number of items up to the end of the bucket with the `k`-th item. Both histograms store
-    /// this count in the same word, so it comes from the block's most recent scan.
+    /// Returns the number of items that the sort keeps, which are those in all buckets up to and including
+    /// the one with the `k`-th item. The coarse and the fine histogram store this count in the same word, so
+    /// the result comes from whichever of them was scanned last.
     #[inline(always)]
     pub(super) fn kept_count(self) -> u32 {
         self.kept_count.load(0)

@@ -11,6 +11,10 @@
 //! 4. *Rank.* Each item gets its exact rank by counting the items in its bucket that precede it.
 //!
 //! The estimates never contradict the order of the items, so a poor estimate costs only time.
+//!
+//! A *scale* interpolates linearly between a smallest and a largest item. An item's *placement* is a word in
+//! a register that says where the item goes: it holds the item's bucket in one half, and its position in the
+//! other.
 
 mod histogram;
 mod rank;
@@ -38,6 +42,7 @@ const OVERFULL_THRESHOLD: u32 = WARP_SIZE;
 pub struct InterpolationSorter<W, const ITEMS: usize> {
     threads: u32,
     extremes_scratch: Shared<W>,
+    /// The histogram from which the ranks of the items are estimated.
     coarse: SortHistogram,
     /// The histogram by whose buckets the items in [`list`](Self::list) are grouped.
     pub fine: SortHistogram,
@@ -62,6 +67,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         let max_items_per_thread = const { InterpolationSortLayout::items_per_thread(W::BYTES) };
         let (capacity, min_threads) = (layout.capacity, layout.capacity / max_items_per_thread);
         let fine_buckets_per_thread = max_items_per_thread / InterpolationSortLayout::ITEMS_PER_BUCKET;
+        // The last argument of `SortHistogram::carve` is the number of spare words after the histogram. The
+        // fine histogram has one for each lane's `discard_bucket`.
         Self {
             threads,
             extremes_scratch: Shared::carve(
@@ -153,7 +160,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     /// [`for_each_best`](Self::for_each_best) can rank them.
     ///
     /// `item(i)` must return the ordered key and the index of this thread's item `i`. If the
-    /// [position](Self::position) of that item is past the end, it must return the key of any valid item.
+    /// [position](Self::position) of that item is past the end, `item(i)` must repeat the key of some valid
+    /// item.
     ///
     /// # Safety
     ///
@@ -173,7 +181,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     }
 
     /// Estimates the rank of each of this thread's items, and returns the fine buckets of these ranks. Items
-    /// in coarse buckets after the `k`-th item get the [discard bucket](Self::discard_bucket).
+    /// in the coarse buckets after the one with the `k`-th item get the
+    /// [discard bucket](Self::discard_bucket).
     ///
     /// # Safety
     ///
@@ -189,17 +198,19 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         self.coarse.clear();
         let scale = self.compute_scale(count, last_index, |i| Some(item(i).0));
         // At first, an item's placement has its coarse bucket in the high 16 bits, and its fractional
-        // position within that bucket in the low 16 bits. At the end, the placement is the item's fine
-        // bucket.
+        // position within that bucket in the low 16 bits. At the end, the placement is just the item's fine
+        // bucket. `opaque` makes the compiler extract the bucket again at each use, instead of keeping it in
+        // another register.
         let mut placements = [0; ITEMS];
         if Self::thread_has_items(count) {
             placements =
                 core::array::from_fn(|i| multiply_high(scale.fraction(item(i)), self.coarse.len << 16));
             Self::for_each_thread_item(count, |i| self.coarse.words.add(opaque(placements[i]) >> 16, 1));
         }
-        // A bucket with more than half of the items usually holds many equal keys, such as the zeros after a
-        // ReLU. Give it its own scale right away, because refining it later would move all of its items
-        // twice, even if only a few of them are selected.
+        // The scan returns whether a bucket that is kept has more than half of the items. Such a bucket
+        // usually holds many equal keys, such as the zeros after a ReLU. Give it its own scale right away,
+        // because refining it later would move all of its items twice, even if only a few of them are
+        // selected.
         if self.coarse.scan(self.threads, k, count / 2) {
             let is_in_majority = |placement: u32| self.coarse.extent(opaque(placement) >> 16).len > count / 2;
             let majority_scale =
@@ -271,7 +282,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     ///
     /// On entry, `placements` holds the fine bucket of each item. This function adds the item's position in
     /// the high 16 bits. It returns whether any bucket, up to the one with the `k`-th item, has more than
-    /// `limit` items.
+    /// `max_bucket_len` items.
     ///
     /// # Safety
     ///
@@ -282,15 +293,17 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         &self,
         count: u32,
         k: u32,
-        limit: u32,
+        max_bucket_len: u32,
         placements: &mut [u32; ITEMS],
     ) -> bool {
         if Self::thread_has_items(count) {
             Self::for_each_unused_item(count, |i| placements[i] = self.discard_bucket());
+            // Count the items. The previous count is an item's offset within its bucket, to which the start
+            // of the bucket is added after the scan.
             *placements =
                 placements.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
         }
-        let has_overfull_bucket = self.fine.scan(self.threads, k, limit);
+        let has_overfull_bucket = self.fine.scan(self.threads, k, max_bucket_len);
         if Self::thread_has_items(count) {
             *placements = placements.map(|placement| placement + (self.fine.start(placement & 0xffff) << 16));
         }

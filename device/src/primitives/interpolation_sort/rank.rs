@@ -35,12 +35,13 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             let middle = (low + high) / 2;
             (low, high) = if self.list.item(middle) < item { (middle + 1, high) } else { (low, middle) };
         }
+        // Count within the buckets of the positions `low - 1` and `low`, which covers both cases.
         let (start, last_extent) = (self.extent_at(low.saturating_sub(1)).start, self.extent_at(low));
         self.rank_within(BucketExtent { start, len: last_extent.start + last_extent.len - start }, item)
     }
 
-    /// Returns the rank of `item`, which must belong in the given extent. The extent must consist of whole
-    /// buckets.
+    /// Returns the rank of `item`. The given range of the list must consist of whole buckets, and must be the
+    /// range in which `item` belongs.
     #[inline(always)]
     fn rank_within(&self, BucketExtent { start, len }: BucketExtent, item: W::Item) -> u32 {
         let (mut rank, mut next, end) = (start, start, start + len);
@@ -49,7 +50,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             for i in 0..InterpolationSortLayout::ITEMS_PER_COMPARE_STEP {
                 rank += u32::from(self.list.item(next + i) < item);
             }
-            // This form keeps the assembler from unrolling the loop, which usually runs only once.
+            // Written with `min`, `opaque` and a test for equality, the loop is not unrolled by the
+            // assembler. Unrolling would not pay, because the loop usually runs only once.
             next = opaque(end.min(next + InterpolationSortLayout::ITEMS_PER_COMPARE_STEP));
             if next == end {
                 return rank;

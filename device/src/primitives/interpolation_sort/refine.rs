@@ -1,10 +1,11 @@
 //! The refinement step of the interpolation sort, which spreads the items of overfull buckets over several
 //! buckets.
 //!
-//! Each overfull bucket needs its own scale. To find a slot for that scale, the list is divided into *chunks*
-//! of 32 positions. An overfull bucket has more than 32 items, so at most one of them starts in each chunk.
-//! Its scale is stored at the index of that chunk, in the memory of the coarse histogram, which is free by
-//! then.
+//! Each overfull bucket needs its own [scale](InterpolationScale), which interpolates between the bucket's
+//! smallest and largest item. To find a slot for that scale, the list is divided into *chunks* of 32
+//! positions. An overfull bucket has more than 32 items, so at most one such bucket starts in each chunk. Its
+//! scale is stored in the slot with the number of that chunk. A slot has four words, in the memory of the
+//! coarse histogram, which is free by then.
 
 use super::scale::InterpolationScale;
 use super::{BucketExtent, InterpolationSorter, OVERFULL_THRESHOLD};
@@ -23,9 +24,9 @@ const MAX_ROUNDS: u32 = 14;
 
 /// After the first round, another round runs only if a bucket has more than this many items.
 ///
-/// The threshold is higher than [`OVERFULL_THRESHOLD`] to prevent oscillation. A bucket that is almost
-/// overfull is not split, and a round may add the preceding item to it. With the lower threshold, one round
-/// would then merge the two, and the next would separate them again.
+/// The threshold is higher than [`OVERFULL_THRESHOLD`] to prevent oscillation. A round does not split a
+/// bucket that is almost overfull, but may move the preceding item into it, which makes it overfull. With the
+/// lower threshold, the next round would move that item out again, and so on.
 const STILL_OVERFULL_THRESHOLD: u32 = 2 * OVERFULL_THRESHOLD;
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
@@ -37,8 +38,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     /// All threads of the block must call this function together, after [`store_items`](Self::store_items).
     #[inline(always)]
     pub(super) unsafe fn refine(&self, k: u32) {
-        let mut rounds_left = MAX_ROUNDS;
-        while rounds_left > 0 {
+        let mut remaining_rounds = MAX_ROUNDS;
+        while remaining_rounds > 0 {
             let count = self.fine.kept_count();
             self.store_overfull_scales(count);
             block::sync();
@@ -56,7 +57,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             });
             block::sync();
             self.store_items(count, &placements, |i| thread_items[i]);
-            rounds_left = if has_overfull_bucket { rounds_left - 1 } else { 0 };
+            remaining_rounds = if has_overfull_bucket { remaining_rounds - 1 } else { 0 };
         }
     }
 
@@ -69,6 +70,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     #[inline(always)]
     unsafe fn store_overfull_scales(&self, count: u32) {
         for chunk in strided(thread::warp_index(), count / WARP_SIZE, warps_per_block(self.threads)) {
+            // An overfull bucket that starts in this chunk contains the chunk's last position.
             let BucketExtent { start, len } = self.extent_at(chunk * WARP_SIZE + WARP_SIZE - 1);
             if len > OVERFULL_THRESHOLD && start / WARP_SIZE == chunk {
                 let (mut key_range, mut index_range) = ((W::WORST, W::BEST), (u32::MAX, 0));

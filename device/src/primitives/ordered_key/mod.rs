@@ -4,12 +4,14 @@
 //! A key is converted to its ordered key in these steps:
 //!
 //! 1. The order-preserving map of `abi::key_order` turns the key's bits into an unsigned integer that grows
-//!    with the key.
-//! 2. If the call selects the largest keys, an XOR with the direction mask reverses the order.
+//!    with the key. It XORs the bits with two [`KeyMasks`]: `m1` flips all bits of a negative float, and `m2`
+//!    flips the sign bit of any other signed key.
+//! 2. An XOR with the *direction mask* reverses the order if the call selects the largest keys. The mask is
+//!    all ones in that case, and otherwise 0.
 //! 3. If the call puts all NaNs at one end, a constant is added, so that the NaNs of one sign wrap around to
 //!    the other end. This constant is the *NaN shift*. The result is the key's value in the *total order*, in
 //!    which −0.0 and +0.0 are adjacent but distinct.
-//! 4. To make the two zeros equal, 1 is subtracted from every value above the lower zero.
+//! 4. To make the two zeros equal, 1 is subtracted from every value above that of the earlier zero.
 //!
 //! A key can be recovered from its ordered key, except for the sign of a zero.
 
@@ -23,9 +25,10 @@ use cluster_topk_abi::params::KernelParams;
 /// The integer type of an ordered key. It is `u64` for 64-bit keys, and `u32` for all narrower keys, because
 /// a GPU has no narrower arithmetic.
 pub trait OrderedKey: Scalar + Shuffle + Ord + core::ops::BitXor<Output = Self> {
-    /// The largest value, which no ordered key is worse than. It also fills slots that have no key.
+    /// The largest value, which is at least as bad as every ordered key. It also fills slots that have no
+    /// key.
     const WORST: Self;
-    /// The smallest value, which no ordered key is better than.
+    /// The smallest value, 0, which is at least as good as every ordered key.
     const BEST: Self;
     /// Whether [`warp_min`](Self::warp_min) takes only one instruction.
     const HAS_NATIVE_WARP_REDUCE: bool;
@@ -36,7 +39,7 @@ pub trait OrderedKey: Scalar + Shuffle + Ord + core::ops::BitXor<Output = Self> 
     /// Returns `self >> shift`. `shift` must be below the type's width.
     fn shr(self, shift: u32) -> Self;
     /// Returns `value << shift`, computed in this type. `shift` must be below the type's width, and the
-    /// result must fit.
+    /// result must fit. Generic code converts a `u32` to this type with `from_shifted(value, 0)`.
     fn from_shifted(value: u32, shift: u32) -> Self;
     /// Returns the low 32 bits.
     fn low_u32(self) -> u32;
@@ -124,6 +127,8 @@ macro_rules! impl_ordered_key {
         }
     )*};
 }
+// Each entry lists the type, its signed counterpart and its `Item`, and then the implementations of
+// `warp_min`, `warp_max`, `with_index` and `split_item`.
 impl_ordered_key! {
     u32, i32, u64: |value| crate::arch::warp::reduce_min(crate::arch::warp::FULL_MASK, value),
          |value| crate::arch::warp::reduce_max(crate::arch::warp::FULL_MASK, value),
@@ -151,7 +156,7 @@ pub trait Key: Scalar + KeyBits + core::ops::BitXor<Output = Self> {
 }
 
 macro_rules! impl_key {
-    ($($t:ty, $signed:ty => $ordered:ty, $wide:ty);*) => {$(
+    ($($t:ty, $signed:ty => $ordered:ty, $signed_ordered:ty);*) => {$(
         impl Key for $t {
             type Ordered = $ordered;
             #[inline(always)]
@@ -163,17 +168,18 @@ macro_rules! impl_key {
                 // Read the bits as a two's complement integer. Its absolute value is already the result,
                 // except that a positive key still needs its highest bit set.
                 let sign = const { 1 << (<$t>::BITS - 1) };
-                <$wide>::from(self as $signed).wrapping_abs() as $ordered | (!self.zero_extended() & sign)
+                <$signed_ordered>::from(self as $signed).wrapping_abs() as $ordered | (!self.zero_extended() & sign)
             }
             #[inline(always)]
             fn float_descending(self) -> $ordered {
                 // This is the complement of the expression in `float_ascending`.
                 let magnitude_mask = const { (1 << (<$t>::BITS - 1)) - 1 };
-                !(<$wide>::from(self as $signed).wrapping_abs() as $ordered) & (self.zero_extended() | magnitude_mask)
+                !(<$signed_ordered>::from(self as $signed).wrapping_abs() as $ordered) & (self.zero_extended() | magnitude_mask)
             }
         }
     )*};
 }
+// Each entry is `key type, its signed counterpart => ordered key type, its signed counterpart`.
 impl_key!(u8, i8 => u32, i32; u16, i16 => u32, i32; u32, i32 => u32, i32; u64, i64 => u64, i64);
 
 /// Returns `key` unchanged, but hides that fact from the optimiser. See [`opaque`].
@@ -192,7 +198,9 @@ fn opaque_key<K: Scalar>(key: K) -> K {
 #[derive(Clone, Copy, Debug)]
 pub struct KeyOrder<K: Key> {
     masks: KeyMasks<K>,
+    /// All ones if the call selects the largest keys, and otherwise 0.
     direction_mask: K,
+    /// The constant that is added to move all NaNs to one end of the order, or 0 if no NaNs have to move.
     nan_shift: K,
 }
 
@@ -208,7 +216,7 @@ impl<K: Key> KeyOrder<K> {
         }
     }
 
-    /// Returns the mapping for a key type and a direction, without a NaN shift. `key_type` must be as wide as
+    /// Creates the mapping for a key type and a direction, without a NaN shift. `key_type` must be as wide as
     /// `K`.
     #[inline(always)]
     pub fn by(key_type: KeyType, direction: Direction) -> Self {
@@ -219,8 +227,8 @@ impl<K: Key> KeyOrder<K> {
     /// The number of elements that [`store_to_shared`](Self::store_to_shared) writes.
     pub const SHARED_WORDS: u32 = 4;
 
-    /// Saves the mapping in shared memory, which frees its registers while the threads hold keys. Only one
-    /// thread may call this function. [`load_from_shared`](Self::load_from_shared) restores the mapping.
+    /// Saves the mapping in shared memory, so that its registers are free to hold keys. Only one thread may
+    /// call this function. [`load_from_shared`](Self::load_from_shared) restores the mapping.
     #[inline(always)]
     pub fn store_to_shared(self, words: Shared<K>) {
         words.store(0, self.nan_shift);
@@ -235,6 +243,7 @@ impl<K: Key> KeyOrder<K> {
     pub fn load_from_shared(words: Shared<K>) -> Self {
         let negative_zero = words.load(2);
         let masks = KeyMasks {
+            // `m1` is not stored. It is all ones for floats, and only floats have a negative zero.
             m1: if negative_zero == K::ZERO { K::ZERO } else { K::ONES },
             m2: words.load(1),
             negative_zero,
@@ -242,7 +251,7 @@ impl<K: Key> KeyOrder<K> {
         Self { masks, direction_mask: words.load(3), nan_shift: words.load(0) }
     }
 
-    /// Returns whether the order is rotated to put all NaNs at one end. This is never the case for 8-bit
+    /// Returns whether the order is rotated to put all NaNs at one end. The result is always false for 8-bit
     /// keys, which are integers.
     #[inline(always)]
     pub fn has_nan_shift(self) -> bool {
@@ -251,8 +260,8 @@ impl<K: Key> KeyOrder<K> {
 
     /// Subtracts the NaN shift from a value in the total order.
     #[inline(always)]
-    fn undo_nan_shift(self, total: K::Ordered) -> K {
-        K::truncate(total.widen().wrapping_sub(if K::BYTES > 1 { self.nan_shift.widen() } else { 0 }))
+    fn undo_nan_shift(self, total_value: K::Ordered) -> K {
+        K::truncate(total_value.widen().wrapping_sub(if K::BYTES > 1 { self.nan_shift.widen() } else { 0 }))
     }
 
     /// Returns the ordered key of `key`.
@@ -302,12 +311,14 @@ impl<K: Key> KeyOrder<K> {
             // The two zeros share an ordered key, so floats have only 2^width − 1 ordered keys. The NaN shift
             // is therefore a rotation modulo that number. Rotating in place needs no extra registers.
             let (modulus, shift) = (K::ONES.widen(), opaque_key(self.nan_shift).widen());
+            // A shift whose top bit is set stands for a negative number, which is 1 less in this modulus.
             let rotation = K::Ordered::truncate(shift - (shift >> (8 * K::BYTES - 1)));
             let first_wrapped = K::Ordered::truncate(modulus).wrapping_sub(rotation);
             for ordered in &mut ordered {
                 let subtrahend = if *ordered >= first_wrapped {
                     first_wrapped
                 } else {
+                    // Subtracting `0 - rotation` adds the rotation.
                     K::Ordered::BEST.wrapping_sub(rotation)
                 };
                 *ordered = ordered.wrapping_sub(subtrahend);
@@ -325,13 +336,13 @@ impl<K: Key> KeyOrder<K> {
     pub fn total_order(self, key: K) -> K::Ordered {
         let (m1, m2) = (self.masks.m1.zero_extended(), self.masks.m2.zero_extended());
         if K::BYTES == 1 || K::BYTES == 8 {
-            let total = key.zero_extended().apply_order_masks(
+            let total_value = key.zero_extended().apply_order_masks(
                 K::WIDTH.bits() - 1,
                 m1,
                 m2,
                 self.direction_mask.zero_extended(),
             );
-            return K::Ordered::truncate(total.widen().wrapping_add(if K::BYTES > 1 {
+            return K::Ordered::truncate(total_value.widen().wrapping_add(if K::BYTES > 1 {
                 self.nan_shift.widen()
             } else {
                 0
@@ -342,25 +353,29 @@ impl<K: Key> KeyOrder<K> {
         let left_align = |bits: K::Ordered| bits.low_u32() << const { 32u32.saturating_sub(8 * K::BYTES) };
         let (key, direction) =
             (left_align(key.zero_extended()), left_align(self.direction_mask.zero_extended()));
+        // Flip all bits of a negative float except its sign.
         let flipped = key ^ (key as i32 >> 31) as u32 & left_align(m1) & !left_align(m2);
         let addend = (left_align(m2) ^ direction).wrapping_add(left_align(self.nan_shift.zero_extended()));
-        let total = flipped.wrapping_mul((direction as i32 >> 31 | 1) as u32).wrapping_add(addend);
-        K::Ordered::from_shifted(total >> const { 32u32.saturating_sub(8 * K::BYTES) }, 0)
+        // The factor is −1 if the call selects the largest keys, and otherwise 1.
+        let total_value = flipped.wrapping_mul((direction as i32 >> 31 | 1) as u32).wrapping_add(addend);
+        K::Ordered::from_shifted(total_value >> const { 32u32.saturating_sub(8 * K::BYTES) }, 0)
     }
 
     /// Returns the best ordered key among the keys of `vector`. Without a NaN shift, this takes two
     /// instructions per key.
     ///
-    /// Every key is XORed with the one mask that is correct for keys with the better sign. For integers, that
-    /// mask is correct for all keys. Floats with the worse sign end up after all other keys, but in reverse
-    /// order. So the minimum is the best key, unless all keys have the worse sign, in which case the maximum
-    /// is.
+    /// The *better sign* is positive if the call selects the largest keys, and otherwise negative. Every key
+    /// is XORed with the mask that correctly converts keys of that sign. For integers, the same mask is
+    /// correct for all keys. Floats of the other sign end up after all other keys, but in reverse order. So
+    /// the best key has the smallest result, unless no key has the better sign, in which case it has the
+    /// largest result.
     #[inline(always)]
     pub fn best_in_vector(self, vector: Vec16) -> K::Ordered {
         if self.has_nan_shift() {
-            let totals = (0..K::PER_VEC16).map(|i| self.total_order(opaque_key(vector.get(i))));
-            return self.merge_zeros(totals.fold(K::Ordered::WORST, Ord::min));
+            let total_values = (0..K::PER_VEC16).map(|i| self.total_order(opaque_key(vector.get(i))));
+            return self.merge_zeros(total_values.fold(K::Ordered::WORST, Ord::min));
         }
+        // The limit 0 stands for the best possible key, so its mask is the one for the better sign.
         let flip_mask = self.unshifted_key_limit(K::ZERO).flip_mask;
         let (mut min_flipped, mut max_flipped) = (K::Ordered::WORST, K::Ordered::BEST);
         let mut accumulate = |flipped: K::Ordered| {
@@ -381,6 +396,7 @@ impl<K: Key> KeyOrder<K> {
         }
         let padding_bits = 8 * (<K::Ordered as Scalar>::BYTES - K::BYTES);
         let (min_flipped, max_flipped) = (min_flipped.shr(padding_bits), max_flipped.shr(padding_bits));
+        // All bits except the sign for floats, and 0 for integers.
         let magnitude_mask = K::Ordered::truncate(self.masks.m1.widen() & !self.masks.m2.widen());
         let has_better_sign =
             K::BYTES == 1 || magnitude_mask == K::Ordered::BEST || min_flipped <= magnitude_mask;
@@ -394,6 +410,8 @@ impl<K: Key> KeyOrder<K> {
             // There are no 8-bit floats.
             return K::Ordered::WORST;
         }
+        // Before the NaN shift, the later of the two zeros has the value with only the top bit set, which
+        // equals `negative_zero`. For integers, both terms are 0, so the subtraction wraps around.
         K::truncate(self.masks.negative_zero.widen().wrapping_add(self.nan_shift.widen()))
             .zero_extended()
             .wrapping_sub(K::Ordered::from_shifted(1, 0))
@@ -401,12 +419,12 @@ impl<K: Key> KeyOrder<K> {
 
     /// Converts a value in the total order to its ordered key.
     #[inline(always)]
-    fn merge_zeros(self, total: K::Ordered) -> K::Ordered {
-        total.wrapping_sub(K::Ordered::from_shifted(u32::from(total > self.ordered_zero()), 0))
+    fn merge_zeros(self, total_value: K::Ordered) -> K::Ordered {
+        total_value.wrapping_sub(K::Ordered::from_shifted(u32::from(total_value > self.ordered_zero()), 0))
     }
 
-    /// Converts an interval `min..=max` of the total order to an interval of ordered keys that contains all
-    /// of its keys.
+    /// Converts an interval `min..=max` of the total order to an interval of ordered keys. The result
+    /// contains every key of the given interval.
     #[inline(always)]
     pub fn from_total_order(self, min: K::Ordered, max: K::Ordered) -> (K::Ordered, K::Ordered) {
         (self.merge_zeros(min), self.merge_zeros(max))
@@ -427,18 +445,18 @@ impl<K: Key> KeyOrder<K> {
 
     /// Returns a test for whether a key's value in the total order is at most `limit`.
     ///
-    /// If the order [has a NaN shift](Self::has_nan_shift), the test misjudges some keys.
+    /// If the order [has a NaN shift](Self::has_nan_shift), the test gives the wrong answer for some keys.
     /// [`nan_shift_correction`](Self::nan_shift_correction) identifies them.
     #[inline(always)]
     pub fn key_limit(self, limit: K::Ordered) -> KeyLimit<K> {
         self.unshifted_key_limit(self.undo_nan_shift(limit.min(K::ONES.zero_extended())))
     }
 
-    /// Identifies the keys that `limit` misjudges if the order has a NaN shift, and returns
-    /// `(correction_limit, is_inverted)`.
+    /// Identifies the keys for which the test `limit` gives the wrong answer if the order has a NaN shift.
+    /// Returns `(correction_limit, is_inverted)`.
     ///
-    /// The misjudged keys are those within `correction_limit`. If `is_inverted` is true, they are all other
-    /// keys instead.
+    /// If `is_inverted` is false, the answer is wrong for the keys that `correction_limit` admits. If it is
+    /// true, the answer is wrong for all other keys.
     #[inline(always)]
     pub fn nan_shift_correction(self, limit: KeyLimit<K>) -> (KeyLimit<K>, bool) {
         let correction_limit = self.unshifted_key_limit(self.undo_nan_shift(K::ONES.zero_extended()));
@@ -448,6 +466,7 @@ impl<K: Key> KeyOrder<K> {
     /// Returns a test for whether a key's value in the total order, before the NaN shift, is at most `limit`.
     #[inline(always)]
     fn unshifted_key_limit(self, limit: K) -> KeyLimit<K> {
+        // `from_ordered` undoes step 1 of the conversion, which yields the raw bits of the key at the limit.
         let (key, limit) = (K::from_ordered(limit ^ self.direction_mask, self.masks), limit.zero_extended());
         let repeat_per_key = |bits: K::Ordered| match K::BYTES {
             1 => K::Ordered::truncate(bits.widen() * 0x0101_0101),
@@ -460,8 +479,8 @@ impl<K: Key> KeyOrder<K> {
     /// Returns a lower bound on the ordered key of the [worst key](Self::worst_key), for any key type of this
     /// width.
     ///
-    /// For integers, that ordered key has all of the key's bits set. For floats it is one less, because the
-    /// zeros share an ordered key.
+    /// For integers, the worst key's ordered key is 2^width − 1. For floats it is one less, because the zeros
+    /// share an ordered key.
     #[inline(always)]
     pub fn min_ordered_of_worst() -> K::Ordered {
         K::ONES.zero_extended().wrapping_sub(K::Ordered::from_shifted(1, 0))
@@ -476,12 +495,13 @@ impl<K: Key> KeyOrder<K> {
     /// Recovers the key from its ordered key, or returns `None` if the caller must load the key from memory.
     ///
     /// The result is `None` for a float zero, whose sign is lost. It is also `None` for an integer whose
-    /// ordered key is [`OrderedKey::WORST`], because that saves a test of the key type.
+    /// ordered key is [`OrderedKey::WORST`]. [`ordered_zero`](Self::ordered_zero) returns that value for
+    /// integers, and treating it like a zero saves a test of the key type.
     #[inline(always)]
     pub fn key(self, ordered: K::Ordered) -> Option<K> {
         let zero = self.ordered_zero();
-        let total = ordered.saturating_add(K::Ordered::from_shifted(u32::from(ordered > zero), 0));
-        let key = K::from_ordered(self.undo_nan_shift(total) ^ self.direction_mask, self.masks);
+        let total_value = ordered.saturating_add(K::Ordered::from_shifted(u32::from(ordered > zero), 0));
+        let key = K::from_ordered(self.undo_nan_shift(total_value) ^ self.direction_mask, self.masks);
         if ordered == zero { None } else { Some(key) }
     }
 }

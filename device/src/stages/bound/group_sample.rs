@@ -4,6 +4,9 @@
 //! warp's *delegate*. Every block then derives the bound from the delegates of all blocks. This costs a
 //! barrier of the group, but the bound is tighter than the bound from [one block's sample](super::sample), so
 //! fewer candidates pass it.
+//!
+//! As in one block's sample, the segment is divided into equal *parts*, and each part contributes one *run*
+//! of adjacent 16-byte vectors.
 
 use super::sample::{SampleEstimate, SampleLayout, bound_from_sample};
 use crate::arch::thread::{self, WARP_SIZE};
@@ -25,6 +28,7 @@ const LOG2_RUN_VECTORS: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub struct GroupSample {
     layout: SampleLayout,
+    /// The number of blocks in the group.
     group_size: u32,
     /// The rank of the delegate that becomes the bound.
     bound_rank: u32,
@@ -36,8 +40,8 @@ impl GroupSample {
     /// Plans the sample with which `group_size` blocks estimate a bound on the `k`-th best of `len` keys.
     ///
     /// Returns `None` if the group is too small to benefit, if the segment has no whole vector, or if there
-    /// are more than `capacity` delegates. It also returns `None` if the bound's rank is so high that a warp
-    /// would often hold several keys that pass the bound, because a warp contributes only one.
+    /// are more than `capacity` delegates. It also returns `None` if so many sampled keys must pass the bound
+    /// that a warp would often hold several of them, because a warp contributes only one.
     #[inline(always)]
     pub fn new<K: Key, const THREADS: u32>(
         keys: &GlobalKeys<'_, K, THREADS>,
@@ -56,6 +60,7 @@ impl GroupSample {
         let layout =
             SampleLayout::new(keys.vector_count(), group_size.wrapping_mul(THREADS), LOG2_RUN_VECTORS);
         let bound_rank = sample_rank(k, len, layout.count().wrapping_mul(const { K::PER_VEC16 as u32 }));
+        // The rank may be at most a quarter of the number of warps that take part in the sample.
         (bound_rank <= layout.count() / const { 4 * WARP_SIZE }).then_some(Self {
             layout,
             group_size,
@@ -64,8 +69,8 @@ impl GroupSample {
         })
     }
 
-    /// Samples this block's vectors, and writes its delegates to `records`. `rank` is the block's rank in its
-    /// group. The other blocks can read the delegates after the next barrier of the group.
+    /// Samples this block's vectors, and writes its delegates to `records`, which is an array in global
+    /// memory. The other blocks can read the delegates after the next barrier of the group.
     ///
     /// # Safety
     ///
@@ -75,7 +80,7 @@ impl GroupSample {
     pub unsafe fn publish_delegates<K: Key, const THREADS: u32>(
         self,
         keys: &GlobalKeys<'_, K, THREADS>,
-        rank: u32,
+        block_rank: u32,
         preference: TiePreference,
         records: GlobalRecords<K::Ordered>,
     ) {
@@ -83,8 +88,10 @@ impl GroupSample {
         // Adjacent parts of the segment go to different blocks. If the best keys are stored next to each
         // other, they are then still spread over many warps.
         let offset_in_run = thread::index() & const { (1 << LOG2_RUN_VECTORS) - 1 };
-        let part =
-            thread::index().wrapping_shr(LOG2_RUN_VECTORS).wrapping_mul(self.group_size).wrapping_add(rank);
+        let part = thread::index()
+            .wrapping_shr(LOG2_RUN_VECTORS)
+            .wrapping_mul(self.group_size)
+            .wrapping_add(block_rank);
         let sample_index = part.wrapping_shl(LOG2_RUN_VECTORS).wrapping_add(offset_in_run);
         let vector_index = self.layout.vector_index(sample_index & self.layout.count().wrapping_sub(1));
         let [vector] = keys.load_vectors([vector_index]);
@@ -93,8 +100,8 @@ impl GroupSample {
         let warp_best = lane_best.warp_min();
         let best_lanes = warp::ballot(warp::FULL_MASK, lane_best == warp_best && is_sampled);
         // If several lanes hold the best key, take the lane with the preferred index. Otherwise a bound that
-        // falls among ties would admit far too many of them. In a warp that has sampled nothing, no bit is
-        // set, and lane 0 writes the record.
+        // equals many keys would admit far too many of them. In a warp that has sampled nothing, `best_lanes`
+        // is 0, and lane 0 writes the record.
         let writer_lane = if preference.is_reversed() {
             (best_lanes | 1).ilog2()
         } else {
@@ -103,7 +110,7 @@ impl GroupSample {
         if thread::lane() == writer_lane {
             // As in a single block's sample, the delegate gets the index of the first key of its vector.
             records.set(
-                rank * const { warps_per_block(THREADS) } + thread::warp_index(),
+                block_rank * const { warps_per_block(THREADS) } + thread::warp_index(),
                 warp_best,
                 keys.first_key_index(vector_index),
             );

@@ -7,10 +7,10 @@
 //!
 //! The sample is stratified, so that neither sorted nor periodic input distorts the estimate. The segment is
 //! divided into many equal *parts*, and each part contributes one *run* of up to 32 adjacent keys, which
-//! starts at a pseudorandom position. The sampled keys stay in registers.
+//! starts at a pseudorandom position. The keys are loaded in *vectors* of 16 bytes, and stay in registers.
 //!
-//! All blocks of a group take the same sample, so they agree on the bound without a barrier. For a group of
-//! many blocks, a [joint sample](super::group_sample) is worth its barrier.
+//! All blocks of a group take the same sample, so they agree on the bound without a barrier. A group of many
+//! blocks takes a [group sample](super::group_sample) instead, whose tighter bound is worth a barrier.
 
 use crate::arch::{begin_stage, opaque, thread, warp};
 use crate::group::BlockGroup;
@@ -47,6 +47,7 @@ impl<W: OrderedKey> SampleEstimate<W> {
 pub(super) struct SampleLayout {
     /// Base-2 logarithm of the number of sampled vectors.
     log2_count: u32,
+    /// The number of whole vectors in the segment.
     segment_vectors: u32,
     /// Base-2 logarithm of the number of vectors in a run. Runs are cheap, because loading a single vector
     /// takes as long as loading a whole cache line.
@@ -71,7 +72,7 @@ impl SampleLayout {
         1u32.wrapping_shl(self.log2_count)
     }
 
-    /// Returns the index within the segment of the sample's vector number `sample_index`.
+    /// Returns the index within the segment of the sampled vector with number `sample_index`.
     #[inline(always)]
     pub(super) fn vector_index(self, sample_index: u32) -> u32 {
         let log2_run = self.log2_count.min(self.log2_run_vectors);
@@ -80,15 +81,17 @@ impl SampleLayout {
         let part = sample_index.wrapping_shr(log2_run);
         // `part_start` and `run` are positions in the segment, in units of one run.
         let part_start = (u64::from(part) * u64::from(segment_runs)).wrapping_shr(log2_parts) as u32;
-        // Any multiplicative hash will do.
+        // Choose a pseudorandom run within the part. Any multiplicative hash would do.
         let random = part.wrapping_add(1).wrapping_mul(0x9e37_79b9);
         let run = part_start
             + ((u64::from(random) * u64::from(segment_runs.wrapping_shr(log2_parts))) >> 32) as u32;
+        // The high bits of `sample_index` are `part`. Replace them with `run`, and keep the offset within the
+        // run.
         sample_index.wrapping_add(run.wrapping_sub(part).wrapping_shl(log2_run))
     }
 }
 
-/// One thread's share of the sampled keys, held in registers.
+/// One thread's portion of the sampled keys, held in registers.
 struct ThreadKeySample<K: Key> {
     ordered: [K::Ordered; MAX_KEYS_PER_THREAD],
     /// The index of the first key of each vector.
@@ -113,7 +116,7 @@ impl<K: Key> ThreadKeySample<K> {
     fn best(&self, preference: TiePreference) -> (K::Ordered, u32) {
         let mut best = (K::Ordered::WORST, self.first_indices[0]);
         for vector in 0..Self::VECTORS_PER_THREAD {
-            let vector_keys = (0..K::PER_VEC16).map(|lane| self.ordered[vector * K::PER_VEC16 + lane]);
+            let vector_keys = (0..K::PER_VEC16).map(|i| self.ordered[vector * K::PER_VEC16 + i]);
             let vector_best = vector_keys.fold(K::Ordered::WORST, Ord::min);
             // The vectors are in ascending order of index, so a later vector wins a tie only if larger
             // indices are preferred.
@@ -137,8 +140,8 @@ impl<K: Key> ItemSource<K::Ordered> for ThreadKeySample<K> {
                 // `opaque` stops the compiler from computing the preferences of all keys before the radix
                 // passes, most of which do not need them.
                 let first = opaque(self.first_indices[vector]);
-                for lane in 0..K::PER_VEC16 {
-                    visit(self.ordered[vector * K::PER_VEC16 + lane], first + lane as u32);
+                for i in 0..K::PER_VEC16 {
+                    visit(self.ordered[vector * K::PER_VEC16 + i], first + i as u32);
                 }
             }
         }
@@ -153,9 +156,10 @@ impl<K: Key> ItemSource<K::Ordered> for ThreadKeySample<K> {
 /// longer to load, but is not distorted when the best keys are stored next to each other. `while_loading` is
 /// called once the sample's loads have been issued, and not at all if nothing is loaded.
 ///
-/// If the bound has a low rank in the sample, each thread contributes only its best key, because a thread
-/// rarely holds two keys that pass the bound. It can hold several when the best keys are adjacent, and the
-/// bound is then looser. This shortcut is therefore taken only if `capacity` allows for the extra candidates.
+/// If only a few sampled keys are to pass the bound, each thread contributes just its best key, as a
+/// delegate, because a thread rarely holds two such keys. If the best keys are adjacent, however, a thread
+/// can hold several, and the bound is then looser. Delegates are therefore used only if `capacity` allows for
+/// the extra candidates.
 ///
 /// # Safety
 ///
@@ -197,13 +201,14 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     let vectors = keys.load_vectors(vector_indices);
     while_loading();
     let sampled_keys = layout.count() * const { K::PER_VEC16 as u32 };
+    // The rank, within the sample, of the key that becomes the bound.
     let rank = sample_rank(k, len, sampled_keys);
     if rank >= sampled_keys {
         return SampleEstimate::UNBOUNDED;
     }
-    // The worst case if each thread contributes only its best key. Each sampled vector represents
-    // `len >> layout.log2_count` keys of the segment. If the keys are sorted, all of these pass the bound,
-    // and so do the keys up to the next sampled run.
+    // The number of candidates in the worst case, if delegates are used. Each sampled vector then represents
+    // `len >> layout.log2_count` keys of the segment, all of which pass the bound if the keys are sorted. The
+    // first factor counts the bound's rank, the slack of its search, and the vectors of one more run.
     let max_candidates = u64::from(rank + rank / 4 + const { 1 << ThreadKeySample::<K>::LOG2_RUN_VECTORS })
         * u64::from(len.wrapping_shr(layout.log2_count));
     let uses_delegates =
@@ -217,21 +222,24 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
         vector_count: layout.count().saturating_sub(thread::index()).div_ceil(THREADS),
         delegate: None,
     };
-    let best = sample.best(preference);
-    sample.delegate = uses_delegates.then_some(best);
-    let range_end = best_among_neighbors::<_, THREADS>(best.0, rank);
+    let best_item = sample.best(preference);
+    sample.delegate = uses_delegates.then_some(best_item);
+    // The search needs to cover only the ordered keys up to the block's largest `range_end`. `K::ONES` stands
+    // for the worst possible key.
+    let range_end = best_among_neighbors::<_, THREADS>(best_item.0, rank);
     let range_end =
         if rank <= THREADS { range_end.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
     // SAFETY: all threads of the block are here, and the sample has more than `rank` keys.
-    unsafe { bound_from_sample(block, &sample, best.0, range_end, rank, preference) }
+    unsafe { bound_from_sample(block, &sample, best_item.0, range_end, rank, preference) }
 }
 
-/// Returns the best of the `best` keys of a set of one, two or four adjacent threads. It uses the largest of
-/// these set sizes that still leaves the block at least `rank` sets.
+/// Divides the block into sets of one, two or four adjacent threads, and returns the minimum of the ordered
+/// key `best` over this thread's set. The sets are as large as possible, such that there are at least `rank`
+/// of them.
 ///
 /// If `rank` is at most `THREADS`, at least `rank` sampled keys are therefore as good as the worst result in
-/// the block, so the histogram can end at that result. Larger sets give a better key, which means narrower
-/// buckets and fewer atomic operations.
+/// the block, so the histogram of the sample can end at that result. Larger sets give a better result, which
+/// means narrower buckets and fewer atomic operations.
 ///
 /// # Safety
 ///
@@ -248,10 +256,10 @@ unsafe fn best_among_neighbors<W: OrderedKey, const THREADS: u32>(best: W, rank:
     set_best
 }
 
-/// Returns a bound that admits at least the `rank` best items of `sample`.
+/// Returns a bound that admits the `rank` best items of `sample`, and at most a quarter more.
 ///
 /// None of this thread's items may be better than `thread_min`. At least `rank` items of the whole sample
-/// must have an ordered key that is at most the block's largest `thread_max`.
+/// must have an ordered key that is at most the largest `thread_max` of the block's threads.
 ///
 /// # Safety
 ///

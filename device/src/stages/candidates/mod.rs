@@ -1,9 +1,9 @@
 //! Selects the k best keys when only a few keys, the *candidates*, pass a bound. This is the last stage of
 //! the [`warp`](crate::select::warp) and [`block`](crate::select::block) algorithms.
 //!
-//! 1. *Stage.* Each thread copies its keys that pass the bound from registers to a staging area in shared
-//!    memory, because registers cannot be indexed at run time.
-//! 2. *Gather.* Each thread appends its staged keys, with their indices, to a common [`CandidateBuffer`].
+//! 1. *Copy.* Each thread copies its keys that pass the bound from registers to a *staging area* in shared
+//!    memory, because registers cannot be indexed at run time. These are the thread's *staged* keys.
+//! 2. *Append.* Each thread appends its staged keys, with their indices, to a common [`CandidateBuffer`].
 //! 3. *Write.* One warp selects and writes the k best candidates: see [`write_best`]. For larger k, the block
 //!    algorithm uses all of its threads for this step instead.
 
@@ -35,7 +35,8 @@ pub(crate) struct StagedKeys<W, const ITEMS: usize, const THREADS: u32> {
     column: Shared<W>,
     /// The number of rows of the staging area, which is the number of slots per thread.
     rows: u32,
-    /// The thread's items that pass the bound, including any that did not fit.
+    /// The positions, among the thread's `ITEMS` keys, of all keys that pass the bound, including any that
+    /// did not fit.
     pub(crate) items: ItemSet,
 }
 
@@ -51,12 +52,14 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
         // position from which that many keys still fit in the column.
         let last_start = rows.saturating_sub(check_interval) * THREADS;
         let last_start = column.slice(last_start, column.len().wrapping_sub(last_start));
-        let (mut items, mut next) = (ItemSet::EMPTY, column);
+        let (mut items, mut cursor) = (ItemSet::EMPTY, column);
         for (item, &ordered) in keys.iter().enumerate() {
             if rows < ITEMS as u32 {
-                next.append_if_at_most(ordered, bound, THREADS, items.word_and_bit(item));
+                // If the key passes, store it at the cursor, advance the cursor by one row, and add `item` to
+                // `items`.
+                cursor.append_if_at_most(ordered, bound, THREADS, items.word_and_bit(item));
                 if (item as u32 + 1).is_multiple_of(check_interval) {
-                    next = next.clamp_start(last_start);
+                    cursor = cursor.clamp_start(last_start);
                 }
             } else if ordered <= bound {
                 column.store(item as u32 * THREADS, ordered);
@@ -75,18 +78,23 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
     /// Returns whether all keys that pass the bound are certain to have been staged.
     #[inline(always)]
     pub(crate) fn fits(&self) -> bool {
+        // With more keys than this, `new` may have clamped its write position, so that one key overwrote
+        // another.
         self.rows >= ITEMS as u32
             || self.items.count() + Self::keys_between_checks(self.rows) - 1 <= self.rows
     }
 
     /// Calls `visit(item, ordered)` for each staged key, where `item` is the key's position among the
-    /// thread's `ITEMS` keys. All keys must have [fitted](Self::fits).
+    /// thread's `ITEMS` keys. [`fits`](Self::fits) must be true.
     #[inline(always)]
     pub(crate) fn for_each(&self, mut visit: impl FnMut(u32, W)) {
-        let mut next = 0;
+        let mut packed_offset = 0;
         self.items.for_each(|item| {
-            visit(item, self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { next }));
-            next += THREADS;
+            visit(
+                item,
+                self.column.load(if self.rows >= ITEMS as u32 { item * THREADS } else { packed_offset }),
+            );
+            packed_offset += THREADS;
         });
     }
 }
@@ -95,8 +103,8 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
 #[derive(Clone, Copy)]
 pub(crate) struct CandidateBuffer<W> {
     pub(crate) items: SharedItems<W>,
-    /// The number of candidates that were added, including those that did not fit. It is also pushed above
-    /// the capacity if a thread could not stage all of its keys.
+    /// The number of candidates that were added, including those that did not fit. A thread that could not
+    /// stage all of its keys also raises it above the capacity.
     count: Shared<u32>,
     /// The number of candidates that fit in `items`.
     pub(crate) capacity: u32,
@@ -127,8 +135,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         self.count.store(0, 0);
     }
 
-    /// Added to the count by each thread that adds its candidates without their keys. The count modulo this
-    /// value is the real number of candidates.
+    /// A thread that appends only the indices of its candidates, without their keys, adds this value to the
+    /// count. The count modulo this value is the real number of candidates.
     const MISSING_KEYS_FLAG: u32 = 1 << 20;
 
     /// Appends a thread's staged keys to the buffer. Item `i` of thread `t` gets the index `THREADS × i + t`.
@@ -145,8 +153,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
             // the buffer.
             self.count.fetch_add(0, self.capacity + 1);
         } else if !staged.fits() {
-            // Some keys were not staged, so store only the indices. The flag pushes the count above the
-            // capacity, but the caller can recover with `reload_missing_keys`.
+            // Some keys were not staged. Kernels with 64 items per thread then store only the indices. The
+            // flag pushes the count above the capacity, and the caller can recover with
+            // `reload_missing_keys`.
             let mut slot =
                 self.count.fetch_add(0, Self::MISSING_KEYS_FLAG + added_count) % Self::MISSING_KEYS_FLAG;
             staged.items.for_each_while(|item| {

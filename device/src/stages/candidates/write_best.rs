@@ -51,10 +51,10 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         let flags = segment.flags();
         let (is_sorted, preference) =
             (flags.contains(Flags::SORTED), TiePreference::from_flags(flags, segment.len()));
-        // `final_offsets` is set once each lane knows where its candidates go. `remaining` is the number of
-        // candidates that are still to be ranked or sorted.
-        let (mut final_offsets, mut remaining) = (None, count);
-        // Sorted output of at most 32 candidates skips this selection, because ranking them all takes no
+        // `final_offsets` is set once each lane knows where its candidates go. `remaining_count` is the
+        // number of candidates that are still to be ranked or sorted.
+        let (mut final_offsets, mut remaining_count) = (None, count);
+        // For sorted output of at most 32 candidates, skip this step and rank them all below, which takes no
         // longer than dropping some of them first.
         if !is_sorted || count > WARP_SIZE {
             if self.capacity <= MAX_FEW_CANDIDATES || count <= MAX_FEW_CANDIDATES {
@@ -70,24 +70,26 @@ impl<W: OrderedKey> CandidateBuffer<W> {
                     offsets_by_bisection::<W, MAX_CANDIDATES_PER_LANE>(self.items, count, k, bound, flags);
                 self.compact_selected(offsets, k);
             }
-            remaining = k;
+            remaining_count = k;
         }
-        if final_offsets.is_none() && remaining <= WARP_SIZE {
+        if final_offsets.is_none() && remaining_count <= WARP_SIZE {
             let slot = thread::lane();
-            let offset = if slot < remaining {
-                self.items.rank_among_best(slot, remaining, k, preference)
+            let offset = if slot < remaining_count {
+                self.items.rank_among_best(slot, remaining_count, k, preference)
             } else {
                 u32::MAX
             };
+            // Each lane has at most one candidate here, so its other two offsets are unused.
             final_offsets = Some([offset, u32::MAX, u32::MAX]);
         }
         if let Some(offsets) = final_offsets {
-            let row = segment.key_index_row();
+            // A faster writer, which exists if the output consists of keys and 32-bit indices.
+            let output_row = segment.key_index_row();
             for (item, &offset) in offsets.iter().enumerate() {
                 if offset < k {
                     let slot = item as u32 * WARP_SIZE + thread::lane();
                     let item = (offset, self.items.index(slot), self.items.ordered(slot));
-                    segment.write_item(row, item, key_order);
+                    segment.write_item(output_row, item, key_order);
                 }
             }
             return;
@@ -167,12 +169,13 @@ unsafe fn offsets_for_few<W: OrderedKey>(
     bound: W,
     flags: Flags,
 ) -> OutputOffsets<FEW_CANDIDATES_PER_LANE> {
-    let kept = if count <= WARP_SIZE {
+    // With at most 32 candidates, each lane needs to handle only one of its three slots.
+    let offsets_after_dropping = if count <= WARP_SIZE {
         drop_worst(candidates, count, k).map(|[first]| [first, u32::MAX, u32::MAX])
     } else {
         drop_worst(candidates, count, k)
     };
-    match kept {
+    match offsets_after_dropping {
         Some(offsets) => offsets,
         None => offsets_by_bisection(candidates, count, k, bound, flags),
     }
@@ -194,6 +197,8 @@ unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
 ) -> OutputOffsets<N> {
     let mut offsets = [u32::MAX; N];
     let keys: [W; N] = load_lane_keys(candidates, count, W::WORST);
+    // `WarpTile` takes a candidate's slot for its index, so it breaks ties arbitrarily. If the choice among
+    // the ties matters, it is made again below.
     let tile = WarpTile { keys, remaining: count.saturating_sub(thread::lane()) };
     let tied_key = tile.assign_offsets(bound, k, TiePreference::SMALLER_INDEX, |item, offset| {
         if let Some(item_offset) = offsets.get_mut(item) {
@@ -226,8 +231,8 @@ unsafe fn offsets_with_tie_break<W: OrderedKey, const N: usize>(
     kth: W,
     flags: Flags,
 ) -> OutputOffsets<N> {
-    // Only the order of the preferences matters here, so the maximum segment length can stand in for the
-    // real length.
+    // Only the order of the preferences matters here, so the maximum segment length, `u32::MAX / 2`, can
+    // stand in for the real length.
     let preference = TiePreference::from_flags(flags, u32::MAX / 2);
     // Better candidates get the value 0, and each tie gets its preference plus 1. The ties' values are
     // distinct, so there is a threshold that exactly `k` values pass.
@@ -264,16 +269,16 @@ unsafe fn offsets_where<T: Copy, const N: usize>(
     values: &[T; N],
     is_kept: impl Fn(u32, T) -> bool,
 ) -> (OutputOffsets<N>, u32) {
-    let (mut offsets, mut kept) = ([u32::MAX; N], 0);
+    let (mut offsets, mut kept_count) = ([u32::MAX; N], 0);
     for (item, (offset, &value)) in offsets.iter_mut().zip(values).enumerate() {
         let is_kept = is_kept(item as u32 * WARP_SIZE + thread::lane(), value);
-        let lanes = warp::ballot(warp::FULL_MASK, is_kept);
+        let keeping_lanes = warp::ballot(warp::FULL_MASK, is_kept);
         if is_kept {
-            *offset = kept + (lanes & warp::lanes_below()).count_ones();
+            *offset = kept_count + (keeping_lanes & warp::lanes_below()).count_ones();
         }
-        kept += lanes.count_ones();
+        kept_count += keeping_lanes.count_ones();
     }
-    (offsets, kept)
+    (offsets, kept_count)
 }
 
 /// Returns the ordered keys of this lane's candidates, with `padding` for the slots at or past `count`.
@@ -296,9 +301,11 @@ fn load_lane_keys<W: OrderedKey, const N: usize>(
 /// Selects the `k` best candidates by dropping the worst key `count - k` times, and returns this lane's
 /// [`OutputOffsets`].
 ///
-/// Returns `None` for 64-bit keys, which have no single-instruction warp reduction, and if more than
-/// [`MAX_DROPPED`] candidates must be dropped. It also returns `None` if equal keys, which are always dropped
-/// together, leave a number of candidates other than `k`.
+/// Returns `None` in three cases:
+///
+/// * The keys have 64 bits, for which there is no single-instruction warp reduction.
+/// * More than [`MAX_DROPPED`] candidates would have to be dropped.
+/// * The number of remaining candidates is not `k`, because equal keys are always dropped together.
 ///
 /// # Safety
 ///
@@ -328,6 +335,6 @@ unsafe fn drop_worst<W: OrderedKey, const N: usize>(
     repeat_unrolled(drop_count, drop_one);
     let last_dropped = keys[0].wrapping_sub(shifted[0]);
     let is_kept = |slot, ordered| slot < count && (drop_count == 0 || ordered < last_dropped);
-    let (offsets, kept) = offsets_where(&keys, is_kept);
-    (kept == k).then_some(offsets)
+    let (offsets, kept_count) = offsets_where(&keys, is_kept);
+    (kept_count == k).then_some(offsets)
 }

@@ -17,9 +17,11 @@ pub(super) struct KthBucketRange {
 
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
     /// Replaces each count in the histogram by the bucket's start in the list, up to the bucket that holds
-    /// the k-th item, and returns that bucket. Returns `None` if a bucket that must be ranked has more than
-    /// [`MAX_RANKED_BY_COUNTING`] candidates. For sorted output all of these buckets must be ranked, and
-    /// otherwise only the last one.
+    /// the k-th item, and returns that boundary bucket.
+    ///
+    /// Returns `None` if a bucket whose candidates must be compared with each other has more than
+    /// [`MAX_RANKED_BY_COUNTING`] of them. For unsorted output, this applies only to the boundary bucket. For
+    /// sorted output, it also applies to all earlier buckets.
     ///
     /// # Safety
     ///
@@ -28,21 +30,24 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     #[inline(always)]
     pub(super) unsafe fn scan(&self, k: u32, is_sorted: bool) -> Option<KthBucketRange> {
         // A thread accesses four buckets at a time, as one vector, which avoids bank conflicts.
-        let per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
-        let first_bucket = thread::index() * per_thread;
+        let buckets_per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
+        let first_bucket = thread::index() * buckets_per_thread;
+        // The first bucket of each of this thread's vectors.
         let vector_starts = || {
             strided(
                 first_bucket,
-                if first_bucket < BUCKETS { first_bucket + per_thread } else { first_bucket },
+                if first_bucket < BUCKETS { first_bucket + buckets_per_thread } else { first_bucket },
                 4,
             )
         };
+        // The three fields of the result follow the scratch words of the prefix sum.
         let result_offset = const { block_scan_scratch_words(THREADS) };
         // SAFETY: the caller of `carve` guarantees that the launch provides the scratch memory.
         let scratch = unsafe { Shared::<u32>::carve(self.scratch_start, result_offset + 3) };
         block::sync();
-        let sum = vector_starts().map(|bucket| self.histogram.load16(bucket).0.iter().sum::<u32>()).sum();
-        let mut start = block_exclusive_sum_no_total(THREADS, scratch, sum);
+        let thread_sum =
+            vector_starts().map(|bucket| self.histogram.load16(bucket).0.iter().sum::<u32>()).sum();
+        let mut start = block_exclusive_sum_no_total(THREADS, scratch, thread_sum);
         let mut can_rank = true;
         for bucket in vector_starts() {
             // The buckets after the boundary bucket are never used.
@@ -57,7 +62,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                 }
                 // The boundary bucket is the first of these four buckets that ends at or after the k-th item.
                 let mut max_ranked_count = a;
-                let mut advance = |count: u32| {
+                let mut advance_boundary = |count: u32| {
                     if boundary.end < k {
                         boundary = KthBucketRange {
                             bucket: boundary.bucket + 1,
@@ -67,9 +72,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                         max_ranked_count = if is_sorted { max_ranked_count.max(count) } else { count };
                     }
                 };
-                advance(b);
-                advance(c);
-                advance(d);
+                advance_boundary(b);
+                advance_boundary(c);
+                advance_boundary(d);
                 can_rank &= max_ranked_count <= MAX_RANKED_BY_COUNTING;
                 scratch.store(result_offset, boundary.bucket);
                 scratch.store(result_offset + 1, boundary.start);
@@ -87,6 +92,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// `bucket` must not come after the bucket of the k-th item.
     #[inline(always)]
     pub(super) fn bucket_end(&self, bucket: u32) -> u32 {
+        // Moving the candidates has advanced the bucket's word from its start to its end.
         self.histogram.load(bucket)
     }
 
@@ -97,7 +103,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         if bucket > 0 { self.bucket_end(bucket - 1) } else { 0 }
     }
 
-    /// Returns the start and the end of the ranks that the list's candidates with the key `ordered` have in
+    /// Returns the range `(start, end)` of ranks that the list's candidates with the key `ordered` have in
     /// sorted order. Items with this key fall into the buckets `first_bucket..=last_bucket`.
     #[inline(always)]
     pub(super) fn equal_range(
@@ -108,8 +114,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     ) -> (u32, u32) {
         let (mut start, mut end) =
             (self.bucket_start(first_bucket), self.bucket_end(last_bucket.min(boundary.bucket)));
-        // A key that is spread over several buckets has them to itself. A single bucket may also hold other
-        // keys, which must be excluded.
+        // If the key is spread over several buckets, they hold no other key. A single bucket may also hold
+        // other keys, which must be excluded.
         if first_bucket == last_bucket {
             for slot in strided(start, end, 1) {
                 start += u32::from(self.list.ordered(slot) < ordered);

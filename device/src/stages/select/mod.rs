@@ -11,8 +11,9 @@
 //!    ranked too. For unsorted output, their slot in the list is their output offset.
 //!
 //! Ranking takes time quadratic in the size of the bucket. So if a bucket that must be ranked is too full,
-//! the steps are repeated with separate buckets for the candidates that have the worst key. If that does not
-//! help, the stage *declines*: it writes nothing, and the caller uses radix passes or a sorting network.
+//! the steps are repeated with separate buckets for the candidates that tie for the worst key. If a bucket is
+//! still too full, the stage gives up (it *declines*). It then writes nothing, and the caller uses radix
+//! passes or a sorting network instead.
 
 mod buckets;
 mod ties;
@@ -65,6 +66,8 @@ pub struct BucketSelect<W, const THREADS: u32, const BUCKETS: u32, I = u32> {
     scratch_start: u32,
     /// The byte offset of `list`, which also serves as scratch memory until it is filled.
     list_start: u32,
+    /// One word per bucket. At first it holds the bucket's count. The prefix sum replaces the count with the
+    /// bucket's start in `list`, and moving the candidates advances the word to the bucket's end.
     histogram: Shared<u32>,
     /// The candidates, grouped by bucket. Each stores its tie-break preference instead of its index.
     list: SharedItems<W, I>,
@@ -81,6 +84,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     pub unsafe fn carve(memory: SelectMemory, max_selected: u32) -> Self {
         let capacity = max_selected + MAX_RANKED_BY_COUNTING;
         let histogram = Shared::carve(memory.histogram, BUCKETS);
+        // The list has 8 bytes per item. For 64-bit keys, a separate array of indices follows.
         let list = SharedItems::carve(memory.list, memory.list + 8 * capacity, capacity);
         Self { scratch_start: memory.scratch, list_start: memory.list, histogram, list }
     }
@@ -120,6 +124,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             // memory, so this reduction uses the list, which is still empty.
             (_, max_preference) = unsafe { Self::extremes(self.list_start, candidates, preferences) };
         }
+        // The buckets order equal keys by preference, so the map gets preferences in place of indices.
         let bucket_map = UniformBucketMap::for_key_order(
             min_key,
             max_key,
@@ -171,17 +176,18 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     where
         S: ItemSource<W>,
     {
-        // The widest limits will do. With these flags, `try_write` only copies them into its outcome.
+        // With these flags, `try_write` only copies the limits into its outcome, so any valid limits will do.
         let limits = CandidateLimits { min_key: W::BEST, max_key: W::WORST, max_preference: u32::MAX };
-        // Do not pass the `key_index_row`: its addresses would make the block kernels spill more registers.
+        // `|| None` chooses the general way of writing items. The addresses of the faster `key_index_row`
+        // would make the block kernels spill more registers.
         let outcome =
             self.try_write(segment, Flags::SORTED, || None, key_order, candidates, (limits, bucket_map));
         matches!(outcome, BucketSelectOutcome::Written)
     }
 
     /// Makes one attempt at the count, move and write steps. `flags` decides the order of the output and the
-    /// tie-break. `row` returns the [`key_index_row`](Segment::key_index_row) to write through, or `None` to
-    /// use the general way of writing items.
+    /// tie-break. `output_row` returns the segment's [`key_index_row`](Segment::key_index_row), which is a
+    /// faster writer for keys with 32-bit indices, or `None` to use the general way of writing items.
     ///
     /// # Safety
     ///
@@ -192,7 +198,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         &self,
         segment: &Segment<'_, K>,
         flags: Flags,
-        row: impl FnOnce() -> Option<KeyIndexRow<K>>,
+        output_row: impl FnOnce() -> Option<KeyIndexRow<K>>,
         key_order: KeyOrder<K>,
         candidates: &S,
         (CandidateLimits { min_key, max_key, max_preference }, bucket_map): (
@@ -224,14 +230,19 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         block::sync();
 
         begin_stage!("write");
-        let (row, first_ranked) = (row(), if is_sorted { 0 } else { boundary.start });
+        // The slots before `first_ranked_slot` need no ranking, because each slot is also an output offset.
+        let (output_row, first_ranked_slot) = (output_row(), if is_sorted { 0 } else { boundary.start });
         let write = |offset, slot| {
             let index = preference.index_of(self.list.index(slot));
-            segment.write_item(row, (offset, index, self.list.ordered(slot)), key_order);
+            segment.write_item(output_row, (offset, index, self.list.ordered(slot)), key_order);
         };
-        // The threads are taken in reverse order, so that the last ones rank the boundary bucket: they write
-        // the fewest items in the final loop. `opaque` is there only to keep the machine code that was timed.
-        for slot in strided(first_ranked + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS) {
+        // The slots are assigned to the threads in reverse order. The last threads then rank the boundary
+        // bucket, and they are the ones with the least work in the final loop. `opaque` is not needed for
+        // correctness. It remains because removing it changes the machine code with which the benchmarks were
+        // measured.
+        for slot in
+            strided(first_ranked_slot + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS)
+        {
             let ordered = self.list.ordered(slot);
             let bucket = bucket_map.bucket(ordered, self.list.index(slot));
             let start = self.bucket_start(bucket);
@@ -248,7 +259,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             }
             write(offset, slot);
         }
-        strided(thread::index(), first_ranked, THREADS).for_each(|slot| write(slot, slot));
+        strided(thread::index(), first_ranked_slot, THREADS).for_each(|slot| write(slot, slot));
         BucketSelectOutcome::Written
     }
 
@@ -271,7 +282,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             let value = value(ordered, index);
             (min, max) = (min.min(value), max.max(value));
         });
-        let warp_extremes = Shared::carve(scratch_offset, const { extremes_scratch_len(THREADS) });
-        block_extremes::<V, THREADS>(warp_extremes, min, max)
+        let scratch = Shared::carve(scratch_offset, const { extremes_scratch_len(THREADS) });
+        block_extremes::<V, THREADS>(scratch, min, max)
     }
 }

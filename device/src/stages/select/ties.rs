@@ -19,7 +19,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// # Safety
     ///
     /// The conditions of [`write_best`](Self::write_best) apply. In addition, the first attempt must have
-    /// just declined.
+    /// just given up because a bucket was too full.
     #[inline(always)]
     pub unsafe fn write_with_separate_ties<K: Key<Ordered = W>, S>(
         &self,
@@ -48,23 +48,25 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                 max_better_key = max_better_key.max(ordered);
             }
         });
-        // SAFETY: the caller of `carve` guarantees that the launch provides the list. It is free, because the
-        // first attempt declined before it moved any candidate there.
-        let warp_extremes =
-            unsafe { Shared::carve(self.list_start, const { extremes_scratch_len(THREADS) }) };
-        // A single min/max reduction finds both maxima: the largest preference has the smallest complement.
+        // SAFETY: the caller of `carve` guarantees that the launch provides the list. The list is free,
+        // because the first attempt gave up before it moved any candidate there.
+        let scratch = unsafe { Shared::carve(self.list_start, const { extremes_scratch_len(THREADS) }) };
+        // A single min/max reduction finds both maxima, because the largest preference has the smallest
+        // bitwise complement.
         let complement = W::from_shifted(!max_tie_preference, 0);
         // SAFETY: the early return above is uniform across the block, so all threads get here.
         let (complement, max_better_key) =
-            unsafe { block_extremes::<W, THREADS>(warp_extremes, complement, max_better_key) };
-        let (max_preference, ties) = (preference.max_value(), (max_key, !complement.low_u32()));
+            unsafe { block_extremes::<W, THREADS>(scratch, complement, max_better_key) };
+        let (max_preference, tied_key_and_max_preference) =
+            (preference.max_value(), (max_key, !complement.low_u32()));
         let bucket_map = SeparateTiesMap::<W, BUCKETS>::new(
             (min_key, max_better_key),
             key_order,
             max_preference.bit_length(),
-            ties,
+            tied_key_and_max_preference,
         );
         let limits = CandidateLimits { min_key, max_key, max_preference };
+        // `|| None` chooses the general way of writing items.
         // SAFETY: the barrier inside `block_extremes` has followed the clearing of the histogram.
         unsafe { self.try_write(segment, flags, || None, key_order, candidates, (limits, bucket_map)) }
     }
