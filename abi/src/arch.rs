@@ -34,7 +34,8 @@ impl ComputeCapability {
         self.at_least(Self::FIRST_WITH_CLUSTERS)
     }
 
-    /// Returns the limits that NVIDIA documents for this compute capability. See [`DeviceLimits::of`].
+    /// Returns the limits that NVIDIA documents for this compute capability, or `None` if it is not in the
+    /// table of [`DeviceLimits::of`].
     #[must_use]
     pub const fn limits(self) -> Option<DeviceLimits> {
         DeviceLimits::of(self)
@@ -47,7 +48,8 @@ impl fmt::Display for ComputeCapability {
     }
 }
 
-/// The largest cluster width that every GPU with clusters supports without an opt-in.
+/// The largest cluster width (number of blocks per cluster) that every GPU with clusters supports without an
+/// opt-in.
 pub const MAX_PORTABLE_CLUSTER_WIDTH: u32 = 8;
 
 /// The largest cluster width that any GPU supports, with an opt-in to non-portable sizes.
@@ -123,7 +125,7 @@ mod tests {
     use std::string::ToString;
 
     #[test]
-    fn order_is_major_then_minor() {
+    fn ordered_by_major_then_minor_version() {
         let ascending = [(8, 0), (8, 6), (8, 9), (9, 0), (10, 0), (10, 3), (12, 0)];
         for (i, a) in ascending.iter().enumerate() {
             for (j, b) in ascending.iter().enumerate() {
@@ -135,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn text_has_a_point() {
+    fn displays_as_major_dot_minor() {
         assert_eq!(ComputeCapability::new(10, 3).to_string(), "10.3");
     }
 
     #[test]
-    fn limits_per_block() {
+    fn limits_are_as_documented_and_consistent() {
         for (major, minor, kib) in [
             (8, 0, 163),
             (8, 7, 163),

@@ -50,7 +50,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rounding_agrees_with_wide_arithmetic(
+        fn rounding_agrees_with_u128_arithmetic(
             // Small numbers are included because they often divide each other exactly.
             a in prop_oneof![0u64..200, any::<u64>()],
             b in prop_oneof![0u64..=16, any::<u64>()],
@@ -59,11 +59,11 @@ mod tests {
             if b == 0 {
                 prop_assert_eq!((div_floor(a, b), div_ceil(a, b), round_down(a, b), round_up(a, b)), (0, 0, 0, 0));
             } else {
-                let up = wide_a / wide_b + u128::from(wide_a % wide_b != 0);
+                let ceiling = wide_a / wide_b + u128::from(wide_a % wide_b != 0);
                 prop_assert_eq!(u128::from(div_floor(a, b)), wide_a / wide_b);
-                prop_assert_eq!(u128::from(div_ceil(a, b)), up);
+                prop_assert_eq!(u128::from(div_ceil(a, b)), ceiling);
                 prop_assert_eq!(u128::from(round_down(a, b)), wide_a - wide_a % wide_b);
-                prop_assert_eq!(u128::from(round_up(a, b)), (up * wide_b).min(u128::from(u64::MAX)));
+                prop_assert_eq!(u128::from(round_up(a, b)), (ceiling * wide_b).min(u128::from(u64::MAX)));
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! This crate contains only plain data and pure functions, which are `const` wherever the language allows.
 //! The same source is compiled for the host and for NVPTX, so a kernel interprets a launch exactly as the
-//! host planned it.
+//! host planned it. An *engine* is the code that runs a call, either on a GPU or on the CPU.
 //!
 //! | module | subject |
 //! | --- | --- |
@@ -21,8 +21,8 @@
 //!
 //! # What is public
 //!
-//! [`layout`], [`key_order`] and [`requirement`] are public. So are the types that the crate `cluster-topk`
-//! shows in its API. **All other modules are internal**, and may change in any version.
+//! [`layout`], [`key_order`] and [`requirement`] are public. So are the types that appear in the API of the
+//! crate `cluster-topk`. **All other modules are internal**, and may change in any version.
 //!
 //! # Conventions
 //!

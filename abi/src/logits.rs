@@ -1,4 +1,4 @@
-//! Arithmetic on logits that gives the same bits on every engine.
+//! Arithmetic on logits that gives the same bits on the CPU and on every GPU.
 //!
 //! The `exp` functions of CPU and GPU libraries round differently. The functions here use only addition,
 //! multiplication and division, whose results IEEE 754 defines exactly.
@@ -14,8 +14,10 @@ pub const fn logit_from_bits(bits: u32, bytes: u32, is_bf16: bool) -> f32 {
     if is_bf16 {
         return f32::from_bits(bits << 16);
     }
+    // Move the sign, the exponent and the mantissa of the `f16` to their positions in an `f32`.
     let shifted = (bits & 0x8000) << 16 | (bits & 0x7fff) << 13;
     if bits & 0x7c00 == 0x7c00 {
+        // The value is an infinity or a NaN, so all exponent bits must be set.
         f32::from_bits(shifted | 0x7f80_0000)
     } else {
         // The exponent biases of `f16` and `f32` differ by 112. Multiplying by 2^112 corrects the exponent,
@@ -51,8 +53,8 @@ pub const fn from_descending_key(key: u32) -> f32 {
 /// Below this logit, both the sigmoid and the softplus equal e^logit to the precision of an `f32`.
 pub const EXPONENTIAL_TAIL_LOGIT: f32 = -20.0;
 
-/// Returns e^`x` for `x` ≤ 0. The result is 0 if `x` is NaN or at most −87, because subnormal numbers are
-/// slow on some CPUs, and sampling cannot distinguish them from 0.
+/// Returns e^`x` for `x` ≤ 0. The result is 0 if `x` is NaN or at most −87. That avoids subnormal results,
+/// which are slow on some CPUs, and are too small to affect sampling.
 #[must_use]
 #[inline(always)]
 pub const fn exp(x: f32) -> f32 {
@@ -81,16 +83,18 @@ const fn exp_neg_times_2_pow_64(x: f32) -> f32 {
 /// small enough for the result to be a normal number.
 #[inline(always)]
 const fn scaled_exp_neg(x: f32, scale_log2: u32, limit: f32) -> f32 {
-    // Adding this bias rounds to an integer, and leaves that integer plus `scale_log2` in the low bits.
+    // Adding this bias rounds a float to an integer, and leaves that integer plus `scale_log2` in the low
+    // bits.
     let rounding_bias = ((3 << 22) + scale_log2) as f32;
     let rounded = rounding_bias - x * core::f32::consts::LOG2_E;
     let exponent = rounded - rounding_bias;
+    // e^−x = 2^exponent × e^r, where r is the small remainder −x − exponent × ln 2.
     let r = exponent * -LN_2_PARTS.0 - x - exponent * LN_2_PARTS.1;
     // The Taylor series of e^r, for |r| ≤ ln 2 / 2.
-    let tail = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
-    let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * tail)));
-    // There is no early return, because code without branches lets a thread overlap the work on several
-    // logits.
+    let higher_terms = 1.0 / 24.0 + r * (1.0 / 120.0 + r * (1.0 / 720.0 + r * (1.0 / 5040.0)));
+    let series = 1.0 + r * (1.0 + r * (0.5 + r * (1.0 / 6.0 + r * higher_terms)));
+    // Adding to the exponent field multiplies by 2^(exponent + `scale_log2`). There is no early return for a
+    // large `x`, because code without branches lets a thread overlap the work on several logits.
     let result_bits = series.to_bits().wrapping_add(rounded.to_bits() << 23);
     f32::from_bits(if x < limit { result_bits } else { 0 })
 }
@@ -111,13 +115,14 @@ pub const fn sigmoid(logit: f32) -> f32 {
     (if logit >= 0.0 { TWO_POW_64 } else { scaled_exp }) / (TWO_POW_64 + scaled_exp)
 }
 
-/// Returns ln(1 + `x`) for `x` between 0 and 1, using the series of 2 artanh(`x` / (2 + `x`)).
+/// Returns ln(1 + `x`) for `x` between 0 and 1, using the series of 2 artanh(ratio), where the ratio is
+/// `x` / (2 + `x`).
 #[inline(always)]
 const fn ln_1p_series(x: f32) -> f32 {
     let twice_ratio = x / (1.0 + 0.5 * x);
-    let s = 0.25 * twice_ratio * twice_ratio;
-    let tail = 1.0 / 7.0 + s * (1.0 / 9.0 + s * (1.0 / 11.0 + s * (1.0 / 13.0)));
-    twice_ratio + twice_ratio * s * (1.0 / 3.0 + s * (1.0 / 5.0 + s * tail))
+    let square = 0.25 * twice_ratio * twice_ratio;
+    let higher_terms = 1.0 / 7.0 + square * (1.0 / 9.0 + square * (1.0 / 11.0 + square * (1.0 / 13.0)));
+    twice_ratio + twice_ratio * square * (1.0 / 3.0 + square * (1.0 / 5.0 + square * higher_terms))
 }
 
 /// Returns ln `x` for a finite `x` ≥ 1.
@@ -128,7 +133,8 @@ pub const fn ln(x: f32) -> f32 {
     exponent * core::f32::consts::LN_2 + ln_1p_series(fraction)
 }
 
-/// Returns [`ln`] as the sum of two floats. The absolute error is at most 2e-7, however large the result is.
+/// Returns ln `x` as two floats whose sum is more precise than [`ln`]. The absolute error is at most 2e-7,
+/// however large the result is.
 #[must_use]
 #[inline(always)]
 pub const fn ln_as_two_floats(x: f32) -> [f32; 2] {
@@ -155,17 +161,21 @@ const fn exponent_and_fraction(x: f32) -> (f32, f32) {
 #[must_use]
 #[inline(always)]
 pub const fn sqrt_softplus(logit: f32) -> f32 {
-    // For very negative logits the result is e^(logit / 2). It is computed directly, because it stays within
-    // the range of `f32` for logits twice as large as the softplus does.
+    // For very negative logits the result is e^(logit / 2), which is computed directly. Taking the root of
+    // the softplus would not work, because the softplus underflows long before its root does.
     let exponential = exp_neg(if logit < EXPONENTIAL_TAIL_LOGIT { -0.5 * logit } else { logit.abs() });
-    let x = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p_series(exponential);
-    // The fast inverse square root: halving and negating the exponent gives 1 / √x to four bits, and each
-    // step of Newton's method doubles the number of correct bits.
-    let (half_x, mut inverse_root) = (0.5 * x, f32::from_bits(0x5f37_59df - (x.to_bits() >> 1)));
-    inverse_root *= 1.5 - half_x * inverse_root * inverse_root;
-    inverse_root *= 1.5 - half_x * inverse_root * inverse_root;
-    let root = x * inverse_root;
-    let root =
-        if x == f32::INFINITY { x } else { root + root * (0.5 - half_x * inverse_root * inverse_root) };
+    let softplus = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p_series(exponential);
+    // The fast inverse square root: halving and negating the exponent gives 1 / √softplus to four bits, and
+    // each step of Newton's method doubles the number of correct bits.
+    let (half_softplus, mut inverse_root) =
+        (0.5 * softplus, f32::from_bits(0x5f37_59df - (softplus.to_bits() >> 1)));
+    inverse_root *= 1.5 - half_softplus * inverse_root * inverse_root;
+    inverse_root *= 1.5 - half_softplus * inverse_root * inverse_root;
+    let root = softplus * inverse_root;
+    let root = if softplus == f32::INFINITY {
+        softplus
+    } else {
+        root + root * (0.5 - half_softplus * inverse_root * inverse_root)
+    };
     if logit < EXPONENTIAL_TAIL_LOGIT { exponential } else { root }
 }

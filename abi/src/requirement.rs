@@ -1,7 +1,7 @@
-//! The request as plain data: which items are selected, and in what order they are written.
+//! The guarantees that a call asks for: which items are selected, and in what order they are written.
 //!
-//! The typed form that users write lives in the host library; this is what it boils down to, and what the CPU
-//! engine, the planner and the kernel parameter block share.
+//! Users state these guarantees with types of the host library. This module has the equivalent run-time
+//! values, which the CPU engine, the planner and the kernel parameters share.
 
 use core::fmt;
 
@@ -190,16 +190,16 @@ mod tests {
     }
 
     #[test]
-    fn five_pairs_times_four_orderings_are_legal() {
+    fn legal_contracts_are_five_selection_rules_with_any_ordering() {
         let legal: Vec<_> = all_contracts().into_iter().filter(|contract| contract.is_legal()).collect();
         assert_eq!(legal.len(), 20);
-        let pairs: Vec<_> = legal
+        let selection_rules: Vec<_> = legal
             .iter()
             .filter(|contract| contract.ordering == OutputOrdering::Unsorted)
             .map(|contract| std::format!("{} {}", contract.determinism, contract.tie_break))
             .collect();
         assert_eq!(
-            pairs,
+            selection_rules,
             [
                 "not_guaranteed unspecified",
                 "run_to_run unspecified",
@@ -211,24 +211,29 @@ mod tests {
     }
 
     #[test]
-    fn only_the_weakest_pair_needs_no_deterministic_set() {
+    fn every_determinism_guarantee_needs_a_deterministic_set() {
         for contract in all_contracts().into_iter().filter(|contract| contract.is_legal()) {
-            let weakest = contract.determinism == Determinism::NotGuaranteed;
-            assert_eq!(contract.needs_deterministic_set(), !weakest, "{contract}");
-            assert_eq!(contract.effective_tie_break() == TieBreak::Unspecified, weakest, "{contract}");
+            let is_nondeterministic = contract.determinism == Determinism::NotGuaranteed;
+            assert_eq!(contract.needs_deterministic_set(), !is_nondeterministic, "{contract}");
+            assert_eq!(
+                contract.effective_tie_break() == TieBreak::Unspecified,
+                is_nondeterministic,
+                "{contract}"
+            );
         }
         assert!(Contract::DEFAULT.needs_deterministic_set());
     }
 
     #[test]
-    fn orderings_are_sorted_or_stable() {
-        let of = |ordering| Contract { ordering, ..Contract::WEAKEST };
-        let found = OutputOrdering::ALL.map(|ordering| (of(ordering).is_sorted(), of(ordering).is_stable()));
-        assert_eq!(found, [(false, false), (true, false), (true, true), (false, false)]);
+    fn is_sorted_and_is_stable_follow_the_ordering() {
+        let contract = |ordering| Contract { ordering, ..Contract::WEAKEST };
+        let sorted_and_stable = OutputOrdering::ALL
+            .map(|ordering| (contract(ordering).is_sorted(), contract(ordering).is_stable()));
+        assert_eq!(sorted_and_stable, [(false, false), (true, false), (true, true), (false, false)]);
     }
 
     #[test]
-    fn words() {
+    fn display_lists_the_variant_names() {
         assert_eq!(Contract::default().to_string(), "gpu_to_gpu, prefer_smaller_index, stable_sorted");
         assert_eq!(Contract::WEAKEST.to_string(), "not_guaranteed, unspecified, unsorted");
     }

@@ -10,11 +10,11 @@
 //! | a size or `k` above its declared upper bound | that bound |
 //! | a size that extends past the key buffer | the number of keys that remain in the buffer |
 //! | an offset outside the key buffer | the nearest end of the buffer |
-//! | an end that precedes its begin | an empty segment |
+//! | a segment that ends before it begins | an empty segment |
 //! | a `k` above the size or the output pitch | the smaller of the size and the pitch |
 //!
-//! The CPU engine can check these values. It returns an error for a size above its bound, a `k` outside its
-//! bounds, or an offset outside the key buffer.
+//! The CPU engine can read these values, so it reports some of them instead. It returns an error for a size
+//! above its bound, a `k` outside its bounds, or an offset outside the key buffer.
 
 use crate::arith;
 use crate::params::KernelParams;
@@ -92,6 +92,7 @@ pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> Segm
     let buffer_keys = keys_remaining(params.keys_len, 0, stride);
     let begin = arith::min(non_negative(begin), buffer_keys);
     let end = arith::min(non_negative(end), buffer_keys);
+    // Clamping `i64::MAX` yields the declared upper bound of the length.
     let len = arith::min(end.saturating_sub(begin), clamp_to_bound(&params.size, i64::MAX) as u64);
     // The product cannot overflow for a non-empty segment, because its first key is inside the buffer.
     range_or_empty(begin.wrapping_mul(stride), stride, len)

@@ -9,7 +9,8 @@ use core::fmt;
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::ComputeCapability;
 
-/// Maximum segment length of the baseline backend, in keys. It is the size of that backend's largest tile.
+/// Maximum segment length of the baseline backend, in keys. It is the largest number of keys that one of
+/// that backend's blocks holds in its registers.
 pub const BASELINE_MAX_SEGMENT_SIZE: u64 = 16_384;
 
 /// A strategy for running a request on a GPU.
@@ -75,7 +76,7 @@ pub enum UnsupportedRequest {
 
 impl fmt::Display for UnsupportedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const FIRST: ComputeCapability = ComputeCapability::FIRST_WITH_CLUSTERS;
+        const MIN_CC: ComputeCapability = ComputeCapability::FIRST_WITH_CLUSTERS;
         match *self {
             Self::SegmentTooLong { max_segment_size } => write!(
                 f,
@@ -86,7 +87,7 @@ impl fmt::Display for UnsupportedRequest {
                 "the baseline was forced, but it covers {BASELINE_MAX_SEGMENT_SIZE} keys, not {max_segment_size}"
             ),
             Self::ForcedClusterNeedsClusters { .. } => {
-                write!(f, "the cluster backend was forced, which needs compute capability {FIRST}")
+                write!(f, "the cluster backend was forced, which needs compute capability {MIN_CC}")
             }
         }
     }
@@ -101,16 +102,17 @@ impl core::error::Error for UnsupportedRequest {}
 /// | up to [`BASELINE_MAX_SEGMENT_SIZE`] | baseline | baseline |
 /// | longer | grid | cluster |
 ///
-/// The engine departs from this table in two cases:
+/// The GPU engine departs from this table in two cases:
 ///
 /// * It uses the grid backend instead of the cluster backend if that is
 ///   [faster](crate::plan::Planner::choose) and the call provides enough workspace.
-/// * It uses the backend for longer segments instead of the baseline if the call has a workspace, sorts more
-///   items than the baseline's [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and has
-///   segments that are too long for one block to sort whole.
+/// * It uses the second row of the table for a shorter segment if all of these conditions hold: the call has
+///   a workspace, it sorts more items than the baseline's
+///   [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and the segment is too long for one
+///   block to sort all of its keys.
 ///
-/// All backends support every contract, so the contract does not affect the choice. A forced backend is used
-/// if it supports the request, and is never replaced by another backend.
+/// All backends support every [contract](crate::requirement::Contract), so the contract does not affect the
+/// choice. A forced backend is used if it supports the request, and is never replaced by another backend.
 ///
 /// # Errors
 ///
@@ -151,12 +153,12 @@ pub const fn check_all_supported(
     if max_segment_size > MAX_SEGMENT_SIZE {
         return Err(UnsupportedRequest::SegmentTooLong { max_segment_size });
     }
-    let mut rest = ccs;
-    while let [cc, tail @ ..] = rest {
+    let mut unchecked = ccs;
+    while let [cc, tail @ ..] = unchecked {
         if let Err(reason) = select_backend(*cc, max_segment_size, backend) {
             return Err(reason);
         }
-        rest = tail;
+        unchecked = tail;
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! The table of tile sizes. A *tile* is the set of keys that a subwarp, a warp or a block holds in registers.
 //! Each tile size has its own kernel.
 
-/// Passes the table of tile sizes to the macro `$then`. The planner builds [`TILES`](crate::plan::TILES) from
-/// this table, and the device crate generates its entry points from it. Each entry has this form:
+/// Invokes the macro `$then` with the table of tile sizes in brackets, followed by the tokens `$extra`. The
+/// planner builds [`TILES`](crate::plan::TILES) from this table, and the device crate generates its entry
+/// points from it. Each entry has this form:
 ///
 /// ```text
 /// family target "module" "suffix", threads per block:
@@ -10,15 +11,20 @@
 ///     key bits => blocks per SM, … | options: key bits => blocks per SM, …;
 /// ```
 ///
-/// Only the block kernels have `/ groups per thread`, which is the number of delegates that each thread
-/// contributes. The `options` part lists the key widths for which the kernel also has a form that supports
-/// options.
+/// * `family` names the kernel family.
+/// * `target` is always `any`, which means that the kernel does not need clusters.
+/// * One kernel is compiled for each `key bits => blocks per SM`. Its entry point is named after the CUDA
+///   `module`, the key width and the `suffix`. Its registers are limited so that an SM can hold that many
+///   blocks.
+/// * Only the block kernels have `/ groups per thread`. Each thread divides its keys into that many groups,
+///   and the best key of each group is a delegate.
+/// * The `options` part lists the key widths for which the kernel also has a form that supports options.
 ///
 /// For each family and key width, the tiles are listed in ascending size.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! with_tiles {
-    ($then:ident! { $($rest:tt)* }) => {
+    ($then:ident! { $($extra:tt)* }) => {
         $then! {
             [
                 // The suffix is the maximum segment length.
@@ -35,8 +41,8 @@ macro_rules! with_tiles {
                 Warp any "warp" "x32", 128: 32 x 32, 8 => 5, 16 => 6, 32 => 6, 64 => 3
                     | options: 16 => 6, 32 => 6;
 
-                // The suffix is the maximum segment length. The kernels for few segments add their thread
-                // count.
+                // The suffix is the maximum segment length. The last five kernels use more threads for the
+                // same length, which is faster if there are few segments. Their suffix adds the thread count.
                 Block any "block" "x1024", 128: 8 / 1 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
                 Block any "block" "x2048", 128: 16 / 2 x 128, 8 => 7, 16 => 7, 32 => 7, 64 => 5;
                 Block any "block" "x4096", 128: 32 / 4 x 128, 8 => 6, 16 => 6, 32 => 6, 64 => 3;
@@ -48,7 +54,7 @@ macro_rules! with_tiles {
                 BlockOfMoreThreads any "block" "x8192_t1024", 1024: 8 / 2 x 1024, 16 => 1, 32 => 1;
                 BlockOfMoreThreads any "block" "x16384_t1024", 1024: 16 / 4 x 1024, 16 => 1, 32 => 1;
             ]
-            $($rest)*
+            $($extra)*
         }
     };
 }

@@ -31,7 +31,7 @@ pub trait KeyBits: sealed::Sealed + Copy + Ord + Hash + Debug + Send + Sync + 's
     /// Maps the bits of a key to an unsigned integer of the same order.
     fn to_ordered(self, masks: KeyMasks<Self>) -> Self;
 
-    /// The inverse of [`to_ordered`](Self::to_ordered), up to the sign of zero.
+    /// The inverse of [`to_ordered`](Self::to_ordered), except that −0.0 comes back as +0.0.
     fn from_ordered(ordered: Self, masks: KeyMasks<Self>) -> Self;
 
     /// Truncates `wide` to this width.

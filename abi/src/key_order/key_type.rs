@@ -143,6 +143,7 @@ impl KeyType {
     #[must_use]
     pub const fn masks(self) -> KeyMasks<u64> {
         let width = self.width();
+        // `m1` holds the bits to flip in a negative key, and `m2` the bits to flip in every key.
         match self.kind() {
             KeyKind::Unsigned => KeyMasks { m1: 0, m2: 0, negative_zero: 0 },
             KeyKind::Signed => KeyMasks { m1: 0, m2: width.sign_bit(), negative_zero: 0 },

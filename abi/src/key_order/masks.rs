@@ -42,8 +42,8 @@ macro_rules! impl_key_masks {
             #[must_use]
             #[inline(always)]
             pub const fn bits(self, ordered: $unsigned) -> $unsigned {
-                // `ordered` flips the sign bit of every float, so a clear top bit means that the key was
-                // negative.
+                // The mapping flips the sign bit of every float, so a clear top bit in `ordered` means that
+                // the key was negative.
                 ordered ^ ((((!ordered as $signed) >> ($unsigned::BITS - 1)) as $unsigned & self.m1) | self.m2)
             }
         }

@@ -3,8 +3,9 @@
 //! Integers are ordered numerically. Floats follow the IEEE 754 total order, except that −0.0 and +0.0 are
 //! equal: −NaN < −∞ < … < −0.0 = +0.0 < … < +∞ < +NaN, where NaNs are told apart by their bits alone.
 //!
-//! One map turns the bits `x` of any key of `w` bits into an unsigned integer of the same width and the same
-//! order:
+//! One formula maps the bits `x` of any `w`-bit key to its *ordered key*, an unsigned integer of the same
+//! width and the same order. `asr` is an arithmetic shift to the right, so `m1` holds the bits that are
+//! flipped in a negative key, and `m2` the bits that are flipped in every key:
 //!
 //! ```text
 //! y = (x == negative_zero) ? 0 : x
@@ -13,14 +14,13 @@
 //!
 //! | keys | `m1` | `m2` | `negative_zero` |
 //! | --- | --- | --- | --- |
-//! | unsigned | 0 | 0 | 0 (selects 0 for 0: no change) |
-//! | signed | 0 | sign bit | 0 (no change) |
+//! | unsigned | 0 | 0 | 0 (no effect) |
+//! | signed | 0 | sign bit | 0 (no effect) |
 //! | float | all ones | sign bit | sign bit |
 //!
 //! The [masks](KeyMasks) are run-time values, so one kernel per key *width* handles every key type of that
-//! width. The direction does not change the map. It is applied afterwards, by inverting the ordered bits, in
-//! which −0.0 and +0.0 are already equal. Inverting the key's own bits instead would keep the two zeros
-//! apart.
+//! width. The [`Direction`] is applied after this formula, by inverting the bits of the ordered key.
+//! Inverting the bits of the original key instead would be wrong, because −0.0 and +0.0 would then differ.
 
 mod direction;
 mod key_bits;

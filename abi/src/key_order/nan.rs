@@ -41,8 +41,8 @@ impl NanOrder {
     }
 }
 
-/// The order of a call, expressed as unsigned *ranks* of the key's width. The best key has the smallest rank.
-/// All engines and kernels derive the position of NaNs from this type.
+/// The order in which a call prefers its keys. Each key has a *rank*: an unsigned integer of the key's width
+/// that is smaller for a better key. All engines and kernels derive the position of NaNs from this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ranking {
     /// The type of the keys.
@@ -59,23 +59,29 @@ impl Ranking {
     #[must_use]
     pub const fn of(key_type: KeyType, direction: Direction, nans: NanOrder) -> Self {
         let shift = nans.shift(key_type, direction);
+        // Selecting the largest keys reverses the order, so the shift must be negated too.
         let shift = if matches!(direction, Direction::Largest) { shift.wrapping_neg() } else { shift };
         Self { key_type, direction, shift: shift & key_type.width().mask() }
     }
 
-    /// Returns the rank of zero in *offset binary*, in which a key's distance from zero equals the bits of
-    /// its magnitude. −0.0 and +0.0 then have the same rank.
+    /// Returns the rank of the key 0 in *offset binary*. In that encoding, the rank of any other key is this
+    /// rank plus or minus the bits of the key's magnitude, so −0.0 and +0.0 have the same rank.
     ///
-    /// Merging the zeros leaves one rank of a float unused. That rank must be at the end of the range that
-    /// the moved NaNs do not wrap around, because otherwise one NaN would not be moved.
+    /// Floats then leave one rank unused, either the smallest or the largest. The shift moves NaNs across one
+    /// end of the range, so the unused rank is put at the other end. Otherwise the shift would move the
+    /// unused rank instead of one of the NaNs.
     #[must_use]
     pub const fn zero(self) -> u64 {
         let mask = self.key_type.width().mask();
-        let sign = mask / 2 + 1;
-        let middle = if matches!(self.key_type.kind(), KeyKind::Unsigned) { 0 } else { sign };
-        let starts_at_zero =
-            if self.shift == 0 { matches!(self.direction, Direction::Largest) } else { self.shift >= sign };
-        (if starts_at_zero { middle ^ mask } else { middle }).wrapping_add(self.shift) & mask
+        let sign_bit = mask / 2 + 1;
+        let middle = if matches!(self.key_type.kind(), KeyKind::Unsigned) { 0 } else { sign_bit };
+        // A shift with its sign bit set is negative, and so moves the smallest ranks across the lower end.
+        let uses_smallest_rank = if self.shift == 0 {
+            matches!(self.direction, Direction::Largest)
+        } else {
+            self.shift >= sign_bit
+        };
+        (if uses_smallest_rank { middle ^ mask } else { middle }).wrapping_add(self.shift) & mask
     }
 }
 
@@ -101,7 +107,7 @@ mod tests {
     use super::*;
     use std::vec::Vec;
 
-    /// −NaN, −∞, −1, 0, 1, +∞ and +NaN, with the first and the last NaN of each sign.
+    /// −NaN, −∞, −1, 0, 1, +∞ and +NaN in IEEE 754 total order, with the two extreme NaNs of each sign.
     const KEYS: [f32; 9] = [
         f32::from_bits(0xffff_ffff),
         f32::from_bits(0xff80_0001),
@@ -115,31 +121,36 @@ mod tests {
     ];
 
     #[test]
-    fn nans_stand_where_they_should() {
+    fn shift_moves_nans_to_the_requested_end() {
         let masks = super::super::KeyMasks::<u32>::narrowed(KeyType::F32.masks());
-        let order = |nans: NanOrder, direction| {
+        let ascending_indices = |nans: NanOrder, direction| {
             let shift = nans.shift(KeyType::F32, direction) as u32;
-            let mut places: Vec<usize> = (0..KEYS.len()).collect();
-            places.sort_by_key(|&i| masks.ordered(KEYS[i].to_bits()).wrapping_add(shift));
-            places
+            let mut indices: Vec<usize> = (0..KEYS.len()).collect();
+            indices.sort_by_key(|&i| masks.ordered(KEYS[i].to_bits()).wrapping_add(shift));
+            indices
         };
-        let (largest, smallest) = ([2, 3, 4, 5, 6, 7, 8, 0, 1], [7, 8, 0, 1, 2, 3, 4, 5, 6]);
+        let (nans_largest, nans_smallest) = ([2, 3, 4, 5, 6, 7, 8, 0, 1], [7, 8, 0, 1, 2, 3, 4, 5, 6]);
         for direction in Direction::ALL {
-            assert_eq!(order(NanOrder::BySignAndPayload, direction), (0..9).collect::<Vec<_>>());
-            assert_eq!(order(NanOrder::Largest, direction), largest);
-            assert_eq!(order(NanOrder::Smallest, direction), smallest);
+            assert_eq!(ascending_indices(NanOrder::BySignAndPayload, direction), (0..9).collect::<Vec<_>>());
+            assert_eq!(ascending_indices(NanOrder::Largest, direction), nans_largest);
+            assert_eq!(ascending_indices(NanOrder::Smallest, direction), nans_smallest);
         }
-        assert_eq!(order(NanOrder::Last, Direction::Largest), smallest);
-        assert_eq!(order(NanOrder::Last, Direction::Smallest), largest);
+        assert_eq!(ascending_indices(NanOrder::Last, Direction::Largest), nans_smallest);
+        assert_eq!(ascending_indices(NanOrder::Last, Direction::Smallest), nans_largest);
     }
 
     #[test]
-    fn every_nan_is_counted() {
-        let half = |exponent: u32| (0u32..1 << 15).filter(|bits| bits > &exponent).count() as u64;
-        assert_eq!(KeyType::F16.nans_of_a_sign(), half(0x7c00));
-        assert_eq!(KeyType::BF16.nans_of_a_sign(), half(0x7f80));
+    fn nan_count_matches_the_bit_patterns() {
+        let count_16_bit_nans =
+            |infinity_bits: u32| (0u32..1 << 15).filter(|bits| bits > &infinity_bits).count() as u64;
+        assert_eq!(KeyType::F16.nans_of_a_sign(), count_16_bit_nans(0x7c00));
+        assert_eq!(KeyType::BF16.nans_of_a_sign(), count_16_bit_nans(0x7f80));
         assert_eq!(KeyType::F32.nans_of_a_sign(), u64::from(0x7fff_ffffu32 - 0x7f80_0000));
         assert_eq!(KeyType::F64.nans_of_a_sign(), (u64::MAX >> 1) - (0x7ff << 52));
-        assert!(KeyType::ALL.iter().all(|key| (key.nans_of_a_sign() > 0) == (key.kind() == KeyKind::Float)));
+        assert!(
+            KeyType::ALL
+                .iter()
+                .all(|key_type| (key_type.nans_of_a_sign() > 0) == (key_type.kind() == KeyKind::Float))
+        );
     }
 }

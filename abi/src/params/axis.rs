@@ -1,7 +1,9 @@
 //! Addressing of segments that run along one axis of a multi-dimensional array.
 
-/// The strides that locate segments which run along one axis of an array. The array is viewed as having the
-/// shape `[outer, axis, inner]`.
+/// The strides that locate segments which run along one axis of an array.
+///
+/// The array is viewed as having the shape `[outer, axis, inner]`, with one segment for each pair of an outer
+/// and an inner coordinate. For example, the columns of a matrix have the shape `[1, rows, columns]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct AxisStrides {
@@ -53,10 +55,10 @@ mod tests {
     /// The segments run along the middle axis. The input has the shape `[2, 5, 3]`, and the outputs
     /// `[2, 4, 3]`.
     #[test]
-    fn lines_lie_side_by_side() {
+    fn offsets_of_segments_along_the_middle_axis() {
         let axis = AxisStrides { outer_stride: 15, inner_stride: 1, inner_size: 3, reserved: 0 };
-        assert_eq!([0, 1, 2, 3, 5].map(|line| axis.first_key_offset(line)), [0, 1, 2, 15, 17]);
-        assert_eq!([0, 1, 2, 3, 5].map(|line| axis.first_item_offset(line, 4)), [0, 1, 2, 12, 14]);
-        assert_eq!([0, 7].map(|line| AxisStrides::NONE.first_item_offset(line, 4)), [0, 28]);
+        assert_eq!([0, 1, 2, 3, 5].map(|segment| axis.first_key_offset(segment)), [0, 1, 2, 15, 17]);
+        assert_eq!([0, 1, 2, 3, 5].map(|segment| axis.first_item_offset(segment, 4)), [0, 1, 2, 12, 14]);
+        assert_eq!([0, 7].map(|segment| AxisStrides::NONE.first_item_offset(segment, 4)), [0, 28]);
     }
 }

@@ -17,9 +17,11 @@ pub struct Eligibility {
     /// Device address of a packed bitmask, or 0 if there is no mask. Key `i` of a segment may be selected if
     /// bit `i % 32` of word `i / 32` is set in the segment's row of the mask.
     pub mask: u64,
-    /// The rows of the mask. A segment whose row index is negative is not masked.
+    /// The layout of the mask's rows, and which row each segment uses. If a segment's row index is negative,
+    /// the mask does not apply to that segment.
     pub rows: TableRows,
-    /// Number of 32-bit words in a row of the mask. Keys past the end of the row may not be selected.
+    /// Number of 32-bit words in a row of the mask. A key whose bit would be past the end of the row is never
+    /// selected.
     pub words_per_row: u32,
     /// Number of forced keys at the beginning of each segment.
     pub forced_first: u32,
@@ -57,9 +59,9 @@ impl Eligibility {
     pub const fn clip_mask_word(bits: u32, word_index: u32, first: u32, end: u32) -> u32 {
         let word_start = word_index << 5;
         let (first_bit, end_bit) = (first.saturating_sub(word_start), end.saturating_sub(word_start));
-        let from_first = if first_bit < 32 { u32::MAX << first_bit } else { 0 };
-        let below_end = if end_bit < 32 { (1 << end_bit) - 1 } else { u32::MAX };
-        bits & from_first & below_end
+        let bits_from_first = if first_bit < 32 { u32::MAX << first_bit } else { 0 };
+        let bits_below_end = if end_bit < 32 { (1 << end_bit) - 1 } else { u32::MAX };
+        bits & bits_from_first & bits_below_end
     }
 }
 
@@ -71,19 +73,21 @@ impl Eligibility {
 pub struct CollectedKeys {
     /// Device address of the collected keys.
     pub keys: u64,
-    /// Device address of the original index of each collected key, as a `u32`. It is 0 if each key's position
-    /// equals its index.
+    /// Device address of the original index of each collected key, as a `u32`. The address is 0 if each key's
+    /// position among the collected keys equals its original index.
     pub indices: u64,
     /// Device address of two consecutive arrays with one `u64` per segment: first the offsets at which the
-    /// segments' collected keys begin, then the offsets at which they end. It is 0 if no key is dropped.
+    /// segments' collected keys begin, then the offsets at which they end. The address is 0 if no key is
+    /// dropped.
     pub spans: u64,
-    /// Device address of one `u32` per segment: the number of collected keys to select. It is 0 if `spans` is
-    /// 0.
+    /// Device address of one `u32` per segment: the `k` for the selection from the segment's collected keys.
+    /// The address is 0 if `spans` is 0.
     pub ks: u64,
     /// Distance between the collected keys of consecutive segments, in keys.
     ///
-    /// If it is 0, each segment begins at the same offset as in the key buffer, which suits consecutive
-    /// segments. If invalid offsets make such segments overlap, they overwrite each other's collected keys.
+    /// If the pitch is 0, a segment's collected keys begin at the same offset as the segment does in the key
+    /// buffer. That suits segments which follow each other in the key buffer. If invalid offsets make such
+    /// segments overlap, they overwrite each other's collected keys.
     pub pitch: u64,
 }
 
@@ -96,7 +100,7 @@ impl CollectedKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CollectParams {
-    /// The whole call.
+    /// The parameters of the whole call.
     pub call: KernelParams,
     /// The strides of the segments, if they run along an axis.
     pub axis: AxisStrides,
@@ -105,7 +109,8 @@ pub struct CollectParams {
     /// Converts each key to its absolute value before it is rewritten, unless this is [`Magnitude::NONE`].
     pub magnitude: Magnitude,
     /// Device address of one `u32` per block: the number of eligible keys in the block's part of the segment.
-    /// If the address is 0, each block counts the eligible keys before its part by itself.
+    /// An earlier launch writes these counts, from which each block computes where its collected keys go. If
+    /// the address is 0, each block instead counts the eligible keys in the earlier parts itself.
     pub counts: u64,
     /// Number of blocks per segment; at least 1. Each block handles a contiguous part of the segment.
     pub blocks_per_segment: u32,
@@ -118,7 +123,7 @@ pub struct CollectParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WriteItemsParams {
-    /// The whole call.
+    /// The parameters of the whole call.
     pub call: KernelParams,
     /// The strides of the segments, if they run along an axis.
     pub axis: AxisStrides,
@@ -131,14 +136,16 @@ pub struct WriteItemsParams {
     pub selected_pitch: u64,
     /// Log2 of the number of threads per segment.
     pub threads_log2: u32,
-    /// Log2 of the number of consecutive segments that are interleaved across consecutive threads. For
-    /// segments along an axis, this makes adjacent threads write adjacent elements of the output.
+    /// Log2 of the number of consecutive segments whose threads are interleaved, so that adjacent threads
+    /// work on adjacent segments. For segments along an axis, adjacent threads then write adjacent elements
+    /// of the output.
     pub interleaved_segments_log2: u32,
-    /// With [`sorts_in_block`](Self::sorts_in_block), converts each key to its absolute value before it is
-    /// sorted, unless this is [`Magnitude::NONE`].
+    /// Converts each key to its absolute value before it is sorted, unless this is [`Magnitude::NONE`]. It is
+    /// used only if [`sorts_in_block`](Self::sorts_in_block) is set.
     pub magnitude: Magnitude,
-    /// 1 if no selection has run, so that each block sorts its segments itself; otherwise 0. A segment then
-    /// has at most two keys per thread, and one set of interleaved segments takes up exactly one block.
+    /// 1 if no selection kernel has run, so that each block must sort its segments itself; otherwise 0. If it
+    /// is 1, a segment has at most two keys per thread, and each block has exactly
+    /// 2^`interleaved_segments_log2` segments.
     pub sorts_in_block: u32,
     /// Padding; always 0.
     pub reserved: u32,
@@ -149,8 +156,8 @@ impl WriteItemsParams {
     pub const THREADS: u32 = 256;
     /// Number of keys that a block can sort when [`sorts_in_block`](Self::sorts_in_block) is set.
     pub const SORT_SLOTS: u32 = 2 * Self::THREADS;
-    /// Dynamic shared memory of a block that sorts, in bytes: one `u64` per slot, followed by one `u16` per
-    /// slot.
+    /// Dynamic shared memory of a block that sorts, in bytes: a `u64` for each key, followed by a `u16` for
+    /// each key's index.
     pub const SORT_SHARED_BYTES: u32 = 10 * Self::SORT_SLOTS;
 }
 
@@ -159,23 +166,26 @@ mod tests {
     use super::Eligibility;
 
     #[test]
-    fn masks_are_cut_to_the_keys_between_the_ends() {
+    fn clip_mask_word_keeps_only_the_bits_in_range() {
         for (word, first, end) in
             (0..3).flat_map(|w| (0..70).flat_map(move |f| (0..99).map(move |e| (w, f, e))))
         {
-            let found = Eligibility::clip_mask_word(u32::MAX, word, first, end);
+            let clipped = Eligibility::clip_mask_word(u32::MAX, word, first, end);
             let expected = (0..32).filter(|bit| (first..end).contains(&(32 * word + bit)));
-            assert_eq!(found, expected.fold(0, |bits, bit| bits | 1 << bit), "{word} {first} {end}");
+            assert_eq!(clipped, expected.fold(0, |bits, bit| bits | 1 << bit), "{word} {first} {end}");
         }
         assert_eq!(Eligibility::clip_mask_word(0b1010, 0, 2, 9), 0b1000);
     }
 
     #[test]
-    fn ends_share_the_keys() {
-        let of = |first, forced_last, len| {
-            Eligibility { forced_first: first, forced_last, ..Eligibility::ALL }.forced_counts(len)
+    fn forced_counts_never_exceed_the_segment_length() {
+        let counts = |forced_first, forced_last, len| {
+            Eligibility { forced_first, forced_last, ..Eligibility::ALL }.forced_counts(len)
         };
-        assert_eq!([of(2, 3, 9), of(2, 3, 4), of(2, 3, 1), of(2, 3, 0)], [(2, 3), (2, 2), (1, 0), (0, 0)]);
-        assert_eq!(of(u32::MAX, u32::MAX, 7), (7, 0));
+        assert_eq!(
+            [counts(2, 3, 9), counts(2, 3, 4), counts(2, 3, 1), counts(2, 3, 0)],
+            [(2, 3), (2, 2), (1, 0), (0, 0)]
+        );
+        assert_eq!(counts(u32::MAX, u32::MAX, 7), (7, 0));
     }
 }

@@ -1,4 +1,8 @@
 //! The values that the host precomputes for the fast path of the serving kernel.
+//!
+//! A *short* row fits in the registers of its block or cluster. A *long* row does not, so it is *streamed*:
+//! each warp reads one *chunk* at a time into its *ring*, a double buffer in shared memory, and keeps only
+//! the candidates. A *split* row is a long row that several blocks of a divided launch share.
 
 use super::{
     Flags, IndexMap, KernelParams, RowAssignment, ScalarArray, ScalarForm, ServingPlan, StartMode, ValueKind,
@@ -13,13 +17,14 @@ use crate::sanitize;
 /// by a page table. The output indices and all integer arrays in device memory must have 32 or 64 bits.
 ///
 /// Some fields duplicate [`KernelParams`], so that the fast path reads two or three lines of the constant
-/// cache instead of eight. The order of the fields matters: the first 112 bytes take two lines, and are all
-/// that a short row needs with [direct addressing](FastPathFlags::DIRECT_ADDRESSING).
+/// cache instead of eight. The order of the fields matters: with
+/// [direct addressing](FastPathFlags::DIRECT_ADDRESSING), a short row needs only the first 112 bytes, which
+/// take two lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct FastPathParams {
-    /// Number of items per output row. It is 0 if the launch skips the fast path, and then only
-    /// [`FastPathFlags::ASSIGNED_BY_LENGTH`] is meaningful.
+    /// Number of items per output row. It is 0 if the launch skips the fast path. In that case, the only
+    /// valid part of this struct is the flag [`FastPathFlags::ASSIGNED_BY_LENGTH`].
     pub k: u32,
     /// Upper bound on the number of keys in a row.
     pub max_len: u32,
@@ -31,8 +36,8 @@ pub struct FastPathParams {
     pub early_load_len: u32,
     /// Number of consecutive rows that share one length. See [`KernelParams::next_n`].
     pub next_n: u32,
-    /// 2^31 / `next_n`, rounded up. The kernel multiplies by it, because a division would delay the load of
-    /// the row's length.
+    /// 2^31 / `next_n`, rounded up. The kernel multiplies by this reciprocal, because a division would delay
+    /// the load of the row's length.
     pub next_n_reciprocal: u32,
     /// Device address of the keys.
     pub keys: u64,
@@ -47,7 +52,8 @@ pub struct FastPathParams {
     pub indices_out: u64,
     /// Distance between consecutive rows of each output, in elements.
     pub out_pitch: u64,
-    /// Device address of the output for untranslated indices, or 0 if they are not written.
+    /// Device address of the output for the indices without the offset or the page table applied, or 0 if
+    /// they are not written.
     pub raw_indices_out: u64,
     /// Device address of the output keys, or 0 if they are not written.
     pub keys_out: u64,
@@ -67,8 +73,8 @@ pub struct FastPathParams {
     /// Device address of the *starts*, which give the offset of each segment within its row; 0 if there are
     /// none.
     pub starts: u64,
-    /// Number of keys in the key buffer. The kernel needs it because a start can move a row past the buffer's
-    /// end.
+    /// Number of keys in the key buffer. The kernel needs this length because a segment with a large start
+    /// could extend past the end of the buffer.
     pub keys_len: u64,
     /// `1 << 31` if the starts are signed, otherwise 0.
     pub start_sign_mask: u32,
@@ -92,37 +98,38 @@ pub struct FastPathParams {
 pub struct LongRowParams {
     /// Number of warps that stream keys. If it is 0, long rows are left to the general path.
     pub streaming_warps: u32,
-    /// Maximum number of candidates that a block can store while it streams. The warps' ring buffers follow
-    /// the candidates in shared memory.
+    /// Maximum number of candidates that a block can store while it streams. The warps' rings follow the
+    /// candidates in shared memory.
     pub candidate_capacity: u32,
-    /// A row that a single block streams is sampled at one in this many keys.
+    /// If a single block streams a row, the sample takes one in every `sample_step` keys.
     pub sample_step: u32,
-    /// A row that several blocks stream is sampled at one in this many keys.
+    /// If several blocks stream a row, the sample takes one in every `multi_block_sample_step` keys.
     pub multi_block_sample_step: u32,
-    /// A block with up to this many keys uses a bitmap to put its items in index order. The bitmap overlays
-    /// the ring buffers.
+    /// A block with up to this many keys puts its items in index order by setting their bits in a bitmap. The
+    /// bitmap reuses the memory of the rings.
     pub bitmap_capacity: u32,
 }
 
 impl LongRowParams {
-    /// Maximum number of keys in a bitmap. Its prefix sums are computed by 32 warps, which take 128 words
-    /// each.
+    /// Maximum number of keys in the bitmap. The prefix sums of its bit counts are computed by 32 warps, each
+    /// of which handles 128 words of 32 bits.
     pub const MAX_BITMAP_KEYS: u32 = 32 * 128 * 32;
 
-    /// Number of warps of a block that read adjacent chunks of a split row. The page table entries for those
-    /// chunks then share a cache line. Otherwise the row's last block would load a separate line for each
-    /// item.
+    /// Number of warps in a *team*: the warps of a block that read adjacent chunks of a split row. The page
+    /// table entries for adjacent chunks share a cache line. Without teams, the block that writes the row's
+    /// output would load a separate line for each item.
     pub const WARPS_PER_TEAM: u32 = 4;
 
     fn from_plan(plan: &ServingPlan) -> Self {
         let candidate_capacity = plan.candidate_capacity();
+        // In a divided launch, only whole teams stream.
         let leftover_warps = if plan.assignment == RowAssignment::Divided {
             plan.streaming_warps % Self::WARPS_PER_TEAM
         } else {
             0
         };
-        // The bitmap must fit in the rings. Each of its words also needs a 4-byte prefix sum, and a
-        // candidate's slot holds two of those.
+        // The bitmap must fit in the rings. Each word of the bitmap also needs a 4-byte prefix sum, and these
+        // sums must fit in the candidates' 8-byte slots.
         let bitmap_words =
             (plan.streaming_warps * ServingPlan::RING_BYTES / 4).min(2 * candidate_capacity) / 128 * 128;
         Self {
@@ -149,13 +156,13 @@ bitflags::bitflags! {
         const PREFER_LARGER_INDEX = Flags::PREFER_LARGER_INDEX.bits();
         /// The indices are translated by a page table.
         const PAGE_TABLE = 1 << 3;
-        /// The outputs are anything other than exactly one array of 32-bit indices.
+        /// Clear only if the single output is an array of 32-bit indices.
         const EXTRA_OUTPUTS = 1 << 4;
         /// The rows have [starts](FastPathParams::starts()) in device memory.
         const STARTS = 1 << 5;
         /// The lengths are end positions. See [`Flags::LENGTHS_ARE_ENDS`].
         const LENGTHS_ARE_ENDS = 1 << 6;
-        /// The page table has a row map.
+        /// The page table has a [row map](FastPathParams::row_map()).
         const ROW_MAP = 1 << 7;
         /// The pages are so small that the keys in a block's registers may span more pages than the block has
         /// threads.
@@ -163,9 +170,9 @@ bitflags::bitflags! {
         /// The rows that a block handles depend on their lengths: the [`RowAssignment`] is not
         /// `ByBlockIndex`.
         const ASSIGNED_BY_LENGTH = 1 << 9;
-        /// The address of a row follows from the block index alone: `ASSIGNED_BY_LENGTH`, `STARTS` and
-        /// `ROW_MAP` are all clear. If [`UNALIGNED`](Self::UNALIGNED) is set,
-        /// [`table`](FastPathParams::table) is also 0.
+        /// The address of a row follows from the block index alone, because `ASSIGNED_BY_LENGTH`, `STARTS`
+        /// and `ROW_MAP` are all clear. A call with [`UNALIGNED`](Self::UNALIGNED) rows gets this flag only
+        /// if it has neither a page table nor index offsets in device memory.
         const DIRECT_ADDRESSING = 1 << 10;
         /// The output indices have 32 bits.
         const NARROW_INDICES = 1 << 11;
@@ -195,7 +202,7 @@ bitflags::bitflags! {
         const SORTED = 1 << 22;
         /// The selected keys are written.
         const WRITE_KEYS = 1 << 23;
-        /// The untranslated indices are written.
+        /// The indices are also written without the offset or the page table applied.
         const WRITE_RAW_INDICES = 1 << 24;
         /// The lengths are signed. This flag is bit 31, so that it can be used directly as their sign mask.
         const SIGNED_LENGTHS = 1 << 31;
@@ -207,8 +214,8 @@ impl FastPathParams {
     pub const KEYS_PER_THREAD: u32 = 16;
     /// Number of histogram buckets for a short row.
     pub const BUCKETS: u32 = 1024;
-    /// Maximum number of keys in the splitter (the bucket that contains the k-th key) that are ranked
-    /// directly. Ranking more keys would take longer than another pass.
+    /// The keys in the bucket that contains the k-th key are ranked by comparing them with each other, if
+    /// there are at most this many. Ranking more keys would take longer than another pass.
     pub const MAX_RANKED_KEYS: u32 = 256;
 
     /// Returns the fast path's parameters for `call`.
@@ -226,6 +233,7 @@ impl FastPathParams {
         let k = sanitize::output_row_len(call, call.k.immediate);
         let options = &call.options;
         let IndexMap { offset, pages } = options.index_map;
+        // A page size of 0, which means that there is no page table, gives 31.
         let page_shift = pages.page_size.trailing_zeros().min(31);
         flags |= key_flags(call) | output_flags(call) | arrays.flags();
         // In an unaligned row, a block's keys may start in the middle of a page, and so span one page more.
@@ -239,6 +247,7 @@ impl FastPathParams {
 
         let fill_len = if call.flags.contains(Flags::FILL) { options.fill_len.max(k.into()) } else { 0 };
         let max_len = call.size.max as u32;
+        // Without a page table, a row has one entry if there is an array of offsets, and otherwise none.
         let entries_per_row = match pages.page_size {
             0 => (offset.form == ScalarForm::DeferredSequence).into(),
             _ => pages.rows.pitch as u32,
@@ -280,8 +289,8 @@ impl FastPathParams {
         }
     }
 
-    /// Returns a copy with all fields for starts cleared. A kernel calls this when it knows that there are no
-    /// starts, so that the compiler can remove the code for them.
+    /// Returns a copy with all fields for starts cleared. A kernel calls this where it knows that there are
+    /// no starts, so that the compiler can remove the code that handles them.
     #[must_use]
     #[inline(always)]
     pub fn without_starts(self) -> Self {
@@ -338,11 +347,12 @@ impl FastPathParams {
         self.flags.contains(wide_flag) as u32
     }
 
-    /// Returns the index of the length that applies to `row`, and the number of keys by which the row is
-    /// shorter than that length. See [`KernelParams::next_n`].
+    /// Returns the index in the lengths of the length that applies to `row`, and the row's *deficit*: the
+    /// number of keys by which the row is shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32) -> (u32, u32) {
+        // This is `row / next_n`.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * self.next_n - 1 - row)
     }
@@ -427,10 +437,11 @@ fn has_starts(call: &KernelParams) -> bool {
     call.offsets.form != ScalarForm::Immediate
 }
 
-/// Returns the offset just past the last row, in keys, assuming that it has the maximum length and no start.
+/// Returns the offset just past the last row, in keys, assuming that the row has the maximum length and
+/// that there are no starts.
 fn end_of_last_row(call: &KernelParams) -> u64 {
-    let last_row = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
-    last_row.saturating_add(call.size.max as u64)
+    let last_row_offset = call.segment_stride.saturating_mul(call.num_segments.saturating_sub(1).into());
+    last_row_offset.saturating_add(call.size.max as u64)
 }
 
 fn keys_per_vector(call: &KernelParams) -> u64 {

@@ -25,9 +25,9 @@ bitflags! {
         /// If a segment yields fewer than `k` items, its output row is padded to `k` with the fill key and
         /// the fill value or index.
         const FILL = 1 << 6;
-        /// The host knows and has checked the size and `k`, so the kernel has nothing to
-        /// [sanitise](crate::sanitize). The segments are strided rows within the key buffer, the size and `k`
-        /// are immediates, and `k` is at most the output pitch.
+        /// The host has checked all sizes and `k`, so the kernel need not [sanitise](crate::sanitize) them.
+        /// The segments are strided rows within the key buffer, the size and `k` are immediates, and `k` is
+        /// at most the output pitch.
         const HOST_CHECKED = 1 << 7;
         /// Like `HOST_CHECKED`, except that the sizes are an array of 32-bit integers in device memory. The
         /// host has checked that every row would be within the key buffer even if it had the maximum size.
@@ -42,7 +42,7 @@ bitflags! {
         const LENGTHS_ARE_ENDS = 1 << 11;
         /// Keys are compared by their [absolute values](crate::key_order::Magnitude). The only selection
         /// kernels that support this flag are the network, grid and serving kernels. For the serving kernel,
-        /// the host encodes it in the [`WordKeyOrder`](super::WordKeyOrder).
+        /// the host encodes the flag in the [`WordKeyOrder`](super::WordKeyOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }

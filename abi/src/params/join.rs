@@ -2,17 +2,18 @@
 
 use super::{Eligibility, ScalarSource, ScalarType};
 
-/// Parameters of the kernel `join_lists`, which concatenates a query's items from several lists into one row.
+/// Parameters of the kernel `join_lists`, which concatenates several top-k results so that they can be
+/// merged. Each result is a *list*, which has one row per *query*. The kernel writes one output row per
+/// query.
 ///
-/// The input *slots* of a query are its prior items, followed by its entries in each list. A slot may be
-/// empty, and empty slots are dropped. The slots are divided into *spans*, and each span is copied by one
-/// *team* of threads. If a query has several spans, a second launch closes the gaps that empty slots have
-/// left between the spans.
+/// The input *slots* of a query are its *prior items* (the result of an earlier merge, if any), followed by
+/// its row of each list. A slot may be empty, and empty slots are dropped. The slots are divided into
+/// *spans*, and each span is copied by one *team* of threads. If a query has several spans, a second launch
+/// closes the gaps that empty slots have left between the spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct JoinParams {
-    /// Device address of the keys of the prior items, which precede all lists. Each query has `prior_len` of
-    /// them.
+    /// Device address of the keys of the prior items: `prior_len` keys per query.
     pub prior_keys: u64,
     /// Device address of the ids of the prior items: one `i64` per key.
     pub prior_ids: u64,
@@ -29,10 +30,10 @@ pub struct JoinParams {
     pub table_len: u64,
     /// Distance between consecutive rows of the lookup table, in elements.
     pub table_pitch: u64,
-    /// The offset that is added to the ids of each list. It is used only if there is no lookup table.
+    /// One offset per list, which is added to that list's ids. It is used only if there is no lookup table.
     pub offsets: ScalarSource,
-    /// Device address of the output keys. Each query has a row of `prior_len + list_count * list_len` keys,
-    /// which is at most 2^31 − 1.
+    /// Device address of the output keys. Each query has a row of `prior_len + list_count * list_len` keys.
+    /// That length must not exceed 2^31 − 1.
     pub row_keys: u64,
     /// Device address of the output ids: one `i64` per output key.
     pub row_ids: u64,
@@ -60,7 +61,7 @@ pub struct JoinParams {
 }
 
 impl JoinParams {
-    /// The id that marks an empty slot in the results and among the prior items.
+    /// The id that marks an empty slot in the result of a merge, and so also among the prior items.
     pub const NO_ID: i64 = -1;
     /// Threads per block.
     pub const THREADS: u32 = 256;
@@ -133,8 +134,8 @@ impl JoinTeams {
     }
 }
 
-/// Parameters of the kernel that builds a bitmask from the ids of a chunk of keys. The mask excludes the keys
-/// whose id is [`JoinParams::NO_ID`], so that no empty slot is selected.
+/// Parameters of the kernel that builds a bitmask from the ids of a chunk of keys that is about to be merged.
+/// The mask excludes the keys whose id is [`JoinParams::NO_ID`], so that no empty slot is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct IdMaskParams {
@@ -161,18 +162,19 @@ mod tests {
     use super::JoinTeams;
 
     #[test]
-    fn teams_fit_their_queries() {
-        let of = |queries, places| {
-            let teams = JoinTeams::new(queries, places, 132);
+    fn team_layout_matches_expected_values() {
+        // Returns (threads per team, spans, slots per span, blocks) for a GPU with 132 SMs.
+        let layout = |queries, slots| {
+            let teams = JoinTeams::new(queries, slots, 132);
             (1 << teams.threads_log2, teams.spans, teams.slots_per_span, teams.blocks(queries))
         };
-        assert_eq!(of(3, 0), (1, 1, 0, 1));
-        assert_eq!(of(64, 8), (8, 1, 8, 2));
-        assert_eq!(of(1 << 21, 8), (2, 1, 8, 1 << 14));
-        assert_eq!(of(4, 2048), (256, 1, 2048, 4));
-        assert_eq!(of(4, 2049), (256, 3, 1024, 12));
-        assert_eq!(of(4, 1 << 19), (256, 86, 6144, 344));
-        assert_eq!(of(199, 1 << 19), (256, 1, 1 << 19, 199));
-        assert_eq!(of(1, i32::MAX as u32), (256, 396, 5296 << 10, 396));
+        assert_eq!(layout(3, 0), (1, 1, 0, 1));
+        assert_eq!(layout(64, 8), (8, 1, 8, 2));
+        assert_eq!(layout(1 << 21, 8), (2, 1, 8, 1 << 14));
+        assert_eq!(layout(4, 2048), (256, 1, 2048, 4));
+        assert_eq!(layout(4, 2049), (256, 3, 1024, 12));
+        assert_eq!(layout(4, 1 << 19), (256, 86, 6144, 344));
+        assert_eq!(layout(199, 1 << 19), (256, 1, 1 << 19, 199));
+        assert_eq!(layout(1, i32::MAX as u32), (256, 396, 5296 << 10, 396));
     }
 }

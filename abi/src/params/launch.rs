@@ -7,32 +7,35 @@
 pub struct LaunchParams {
     /// Device address of the kernel's part of the workspace, aligned to 16 bytes.
     pub workspace: u64,
-    /// Number of groups of blocks. Each segment has one group.
+    /// Number of *groups*. A group consists of the blocks that work on one segment.
     pub groups: u32,
     /// Number of blocks that are launched per group; at least 1. Fewer blocks take part if they are not all
     /// resident at the same time.
     pub members: u32,
     /// Maximum number of candidates in a block's list.
     pub candidate_capacity: u32,
-    /// Maximum number of selected items that a block can hold in shared memory, to sort them or to write them
-    /// from a list; 0 if it does neither.
+    /// Maximum number of selected items that a block can list in shared memory before it sorts or writes
+    /// them. It is 0 if the block writes its items directly.
     pub list_capacity: u32,
     /// Threads per block, for the sort kernels whose block size is not fixed at compile time.
     pub threads: u32,
-    /// Bytes of shared memory that a block uses for selection; a multiple of 16. The cluster's
-    /// [candidate lists](crate::policy::ClusterLists) start at this offset.
+    /// Bytes of shared memory that a block uses for selection; a multiple of 16. In the cluster version of
+    /// gather, the [candidate lists](crate::policy::ClusterLists) start at this offset.
     pub selection_smem_bytes: u32,
     /// For the warp kernels: bytes of shared memory per warp, a multiple of 16.
     pub smem_bytes_per_warp: u32,
-    /// For the grid kernel: 1 to partition each segment straight away, or 0 to try a filter first. Both
-    /// settings are correct for every call, because a filter that fails falls back to the partition.
+    /// For the grid kernel: 1 to partition each segment around its k-th key straight away, or 0 to first try
+    /// filtering the keys with a bound from a sample. Both settings are correct for every call, because the
+    /// kernel falls back to the partition if the filter fails.
     pub always_partitions: u32,
-    /// For cluster radix: the number of chunks that [fit](crate::layout) in a block's shared memory.
+    /// For cluster radix: the number of *chunks*, the fixed-size pieces in which keys are loaded, that
+    /// [fit](crate::layout) in a block's shared memory.
     pub stages: u32,
     /// For cluster radix: a single block handles segments of up to this many keys, if they fit in its shared
     /// memory.
     pub single_block_max_seg_size: u32,
-    /// For cluster radix: the number of chunks that a block must own to take part; at least 1.
+    /// For cluster radix: a segment is shared by only as many blocks as can get this many chunks each; at
+    /// least 1.
     pub min_chunks_per_block: u32,
 }
 

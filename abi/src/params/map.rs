@@ -11,7 +11,8 @@ use super::{KernelParams, ScalarForm, ScalarSource, ScalarType, TableRows};
 pub struct PageTable {
     /// Device address of the entries, aligned to their type.
     pub address: u64,
-    /// The rows of the table. Their pitch is at least 1, and a negative row index is clamped to 0.
+    /// The layout of the table's rows, and which row each segment uses. The pitch is at least 1, and a
+    /// negative row index is clamped to 0.
     pub rows: TableRows,
     /// Number of keys per page; 0 if there is no table.
     pub page_size: u32,
@@ -31,8 +32,8 @@ impl PageTable {
         reserved: [0; 3],
     };
 
-    /// Returns the page that contains `index`, and the offset within that page. The page is clamped to a
-    /// table row of `pages` entries.
+    /// Returns the page that contains `index`, and the offset within that page. A row of the table has
+    /// `pages` entries, so the page is clamped to `pages − 1`.
     #[must_use]
     #[inline(always)]
     pub fn page_and_offset(pages: u64, page_size: u32, index: i64) -> (u64, u32) {
@@ -81,7 +82,7 @@ impl IndexMap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct MapIndicesParams {
-    /// The call, whose output holds indices.
+    /// The parameters of the whole call. The kernel translates the indices in the call's output in place.
     pub call: KernelParams,
     /// Log2 of the number of threads per segment.
     pub threads_log2: u32,
@@ -94,11 +95,11 @@ mod tests {
     use super::PageTable;
 
     #[test]
-    fn indices_lead_to_pages() {
+    fn translate_looks_up_pages_and_clamps_to_the_row() {
         let row = [7i64, 2, 5];
         let translate = |index| PageTable::translate(3, 10, index, |page| row[page as usize]);
         assert_eq!([0, 9, 10, 29].map(translate), [70, 79, 20, 59]);
-        // Outside the row: the first key, and a key of the last page.
+        // A negative index is treated as 0, and an index past the end uses the entry of the last page.
         assert_eq!([-1, i64::MIN, 30, 47].map(translate), [70, 70, 50, 57]);
         assert_eq!(PageTable::translate(1, 3, 1, |_| i64::MAX), i64::MAX.wrapping_mul(3).wrapping_add(1));
     }

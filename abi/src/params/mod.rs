@@ -5,7 +5,15 @@
 //! such an array to local memory. Device addresses are plain integers, because neither the host nor the
 //! device may dereference the other's pointers.
 //!
-//! A *plain* kernel is a selection kernel that is compiled without support for [`Options`].
+//! # Terms
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | immediate | a value that the host knows, and so passes in the parameters instead of in device memory |
+//! | size, length | the number of keys in a segment |
+//! | start | the offset of a segment's first key within its row |
+//! | payload | a value of the caller's that belongs to a key, and is output if the key is selected |
+//! | plain kernel | a selection kernel that is compiled without support for [`Options`] |
 //!
 //! # Where a key is stored
 //!
@@ -18,15 +26,17 @@
 //!
 //! The key's payload is the element with the same index in the value buffer.
 //!
-//! | batch | form |
+//! | batch | [`SegmentForm`] |
 //! | --- | --- |
 //! | rows of a fixed length | `Strided`, with an immediate size |
 //! | padded rows | `Strided`, with an array of sizes |
 //! | ragged rows | `Offsets` |
 //! | segments given by their begin and end | `Windows` |
 //!
-//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output. Segments that run
-//! along an axis of a multi-dimensional array are described by [`AxisStrides`] instead.
+//! Item `j` of segment `s` is written to element `s * output_pitch + j` of each output.
+//!
+//! These formulas do not apply to segments that run along an axis of a multi-dimensional array. See
+//! [`AxisStrides`] for those.
 
 mod axis;
 mod eligible;
@@ -122,8 +132,8 @@ pub struct KernelParams {
     /// Distance between consecutive rows of the key buffer, in elements. Only [`SegmentForm::Strided`] uses
     /// it.
     pub segment_stride: u64,
-    /// Distance between consecutive keys of a segment, in elements; at least 1. Bulk copies require exactly
-    /// 1.
+    /// Distance between consecutive keys of a segment, in elements; at least 1. A kernel can load the keys
+    /// with `cp.async.bulk` only if the distance is 1.
     pub key_element_stride: u64,
 
     /// The key that pads an output row if [`Flags::FILL`] is set, stored in the low bits.
@@ -135,8 +145,8 @@ pub struct KernelParams {
     /// The index that pads an output row if [`Flags::FILL`] is set. It is truncated to the index type.
     pub fill_index: i64,
 
-    /// The masks that map a key, or its magnitude, to an unsigned integer of the same order. They are stored
-    /// in the low bits.
+    /// The masks that map a key, or its magnitude, to an unsigned integer of the same order. Each mask is
+    /// stored in the low bits of its `u64`.
     pub key_masks: KeyMasks<u64>,
     /// An offset that moves the NaNs of one sign to the opposite end of the order. It is added to a key after
     /// [`key_masks`](Self::key_masks) and the direction have been applied, and wraps around at the key width.
@@ -152,10 +162,10 @@ pub struct KernelParams {
     ///
     /// * [`SegmentForm::Strided`]: the start of each segment within its row, or an immediate 0.
     /// * [`SegmentForm::Offsets`]: a non-decreasing array of `num_segments + 1` offsets.
-    /// * [`SegmentForm::Windows`]: the begin of each segment.
+    /// * [`SegmentForm::Windows`]: an array with the offset of each segment's first key.
     pub offsets: ScalarSource,
 
-    /// Number of segments: at most 2^31 − 1 divided by the cluster width.
+    /// Number of segments. Multiplied by the number of blocks per cluster, it must not exceed 2^31 − 1.
     pub num_segments: u32,
     /// The boolean settings of the call.
     pub flags: Flags,
@@ -167,9 +177,9 @@ pub struct KernelParams {
     pub segment_form: SegmentForm,
     /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordKeyOrder`].
     pub key_type: KeyType,
-    /// Number of consecutive strided rows that share one element of [`size`](Self::size); at least 1. The
-    /// element is the length of the last of these rows, and each row is one key longer than the previous one.
-    /// Plain kernels ignore this field.
+    /// Number of consecutive strided rows that share one element of [`size`](Self::size), as the rows of one
+    /// request do in speculative decoding; at least 1. The element is the length of the last of these rows,
+    /// and each row is one key longer than the previous one. Plain kernels ignore this field.
     pub next_n: u32,
     /// The planner's settings for this launch.
     pub launch: LaunchParams,
@@ -212,8 +222,8 @@ impl KernelParams {
         }
     }
 
-    /// Sets the order of NaNs, and the bits of the key that is never selected. A `skipped_key` of 0 skips no
-    /// key.
+    /// Sets the order of NaNs, and the key that must never be selected. `skipped_key` holds the bits of that
+    /// key, or 0 if every key may be selected.
     pub const fn set_order(&mut self, nans: NanOrder, skipped_key: u64) {
         let (key_type, direction) = (self.key_type, self.flags.direction());
         self.key_shift = Ranking::of(key_type, direction, nans).shift;
@@ -223,13 +233,15 @@ impl KernelParams {
     /// Makes the call compare keys by their absolute values.
     pub const fn set_by_magnitude(&mut self) {
         self.flags = self.flags.union(Flags::BY_MAGNITUDE);
+        // The absolute values of a signed integer type are ordered as unsigned integers.
         self.key_masks = self.key_type.of_magnitudes().masks();
     }
 
     /// Returns the parameters for a selection kernel that applies the options itself.
     ///
-    /// If the call has a [`KeyRewrite`], the rewritten keys already encode the key type, the direction and
-    /// the order of NaNs. The kernel is then told to select the smallest unsigned integers.
+    /// If the call has a [`KeyRewrite`], the kernel rewrites each key as an unsigned integer that already
+    /// reflects the key type, the direction and the order of NaNs. The returned parameters therefore ask for
+    /// the smallest unsigned integers.
     #[must_use]
     pub const fn with_options(mut self) -> Self {
         self.flags = self.flags.union(Flags::FUSED_OPTIONS);
@@ -241,7 +253,7 @@ impl KernelParams {
     }
 }
 
-// Host and device code are compiled separately, but both targets use the same layout for a `repr(C)` struct
-// of integers.
+// The host and the device code are compiled separately, but both targets use the same layout for a `repr(C)`
+// struct of integers.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
 const_assert_eq!(size_of::<KernelParams>(), 616);

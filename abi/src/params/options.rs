@@ -9,12 +9,12 @@ use crate::key_order::{Direction, KeyMasks, KeyType};
 pub struct Options {
     /// Which keys may be selected.
     pub eligibility: Eligibility,
-    /// How the keys are transformed before they are compared, if the call skips a key.
+    /// How the keys are transformed before they are compared, if the call must never select −∞.
     pub rewrite: KeyRewrite,
     /// How the selected indices are translated before they are written.
     pub index_map: IndexMap,
-    /// Device address of the output for untranslated indices, or 0. It has the same layout as the output for
-    /// translated indices.
+    /// Device address of an extra output that receives the indices before `index_map` is applied, or 0. It
+    /// has the same layout as the output for the translated indices.
     pub raw_indices: u64,
     /// Device address of one `u32` per segment that receives the number of selected items, or 0.
     pub item_counts: u64,
@@ -25,7 +25,7 @@ pub struct Options {
     /// 0.
     pub better_counts: u64,
     /// Device address of one `u32` per segment that receives the number of keys equal to the k-th key, or 0.
-    /// The count includes the k-th key itself. It is always written by a separate kernel, after the
+    /// The count includes the k-th key itself. This output is always written by a separate kernel, after the
     /// selection.
     pub tie_counts: u64,
     /// With [`Flags::FILL`](super::Flags::FILL), an output row is padded to this length or to its `k`,
@@ -52,7 +52,8 @@ impl Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct TableRows {
-    /// The row that each segment uses. If this is an immediate, segment `s` uses row `s`.
+    /// The index of the row that each segment uses. An immediate stands for "no mapping": segment `s` then
+    /// uses row `s`.
     pub row_map: ScalarSource,
     /// Distance between consecutive rows, in elements.
     pub pitch: u64,
@@ -61,11 +62,12 @@ pub struct TableRows {
 }
 
 impl TableRows {
-    /// A single row that all segments share.
+    /// A single row that all segments share, because every row index is clamped to 0.
     pub const SHARED: Self = Self { row_map: ScalarSource::immediate(0), pitch: 0, count: 1 };
 }
 
-/// Maps floats to unsigned integers of the same width, for calls that must never select one particular key.
+/// Maps floats to unsigned integers of the same width, for calls that must never select one particular key,
+/// the *skipped key*.
 ///
 /// The best key maps to the smallest integer, and NaNs are ordered as the call requests. −0.0 and +0.0 map to
 /// the same integer, which frees the largest integer for the skipped key.
@@ -76,8 +78,8 @@ pub struct KeyRewrite {
     masks: KeyMasks<u64>,
     /// All ones if the largest keys are selected, otherwise 0. It is XORed with the mapped key.
     direction_mask: u64,
-    /// The offset that is added after both masks, with wraparound at the key width; 0 if no NaNs have to
-    /// move.
+    /// The offset that moves the NaNs of one sign to the opposite end of the order, or 0. It is added after
+    /// `masks` and `direction_mask` have been applied, and wraps around at the key width.
     nan_shift: u64,
     /// The smaller of the two values that −0.0 and +0.0 have after the shift. All larger values are
     /// decremented, which merges the two zeros.
@@ -99,12 +101,12 @@ impl KeyRewrite {
         nan_shift: u64,
         skipped_key: u64,
     ) -> Self {
-        let ones = key_type.width().mask();
+        let all_ones = key_type.width().mask();
         Self {
             masks: key_type.masks(),
             direction_mask: direction.mask(),
             nan_shift,
-            lower_zero: (ones / 2).wrapping_add(nan_shift) & ones,
+            lower_zero: (all_ones / 2).wrapping_add(nan_shift) & all_ones,
             skipped_key,
         }
     }
@@ -116,7 +118,7 @@ impl KeyRewrite {
         self.skipped_key == 0
     }
 
-    /// Maps the bits of a float to its unsigned integer.
+    /// Returns the unsigned integer to which the float with the bits `key` maps.
     #[must_use]
     #[inline(always)]
     pub fn apply<K: crate::key_order::KeyBits>(&self, key: K) -> K {
@@ -125,13 +127,14 @@ impl KeyRewrite {
         macro_rules! apply_in_word {
             ($word:ty) => {{
                 let truncate = |value: u64| K::from_u64(value).to_u64() as $word;
-                let (bits, ones) = (truncate(key.to_u64()), truncate(u64::MAX));
-                let sign = (bits >> (K::WIDTH.bits() - 1)).wrapping_neg();
+                let (bits, all_ones) = (truncate(key.to_u64()), truncate(u64::MAX));
+                let sign_mask = (bits >> (K::WIDTH.bits() - 1)).wrapping_neg();
+                // `m1` holds the bits to flip in a negative key, and `m2` the bits to flip in every key.
                 let flipped = bits
-                    ^ (sign & truncate(self.masks.m1) | truncate(self.masks.m2))
+                    ^ (sign_mask & truncate(self.masks.m1) | truncate(self.masks.m2))
                     ^ truncate(self.direction_mask);
-                let shifted = flipped.wrapping_add(truncate(self.nan_shift)) & ones;
-                let skipped_mask = if bits == truncate(self.skipped_key) { ones } else { 0 };
+                let shifted = flipped.wrapping_add(truncate(self.nan_shift)) & all_ones;
+                let skipped_mask = if bits == truncate(self.skipped_key) { all_ones } else { 0 };
                 K::from_u64(
                     (shifted.wrapping_sub((shifted > truncate(self.lower_zero)).into()) | skipped_mask)
                         as u64,

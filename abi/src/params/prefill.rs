@@ -1,8 +1,8 @@
 //! Parameters of the prefill kernel.
 //!
-//! A short row takes so few instructions that decoding the types and forms of the per-row arguments in every
-//! warp would add noticeable time. The kernel therefore accepts only 32-bit and 64-bit lengths and starts,
-//! and the host recognises the common index maps in advance.
+//! Selecting from a short row takes few instructions, so it would add noticeable time if every warp had to
+//! decode a general [`ScalarSource`] for each per-row argument. The kernel therefore accepts only 32-bit and
+//! 64-bit lengths and starts, and the host recognises the common index maps in advance.
 
 use super::{Flags, KernelParams, Options, ScalarArray, ScalarForm, ScalarSource, WordKeyOrder};
 use crate::key_order::KeyType;
@@ -19,17 +19,18 @@ pub struct PrefillParams {
     pub map: PrefillIndexMap,
     /// The layout of a block's shared memory.
     pub memory: PrefillMemory,
-    /// The mapping from keys to ordered keys.
+    /// The mapping from keys to unsigned integers in which the best key is the smallest.
     pub order: WordKeyOrder,
-    /// −1 if the call selects the largest keys, otherwise 1. Multiplying by it makes the best key the
-    /// smallest.
+    /// −1 if the call selects the largest keys, otherwise 1. After the keys are multiplied by this factor,
+    /// the best key is the smallest.
     pub sign: f32,
-    /// Keys of at least this magnitude are assumed to be a model's way to mask or to force a position. They
-    /// are ignored when the range of the histogram is estimated.
+    /// Models use very large values to exclude a position, or to force its selection. The kernel ignores keys
+    /// of at least this magnitude when it estimates the range of its histogram.
     pub huge_magnitude: f32,
     /// The length to which output rows are padded; 0 if they are not padded.
     pub fill_len: u64,
-    /// The whole call. Its keys are contiguous floats, and all of them are eligible for selection.
+    /// The parameters of the whole call. The keys are contiguous floats, and the call has no mask and no
+    /// [forced keys](super::Eligibility).
     pub call: KernelParams,
 }
 
@@ -44,8 +45,8 @@ impl PrefillParams {
         if !has_options {
             call.options = Options::NONE;
         }
-        // The kernel clamps lengths to this bound, so a row fits in shared memory whatever is in device
-        // memory.
+        // The kernel clamps each length to this bound, so a row always fits in shared memory, even if its
+        // length in device memory is too large.
         call.size.max = call.size.max.min(memory.max_len.into());
         let rows = PrefillRowParams::from_call(&call);
         Self {
@@ -54,8 +55,8 @@ impl PrefillParams {
             memory,
             order: WordKeyOrder::from_call(&call),
             sign: if call.flags.contains(Flags::LARGEST) { -1.0 } else { 1.0 },
-            // 65,504 is the largest `f16`. The threshold for other types includes 1e9, even after rounding to
-            // `bf16`.
+            // 65,504 is the largest `f16`. With other types, models often mask with ±1e9. The threshold is a
+            // little lower, so that 1e9 still reaches it after rounding to `bf16`.
             huge_magnitude: if call.key_type == KeyType::F16 { 65_504.0 } else { 9e8 },
             fill_len: if call.flags.contains(Flags::FILL) {
                 call.options.fill_len.max(rows.k.into())
@@ -78,8 +79,8 @@ pub struct PrefillRowParams {
     pub starts: ScalarArray,
     /// Number of items in an output row.
     pub k: u32,
-    /// 2^31 / `next_n`, rounded up. The kernel multiplies by it, because a division would delay the load of
-    /// the row's length.
+    /// 2^31 / [`next_n`](KernelParams::next_n) (the number of rows that share one length), rounded up. The
+    /// kernel multiplies by this reciprocal, because a division would delay the load of the row's length.
     pub next_n_reciprocal: u32,
     /// Nonzero if the lengths or the starts have 64 bits.
     pub has_wide_scalars: u64,
@@ -98,11 +99,12 @@ impl PrefillRowParams {
         }
     }
 
-    /// Returns the index of the length that applies to `row`, and the number of keys by which the row is
-    /// shorter than that length. See [`KernelParams::next_n`].
+    /// Returns the index in `lengths` of the length that applies to `row`, and the row's *deficit*: the
+    /// number of keys by which the row is shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32, next_n: u32) -> (u32, u32) {
+        // This is `row / next_n`.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * next_n - 1 - row)
     }
@@ -114,7 +116,8 @@ impl PrefillRowParams {
 pub enum IndexMapForm {
     /// An offset, which may be 0, is added to the indices. There is no page table.
     Offset = 0,
-    /// The indices are translated by a page table whose rows cover the longest segment. There is no offset.
+    /// The indices are translated by a page table that has an entry for every page of the longest segment.
+    /// There is no offset.
     PageTable = 1,
     /// Any other index map. The kernel reads it from the call's options.
     General = 2,
@@ -130,7 +133,7 @@ pub struct PrefillIndexMap {
     pub entries: ScalarArray,
     /// The kind of index map, which determines the fields that are used.
     pub form: IndexMapForm,
-    /// (2^32 − 1) / `page_size`, rounded down.
+    /// (2^32 − 1) divided by the [page size](super::PageTable::page_size), rounded down.
     pub page_size_reciprocal: u32,
 }
 
@@ -138,21 +141,22 @@ impl PrefillIndexMap {
     fn from_call(call: &KernelParams) -> Self {
         let (offset, pages) = (&call.options.index_map.offset, &call.options.index_map.pages);
         let empty = ScalarArray::default();
-        let general =
+        let general_map =
             Self { row_values: empty, entries: empty, form: IndexMapForm::General, page_size_reciprocal: 0 };
+        // A page size of 0 means that there is no page table.
         if pages.page_size == 0 {
-            return per_row_array(offset).map_or(general, |row_values| Self {
+            return per_row_array(offset).map_or(general_map, |row_values| Self {
                 row_values,
                 form: IndexMapForm::Offset,
-                ..general
+                ..general_map
             });
         }
-        let is_simple = (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
+        let fits_page_table_form = (offset.form, offset.immediate) == (ScalarForm::Immediate, 0)
             && ScalarArray::supports(pages.entry_type)
             && (1..=u32::MAX.into()).contains(&pages.rows.count)
             && pages.rows.pitch.saturating_mul(pages.page_size.into()) >= call.size.max as u64;
         match per_row_array(&pages.rows.row_map) {
-            Some(row_values) if is_simple => {
+            Some(row_values) if fits_page_table_form => {
                 let entries = ScalarArray::from_address(pages.address, pages.entry_type);
                 Self {
                     row_values,
@@ -161,7 +165,7 @@ impl PrefillIndexMap {
                     page_size_reciprocal: u32::MAX / pages.page_size,
                 }
             }
-            _ => general,
+            _ => general_map,
         }
     }
 }
@@ -171,7 +175,9 @@ impl PrefillIndexMap {
 fn per_row_array(source: &ScalarSource) -> Option<ScalarArray> {
     let is_supported = match source.form {
         ScalarForm::Immediate => true,
+        // An array in device memory, with one value per row.
         ScalarForm::DeferredSequence => ScalarArray::supports(source.element_type),
+        // One value in device memory for all rows.
         ScalarForm::Deferred => false,
     };
     is_supported.then(|| ScalarArray::from_source(source))

@@ -6,10 +6,11 @@ use super::KernelParams;
 /// A sampling scheme for sorted lists that takes every [`step`](Self::step)-th item of each list. The samples
 /// show which items can be among the k best of all lists.
 ///
-/// Each sample stands for the `step` items that end with it. The best [`samples_for_k`](Self::samples_for_k)
-/// samples therefore stand for at least k items, and no item that is worse than all of these samples is among
-/// the k best. So if a list has `n` of these samples, only its first `(n + 1) × step − 1` items can be among
-/// the k best.
+/// Each sample represents `step` items: itself, and the `step − 1` better items just before it. The best
+/// [`samples_for_k`](Self::samples_for_k) samples of all lists therefore represent at least k items, so an
+/// item that is worse than all of these samples cannot be among the k best. If `n` of these samples come from
+/// one list, only that list's first `(n + 1) × step − 1` items can be among the k best. Those items are the
+/// list's *candidates*.
 ///
 /// Parallel sorting by regular sampling (Shi and Schaeffer, 1992) bounds the size of its partitions in the
 /// same way.
@@ -22,7 +23,7 @@ pub struct RegularSamples {
     pub step: u32,
     /// Number of samples in a full list of k items.
     pub max_per_list: u32,
-    /// Number of samples that together stand for at least k items.
+    /// The smallest number of samples that together represent at least k items.
     pub samples_for_k: u32,
 }
 
@@ -52,8 +53,8 @@ impl RegularSamples {
     #[must_use]
     #[inline(always)]
     pub const fn candidates_in_list(self, items: u32, best_samples: u32) -> u32 {
-        let max = (best_samples + 1).saturating_mul(self.step) - 1;
-        if items < max { items } else { max }
+        let max_candidates = (best_samples + 1).saturating_mul(self.step) - 1;
+        if items < max_candidates { items } else { max_candidates }
     }
 
     /// Returns an upper bound on the total number of candidates in all lists, for any keys.
@@ -69,8 +70,8 @@ impl RegularSamples {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ShardCandidateParams {
-    /// A call whose segments are this rank's lists. Each segment has an output row with space for the
-    /// candidates of all ranks.
+    /// The parameters of a call whose segments are this rank's lists. Each segment has an output row with
+    /// space for the candidates of all ranks.
     pub call: KernelParams,
     /// How the lists of all ranks were sampled.
     pub samples: RegularSamples,
@@ -100,7 +101,7 @@ mod tests {
     use super::RegularSamples;
 
     #[test]
-    fn samples_stand_for_k_items() {
+    fn best_samples_represent_k_items_and_bound_the_candidates() {
         for k in [1, 2, 63, 64, 65, 127, 128, 1000, 4096, 100_000, i32::MAX as u32] {
             let samples = RegularSamples::new(8, k);
             assert!(
@@ -112,10 +113,14 @@ mod tests {
                 "{samples:?}"
             );
             assert!(samples.max_per_list < 2 * RegularSamples::TARGET_PER_LIST, "{samples:?}");
-            // All of the best samples in one list, and the first items of the others.
-            let candidates = samples.candidates_in_list(u32::MAX, samples.samples_for_k);
-            let others = 7 * samples.candidates_in_list(u32::MAX, 0);
-            assert_eq!(u64::from(candidates) + u64::from(others), samples.max_candidates(), "{samples:?}");
+            // The first list has all of the best samples, and the seven other lists have none of them.
+            let in_first_list = samples.candidates_in_list(u32::MAX, samples.samples_for_k);
+            let in_other_lists = 7 * samples.candidates_in_list(u32::MAX, 0);
+            assert_eq!(
+                u64::from(in_first_list) + u64::from(in_other_lists),
+                samples.max_candidates(),
+                "{samples:?}"
+            );
         }
         assert_eq!(
             RegularSamples::new(8, 6400),

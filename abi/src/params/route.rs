@@ -46,7 +46,8 @@ impl RouterShape {
         }
     }
 
-    /// Adds two of the values by which experts and groups are selected. Returns −∞ if the sum is NaN.
+    /// Adds a bias to a score, or adds two scores. Returns −∞ if the sum is NaN, so that such a sum ranks
+    /// last.
     #[must_use]
     #[inline(always)]
     #[allow(clippy::disallowed_methods, reason = "`max` is meant to replace a NaN by −∞")]
@@ -93,13 +94,15 @@ pub struct RouterConfig {
     pub scoring: Scoring,
     /// Whether a group's score is the score of its best expert, instead of the sum of its two best scores.
     pub scores_groups_by_max: bool,
-    /// Whether experts are selected by their logits, and only the selected ones get scores.
+    /// Whether experts are selected by their logits instead of their scores. If so, scores are computed only
+    /// for the selected experts.
     pub selects_by_logits: bool,
 }
 
 impl RouterConfig {
-    /// A threshold slightly above the largest score that a [shifted logit](Self::shifted_logit) can have,
-    /// which is e^([`EXPONENTIAL_TAIL_LOGIT`] / 2).
+    /// Selected scores that are all below this threshold may have to be
+    /// [recomputed](Self::recomputes_tiny_scores). It is slightly above e^([`EXPONENTIAL_TAIL_LOGIT`] / 2),
+    /// the largest score that a [shifted logit](Self::shifted_logit) can have.
     pub const TINY_SCORE: f32 = 5e-5;
 
     /// Returns whether the logits of a sigmoid or a softplus can be [shifted](Self::shifted_logit). That
@@ -114,15 +117,17 @@ impl RouterConfig {
     /// Returns `logit`, shifted by the amount that moves `max_logit` up to [`EXPONENTIAL_TAIL_LOGIT`]. This
     /// multiplies all scores by the same factor, which keeps them from underflowing.
     ///
-    /// A common factor changes neither a selection without a bias, nor normalised weights.
+    /// A common factor does not change which experts are selected, unless there is a bias. Nor does it change
+    /// normalised weights.
     #[must_use]
     #[inline(always)]
     pub const fn shifted_logit(logit: f32, max_logit: f32) -> f32 {
         logit - max_logit + EXPONENTIAL_TAIL_LOGIT
     }
 
-    /// Returns whether the selected scores are recomputed from their logits if all of them are below
-    /// [`TINY_SCORE`](Self::TINY_SCORE). Such scores may come from shifted logits, or may have underflowed.
+    /// Returns whether the scores of the selected experts must be recomputed from their logits when all of
+    /// these scores are below [`TINY_SCORE`](Self::TINY_SCORE). Such scores are unreliable, because they may
+    /// come from shifted logits, or may have underflowed.
     ///
     /// `has_infinite_logit` says whether the token has a logit of +∞. The other scores of a softmax are then
     /// exactly zero, and need not be recomputed.
@@ -166,7 +171,7 @@ pub struct RouteParams {
     pub shape: RouterShape,
     /// How scores and weights are computed.
     pub rule: RouterConfig,
-    /// Number of real tokens. All tokens from this index on are padding.
+    /// Number of tokens that are not padding. All tokens from this index on are padding.
     pub unpadded_tokens: ScalarSource,
     /// Device address of one byte per token, or 0. A nonzero byte marks its token as padding, in addition to
     /// the tokens that [`unpadded_tokens`](Self::unpadded_tokens) excludes.
@@ -193,8 +198,12 @@ impl RouteParams {
     /// Threads per block, in the kernels that give each token one warp.
     pub const THREADS: u32 = 128;
 
-    /// Returns the bytes of dynamic shared memory that a warp needs. The warp stores a key and a score for
-    /// each expert, 32 candidates, the order of those candidates, and their count.
+    /// Returns the bytes of dynamic shared memory that a warp needs:
+    ///
+    /// * 8 bytes per expert, for the key by which the expert is selected and for its score;
+    /// * 8 bytes for each of 32 candidates, and 4 bytes each for the list of those candidates in sorted
+    ///   order;
+    /// * 16 bytes for the number of candidates, with padding.
     #[must_use]
     pub const fn warp_bytes(experts_per_lane: u32) -> u32 {
         32 * (8 * experts_per_lane + 8 + 4) + 16

@@ -1,5 +1,8 @@
 //! The parameters and the shared-memory layout of the kernels that sample tokens, filter logits and compute
-//! log-probabilities.
+//! log-probabilities. The module [`sampling`](crate::sampling) defines their terms.
+//!
+//! A sampling kernel has one of two inputs. It reads either *whole rows* of unsorted logits, or *sorted
+//! candidates*, which are the `k` best logits of each row from an earlier selection.
 
 use super::{ScalarSource, TableRows};
 use crate::arch::MAX_CLUSTER_WIDTH;
@@ -64,8 +67,8 @@ pub struct SamplingParams {
     pub id_pitch: u64,
     /// Device address of the output for the sampled tokens: one `i32` per row.
     pub tokens: u64,
-    /// Device address of the output for the surviving tokens: `pitch` `i32` values per row. It is 0 if the
-    /// survivors are not requested.
+    /// Device address of the output for the *survivors*, the tokens that pass all filters: `pitch` `i32`
+    /// values per row. The address is 0 if the survivors are not requested.
     pub survivors: u64,
     /// Device address of the output for the survivors' probabilities: `pitch` `f32` values per row.
     pub probabilities: u64,
@@ -95,12 +98,13 @@ pub struct SamplingParams {
     pub threads: u32,
     /// 1 if 16-bit logits are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
-    /// 1 if top-p is a fraction of the whole vocabulary's weight, and otherwise 0. If it is 1, the kernel
-    /// that samples from sorted candidates must have [`MAX_THREADS`](Self::MAX_THREADS) threads per block.
+    /// 1 if top-p is a fraction of the whole vocabulary's weight, and 0 if it is a fraction of the weight
+    /// that the other filters keep. If it is 1, the kernel that samples from sorted candidates must have
+    /// [`MAX_THREADS`](Self::MAX_THREADS) threads per block.
     pub is_top_p_over_vocabulary: u64,
     /// An offset that is added to each token's id.
     pub first_id: u32,
-    /// Which logit, if any, the kernel writes to `log_probabilities` instead of a log-probability.
+    /// Which logit, if any, this kernel passes to a following log-softmax kernel through `log_probabilities`.
     pub passed_logit: PassedLogit,
 }
 
@@ -109,13 +113,14 @@ pub struct SamplingParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum PassedLogit {
-    /// No logit is passed. Either no log-softmax follows the sampling kernel, or the log-softmax follows a
-    /// selection instead.
+    /// No logit is passed. In [`SamplingParams`], this means that no log-softmax kernel follows. In
+    /// [`LogSoftmaxParams`], it means that the previous kernel was a selection, not a sampling kernel.
     None,
     /// The row's largest logit, which saves the log-softmax kernel a pass over the row.
     Best,
-    /// The sampled token's logit. It is passed if a mask may have hidden the largest logit from the sampling
-    /// kernel, or if the token is an id, from which the log-softmax kernel could not look up the logit.
+    /// The sampled token's logit. It is passed in two cases: if a mask may have hidden the largest logit from
+    /// the sampling kernel, or if the output token is an id instead of a column, so that the log-softmax
+    /// kernel could not look up its logit.
     Sampled,
 }
 
@@ -154,7 +159,8 @@ pub struct FilterParams {
     pub is_bf16: u32,
     /// The bits of −∞ in the logits' type. The kernel writes them for each removed token.
     pub neg_infinity_bits: u32,
-    /// 1 if top-p is a fraction of the whole vocabulary's weight, and otherwise 0.
+    /// 1 if top-p is a fraction of the whole vocabulary's weight, and 0 if it is a fraction of the weight
+    /// that the other filters keep.
     pub is_top_p_over_vocabulary: u64,
 }
 
@@ -188,8 +194,8 @@ pub struct LogSoftmaxParams {
     pub words_per_token: u32,
     /// The offset that the previous kernel added to each token's column.
     pub first_id: u32,
-    /// Which logit a sampling kernel has left in `log_probabilities`. If it is `None`, each row's tokens are
-    /// sorted, the best first.
+    /// Which logit a sampling kernel has left in `log_probabilities`. It is `None` after a selection, whose
+    /// tokens must be sorted with the best first.
     pub passed_logit: PassedLogit,
     /// 1 if 16-bit logits are `bf16`, and 0 if they are `f16`.
     pub is_bf16: u32,
@@ -207,25 +213,26 @@ impl LogSoftmaxParams {
 /// cutoffs. All offsets are in bytes.
 ///
 /// These kernels are launched with [`BYTES`](Self::BYTES) of dynamic shared memory, and one block of
-/// [`SamplingParams::MAX_THREADS`] threads per row. The kernels in the modules `draw_cluster_*` may instead
-/// have a cluster of such blocks per row, of any width.
+/// [`SamplingParams::MAX_THREADS`] threads per row. The kernels in the CUDA modules `draw_cluster_*` may
+/// instead have a cluster of such blocks per row, of any width.
 #[derive(Clone, Copy, Debug)]
 pub struct CutoffSearchLayout;
 
 impl CutoffSearchLayout {
-    /// The maximum number of [sort keys](crate::sampling::SamplingRule::sort_key) in the list, into which the
-    /// search gathers one histogram bucket. With 150,000 normally distributed logits, a bucket fills at most
-    /// half of the list.
+    /// The search copies the [sort keys](crate::sampling::SamplingRule::sort_key) of the cutoff's histogram
+    /// bucket into a list, which holds at most this many. With 150,000 normally distributed logits, a bucket
+    /// fills at most half of the list.
     pub const LIST_CAPACITY: u32 = 3072;
     /// The maximum number of *finalists*: the last remaining tokens, which are compared with each other
     /// directly.
     pub const MAX_FINALISTS: u32 = 32;
-    /// The size of the search state, which holds the current limit and the search's progress in twelve `u64`.
+    /// The size of the search state: twelve `u64` values that hold the current
+    /// [limit](crate::sampling::CutoffLimit) and the search's progress.
     pub const STATE_BYTES: u32 = 12 * 8;
     /// The size of one buffer for a reduction across a cluster: four `u64` values per block.
     pub const EXCHANGE_BYTES: u32 = 4 * 8 * MAX_CLUSTER_WIDTH;
-    /// The size of one histogram: four 32-bit words for each bucket, and four for the sums of each run of 32
-    /// buckets.
+    /// The size of one histogram. It has four 32-bit words for each bucket, and another four for the sum of
+    /// every 32 consecutive buckets.
     pub const HISTOGRAM_BYTES: u32 = 16 * (SamplingParams::MAX_THREADS + SamplingParams::MAX_THREADS / 32);
 
     /// The offset of the buffers for reductions across a cluster, one for each
@@ -242,12 +249,15 @@ impl CutoffSearchLayout {
     pub const STATE_OFFSET: u32 = Self::FINALISTS_OFFSET + 16 * Self::MAX_FINALISTS;
     /// The offset of the total weights of the survivors and of the vocabulary, two `u64` values each.
     pub const TOTALS_OFFSET: u32 = Self::STATE_OFFSET + Self::STATE_BYTES;
-    /// The offset of the row's temperature, minimum exponent, top-p and `k`, one 32-bit word each.
+    /// The offset of the row's temperature, [minimum exponent](crate::sampling::SamplingRule::min_exponent),
+    /// top-p and `k`, one 32-bit word each.
     pub const PARAMETERS_OFFSET: u32 = Self::TOTALS_OFFSET + 4 * 8;
-    /// The offset of the four 32-bit words of the [race's key](crate::sampling::ExponentialRace::key).
+    /// The offset of the four 32-bit words of the [key](crate::sampling::ExponentialRace::key) from which the
+    /// row's random numbers are derived.
     pub const RACE_KEY_OFFSET: u32 = Self::PARAMETERS_OFFSET + 4 * 4;
-    /// The offset of five 32-bit words per thread. Four describe the thread's *favourite*, its token with the
-    /// highest score upper bound. The fifth is the thread's largest logit.
+    /// The offset of five 32-bit words per thread. Four describe the thread's *favourite*: among the thread's
+    /// tokens, the one with the highest [upper bound](crate::sampling::ScoreBounds::upper_bound) on its
+    /// score. The fifth word is the thread's largest logit.
     pub const FAVORITES_OFFSET: u32 = Self::RACE_KEY_OFFSET + 4 * 4;
     /// The offset of one `u32` per block of the cluster: the number of sort keys that the block has pushed to
     /// the list.

@@ -32,6 +32,7 @@ impl ScalarType {
     /// Returns the size of one element in bytes, which is also its alignment: 1, 2, 4 or 8.
     #[must_use]
     pub const fn bytes(self) -> u32 {
+        // The variants come in pairs of the same size, with the unsigned type first.
         1 << (self as u32 >> 1)
     }
 
@@ -86,7 +87,8 @@ impl fmt::Display for ScalarType {
     }
 }
 
-/// Where a [`ScalarSource`] gets the value for a segment.
+/// Where a [`ScalarSource`] gets the value for a segment. A *deferred* value is unknown to the host: the
+/// kernel reads it from device memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScalarForm {
@@ -106,7 +108,8 @@ pub struct ScalarSource {
     pub address: u64,
     /// Length of the buffer, in elements; 0 for an immediate.
     pub len: u64,
-    /// The value of an immediate, which has not been clamped to `max`. The other forms ignore it.
+    /// The value, if the form is [`Immediate`](ScalarForm::Immediate). It has not been clamped to `max`. The
+    /// other forms ignore this field.
     pub immediate: i64,
     /// The upper bound that the caller has declared for the values. It is inclusive, and between 0 and
     /// 2^31 − 1.

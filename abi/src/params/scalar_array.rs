@@ -1,5 +1,5 @@
 //! Arrays of 32-bit or 64-bit integers. The serving kernel's fast path and the prefill kernel receive their
-//! lengths, starts, row maps and page tables in this form.
+//! per-row arguments and page tables in this form, which is cheaper to decode than a [`ScalarSource`].
 
 use super::{ScalarForm, ScalarSource, ScalarType};
 
@@ -29,6 +29,7 @@ impl ScalarArray {
     pub(super) fn from_source(source: &ScalarSource) -> Self {
         match source.form {
             ScalarForm::Immediate => Self { immediate: source.immediate as u64, ..Self::default() },
+            // A deferred value is stored in device memory.
             ScalarForm::Deferred | ScalarForm::DeferredSequence => {
                 Self::from_address(source.address, source.element_type)
             }

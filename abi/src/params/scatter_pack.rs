@@ -2,12 +2,14 @@
 
 use super::{KernelParams, ScalarSource};
 
-/// Parameters of the kernel that writes sparse rows. A first launch clears the rows, and a second launch
-/// writes each selected key at its original index.
+/// Parameters of the kernel that writes *sparse rows*, which have the length of the input rows and are zero
+/// except at the selected indices. A first launch clears the rows, and a second launch writes each selected
+/// key at its original index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ScatterParams {
-    /// Device address of the selected keys. If it is 0, the integer 1 is written instead of each key.
+    /// Device address of the selected keys. If the address is 0, the kernel writes the integer 1 instead of
+    /// each key, which produces a mask.
     pub keys: u64,
     /// Device address of the selected indices, as `u32`. It is 0 in the launch that clears the rows.
     pub indices: u64,
@@ -30,13 +32,15 @@ pub struct ScatterParams {
 /// Parameters of the kernels that write the selected items of ragged segments as packed rows, without
 /// padding.
 ///
-/// The segments are processed in *classes* of similar length. For each class, one kernel writes a list with
-/// one *slot* per segment, an ordinary call selects from the listed segments, and another kernel writes the
-/// items.
+/// The segments are processed in *classes* of similar length. Each class takes three steps:
+///
+/// 1. One kernel lists the class's segments. Each entry of this list is called a *slot*.
+/// 2. An ordinary call selects from the listed segments.
+/// 3. Another kernel writes the selected items to the packed rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PackParams {
-    /// The whole call.
+    /// The parameters of the whole call.
     pub call: KernelParams,
     /// Device address of the output for the offsets of the packed rows: `num_segments + 1` `u64` values.
     pub offsets_out: u64,
@@ -51,8 +55,8 @@ pub struct PackParams {
     pub ks: u64,
     /// Device address of one `u32` per slot: the index of the slot's segment in the whole call.
     pub segment_indices: u64,
-    /// Device address of one `i64` per slot: the row of the call's mask that the slot's segment uses. It is 0
-    /// if the call has no mask.
+    /// Device address of one `i64` per slot: the row of the call's mask that the slot's segment uses. The
+    /// address is 0 if the call has no mask.
     pub mask_rows: u64,
     /// Device address of the selected indices: one row of `u32` per slot.
     pub selected: u64,
@@ -80,7 +84,7 @@ impl PackParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct CountItemsParams {
-    /// The whole call.
+    /// The parameters of the whole call.
     pub call: KernelParams,
     /// Device address of one `u32` per segment, which receives the segment's number of items.
     pub counts: u64,

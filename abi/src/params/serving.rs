@@ -1,8 +1,8 @@
 //! Parameters of the serving kernel.
 //!
-//! A block either keeps all of its keys on chip, where they are *resident*, or *streams* them and keeps only
-//! the candidates that pass a bound. A streaming warp reads one *chunk* at a time into its *ring*, a double
-//! buffer in shared memory.
+//! A block gets its keys in one of two ways. It either keeps all of them in shared memory, where they are
+//! *resident*, or it *streams* them and keeps only the candidates that pass a bound. A streaming warp reads
+//! one *chunk* at a time into its *ring*, a double buffer in shared memory.
 //!
 //! In a [divided](RowAssignment::Divided) launch, a long row may be *split* into *parts*, one per block. The
 //! blocks write their candidates to the row's *slab*, a region of the workspace, and the block that finishes
@@ -17,9 +17,9 @@ use crate::policy::ServingMemory;
 pub struct ServingParams {
     /// Precomputed values for the fast path.
     pub fast_path: FastPathParams,
-    /// The whole call.
+    /// The parameters of the whole call.
     pub call: KernelParams,
-    /// The mapping from keys to ordered keys.
+    /// The mapping from keys to unsigned integers in which the best key is the smallest.
     pub order: WordKeyOrder,
     /// The planner's settings for this launch.
     pub plan: ServingPlan,
@@ -31,8 +31,8 @@ pub struct ServingParams {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SplitRowExchange {
-    /// Device address of the [counters](ServingPlan::counter_bytes). They must be zero, or unchanged since
-    /// the previous divided launch.
+    /// Device address of the [counters](ServingPlan::counter_bytes) with which the blocks coordinate. They
+    /// must be zero, or unchanged since the previous divided launch.
     pub counters: u64,
     /// Number of slabs whose counters this launch clears for the next launch, which then needs no memset. It
     /// is 0 if the counters are not reused.
@@ -43,7 +43,7 @@ pub struct SplitRowExchange {
 
 impl ServingParams {
     /// Returns the parameters for `call`. If `has_options` is false, the kernel ignores the call's options
-    /// and [`Flags::BY_INDEX`], and other launches apply them.
+    /// and [`Flags::BY_INDEX`], which are then left to other launches.
     #[must_use]
     pub fn new(
         mut call: KernelParams,
@@ -73,8 +73,8 @@ pub enum RowAssignment {
     /// Each block inspects a range of consecutive rows, and handles those that have at least
     /// [`min_len`](ServingPlan::min_len) keys.
     ByLength = 1,
-    /// The blocks share out all rows that have at least [`min_len`](ServingPlan::min_len) keys. The longest
-    /// rows are split among several blocks.
+    /// The rows that have at least [`min_len`](ServingPlan::min_len) keys are distributed over all blocks.
+    /// The longest rows are split among several blocks.
     Divided = 2,
 }
 
@@ -84,10 +84,9 @@ pub enum RowAssignment {
 pub enum StartMode {
     /// The kernel skips the fast path.
     GeneralPath = 0,
-    /// The kernel tries the fast path. It loads a row's keys after the row's length has arrived.
+    /// The kernel tries the fast path. It loads a row's length first, and then the row's keys.
     LoadAfterLength = 1,
-    /// The kernel tries the fast path. It loads a row's keys together with the length, without waiting for
-    /// it.
+    /// The kernel tries the fast path. It starts to load a row's keys before the row's length has arrived.
     LoadEarly = 2,
 }
 
@@ -106,23 +105,27 @@ pub struct ServingPlan {
     pub min_len: u32,
     /// A row of up to this many keys is handled by a single block.
     pub max_single_block_len: u32,
-    /// Maximum number of contiguous keys that a block keeps in shared memory. A block with more keys streams
-    /// them.
+    /// A block keeps up to this many keys resident in shared memory, if they are contiguous. A block with
+    /// more keys streams them.
     pub max_resident_keys: u32,
-    /// Number of 8-byte slots in a block's shared memory; a multiple of 4.
+    /// Number of *slots*, which are the 8-byte units of the shared memory that holds a block's keys or
+    /// candidates; a multiple of 4.
     ///
-    /// The general path stores the candidates' keys in the first half of this memory, and their tie-break
-    /// preferences in the second half. Resident keys use both halves. The fast path for long rows stores a
-    /// key and its index in each slot.
+    /// * When the general path streams, it stores the candidates' keys in the first half of this memory. The
+    ///   second half holds their *tie-break preferences*: integers, derived from the indices, that order
+    ///   equal keys.
+    /// * Resident keys use both halves.
+    /// * The fast path for long rows stores a key and its index in each slot.
     pub slot_capacity: u32,
     /// Number of warps that stream keys. Each warp's ring takes [`RING_BYTES`](Self::RING_BYTES) of the
     /// slots' memory. The general path puts one buffer of the ring at the end of each half of that memory,
     /// and the fast path puts both buffers after the candidates.
     pub streaming_warps: u32,
     /// Maximum number of candidates that the last block of a split row loads into its slots; at most
-    /// [`slot_capacity`](Self::slot_capacity). It is also the base capacity of the row's slab.
+    /// [`slot_capacity`](Self::slot_capacity).
     pub slab_capacity: u32,
-    /// Number of additional slab entries for each block of a split row; at least `k`.
+    /// A split row's slab has `slab_capacity` entries, plus this many for each of the row's blocks. It is at
+    /// least `k`.
     pub slab_capacity_per_part: u32,
     /// Number of histogram buckets: a power of two from 1,024 to 4,096.
     pub buckets: u32,
@@ -145,8 +148,9 @@ pub struct KeySamplePlan {
 }
 
 impl KeySamplePlan {
-    /// Returns how many ranks past `rank` the search for the bound may stop. With less slack, most batches
-    /// would have a row that needs a second pass to find its bound.
+    /// Returns the tolerance of the search for the bound: the search may settle for a sampled key that is up
+    /// to this many ranks worse than `rank`. With a smaller tolerance, most batches would have a row that
+    /// needs a second pass to find its bound.
     #[must_use]
     #[inline(always)]
     pub const fn rank_slack(rank: u32) -> u32 {
@@ -166,12 +170,13 @@ impl ServingPlan {
     pub const MAX_DIVIDED_BLOCKS: u32 = 1024;
     /// Maximum number of blocks that share a split row.
     pub const MAX_PARTS_PER_ROW: u32 = 255;
-    /// A row is split only so far that its blocks have at least this many keys per thread.
+    /// Each block of a split row gets at least this many keys per thread, which limits the number of parts.
     pub const MIN_KEYS_PER_THREAD: u32 = 8;
 
-    /// Returns the size of the counters for `slabs` slabs. The first 16 bytes hold the counter from which the
-    /// blocks take their tickets. Each slab then has two 8-byte sets of counters, which launches use
-    /// alternately.
+    /// Returns the size in bytes of the counters for `slabs` slabs.
+    ///
+    /// Each slab has two 8-byte sets of counters, which launches use alternately. They follow a 16-byte
+    /// header, whose counter tells the blocks which set the current launch uses.
     #[must_use]
     #[inline(always)]
     pub const fn counter_bytes(slabs: u64) -> u64 {
@@ -182,6 +187,7 @@ impl ServingPlan {
     #[must_use]
     #[inline(always)]
     pub const fn candidate_capacity(&self) -> u32 {
+        // Each ring holds two chunks, and so takes `2 * BYTES_PER_CHUNK / 8` slots.
         self.slot_capacity - self.streaming_warps * (Self::BYTES_PER_CHUNK / 4)
     }
 }

@@ -1,7 +1,8 @@
 //! The regions of the serving kernel's shared memory whose offset or length depends on the call.
 //!
-//! The kernel creates its regions from these spans. Some spans overlap on purpose, and the test
-//! `map_of_plans` checks that spans which are in use at the same time do not.
+//! A *span* is the offset and length of one region. Some spans overlap on purpose, because they are used at
+//! different times. The test `map_of_plans` checks that the spans which are used at the same time are
+//! disjoint.
 
 use super::{FastPathParams, ServingPlan};
 use crate::policy::ServingMemory;
@@ -25,8 +26,8 @@ impl<T> SmemSpan<T> {
 }
 
 impl SmemSpan<u64> {
-    /// Returns the span of the list that the fast path sorts. The list holds the items of the splitter (the
-    /// bucket that contains the k-th key), followed by the better items.
+    /// Returns the span of the list that the fast path sorts. The list holds all items of the bucket that
+    /// contains the k-th key, followed by the items of the better buckets.
     #[must_use]
     #[inline(always)]
     pub const fn for_sort_list(params: &FastPathParams) -> Self {
@@ -42,7 +43,7 @@ impl SmemSpan<u64> {
     }
 }
 
-/// The call-dependent regions of the fast path for short rows.
+/// The call-dependent regions of the fast path for short rows, whose keys fit in registers.
 #[derive(Clone, Copy, Debug)]
 pub struct ShortRowSpans {
     /// The indices of the selected items, if the output is not sorted by key.
@@ -66,17 +67,17 @@ impl ShortRowSpans {
     }
 }
 
-/// The call-dependent regions of the fast path for long rows.
+/// The call-dependent regions of the fast path for long rows, whose keys are streamed through shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct LongRowSpans {
     /// The indices of the selected items, if the output is not sorted by key.
     pub list: SmemSpan<u32>,
     /// The items to sort, if the output is sorted by key.
     pub sort_list: SmemSpan<u64>,
-    /// All slots. While the rings or the bitmap are in use, only the first
+    /// All [slots](ServingPlan::slot_capacity). While the rings or the bitmap are in use, only the first
     /// [`candidate_capacity`](super::LongRowParams::candidate_capacity) slots may hold candidates.
     pub candidates: SmemSpan<u64>,
-    /// The rings (double buffers) of the streaming warps.
+    /// One *ring* per streaming warp: a double buffer into which the warp loads its keys.
     pub rings: SmemSpan<u32>,
     /// One bit per key of the block, which is used to write the items in index order. It overlays the rings.
     pub bitmap: SmemSpan<u32>,
@@ -118,8 +119,8 @@ pub struct GeneralPathSpans {
     pub slots: SmemSpan<u32>,
     /// Scratch memory for sorting the listed items. It overlays the slots.
     pub sort_scratch: SmemSpan<u32>,
-    /// The best items found so far during recovery, which is the exact selection that a split row falls back
-    /// to. It overlays the slots.
+    /// The best items found so far by a *recovery*: the slower selection that the blocks of a divided launch
+    /// fall back to if a shared row has a NaN or too many candidates. It overlays the slots.
     pub recovery_items: SmemSpan<u64>,
 }
 

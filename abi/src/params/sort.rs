@@ -8,8 +8,8 @@ use crate::policy::SortWorkspace;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SortParams {
-    /// The whole call. The sort kernel writes its output rows, including their padding. The
-    /// [`launch`](KernelParams::launch) field describes the launch of the sort kernel.
+    /// The parameters of the whole call. The sort kernel writes the call's output rows, including their
+    /// padding. The [`launch`](KernelParams::launch) field describes the launch of the sort kernel.
     pub call: KernelParams,
     /// Device address of the workspace, aligned to [`SortWorkspace::ALIGN`].
     pub workspace: u64,
@@ -39,6 +39,7 @@ impl SortParams {
             values_in: 0,
             keys_out: 0,
             values_out: self.workspace,
+            // The pitch counts 4-byte indices.
             output_pitch: self.row_bytes / 4,
             flags: self.call.flags.difference(output_flags),
             payload_bytes: 0,
@@ -54,7 +55,8 @@ impl SortParams {
 pub struct GridSortParams {
     /// The call, and the workspace in which the selection kernel has left the items' indices.
     pub sort: SortParams,
-    /// Device address of the [exchange regions](crate::policy::GridWorkspace) of all groups, which are stored
-    /// consecutively. They must be zero when the kernel starts. Groups of a single block need no such region.
+    /// Device address of the [regions](crate::policy::GridWorkspace) through which the blocks of each group
+    /// exchange results. The regions of all groups are consecutive, and must be zero when the kernel starts.
+    /// A group of a single block needs no region.
     pub exchange: u64,
 }

@@ -14,11 +14,12 @@ use super::{FilterParams, LogSoftmaxParams, SamplingParams};
 pub struct TeamLayout {
     /// The number of rows in the call. The last block may contain teams that have no row.
     pub rows: u32,
-    /// A power of two up to 32, or a multiple of 32 up to [`MAX_THREADS`](Self::MAX_THREADS).
+    /// The size of a team: a power of two up to 32, or a multiple of 32 up to
+    /// [`MAX_THREADS`](Self::MAX_THREADS).
     pub threads_per_team: u32,
     /// The base-2 logarithm of `threads_per_team`, rounded up.
     pub threads_log2: u32,
-    /// The row length divided by `threads_per_team`, rounded up.
+    /// The number of logits that each thread holds: the row length divided by `threads_per_team`, rounded up.
     pub items_per_thread: u32,
 }
 
@@ -44,9 +45,12 @@ impl TeamLayout {
     /// `min_threads` must not exceed [`MAX_THREADS`](Self::MAX_THREADS).
     #[must_use]
     pub fn new(rows: u32, length: u32, min_threads: u32) -> Self {
-        let needed = min_threads.max(length.div_ceil(Self::MAX_ITEMS_PER_THREAD));
-        let threads_per_team =
-            if needed > 32 { needed.next_multiple_of(32) } else { needed.next_power_of_two() };
+        let needed_threads = min_threads.max(length.div_ceil(Self::MAX_ITEMS_PER_THREAD));
+        let threads_per_team = if needed_threads > 32 {
+            needed_threads.next_multiple_of(32)
+        } else {
+            needed_threads.next_power_of_two()
+        };
         Self {
             rows,
             threads_per_team,

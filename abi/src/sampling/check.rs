@@ -1,9 +1,10 @@
 //! Checks whether one token survives the filters, without searching for their cutoff.
 //!
-//! Sampling needs only the highest-scoring token that survives. An engine can therefore run the race first,
-//! and then check the *winner* with one pass over the row. The pass sums the weights of the tokens before the
-//! winner in sort order, and the weights of all tokens. If the filters remove the winner, they also remove
-//! every token after it, so the race is repeated among the tokens before it.
+//! Sampling needs only the highest-scoring token that survives. An engine can therefore first find the token
+//! with the highest score (the *winner* of the [race](super::ExponentialRace)), and then check that token
+//! with one pass over the row. The pass sums the weights of the tokens before the winner in sort order, and
+//! the weights of all tokens. If the filters remove the winner, they also remove every token after it, so the
+//! race is repeated among the tokens before it.
 //!
 //! The pass adds approximate weights as floats. If their errors could affect the outcome, the check is
 //! inconclusive, and the engine searches for the exact cutoff. A check therefore never changes which token is
@@ -52,21 +53,23 @@ impl SurvivalCheck {
     /// Creates the check for a row of `length` tokens, of which top-k keeps `k`. The rule must not be greedy.
     ///
     /// Returns `None` if top-p is a fraction of the weight that top-k keeps, because only a search can find
-    /// that weight. Also returns `None` if the rule is outside the
-    /// [fast range](SamplingRule::is_in_fast_range).
+    /// that weight. Also returns `None` if the best logit or the temperature is
+    /// [too extreme](SamplingRule::is_in_fast_range) for the approximate weights.
     #[must_use]
     #[inline(always)]
     pub const fn new(
         rule: SamplingRule,
         [k, length]: [u32; 2],
-        is_top_p_of_vocabulary: bool,
+        is_top_p_over_vocabulary: bool,
     ) -> Option<Self> {
         let SamplingRule { best_logit, temperature, top_p, .. } = rule;
-        if (top_p < 1.0) & (k < length) & !is_top_p_of_vocabulary | !rule.is_in_fast_range() {
+        if (top_p < 1.0) & (k < length) & !is_top_p_over_vocabulary | !rule.is_in_fast_range() {
             return None;
         }
+        // The total omits the tokens whose weight is negligible. It also omits those that min-p removes,
+        // unless top-p is a fraction of the whole vocabulary.
         let min_logit_difference =
-            if is_top_p_of_vocabulary || rule.min_exponent < SamplingRule::MIN_WINNING_EXPONENT {
+            if is_top_p_over_vocabulary || rule.min_exponent < SamplingRule::MIN_WINNING_EXPONENT {
                 SamplingRule::MIN_WINNING_EXPONENT * temperature
             } else {
                 min_difference_passing_min_p(rule)
@@ -81,7 +84,8 @@ impl SurvivalCheck {
     }
 
     /// Returns whether the winner of a race among the best `racing_tokens` tokens survives with a probability
-    /// of at least `chance`. If the race has to be repeated, the probability is no lower.
+    /// of at least `chance`. If the race has to be repeated, the next winner is at least as likely to
+    /// survive.
     #[must_use]
     #[inline(always)]
     pub const fn has_survival_chance(self, chance: f32, racing_tokens: u32) -> bool {
@@ -123,14 +127,17 @@ impl SurvivalCheck {
         const EXP2_COEFFICIENTS: [f32; 5] =
             [0.999_999_3, 0.693_121_8, 0.240_247_44, 0.055_917_867, 0.009_570_104];
         let difference = logit - self.best_logit;
+        // Split log2(weight) into an integer n and a remainder x. The polynomial gives 2^x, and the last line
+        // multiplies it by 2^n.
         let rounded = multiply_add(difference, self.log2_weight_per_logit, ROUNDING_BIAS);
         let x = multiply_add(difference, self.log2_weight_per_logit, ROUNDING_BIAS - rounded);
-        let tail = multiply_add(
+        let higher_terms = multiply_add(
             multiply_add(EXP2_COEFFICIENTS[4], x, EXP2_COEFFICIENTS[3]),
             x,
             EXP2_COEFFICIENTS[2],
         );
-        let power = multiply_add(multiply_add(tail, x, EXP2_COEFFICIENTS[1]), x, EXP2_COEFFICIENTS[0]);
+        let power =
+            multiply_add(multiply_add(higher_terms, x, EXP2_COEFFICIENTS[1]), x, EXP2_COEFFICIENTS[0]);
         f32::from_bits(power.to_bits().wrapping_add(rounded.to_bits() << 23))
     }
 
@@ -144,17 +151,18 @@ impl SurvivalCheck {
     }
 
     /// Returns a threshold that replaces [`precedes_winner`](Self::precedes_winner) with a single comparison,
-    /// for a run of tokens that ends at `last_token`. A token of the run precedes the winner if its logit is
-    /// at least the threshold.
+    /// for a run of consecutive tokens that ends at `last_token`. A token of the run precedes the winner if
+    /// its logit is at least the threshold.
     ///
-    /// If the run has tokens on both sides of the winner, the comparison misses the ties that have a lower
-    /// index than the winner. The caller must handle those ties separately.
+    /// If the run has indices both below and above the winner's, the comparison misses the tokens that have
+    /// the winner's logit and a lower index. The caller must handle those ties separately.
     #[must_use]
     #[inline(always)]
     pub const fn min_logit_before_winner(last_token: u32, winner_key: u64) -> f32 {
         SamplingRule::logit_from_sort_key(if last_token < winner_key as u32 {
             winner_key
         } else {
+            // The sort key of the next larger logit, so that ties with the winner fail the comparison.
             winner_key.wrapping_sub(1 << 32)
         })
     }
@@ -173,10 +181,10 @@ impl SurvivalCheck {
     /// * The polynomial is off by less than 64 units, and the exact weight's `exp` by less than 4.
     ///
     /// All weights are positive, so a sum has at most the error of its terms, plus one unit per addition.
-    /// Omitting the lightest tokens and rounding to fixed point lose less than 2^−30 of the best token's
-    /// weight, which is part of every sum that is not empty. The ratio of two sums is therefore off by less
-    /// than 2 × (256 + `additions`) units. The margin is twice that, which also covers the 8 units by which
-    /// the [top-p limit](SamplingRule::top_p_limit) is below top-p.
+    /// Omitting the tokens of negligible weight and rounding to fixed point lose less than 2^−30 of the best
+    /// token's weight, and every sum that is not empty includes that token. The ratio of two sums is
+    /// therefore off by less than 2 × (256 + `additions`) units. The margin is twice that, which also covers
+    /// the 8 units by which the [top-p limit](SamplingRule::top_p_limit) is below top-p.
     #[must_use]
     #[inline(always)]
     pub const fn outcome(self, sums: ApproximateSums, additions: u32) -> CheckOutcome {
@@ -197,7 +205,7 @@ impl SurvivalCheck {
 /// Returns the smallest value of (logit − best logit) that [passes min-p](SamplingRule::passes_min_p).
 ///
 /// The result must be exact, because many tokens may have exactly this difference. It is within two ulps of
-/// `min_exponent` × `temperature`, so the function tests the floats around that product.
+/// `min_exponent` × `temperature`, so the function tests the floats around that product, in ascending order.
 #[inline(always)]
 const fn min_difference_passing_min_p(SamplingRule { temperature, min_exponent, .. }: SamplingRule) -> f32 {
     // The floats are negative, so a smaller bit pattern is a larger value.

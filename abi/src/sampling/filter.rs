@@ -8,7 +8,7 @@ use super::{CutoffFinder, CutoffLimit, SamplingRule, TokenSums, WideSum};
 pub struct FilterRule {
     /// The row's best logit, temperature, min-p and top-p.
     pub sampling: SamplingRule,
-    /// The number of tokens that top-k keeps, not counting extra ties.
+    /// The number of tokens that top-k keeps, not counting those that are kept only because of `keeps_ties`.
     pub k: u32,
     /// Whether top-k also keeps all tokens that tie with the k-th token.
     pub keeps_ties: bool,
@@ -19,7 +19,8 @@ impl FilterRule {
     pub const REJECT_ALL_CUTOFF: u64 = 0;
 
     /// Creates the rule for a row from the caller's `k`, which may be
-    /// [out of range](SamplingRule::effective_top_k). A greedy row keeps only its best token.
+    /// [out of range](SamplingRule::effective_top_k). If sampling is greedy, the rule keeps only the best
+    /// token.
     #[must_use]
     #[inline(always)]
     pub const fn new(sampling: SamplingRule, k: i64, max_k: u32, keeps_ties: bool) -> Self {
@@ -43,7 +44,8 @@ impl FilterRule {
         }
     }
 
-    /// Extends a cutoff to include all tokens that have the same logit as the token with this `sort_key`.
+    /// Returns the cutoff that keeps the token with this `sort_key`, and all other tokens with the same
+    /// logit.
     #[must_use]
     #[inline(always)]
     pub const fn cutoff_including_ties(sort_key: u64) -> u64 {
@@ -52,7 +54,8 @@ impl FilterRule {
 
     /// Finds the cutoff of an unsorted row, with one search by `finder` for top-k and one for top-p.
     ///
-    /// * `row_sums` covers all tokens above −∞, or else more than `k` of the best tokens.
+    /// * `row_sums` is the count and weight of all tokens above −∞. The sums of only the best tokens also
+    ///   work, provided that they include more than `k` tokens.
     /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
     /// * `count_ties_after` takes a token's sort key, and counts the later tokens with the same logit. It
     ///   must return 0 for `None`.
@@ -65,17 +68,21 @@ impl FilterRule {
     ) -> u64 {
         let (mut cutoff, mut kept_weight, has_top_p) =
             (u64::MAX, row_sums.fixed_weight, self.sampling.top_p < 1.0);
+        // The k-th token has k − 1 tokens before it. The search is needed only if there are more than k
+        // tokens.
         let top_k_result = finder
             .find(CutoffLimit::from_token_count(self.k.saturating_sub(1)), self.k < row_sums.token_count);
-        let ties = count_ties_after(
+        // The extra ties are counted only because their weight matters for top-p.
+        let extra_ties = count_ties_after(
             top_k_result.filter(|_| self.keeps_ties && has_top_p).map(|(kth_key, _)| kth_key),
         );
         if let Some((kth_key, weight_before)) = top_k_result {
             kept_weight =
-                weight_before.plus(WideSum::from_u64(self.fixed_weight_at(kth_key)).times(1 + ties));
+                weight_before.plus(WideSum::from_u64(self.fixed_weight_at(kth_key)).times(1 + extra_ties));
             cutoff = if self.keeps_ties { Self::cutoff_including_ties(kth_key) } else { kth_key };
         }
         let top_p_limit = self.sampling.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
+        // The search is needed only if the weight that top-k has kept exceeds the limit.
         finder
             .find_sort_key(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
             .unwrap_or(cutoff)

@@ -11,6 +11,9 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | token | the index of a logit in its row |
+//! | best token | the token with the largest logit |
+//! | greedy | always sampling the best token, as with a temperature of 0 |
 //! | [weight](SamplingRule::weight) | a token's probability, relative to that of the most likely token |
 //! | [exponent](SamplingRule::exponent) | the natural logarithm of a weight |
 //! | [fixed-point weight](SamplingRule::fixed_weight) | a weight as an integer, in units of 2^−63 |

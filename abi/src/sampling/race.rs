@@ -18,19 +18,23 @@ use crate::logits::{is_above_neg_infinity, ln_of_one_plus};
 /// by its variate, and the survivor with the highest score is sampled.
 #[derive(Clone, Copy, Debug)]
 pub struct ExponentialRace {
-    /// The row's hash key, which Philox derives from the seed and the position.
+    /// The key of the hash that gives each token its random number. The generator Philox derives this key
+    /// from the row's seed and position.
     pub key: [u32; 4],
-    /// The id of token 0. A token's variate depends on its id, and not on the column that stores it.
+    /// The id of token 0; token `i` has the id `first_id + i`. A token's variate depends on its id, and not
+    /// on the column that stores it.
     pub first_id: u32,
 }
 
 impl ExponentialRace {
-    /// A race entry that loses to every token's entry. Its low 32 bits are the token −1.
+    /// A [race entry](SamplingRule::race_entry) that loses to every token's entry. Its low 32 bits are the
+    /// token −1.
     pub const NO_ENTRY: u64 = u64::MAX;
     /// The largest result of [`uniform_bits`].
     const MAX_UNIFORM_BITS: i32 = i32::MAX;
 
-    /// Creates the race for one row. If all rows share the seed, the row index is mixed into the key, so that
+    /// Creates the race for one row. `position` distinguishes the calls that use the same seed, and is
+    /// usually the decoding step. If all rows share the seed, the row index is mixed into the key, so that
     /// each row gets its own random numbers.
     #[must_use]
     #[inline(always)]
@@ -50,6 +54,8 @@ impl ExponentialRace {
     /// id with [`key`](Self::key). A pass over the row then need not add `first_id` to each token.
     #[inline(always)]
     const fn key_with_id_offset(self) -> [u32; 4] {
+        // The first step of `keyed_hash` is `word * (d | 1) + a`, so an offset of `word` can be moved into
+        // `a`.
         let [a, b, c, d] = self.key;
         [a.wrapping_add(self.first_id.wrapping_mul(d | 1)), b, c, d]
     }
@@ -57,13 +63,14 @@ impl ExponentialRace {
     /// Returns the token's exponentially distributed random number, −ln(1 − u) for a uniform u.
     ///
     /// Small variates win, so they need the most precision. A second hash therefore extends the 31 bits of u
-    /// by 23 more, and even a token with a probability of 2^−40 is sampled at the correct rate.
+    /// by 23 more, so that even a token with a probability of 2^−40 is sampled at the correct rate.
     #[must_use]
     #[inline(always)]
     pub const fn random_variate(self, token: u32) -> f32 {
         let (high_bits, [a, b, c, d]) = (uniform_bits(token, self.key_with_id_offset()), self.key);
         let fraction = ((keyed_hash(self.token_id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5)
             * (1.0 / (1 << 23) as f32);
+        // −ln(1 − u) = ln(1 + u / (1 − u)), where u = (`high_bits` + `fraction`) / 2^31.
         ln_of_one_plus(
             (high_bits as f32 + fraction) / ((Self::MAX_UNIFORM_BITS - high_bits) as f32 + (1.0 - fraction)),
         )
@@ -85,8 +92,9 @@ impl ExponentialRace {
 }
 
 impl SamplingRule {
-    /// A token with a lower exponent always loses to the most likely token, because every random variate is
-    /// between 2^−55 and 39. Every token that reaches this exponent has a nonzero fixed-point weight.
+    /// A token whose [exponent](Self::exponent) is below this value always loses to the most likely token,
+    /// because every random variate is between 2^−55 and 39. Every token that reaches this exponent has a
+    /// nonzero fixed-point weight.
     pub(super) const MIN_WINNING_EXPONENT: f32 = -43.0;
 
     /// Returns an integer that orders tokens by descending score, and then by index, so the survivor with the
@@ -114,9 +122,9 @@ impl SamplingRule {
     pub const fn min_winning_logit(self, cutoff: u64) -> f32 {
         /// A relative margin that is much larger than the rounding error of an exponent.
         const MARGIN: f32 = 1.0 / 1024.0;
-        let distance = self.min_winning_exponent() * self.temperature * (1.0 + MARGIN);
-        // The sum of +∞ and −∞ is NaN, which the maximum ignores.
-        let min_logit = max_ignoring_nan(f32::MIN, (self.best_logit + distance).next_down());
+        let min_difference = self.min_winning_exponent() * self.temperature * (1.0 + MARGIN);
+        // The sum is NaN if it adds +∞ and −∞, and the maximum then ignores it.
+        let min_logit = max_ignoring_nan(f32::MIN, (self.best_logit + min_difference).next_down());
         if cutoff == u64::MAX {
             min_logit
         } else {
@@ -147,6 +155,7 @@ const fn max_ignoring_nan(a: f32, b: f32) -> f32 {
 /// may win has the lower bound −∞, so none is ruled out.
 #[derive(Clone, Copy, Debug)]
 pub struct ScoreBounds {
+    /// The race's hash key, with `first_id` folded in.
     key: [u32; 4],
     /// How much a bound increases when the logit increases by 1.
     logit_scale: f32,
@@ -166,7 +175,8 @@ impl ScoreBounds {
         Self { logit_origin, ..Self::with_zero_origin(race, rule.temperature) }
     }
 
-    /// Creates bounds that measure logits from zero, which is possible before the best logit is known.
+    /// Creates bounds that subtract nothing from the logits, so their *origin* is 0. Unlike
+    /// [`new`](Self::new), this does not need the row's best logit.
     #[must_use]
     #[inline(always)]
     pub const fn with_zero_origin(race: ExponentialRace, temperature: f32) -> Self {
@@ -186,8 +196,8 @@ impl ScoreBounds {
         (best_logit.abs() <= MAX_SCALED_LOGIT * temperature) | (best_logit == f32::INFINITY)
     }
 
-    /// Returns these bounds if they measure logits from zero. The origin of the result is a constant, so the
-    /// compiler can drop the subtraction.
+    /// Returns these bounds if their [origin is 0](Self::with_zero_origin). In the result, the origin is a
+    /// compile-time constant, so the compiler can drop the subtraction.
     #[must_use]
     #[inline(always)]
     pub const fn if_zero_origin(self) -> Option<Self> {
@@ -231,8 +241,9 @@ impl ScoreBounds {
         !is_below
     }
 
-    /// Returns [`LOG2_SCALE`](Self::LOG2_SCALE) × log2(`x`) plus a constant, or slightly less. It moves the
-    /// high bits of `x` into the mantissa of the float 2^23, which avoids a conversion from an integer.
+    /// Returns [`LOG2_SCALE`](Self::LOG2_SCALE) × log2(`x`) plus a constant, or slightly less. The high bits
+    /// of `x`, read as an integer, have this value. Moving those bits into the mantissa of the float 2^23
+    /// avoids a conversion instruction.
     #[inline(always)]
     const fn approximate_log2(x: f32) -> f32 {
         f32::from_bits(((1 << 23) as f32).to_bits() + (x.to_bits() >> 8))
@@ -246,9 +257,9 @@ const fn uniform_bits(token: u32, key: [u32; 4]) -> i32 {
     (keyed_hash(token, key) >> 1) as i32
 }
 
-/// Hashes `word` with a permutation of the 32-bit integers that depends on the key. The hash must be cheap,
-/// since every token needs one, and can be, since the key comes from Philox. The constant multipliers are
-/// from Chris Wellons's Hash Function Prospector.
+/// Hashes `word` with a permutation of the 32-bit integers that depends on the key. Every token needs a hash,
+/// so it must be cheap. A cheap hash is good enough, because Philox has already randomised the key. The
+/// constant multipliers are from Chris Wellons's Hash Function Prospector.
 #[inline(always)]
 const fn keyed_hash(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
     let word = word.wrapping_mul(d | 1).wrapping_add(a);
@@ -280,10 +291,10 @@ const fn philox(mut counter: [u32; 4], key: u64) -> [u32; 4] {
 mod tests {
     /// Checks the known answers that Philox's authors publish with their library, Random123.
     #[test]
-    fn the_generator_is_philox() {
+    fn philox_matches_the_published_test_vectors() {
         assert_eq!(super::philox([0; 4], 0), [0x6627_e8d5, 0xe169_c58d, 0xbc57_ac4c, 0x9b00_dbd8]);
-        let of_pi =
+        let from_digits_of_pi =
             super::philox([0x243f_6a88, 0x85a3_08d3, 0x1319_8a2e, 0x0370_7344], 0x299f_31d0_a409_3822);
-        assert_eq!(of_pi, [0xd16c_fe09, 0x94fd_cceb, 0x5001_e420, 0x2412_6ea1]);
+        assert_eq!(from_digits_of_pi, [0xd16c_fe09, 0x94fd_cceb, 0x5001_e420, 0x2412_6ea1]);
     }
 }

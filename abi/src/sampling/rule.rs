@@ -11,11 +11,12 @@ use crate::logits::{exp, from_descending_key, is_above_neg_infinity, ln, to_desc
 pub struct SamplingRule {
     /// The largest logit of the row.
     pub best_logit: f32,
-    /// The divisor of the logits. If it is not above 0, sampling is greedy: only the best token survives.
+    /// The divisor of the logits. If it is 0, negative or NaN, sampling is *greedy*: only the best token
+    /// survives.
     pub temperature: f32,
     /// The smallest [exponent](Self::exponent) that passes min-p. It is at most 0, and −∞ if there is no
-    /// min-p. Min-p compares exponents because they are monotonic in the logit, whereas rounded weights are
-    /// not.
+    /// min-p. Min-p compares exponents instead of weights, because a larger logit never has a smaller
+    /// exponent, whereas rounding can give it a smaller weight.
     pub min_exponent: f32,
     /// The fraction of the total weight that top-p keeps. A value of 1 or more disables top-p.
     pub top_p: f32,
@@ -69,16 +70,17 @@ impl SamplingRule {
         }
     }
 
-    /// Returns whether only the best token survives, because the temperature is not above 0.
+    /// Returns whether only the best token survives, because the temperature is 0, negative or NaN.
     #[must_use]
     #[inline(always)]
     pub const fn is_greedy(self) -> bool {
         self.temperature <= 0.0 || self.temperature.is_nan()
     }
 
-    /// Returns whether the best logit and the temperature are moderate enough for the faster ways of
-    /// computing a weight. If so, their intermediate results overflow or underflow only where the weight is 0
-    /// or 1 anyway.
+    /// Returns whether the rule is in the *fast range*: its best logit and temperature are moderate enough
+    /// that a weight can be computed by multiplying with 1 / temperature, as [`Softmax`](super::Softmax) and
+    /// [`SurvivalCheck`](super::SurvivalCheck) do. In this range, intermediate results overflow or underflow
+    /// only where the weight is 0 or 1 anyway.
     #[must_use]
     #[inline(always)]
     pub const fn is_in_fast_range(self) -> bool {
@@ -184,8 +186,8 @@ impl SamplingRule {
     /// Returns the [sort key](Self::sort_key) of the last token that both filters keep, and the total weight
     /// of the survivors. The sort key is `u64::MAX` if neither filter removes a token.
     ///
-    /// * `row_sums` covers either all tokens above −∞, or all tokens whose
-    ///   [fixed-point weight](Self::fixed_weight_after_min_p) is not 0.
+    /// * `row_sums` is the count and weight of all tokens above −∞. It may leave out all tokens whose
+    ///   [fixed-point weight](Self::fixed_weight_after_min_p) is 0.
     /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
     #[inline(always)]
     pub fn find_cutoff_and_weight(
@@ -201,24 +203,28 @@ impl SamplingRule {
                 )),
             )
         };
+        // The k-th token has k − 1 tokens before it. The search is needed only if there are more than k
+        // tokens.
         let top_k_result =
             finder.find(CutoffLimit::from_token_count(k.saturating_sub(1)), k < row_sums.token_count);
         let (cutoff, kept_weight) =
             top_k_result.map_or((u64::MAX, row_sums.fixed_weight), include_cutoff_token);
         let top_p_limit = self.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
+        // The search is needed only if the weight that top-k has kept exceeds the limit.
         finder
             .find(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
             .map_or((cutoff, kept_weight), include_cutoff_token)
     }
 
-    /// Returns the weight limit for a top-p that is a fraction of `total`. A token passes top-p unless the
-    /// weight of the tokens before it exceeds this limit, so the best token always passes.
+    /// Returns the weight limit for a top-p that is a fraction of `total`. A token passes top-p if the weight
+    /// of the tokens before it is at most this limit, so the best token always passes.
     #[must_use]
     #[inline(always)]
     pub const fn top_p_limit(self, total: WideSum) -> WideSum {
         if self.top_p < 1.0 {
             // Both top-p and the weights are rounded. The limit is lowered by 2^−21 of itself, so that a sum
-            // which misses top-p only by these rounding errors counts as having reached it.
+            // which falls short of top-p only because of these rounding errors counts as having reached
+            // top-p. `fraction` is in units of 2^−64.
             let fraction = if self.top_p > 0.0 { to_fixed_point(self.top_p) << 1 } else { 0 };
             total.times_fraction(fraction - (fraction >> 21))
         } else {
@@ -251,8 +257,8 @@ const fn min_exponent_for_min_p(min_p: f32) -> f32 {
     const BISECTION_ROUNDS: u32 = 8;
     let estimate = -ln(1.0 / min_p);
     let estimate = if estimate > MIN_EXPONENT { estimate } else { MIN_EXPONENT };
-    let error = (1.0 - estimate) * (2.0 * f32::EPSILON);
-    let (mut failing, mut passing, mut round) = (estimate - error, estimate + error, 0);
+    let max_error = (1.0 - estimate) * (2.0 * f32::EPSILON);
+    let (mut failing, mut passing, mut round) = (estimate - max_error, estimate + max_error, 0);
     passing = if passing < 0.0 { passing } else { 0.0 };
     while round < BISECTION_ROUNDS {
         let middle = 0.5 * (failing + passing);
@@ -270,6 +276,7 @@ const fn min_exponent_for_min_p(min_p: f32) -> f32 {
 #[inline(always)]
 const fn to_fixed_point(value: f32) -> u64 {
     let bits = value.to_bits();
+    // Put the mantissa, with its implicit leading 1, in the top bits, and shift it down by the exponent.
     (((bits << 8 | 1 << 31) as u64) << 32).unbounded_shr(127u32.wrapping_sub(bits >> 23))
 }
 
@@ -293,7 +300,7 @@ impl WideSum {
         Self([self.0[0].wrapping_add(other.0[0]), self.0[1].wrapping_add(other.0[1])])
     }
 
-    /// Multiplies by `count`. The sum must be a [single term](Self::from_u64).
+    /// Multiplies by `count`. The sum must consist of a [single term](Self::from_u64), or it could overflow.
     #[must_use]
     #[inline(always)]
     pub const fn times(self, count: u32) -> Self {
@@ -331,8 +338,8 @@ impl WideSum {
         high > other_high || (high == other_high && low > other_low)
     }
 
-    /// Multiplies by `fraction` / 2^64. The result is the product rounded down, or 1 less than that, so it is
-    /// strictly smaller than this sum unless the sum is 0.
+    /// Multiplies by `fraction` / 2^64. The result is the exact product rounded down, or 1 less. It is
+    /// therefore strictly smaller than this sum, unless the sum is 0.
     #[must_use]
     #[inline(always)]
     pub const fn times_fraction(self, fraction: u64) -> Self {
@@ -383,7 +390,7 @@ impl CutoffLimit {
 }
 
 /// Searches an unsorted row for the cutoff token of a [`CutoffLimit`]. In successive searches of a row, each
-/// cutoff token is the previous cutoff token or an earlier one.
+/// cutoff token's logit must be at least that of the previous cutoff token.
 ///
 /// Rows that share a warp must run their searches in lockstep. A method is therefore called even if the row
 /// does not need the search. In that case `is_needed` is false, and the method returns `None`.
@@ -441,8 +448,8 @@ impl TokenSums {
     }
 
     /// Returns how many tokens of fixed-point weight `tie_weight` can be added to these sums without
-    /// exceeding `limit`. The result is correct only if the true number is less than `bound`. This is a
-    /// 96-bit division, computed bit by bit.
+    /// exceeding `limit`. The result is correct only if the true number is less than `bound`. The computation
+    /// amounts to a 96-bit division, which finds one bit of the result per iteration.
     #[must_use]
     #[inline(always)]
     pub const fn max_ties_within_limit(self, limit: CutoffLimit, tie_weight: u64, bound: u32) -> u32 {
@@ -468,16 +475,16 @@ impl TokenSums {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_lightest_weight_with_units_has_one() {
+    fn min_nonzero_weight_is_the_smallest_with_a_fixed_weight() {
         use super::SamplingRule;
-        let lightest = SamplingRule::MIN_NONZERO_WEIGHT;
-        assert_eq!([lightest, lightest.next_down(), 0.0].map(SamplingRule::weight_to_fixed), [1, 0, 0]);
+        let min_weight = SamplingRule::MIN_NONZERO_WEIGHT;
+        assert_eq!([min_weight, min_weight.next_down(), 0.0].map(SamplingRule::weight_to_fixed), [1, 0, 0]);
     }
 
     #[test]
-    fn one_less_borrows_from_the_high_half() {
+    fn minus_one_borrows_from_the_high_half() {
         use super::WideSum;
-        let less = [[5, 1], [5, 0], [4, 1 << 32]].map(|halves| WideSum(halves).minus_one().0);
-        assert_eq!(less, [[5, 0], [4, 0xffff_ffff], [4, 0xffff_ffff]]);
+        let decremented = [[5, 1], [5, 0], [4, 1 << 32]].map(|halves| WideSum(halves).minus_one().0);
+        assert_eq!(decremented, [[5, 0], [4, 0xffff_ffff], [4, 0xffff_ffff]]);
     }
 }

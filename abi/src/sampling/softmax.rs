@@ -1,7 +1,8 @@
 //! The log-softmax of a row: its sum of exponentials, and the log-probabilities that follow from that sum.
 //!
-//! Each term is rounded to a multiple of 2^−45 on its own, and the terms are added as integers. So the sum
-//! does not depend on how a row is divided among threads, blocks or vector lanes.
+//! A logit's *term* is e^((logit − best logit) / temperature). Each term is rounded to a multiple of 2^−45 on
+//! its own, and the terms are added as integers. So the sum does not depend on how a row is divided among
+//! threads, blocks or vector lanes.
 //!
 //! A NaN among the logits usually means that the model has diverged, so it makes all results of its row NaN.
 //! Callers must therefore pass −∞, and not NaN, for the tokens that they exclude.
@@ -10,8 +11,9 @@
 //!
 //! For up to 2^26 logits, a log-probability is within 2e-6 of the exact value before its final rounding:
 //!
-//! * The polynomial gives a term a relative error of 3e-7. Subtracting the best logit adds a relative error
-//!   of 6e-8 times the term's exponent, but terms with an exponent below −16 contribute little to the sum.
+//! * The polynomial that approximates the exponential gives a term a relative error of 3e-7. Subtracting the
+//!   best logit adds a relative error of 6e-8 times the term's exponent, but terms with an exponent below −16
+//!   contribute little to the sum.
 //! * Rounding 2^26 terms to fixed point changes the sum, which is at least 1, by less than 1e-6.
 //! * The logarithm of the sum and the final subtraction are computed with pairs of floats.
 
@@ -28,8 +30,9 @@ type DoubleFloat = [f32; 2];
 pub struct Softmax<F> {
     /// Only the rule's best logit and temperature are used.
     rule: SamplingRule,
-    /// log2(e) / temperature, or just log2(e) if the rule is outside the
-    /// [fast range](SamplingRule::is_in_fast_range).
+    /// How much log2(term) increases when the logit increases by 1: log2(e) / temperature. If the rule is
+    /// outside the [fast range](SamplingRule::is_in_fast_range), it is just log2(e), and each logit is
+    /// divided by the temperature separately.
     log2_weight_per_logit: DoubleFloat,
     /// Differences from the best logit are clamped to this value, at which a term rounds to 0.
     min_logit_difference: f32,
@@ -39,8 +42,10 @@ pub struct Softmax<F> {
 /// The maximum number of logits in one call of [`Softmax::accumulate`].
 pub const MAX_SOFTMAX_TERMS: usize = 256;
 
-/// A bit in the high part of a partial sum that records a NaN logit, so that the ordinary reduction of the
-/// sums propagates it. Real terms never reach this bit, even with 2^31 − 1 logits. The flags cannot overflow
+/// A bit in the high half of a [`WideSum`] that records a NaN logit. Adding up the threads' partial sums then
+/// also tells whether any thread has seen a NaN.
+///
+/// The terms themselves never carry into this bit, even with 2^31 − 1 logits. The flags cannot overflow
 /// either: those of a cluster's 2^14 threads add up to at most 2^58.
 const NAN_FLAG: u64 = 1 << 44;
 
@@ -82,8 +87,8 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
     fn sum_terms_by(self, logits: &[f32], difference_of: impl Fn(f32) -> f32) -> WideSum {
         /// Adding this bias rounds to an integer n, and leaves the biased exponent of 2^n in the low bits.
         const ROUNDING_BIAS: f32 = ((3 << 22) + 127) as f32;
-        /// The minimax polynomial for (2^x − 1) / x between −1/2 and 1/2. In this form, the best logit's term
-        /// is exactly 1.
+        /// The minimax polynomial for (2^x − 1) / x between −1/2 and 1/2. Computing 2^x as 1 + x × polynomial
+        /// makes the best logit's term exactly 1.
         #[expect(
             clippy::approx_constant,
             reason = "a fitted coefficient, which is near ln 2 but not equal to it"
@@ -99,22 +104,24 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
             let difference = difference_of(logit);
             let difference =
                 if difference > min_logit_difference { difference } else { min_logit_difference };
+            // Split log2(term) into an integer n and a remainder x. The term is then `power` × `scale`, which
+            // is 2^x × 2^n.
             let rounded = multiply_add(difference, high, ROUNDING_BIAS);
             let x = multiply_add(difference, low, multiply_add(difference, high, ROUNDING_BIAS - rounded));
-            let tail = multiply_add(
+            let higher_terms = multiply_add(
                 multiply_add(EXP2_COEFFICIENTS[4], x, EXP2_COEFFICIENTS[3]),
                 x,
                 EXP2_COEFFICIENTS[2],
             );
             let power = multiply_add(
-                multiply_add(multiply_add(tail, x, EXP2_COEFFICIENTS[1]), x, EXP2_COEFFICIENTS[0]),
+                multiply_add(multiply_add(higher_terms, x, EXP2_COEFFICIENTS[1]), x, EXP2_COEFFICIENTS[0]),
                 x,
                 1.0,
             );
             let scale = f32::from_bits(rounded.to_bits() << 23);
-            // Converting floats to integers is slow, so the loop adds bit patterns instead. The bits of 1 +
-            // term hold the term in units of 2^−23. The bits of that sum's rounding error plus
-            // `FINE_ROUNDING_BIAS` hold the remainder in units of 2^−45.
+            // Converting floats to integers is slow, so the loop adds bit patterns instead. `coarse` is
+            // 1 + term, so its bits hold the term in units of 2^−23. `fine` is the rounding error of `coarse`
+            // plus `FINE_ROUNDING_BIAS`, so its bits hold the rest of the term in units of 2^−45.
             let coarse = multiply_add(power, scale, 1.0);
             let fine = multiply_add(power, scale, (1.0 + FINE_ROUNDING_BIAS) - coarse);
             coarse_sum = coarse_sum.wrapping_add(coarse.to_bits());
@@ -131,6 +138,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
     #[inline(always)]
     pub fn to_log_softmax(self, total: WideSum) -> LogSoftmax<F> {
         let WideSum([high, low]) = total.normalized();
+        // `low` is in units of 2^−45, and `high` in units of 2^32 × 2^−45 = 2^−13.
         let sum = high as f32 / (1 << 13) as f32 + low as u32 as f32 / (1u64 << 45) as f32;
         let [exponent_part, fraction_part] = ln_as_two_floats(sum);
         let log_sum = two_sum(exponent_part, fraction_part);
@@ -154,6 +162,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
     #[inline(always)]
     pub fn log_probability(self, logit: f32) -> f32 {
         let [high, low] = self.log_sum;
+        // This is (logit − best logit) / temperature − ln(sum).
         let precise = self.scale_and_add(two_sum(logit, -self.rule.best_logit), [-high, -low]);
         // An infinite operand makes the arithmetic on pairs return NaN, so fall back to plain floats.
         let result = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
@@ -196,6 +205,7 @@ const fn two_sum(a: f32, b: f32) -> DoubleFloat {
     [sum, (a - (sum - rounded_b)) + (b - rounded_b)]
 }
 
+/// Returns `[high, low]` / `divisor`. The low part of the result also corrects the rounding of the high part.
 #[inline(always)]
 fn divide_double_float(
     [high, low]: DoubleFloat,

@@ -1,8 +1,8 @@
 //! The hardware abstraction layer, with one module per hardware feature.
 //!
-//! All communication between threads goes through this layer: [`shared`] and [`global`] memory, the [`block`]
-//! and [`warp`] operations, and on sm_90 (feature `cluster`) [`cluster`], [`mbarrier`], [`bulk`] and
-//! [`grid`].
+//! All communication between threads goes through this layer: [`shared`] and [`global`] memory, and the
+//! [`block`] and [`warp`] operations. The feature `cluster` adds the modules that need sm_90: [`cluster`],
+//! [`mbarrier`], [`bulk`] and [`grid`].
 //!
 //! There are two implementations. `nvptx` is compiled for a GPU. For any other target, `emulated` runs the
 //! same device code on a CPU and checks the safety conditions at run time. An operation that exists in both
@@ -13,8 +13,8 @@
 //!
 //! * **Collective operations are `unsafe fn`s.** Their safety conditions are about control flow: they say
 //!   which threads must make the call together. The safety argument belongs at the call site, because only
-//!   there can one see whether a branch or a loop bound is uniform. Any thread may call the other functions
-//!   on its own, unless their documentation says otherwise.
+//!   there can one see whether a branch or a loop bound is the same for all threads. Any thread may call the
+//!   other functions on its own, unless their documentation says otherwise.
 //! * **Creating a memory handle is unsafe, but using it is safe.** The handles [`shared::Shared`] and
 //!   [`global::Global`] carry their length. The code that creates a handle guarantees that the memory exists,
 //!   that all users of the handle keep their indices below the length, and that they separate conflicting

@@ -69,7 +69,7 @@ impl Vec16 {
     #[inline(always)]
     pub fn get<T: Scalar>(self, i: usize) -> T {
         let byte = i * T::BYTES as usize;
-        let word = |index: usize| if let Some(w) = self.0.get(index) { u64::from(*w) } else { 0 };
+        let word = |index: usize| if let Some(value) = self.0.get(index) { u64::from(*value) } else { 0 };
         let low = word(byte / 4);
         if T::BYTES == 8 {
             T::truncate(low | word(byte / 4 + 1) << 32)

@@ -4,7 +4,7 @@ use crate::arch::{Scalar, Vec16};
 use cluster_topk_emulate::Op;
 use cluster_topk_emulate::device::{self, Space};
 
-/// An element type that can be loaded and stored in every state space.
+/// An element type that can be loaded and stored in shared and global memory.
 pub trait Access: Copy {}
 
 impl Access for u8 {}
@@ -12,8 +12,8 @@ impl Access for u16 {}
 impl Access for u32 {}
 impl Access for u64 {}
 
-/// Reports a fault if the 16 bytes that start at element `index` extend past the end of an array of `len`
-/// elements.
+/// Reports a fault in the operation `op` if the 16 bytes that start at element `index` extend past the end of
+/// an array of `len` elements.
 #[track_caller]
 pub(super) fn check_bounds16<T: Scalar>(op: Op, index: u64, len: u64) {
     let last = index.saturating_add(T::PER_VEC16 as u64 - 1);

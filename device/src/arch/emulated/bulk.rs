@@ -26,12 +26,12 @@ pub const ALIGN: u32 = 16;
 /// * No thread may access the destination until the phase completes.
 /// * No thread may write to the source while the kernel runs.
 ///
-/// The PTX ISA does not explicitly say that earlier reads of the destination need no proxy fence, but the
-/// pipelines of NVIDIA's CUTLASS rely on it too.
+/// We assume that earlier reads of the destination need no proxy fence. The PTX ISA does not say so
+/// explicitly, but the pipelines of NVIDIA's CUTLASS make the same assumption.
 #[track_caller]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
-    let writable = to.len().saturating_mul(T::BYTES);
-    mbarrier::bulk_copy(to.offset(0), writable, from.address(0), byte_len(from), barrier.offset());
+    let destination_bytes = to.len().saturating_mul(T::BYTES);
+    mbarrier::bulk_copy(to.offset(0), destination_bytes, from.address(0), byte_len(from), barrier.offset());
 }
 
 /// Prefetches all of `from` into the L2 cache (PTX `cp.async.bulk.prefetch.L2.global`; sm_90, PTX ISA 8.0). A

@@ -2,6 +2,7 @@
 
 /// Returns the emulated cycle counter, which wraps around (PTX `%clock`).
 pub(crate) fn cycles() -> u32 {
+    // The argument is the number of cycles that pass between two readings.
     cluster_topk_emulate::device::clock(1)
 }
 

@@ -103,6 +103,8 @@ impl<T: Scalar> ClusterShared<T> {
         Self { space: device::shared_of(rank), start, len, marker: PhantomData }
     }
 
+    /// Checks that element `index` is in bounds, and returns its memory space and address. `op` names the
+    /// operation in the fault report.
     #[track_caller]
     fn checked_address(self, index: u32, op: Op) -> (Space, u64) {
         if index >= self.len {

@@ -20,10 +20,10 @@ pub fn cluster() {
 /// before later bulk copies (PTX `fence.proxy.async.shared::cta`; sm_90, PTX ISA 8.0). This covers copies
 /// that this thread starts, and copies that another thread starts after a barrier.
 ///
-/// The fence is needed because the *async proxy* performs a bulk copy and signals its completion on the
-/// mbarrier, and program order does not apply between different proxies. In the PTX ISA, see *Async proxy*
-/// under *Memory Consistency Model*, and the example "Release local barrier state via async proxy" under
-/// `fence`.
+/// The fence is needed because the *async proxy*, a separate path to memory, performs a bulk copy and signals
+/// its completion on the mbarrier. Program order does not apply between that path and ordinary accesses. In
+/// the PTX ISA, see *Async proxy* under *Memory Consistency Model*, and the example "Release local barrier
+/// state via async proxy" under `fence`.
 ///
 /// The CUDA Programming Guide also uses this fence after initialising an mbarrier. CUTLASS uses
 /// `fence.mbarrier_init` instead, but according to the PTX ISA that fence does not order proxies, and the

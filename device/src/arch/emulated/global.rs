@@ -66,6 +66,8 @@ impl<T: Scalar> Global<T> {
         self.address.wrapping_add(index.wrapping_mul(u64::from(T::BYTES)))
     }
 
+    /// Checks that element `index` is in bounds, and returns its memory space and address. `op` names the
+    /// operation in the fault report.
     #[track_caller]
     fn checked_address(self, index: u64, op: Op) -> (Space, u64) {
         if index >= self.len {
@@ -89,7 +91,8 @@ impl<T: Scalar> Global<T> {
     }
 
     /// Loads element `index` like [`load_once`](Self::load_once) if `position < end`, and otherwise returns
-    /// `fallback`. The load is predicated, so it needs no branch.
+    /// `fallback`. `position` and `end` only form the condition, so `position` need not equal `index`. The
+    /// load is predicated, so it needs no branch.
     #[track_caller]
     pub fn load_once_if_below(self, index: u64, position: u32, end: u32, fallback: T) -> T {
         if position < end { self.load(index) } else { fallback }
@@ -107,6 +110,7 @@ impl<T: Scalar> Global<T> {
     /// Prefetches element `index` into the caches (PTX `prefetch.global.L1`).
     #[track_caller]
     pub fn prefetch(self, index: u64) {
+        // The emulator has no caches, so it only checks the index.
         self.checked_address(index, Op::Load);
     }
 
@@ -121,6 +125,7 @@ impl<T: Scalar> Global<T> {
     /// `ld.global.v4.u32`).
     #[track_caller]
     pub fn load16(self, index: u64) -> Vec16 {
+        // The emulator ignores cache hints.
         self.load16_once(index)
     }
 

@@ -1,8 +1,9 @@
-//! The implementation of `arch` for CPUs. The threads of a launch run as fibers, and every operation is
-//! checked.
+//! The implementation of `arch` for CPUs. The threads of a launch run as fibers (user-space threads), and the
+//! safety conditions of every operation are checked.
 //!
-//! The emulator itself is the crate `cluster-topk-emulate`. This module wraps it in the same names and
-//! signatures as `nvptx`, and its functions work only inside one of that crate's launches.
+//! The emulator itself is the crate `cluster-topk-emulate`, whose module `device` provides the operations.
+//! This module wraps them in the same names and signatures as `nvptx`. Its functions work only inside an
+//! emulated launch.
 //!
 //! The doc comments mirror those of `nvptx`, so they describe what an operation does on a GPU. If a caller
 //! violates an operation's conditions, the emulated launch fails with a fault that names the caller's line.

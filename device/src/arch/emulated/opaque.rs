@@ -2,8 +2,9 @@
 
 /// Returns `value` unchanged.
 ///
-/// On a GPU, this function hides the value from the optimiser. The compiler then cannot hoist computations
-/// that depend on the result out of a loop, where they would occupy registers that the loop needs.
+/// On a GPU, this function hides the value from the optimiser. That stops the compiler from hoisting
+/// computations that depend on the result out of a loop. Hoisted values would stay in registers that the loop
+/// needs.
 #[inline(always)]
 pub fn opaque(value: u32) -> u32 {
     value

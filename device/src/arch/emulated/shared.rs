@@ -82,6 +82,8 @@ impl<T: Scalar> Shared<T> {
         self.offset.wrapping_add(index.wrapping_mul(T::BYTES))
     }
 
+    /// Checks that element `index` is in bounds, and returns its memory space and address. `op` names the
+    /// operation in the fault report.
     #[track_caller]
     fn checked_address(self, index: u32, op: Op) -> (Space, u64) {
         if index >= self.len {
@@ -90,7 +92,7 @@ impl<T: Scalar> Shared<T> {
         (device::own_shared(), self.offset(index).into())
     }
 
-    /// Checks the bounds of the 16 bytes that start at element `index`, and returns their state space and
+    /// Checks that the 16 bytes from element `index` on are in bounds, and returns their memory space and
     /// address.
     #[track_caller]
     fn checked_address16(self, index: u32, op: Op) -> (Space, u64) {
@@ -105,8 +107,9 @@ impl<T: Scalar> Shared<T> {
         T::truncate(device::load(space, address, T::BYTES) as u64)
     }
 
-    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. The load is predicated,
-    /// so it needs no branch.
+    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. `position` and `end` only
+    /// form the condition, so `position` need not equal `index`. The load is predicated, so it needs no
+    /// branch.
     #[track_caller]
     pub fn load_if_below(self, index: u32, position: u32, end: u32, fallback: T) -> T {
         if position < end { self.load(index) } else { fallback }
@@ -119,9 +122,9 @@ impl<T: Scalar> Shared<T> {
         device::store(space, address, T::BYTES, value.widen().into());
     }
 
-    /// Uses this handle as a write cursor. If `value <= max`, stores `value` in element 0, advances the
-    /// handle by `step` elements, and sets the bit `flag` in `flags`. The last argument is the pair
-    /// `(flags, flag)`.
+    /// Appends `value` to a list if `value <= max`, and otherwise does nothing. This handle is the list's
+    /// write cursor: the value is stored in element 0, and the handle then advances by `step` elements. To
+    /// record the append, the bit `flag` is set in `flags`. These two are passed as the pair `(flags, flag)`.
     ///
     /// The instructions are predicated, so they need no branch.
     #[track_caller]
@@ -133,8 +136,8 @@ impl<T: Scalar> Shared<T> {
         }
     }
 
-    /// Returns a handle that starts where this array or `last` starts, whichever address is lower. This keeps
-    /// a write cursor from advancing past `last`.
+    /// Returns a handle that starts where `self` or `last` starts, whichever address is lower. This keeps a
+    /// [write cursor](Self::append_if_at_most) from advancing past `last`.
     pub fn clamp_start(self, last: Self) -> Self {
         if self.offset < last.offset { self } else { last }
     }

@@ -41,6 +41,7 @@ macro_rules! shuffle {
 }
 shuffle!(u32 u64);
 
+/// Defines one shuffle for each entry `name(argument) = source lane;`.
 macro_rules! shuffles {
     ($($(#[$doc:meta])* $name:ident($arg:ident) = $from:expr;)*) => {$(
         $(#[$doc])*
@@ -68,15 +69,17 @@ shuffles! {
     shuffle_xor(xor_mask) = From::Xor(xor_mask);
 }
 
+/// Defines one vote or reduction for each entry. After `=` come the emulator's `Vote` variant, and a closure
+/// that converts the emulator's `u32` result.
 macro_rules! collective {
-    ($($(#[$doc:meta])* $name:ident($value:ident: $t:ty) -> $r:ty = $vote:ident, |$out:ident| $result:expr;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($value:ident: $value_type:ty) -> $result_type:ty = $vote:ident, |$out:ident| $result:expr;)*) => {$(
         $(#[$doc])*
         ///
         /// # Safety
         ///
         /// `mask` must include the calling lane, and all lanes in it must execute this call together.
         #[track_caller]
-        pub unsafe fn $name(mask: u32, $value: $t) -> $r {
+        pub unsafe fn $name(mask: u32, $value: $value_type) -> $result_type {
             let $out = device::vote(mask, Vote::$vote, $value.into());
             $result
         }

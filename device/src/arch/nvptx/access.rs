@@ -2,6 +2,9 @@
 //!
 //! The loads are declared `pure, readonly`, so the compiler treats them like ordinary loads. It may merge or
 //! remove them, but it never moves them across a store, an atomic operation, a fence or a barrier.
+//!
+//! In the macros' tables, each element type is followed by its PTX type suffix and its `asm!` register class.
+//! There is no 8-bit register class, so a `u8` is held and compared as 16 bits.
 
 use core::arch::asm;
 
@@ -33,7 +36,7 @@ impl Space for GlobalSpace {
     type Address = u64;
 }
 
-/// Ordinary loads and stores in the state space `S`, which the PTX memory model calls *weak*.
+/// Ordinary loads and stores in the state space `S`. The PTX memory model calls such accesses *weak*.
 pub trait AccessIn<S: Space>: Copy {
     /// Loads the value at `address` (PTX `ld`).
     ///
@@ -86,8 +89,8 @@ pub trait LoadOnce: Copy {
 
 /// Conditional loads that use a predicate instead of a branch.
 pub trait PredicatedLoad<S: Space>: Copy {
-    /// Loads the value at `address` if `position < end`, and otherwise returns `fallback`. A load from global
-    /// memory uses the cache hint of [`LoadOnce`].
+    /// Loads the value at `address` if `position < end`, and otherwise returns `fallback`. `position` and
+    /// `end` only form the condition. A load from global memory uses the cache hint of [`LoadOnce`].
     ///
     /// # Safety
     ///
@@ -97,8 +100,9 @@ pub trait PredicatedLoad<S: Space>: Copy {
 
 /// Conditional stores to shared memory that use a predicate instead of a branch.
 pub trait PredicatedAppend: Copy {
-    /// If `value <= max`, stores `value` at `address`, advances `address` by `step` bytes, and sets the bit
-    /// `flag` in `flags`. The last argument is the pair `(flags, flag)`.
+    /// Appends `value` to a list if `value <= max`, and otherwise does nothing. `address` is the list's write
+    /// cursor, which advances by `step` bytes. To record the append, the bit `flag` is set in `flags`. These
+    /// two are passed as the pair `(flags, flag)`.
     ///
     /// # Safety
     ///
@@ -138,18 +142,18 @@ macro_rules! impl_predicated_append {
 impl_predicated_append!(u8, "u8", "u16", reg16; u16, "u16", "u16", reg16; u32, "u32", "u32", reg32; u64, "u64", "u64", reg64;);
 
 macro_rules! impl_access_in {
-    ($space:ty, $name:literal, $address:ident: $(($t:ty, $suffix:literal, $class:ident))*) => {$(
+    ($space:ty, $space_name:literal, $address:ident: $(($t:ty, $suffix:literal, $class:ident))*) => {$(
         impl AccessIn<$space> for $t {
             #[inline(always)]
             unsafe fn load(address: <$space as Space>::Address) -> Self {
                 let value: Self;
-                asm!(concat!("ld.", $name, ".", $suffix, " {}, [{}];"), out($class) value, in($address) address,
+                asm!(concat!("ld.", $space_name, ".", $suffix, " {}, [{}];"), out($class) value, in($address) address,
                          options(pure, readonly, nostack, preserves_flags));
                 value
             }
             #[inline(always)]
             unsafe fn store(address: <$space as Space>::Address, value: Self) {
-                asm!(concat!("st.", $name, ".", $suffix, " [{}], {};"), in($address) address, in($class) value,
+                asm!(concat!("st.", $space_name, ".", $suffix, " [{}], {};"), in($address) address, in($class) value,
                          options(nostack, preserves_flags));
             }
         }

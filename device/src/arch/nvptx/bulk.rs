@@ -26,8 +26,8 @@ pub const ALIGN: u32 = 16;
 /// * No thread may access the destination until the phase completes.
 /// * No thread may write to the source while the kernel runs.
 ///
-/// The PTX ISA does not explicitly say that earlier reads of the destination need no proxy fence, but the
-/// pipelines of NVIDIA's CUTLASS rely on it too.
+/// We assume that earlier reads of the destination need no proxy fence. The PTX ISA does not say so
+/// explicitly, but the pipelines of NVIDIA's CUTLASS make the same assumption.
 #[inline(always)]
 pub unsafe fn copy<T: Scalar>(to: Shared<T>, from: Global<T>, barrier: Mbarrier) {
     // SAFETY: the caller guarantees that the copy is valid. A `.shared` address is also a valid

@@ -25,8 +25,8 @@ pub fn width() -> u32 {
 
 /// Returns the cluster's index in the grid.
 ///
-/// This function avoids `%clusterid.x`, because ptxas 12.4 to 13.3 compute that register in `f32`, which
-/// gives wrong results for grids of 2^24 or more blocks.
+/// This function avoids `%clusterid.x`, because versions 12.4 to 13.3 of the assembler `ptxas` compute that
+/// value in `f32`, which gives wrong results for grids of 2^24 or more blocks.
 #[inline(always)]
 pub fn index() -> u32 {
     // SAFETY: the cluster contains this block, so its width is at least 1.
@@ -77,7 +77,7 @@ pub unsafe fn wait() {
 #[inline(always)]
 pub unsafe fn sync() {
     arrive();
-    // SAFETY: the caller guarantees that whole warps are here, and each thread has just arrived.
+    // SAFETY: the caller guarantees that whole warps make this call, and each thread has just arrived.
     unsafe { wait() }
 }
 

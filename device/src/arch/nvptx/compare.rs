@@ -3,6 +3,7 @@
 
 use core::arch::asm;
 
+/// Compares each of four `$values` with `$limit`, and shifts the four results into `$mask` from the right.
 macro_rules! push_comparison_bits {
     ($comparison:literal, $mask:ident, $values:ident, $limit:ident) => {{
         let mut mask = $mask << 4;
@@ -26,15 +27,18 @@ macro_rules! push_comparison_bits {
     }};
 }
 
-/// Shifts `mask` left by four bits, and then sets bit `i` if `values[i] <= limit` (PTX `setp.le.u32` and a
-/// predicated `or`).
+/// Tests whether each of four values is at most `limit`, and shifts the results into `mask`.
+///
+/// Returns `mask << 4`, with bit `i` set if `values[i] <= limit` (PTX `setp.le.u32` and a predicated `or`).
 #[inline(always)]
 pub fn push_bits_at_most(mask: u32, values: [u32; 4], limit: u32) -> u32 {
     push_comparison_bits!("setp.le.u32", mask, values, limit)
 }
 
-/// Shifts `mask` left by four bits, and then sets bit `i` unless `values[i] < limit`, so a NaN also sets its
-/// bit (PTX `setp.geu.f32` and a predicated `or`).
+/// Tests whether each of four values is at least `limit` or is a NaN, and shifts the results into `mask`.
+///
+/// Returns `mask << 4`, with bit `i` set unless `values[i] < limit` (PTX `setp.geu.f32` and a predicated
+/// `or`).
 #[inline(always)]
 pub fn push_bits_not_less(mask: u32, values: [f32; 4], limit: f32) -> u32 {
     push_comparison_bits!("setp.geu.f32", mask, values, limit)

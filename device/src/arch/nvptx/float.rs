@@ -2,8 +2,9 @@
 
 use core::arch::asm;
 
+/// Defines one function for each entry `name(arguments) = "PTX instruction";`.
 macro_rules! operations {
-    ($($(#[$doc:meta])* $name:ident($first:ident $(, $other:ident)*) = $text:literal;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($first:ident $(, $other:ident)*) = $instruction:literal;)*) => {$(
         $(#[$doc])*
         #[inline(always)]
         pub fn $name($first: f32 $(, $other: f32)*) -> f32 {
@@ -11,7 +12,7 @@ macro_rules! operations {
             // SAFETY: the instruction only accesses registers.
             unsafe {
                 asm!(
-                    $text,
+                    $instruction,
                     out(reg32) result,
                     in(reg32) $first,
                     $(in(reg32) $other,)*
@@ -39,8 +40,8 @@ operations! {
 #[inline(always)]
 pub fn f16_to_f32(bits: u16) -> f32 {
     let result;
-    // The `asm!` is not `pure`, so that the compiler cannot hoist it out of the caller's branch for `f16`
-    // keys.
+    // The `asm!` is not `pure`. Otherwise the compiler could hoist it out of the caller's branch for `f16`
+    // keys, so that it would also run for other key types.
     // SAFETY: the instruction only accesses registers.
     unsafe {
         asm!("cvt.f32.f16 {}, {};", out(reg32) result, in(reg16) bits, options(nomem, nostack, preserves_flags))

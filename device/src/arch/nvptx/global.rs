@@ -97,7 +97,8 @@ impl<T: Scalar> Global<T> {
     }
 
     /// Loads element `index` like [`load_once`](Self::load_once) if `position < end`, and otherwise returns
-    /// `fallback`. The load is predicated, so it needs no branch.
+    /// `fallback`. `position` and `end` only form the condition, so `position` need not equal `index`. The
+    /// load is predicated, so it needs no branch.
     #[inline(always)]
     pub fn load_once_if_below(self, index: u64, position: u32, end: u32, fallback: T) -> T {
         // SAFETY: the conditions of `Global::new` cover this access.
@@ -189,8 +190,8 @@ impl<T: Scalar> Global<T> {
     #[inline(always)]
     pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         let [mut a, mut b, mut c, mut d] = [0; 4];
-        // The `asm!` is not `pure`, so that the compiler cannot sink the load to its first use, where it
-        // would start only after the thread has waited for an earlier load.
+        // The `asm!` is not `pure`. Otherwise the compiler could move the load down to the first use of its
+        // result, and the load would start only after the thread has waited for an earlier load.
         // SAFETY: the conditions of `Global::new` cover this access.
         unsafe {
             asm!(
@@ -235,7 +236,8 @@ impl Global<u32> {
     /// Loads element `index` if `condition` is true, and otherwise returns `fallback` (PTX `ld.global`). The
     /// load is predicated, so it needs no branch.
     ///
-    /// The load starts here: its `asm!` is not `pure`, so the compiler cannot sink it to the first use of the
+    /// The load is *eager*: it starts at this call, so its latency overlaps with the code that follows. The
+    /// `asm!` is not `pure`, which stops the compiler from moving the load down to the first use of its
     /// result.
     #[inline(always)]
     pub fn load_eagerly_if(self, index: u32, condition: bool, mut fallback: u32) -> u32 {

@@ -1,4 +1,5 @@
-//! Declarations of LLVM's NVPTX intrinsics. LLVM marks the collective ones `convergent`.
+//! Declarations of LLVM's NVPTX intrinsics. LLVM marks those that threads execute together as `convergent`,
+//! which stops its optimiser from changing which threads reach them together.
 
 // The `unadjusted` ABI passes a `bool` as LLVM's `i1` and a pair as an LLVM struct, which are the types that
 // the intrinsics use.

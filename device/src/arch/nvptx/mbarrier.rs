@@ -56,7 +56,8 @@ impl Mbarrier {
     /// must not expect more than [`MAX_EXPECTED_BYTES`] in total.
     #[inline(always)]
     pub unsafe fn arrive_expect(self, bytes: u32) {
-        // SAFETY: the caller guarantees that the phase expects this arrival. `_` discards the returned state.
+        // SAFETY: the caller guarantees that the phase expects this arrival. The operand `_` discards the
+        // barrier state that the instruction returns.
         unsafe {
             asm!("mbarrier.arrive.expect_tx.shared.b64 _, [{}], {};", in(reg32) self.address, in(reg32) bytes,
                  options(nostack, preserves_flags));
@@ -70,7 +71,8 @@ impl Mbarrier {
     /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
     #[inline(always)]
     pub unsafe fn arrive(self) {
-        // SAFETY: the caller guarantees that the phase expects this arrival. `_` discards the returned state.
+        // SAFETY: the caller guarantees that the phase expects this arrival. The operand `_` discards the
+        // barrier state that the instruction returns.
         unsafe {
             asm!("mbarrier.arrive.shared.b64 _, [{}];", in(reg32) self.address, options(nostack, preserves_flags));
         }

@@ -4,8 +4,8 @@ use core::arch::asm;
 
 /// Returns `value` unchanged, but hides that fact from the optimiser.
 ///
-/// The compiler cannot hoist computations that depend on the result out of a loop, where they would occupy
-/// registers that the loop needs. The function emits a PTX `mov`, which the assembler removes.
+/// This stops the compiler from hoisting computations that depend on the result out of a loop. Hoisted values
+/// would stay in registers that the loop needs. The function emits a PTX `mov`, which the assembler removes.
 #[inline(always)]
 pub fn opaque(value: u32) -> u32 {
     let result: u32;

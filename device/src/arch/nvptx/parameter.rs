@@ -2,6 +2,7 @@
 //!
 //! The compiler loads a by-value parameter at the start of the kernel, and hoists every value derived from it
 //! out of the loops. If a loop has a large body, the hoisted values need more registers than are available.
+//! Values that come from [`Parameter::get`] cannot be hoisted, so they occupy registers only briefly.
 
 use core::arch::asm;
 use core::marker::PhantomData;
@@ -37,23 +38,25 @@ impl<T: Copy> Parameter<T> {
     }
 
     /// Returns a handle to the same parameter, but hides from the assembler that the address is equal in all
-    /// lanes. The assembler then loads each word where it is used, instead of loading it into a uniform
-    /// register before a loop.
+    /// lanes. The assembler then loads each word where it is used. Otherwise it may load the word before a
+    /// loop, into one of the *uniform registers* that all lanes of a warp share.
     #[inline(always)]
     #[must_use]
     pub fn non_uniform(self) -> Self {
-        // This adds 0, because lane 31 is not below any lane.
+        // This adds 0, but the assembler cannot tell: bit 31 of the mask is always clear, because lane 31 is
+        // not below any lane.
         Self { address: self.address + u64::from(super::warp::lanes_below() >> 31), ..self }
     }
 
-    /// Loads the parameter again. This emits a PTX `ld.param` for each word that the caller uses, and the
+    /// Loads the parameter. Each call emits a new PTX `ld.param` for each word that the caller uses, and the
     /// assembler folds these loads into the operands of other instructions.
     #[inline(always)]
     pub fn get(self) -> T {
         const { assert!(size_of::<T>() <= 1024) };
         let address: u64;
         // A macro unrolls the loads. The compiler would not unroll a loop, and would put the words in local
-        // memory.
+        // memory. Each `$step` repeats the smaller steps four times, `$step` words apart, so
+        // `words!(0, 64, 16, 4, 1)` loads 256 consecutive words.
         macro_rules! words {
             ($first:expr) => {{
                 let word: u32;
@@ -66,12 +69,12 @@ impl<T: Copy> Parameter<T> {
                 );
                 word
             }};
-            ($first:expr, $step:literal $(, $rest:literal)*) => {
+            ($first:expr, $step:literal $(, $smaller_steps:literal)*) => {
                 [
-                    words!($first $(, $rest)*),
-                    words!($first + $step $(, $rest)*),
-                    words!($first + 2 * $step $(, $rest)*),
-                    words!($first + 3 * $step $(, $rest)*),
+                    words!($first $(, $smaller_steps)*),
+                    words!($first + $step $(, $smaller_steps)*),
+                    words!($first + 2 * $step $(, $smaller_steps)*),
+                    words!($first + 3 * $step $(, $smaller_steps)*),
                 ]
             };
         }

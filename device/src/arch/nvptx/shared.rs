@@ -12,17 +12,18 @@ use core::marker::PhantomData;
 /// The alignment of the start of dynamic shared memory, in bytes.
 pub const BASE_ALIGN: u32 = 128;
 
+/// A type that exists only to request [`BASE_ALIGN`] for the start of dynamic shared memory.
 #[repr(align(128))]
 struct AlignedBase(#[allow(dead_code)] [u8; 128]);
 
 /// Returns the 32-bit `.shared` address at which dynamic shared memory starts (PTX `cvta.to.shared.u64`).
 #[inline(always)]
 fn base_address() -> u32 {
-    let generic = core::intrinsics::gpu::gpu_launch_sized_workgroup_mem::<AlignedBase>().addr();
+    let generic_address = core::intrinsics::gpu::gpu_launch_sized_workgroup_mem::<AlignedBase>().addr();
     let address: u64;
     // SAFETY: the instruction only converts an address, and accesses no memory.
     unsafe {
-        asm!("cvta.to.shared.u64 {}, {};", out(reg64) address, in(reg64) generic,
+        asm!("cvta.to.shared.u64 {}, {};", out(reg64) address, in(reg64) generic_address,
              options(pure, nomem, nostack, preserves_flags));
     }
     // The shared memory window is smaller than 2^32 bytes, so no bits are lost.
@@ -103,8 +104,9 @@ impl<T: Scalar> Shared<T> {
         unsafe { <T as AccessIn<SharedSpace>>::load(self.address(index)) }
     }
 
-    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. The load is predicated,
-    /// so it needs no branch.
+    /// Loads element `index` if `position < end`, and otherwise returns `fallback`. `position` and `end` only
+    /// form the condition, so `position` need not equal `index`. The load is predicated, so it needs no
+    /// branch.
     #[inline(always)]
     pub fn load_if_below(self, index: u32, position: u32, end: u32, fallback: T) -> T {
         // SAFETY: the conditions of `Shared::carve` cover this access.
@@ -120,9 +122,9 @@ impl<T: Scalar> Shared<T> {
         unsafe { <T as AccessIn<SharedSpace>>::store(self.address(index), value) }
     }
 
-    /// Uses this handle as a write cursor. If `value <= max`, stores `value` in element 0, advances the
-    /// handle by `step` elements, and sets the bit `flag` in `flags`. The last argument is the pair
-    /// `(flags, flag)`.
+    /// Appends `value` to a list if `value <= max`, and otherwise does nothing. This handle is the list's
+    /// write cursor: the value is stored in element 0, and the handle then advances by `step` elements. To
+    /// record the append, the bit `flag` is set in `flags`. These two are passed as the pair `(flags, flag)`.
     ///
     /// The instructions are predicated, so they need no branch.
     #[inline(always)]
@@ -132,8 +134,8 @@ impl<T: Scalar> Shared<T> {
         unsafe { T::append_if_at_most(value, max, &mut self.address, step, flags_and_flag) };
     }
 
-    /// Returns a handle that starts where this array or `last` starts, whichever address is lower. This keeps
-    /// a write cursor from advancing past `last`.
+    /// Returns a handle that starts where `self` or `last` starts, whichever address is lower. This keeps a
+    /// [write cursor](Self::append_if_at_most) from advancing past `last`.
     #[inline(always)]
     pub fn clamp_start(self, last: Self) -> Self {
         Self { address: self.address.min(last.address), ..last }
@@ -183,8 +185,8 @@ impl Shared<u16> {
     /// The instructions are predicated, so they need no branch.
     #[inline(always)]
     pub fn prepend_if(&mut self, condition: u32, value: u32) {
-        // SAFETY: this handle is a slice of a larger array, and the conditions of `Shared::carve` for that
-        // array cover this access.
+        // SAFETY: the element before this handle belongs to the array from which the handle was sliced, so
+        // the conditions of `Shared::carve` for that array cover this access.
         unsafe {
             asm!(
                 "{{",
@@ -205,7 +207,8 @@ impl Shared<u16> {
 /// Relaxed atomic operations. Each operation is atomic only among the threads of its scope, which is part of
 /// the instruction.
 ///
-/// `AtomicU32` is not used because it compiles to atomics on generic addresses, which are slower.
+/// `AtomicU32` is not used because it compiles to slower instructions, whose *generic* addresses may refer to
+/// any kind of memory.
 impl Shared<u32> {
     /// Atomically adds `value` to element `index`, at block scope (PTX `red.relaxed.cta.shared.add.u32`).
     #[inline(always)]

@@ -7,7 +7,8 @@ use super::intrinsics;
 
 /// The mask of all 32 lanes.
 pub const FULL_MASK: u32 = u32::MAX;
-/// The clamp operand that makes `shfl.idx` and `shfl.bfly` span the whole warp. `shfl.up` takes 0 instead.
+/// The last operand (the *clamp*) of `shfl.idx` and `shfl.bfly`, which is the highest lane that may be read.
+/// For `shfl.up` that operand is the lowest such lane, so it is 0.
 const LAST_LANE: u32 = 31;
 
 /// Waits for the lanes in `mask`, and orders their memory accesses (PTX `bar.warp.sync`).
@@ -50,7 +51,7 @@ impl Shuffle for u64 {
 /// together.
 #[inline(always)]
 pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
-    value.map_words(|w| intrinsics::shfl_idx(mask, w, lane, LAST_LANE))
+    value.map_words(|word| intrinsics::shfl_idx(mask, word, lane, LAST_LANE))
 }
 
 /// Returns the `value` of the lane that is `delta` below this one. If there is no such lane, returns this
@@ -62,7 +63,7 @@ pub unsafe fn shuffle<T: Shuffle>(mask: u32, value: T, lane: u32) -> T {
 /// together.
 #[inline(always)]
 pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
-    value.map_words(|w| intrinsics::shfl_up(mask, w, delta, 0))
+    value.map_words(|word| intrinsics::shfl_up(mask, word, delta, 0))
 }
 
 /// Returns the `value` of the lane whose index is this lane's index XOR `xor_mask` (PTX
@@ -74,18 +75,19 @@ pub unsafe fn shuffle_up<T: Shuffle>(mask: u32, value: T, delta: u32) -> T {
 /// together. `xor_mask` must be below 32.
 #[inline(always)]
 pub unsafe fn shuffle_xor<T: Shuffle>(mask: u32, value: T, xor_mask: u32) -> T {
-    value.map_words(|w| intrinsics::shfl_xor(mask, w, xor_mask, LAST_LANE))
+    value.map_words(|word| intrinsics::shfl_xor(mask, word, xor_mask, LAST_LANE))
 }
 
+/// Defines one warp operation for each entry, and adds the `# Safety` section that they all share.
 macro_rules! collective {
-    ($($(#[$doc:meta])* $name:ident($value:ident: $t:ty) -> $r:ty = |$m:ident| $call:expr;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($value:ident: $value_type:ty) -> $result_type:ty = |$mask:ident| $call:expr;)*) => {$(
         $(#[$doc])*
         ///
         /// # Safety
         ///
         /// `mask` must include the calling lane, and all lanes in it must execute this call together.
         #[inline(always)]
-        pub unsafe fn $name($m: u32, $value: $t) -> $r {
+        pub unsafe fn $name($mask: u32, $value: $value_type) -> $result_type {
             // SAFETY: the caller guarantees that the lanes in `mask` execute this call together.
             unsafe { $call }
         }
