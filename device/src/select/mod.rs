@@ -3,7 +3,7 @@
 //!
 //! | algorithm | threads per segment | handles |
 //! | --- | --- | --- |
-//! | [`network`] | a fraction of a lane, or up to 16 lanes | up to 256 keys with any k, if the host knows the length |
+//! | [`network`] | up to 16 lanes; one lane can hold several short rows | up to 256 keys with any k, if the host knows the length |
 //! | [`subwarp`] | 4 or 8 lanes | up to 256 keys with k up to 8 |
 //! | [`warp`] | a warp | up to 1,024 keys |
 //! | [`block`] | a thread block | up to 16,384 keys |
@@ -19,10 +19,10 @@
 //! | segment | one of the arrays of keys in a call |
 //! | best keys | the smallest or the largest keys, depending on the call |
 //! | output row | the part of the output that receives a segment's best keys |
-//! | item | a key together with its index |
+//! | item | a key together with its index. The keys in a thread's registers are its items 0, 1, 2, … |
 //! | ordered key | a key mapped to an unsigned integer, such that the best key is the smallest |
 //! | ties | the keys that equal the k-th best key |
-//! | bound | a threshold that at least k keys should pass |
+//! | bound | a threshold that at least k keys should *pass*, by being equal to it or better |
 //! | candidates | the keys that pass the bound |
 //! | leader | the block that combines the results of all blocks that work on a segment |
 //! | workspace | device memory in which one launch leaves data for the next |

@@ -7,8 +7,8 @@
 //! 3. *List* the indices of the selected keys in shared memory. Ties are always broken by index.
 //! 4. *Write* the items. If the output is sorted, each item goes to the position of its rank.
 //!
-//! With one warp per segment, most instructions go to steps that take as long for 64 keys as for 256. Here
-//! several segments share the cost of those steps.
+//! With one warp per segment, most instructions would go to steps that take as long for 64 keys as for 256.
+//! Here several segments share the cost of those steps.
 //!
 //! If the keys change while the kernel runs, the result is wrong, but no access is out of bounds, because the
 //! list depends only on the first load.
@@ -52,7 +52,7 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     // SAFETY: the list is within this subwarp's part of the shared memory that the launch provides.
     let selected_indices = unsafe { Shared::carve(base_offset + SubwarpPolicy::SELECTED_OFFSET, MAX_K) };
     // SAFETY: the items are at the start of this subwarp's part. Keys of up to 32 bits are packed together
-    // with their indices, so the second offset is unused.
+    // with their indices, so the second offset, which is for a separate array of indices, is unused.
     let sort_items = unsafe { SharedItems::carve(base_offset, base_offset, MAX_K) };
 
     let key_order = KeyOrder::from_params(params);
@@ -68,8 +68,9 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     unsafe { write::<K, LANES>(&segment, key_order, k, selected_indices, sort_items) };
 }
 
-/// One lane's share of a segment's keys. The segment's 16-byte vectors are dealt out to the lanes of the
-/// subwarp in turn, so each lane's items are in ascending order of index.
+/// One lane's portion of a segment's keys, which are numbered as the lane's *items* `0..ITEMS`. The segment's
+/// 16-byte vectors are assigned to the lanes of the subwarp round-robin, so each lane's items are in
+/// ascending order of index.
 struct SubwarpTile<K: Key, const ITEMS: usize, const LANES: u32> {
     /// The lane's ordered keys, padded with the worst possible key.
     ordered_keys: [K::Ordered; ITEMS],
@@ -97,40 +98,41 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     unsafe fn load(segment_keys: Global<K>, key_order: KeyOrder<K>) -> Self {
         const { assert!(ITEMS <= 32 && ITEMS.is_multiple_of(K::PER_VEC16)) };
         let first_index = Self::key_index(subwarp::lane::<LANES>(), 0);
-        let remaining = (segment_keys.len() as u32).saturating_sub(first_index);
-        let valid_count = remaining / Self::VECTOR_STRIDE * Self::KEYS_PER_VECTOR
-            + (remaining % Self::VECTOR_STRIDE).min(Self::KEYS_PER_VECTOR);
-        let lane_keys = segment_keys.slice(first_index.into(), remaining.into());
-        let position = |item: usize| u64::from(Self::key_index(0, item as u32));
+        let remaining_keys = (segment_keys.len() as u32).saturating_sub(first_index);
+        let valid_count = remaining_keys / Self::VECTOR_STRIDE * Self::KEYS_PER_VECTOR
+            + (remaining_keys % Self::VECTOR_STRIDE).min(Self::KEYS_PER_VECTOR);
+        let lane_keys = segment_keys.slice(first_index.into(), remaining_keys.into());
+        let item_offset = |item: usize| u64::from(Self::key_index(0, item as u32));
 
-        let worst = key_order.worst_key();
-        let mut keys = [worst; ITEMS];
+        let worst_key = key_order.worst_key();
+        let mut keys = [worst_key; ITEMS];
         let has_whole_vectors =
             lane_keys.elements_to_align16() == 0 && valid_count.is_multiple_of(Self::KEYS_PER_VECTOR);
         if warp::all(warp::FULL_MASK, has_whole_vectors) {
-            let padding = Vec16::from_fn(|_| worst);
+            let padding = Vec16::from_fn(|_| worst_key);
             // All loads are issued before the first vector is unpacked, so that they are in flight together.
             let mut vectors = [padding; ITEMS];
             for (i, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
                 if i as u32 * Self::KEYS_PER_VECTOR < valid_count {
-                    *vector = lane_keys.load16_once(position(i * K::PER_VEC16));
+                    *vector = lane_keys.load16_once(item_offset(i * K::PER_VEC16));
                 }
             }
             for (item, key) in keys.iter_mut().enumerate() {
                 *key = vectors[item / K::PER_VEC16].get(item % K::PER_VEC16);
             }
         } else {
-            // These loads go through the L1 cache, since several of them read the same sector.
+            // These loads go through the L1 cache, since several of them read the same 32-byte sector.
             for (item, key) in keys.iter_mut().enumerate() {
                 if (item as u32) < valid_count {
-                    *key = lane_keys.load(position(item));
+                    *key = lane_keys.load(item_offset(item));
                 }
             }
         }
         Self { ordered_keys: key_order.ordered_array(&keys), valid_count }
     }
 
-    /// Stores the indices of the subwarp's `k` best keys in `list`, in no particular order.
+    /// Stores the indices of the subwarp's `k` best keys in `list`, in no particular order. `preference`
+    /// [breaks ties](crate::primitives::ties) by index.
     ///
     /// # Safety
     ///
@@ -138,54 +140,58 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     /// must exceed neither [`MAX_K`] nor the length of their segment.
     #[inline(always)]
     unsafe fn store_best_indices(&self, k: u32, preference: TiePreference, list: Shared<u32>) {
-        let kth = subwarp::kth_smallest::<_, ITEMS, LANES>(&self.ordered_keys, k);
+        let kth_key = subwarp::kth_smallest::<_, ITEMS, LANES>(&self.ordered_keys, k);
         // Exclude the padding, which would tie with the k-th key if that is the worst possible key.
         let valid_mask = !u32::MAX.unbounded_shl(if k == 0 { 0 } else { self.valid_count });
-        let mut item_mask =
-            ItemSet::matching(&self.ordered_keys, |ordered| ordered <= kth).low_word() & valid_mask;
-        let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(item_mask.count_ones());
+        let mut selected_mask =
+            ItemSet::matching(&self.ordered_keys, |ordered| ordered <= kth_key).low_word() & valid_mask;
+        let (mut offset, mut total) = subwarp::exclusive_sum::<LANES>(selected_mask.count_ones());
         if !warp::all(warp::FULL_MASK, total == k) {
-            // At least one of this warp's segments has more ties than it selects.
-            let tied =
-                ItemSet::matching(&self.ordered_keys, |ordered| ordered == kth).low_word() & valid_mask;
-            item_mask ^= tied;
+            // At least one of this warp's segments has more ties than it selects. Keep only the strictly
+            // better keys in the mask, and choose the ties separately.
+            let tie_mask =
+                ItemSet::matching(&self.ordered_keys, |ordered| ordered == kth_key).low_word() & valid_mask;
+            selected_mask ^= tie_mask;
             // SAFETY: the branch is uniform across the warp.
-            (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(item_mask.count_ones()) };
+            (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(selected_mask.count_ones()) };
             // SAFETY: at most k keys are better than the k-th key, and together with the ties there are at
             // least k.
-            unsafe { Self::store_tie_indices(tied, preference, list.slice(total, k - total)) };
+            unsafe { Self::store_tie_indices(tie_mask, preference, list.slice(total, k - total)) };
         }
-        while item_mask != 0 {
-            let item = item_mask.ilog2();
+        while selected_mask != 0 {
+            let item = selected_mask.ilog2();
             list.store(offset, Self::key_index(subwarp::lane::<LANES>(), item));
-            item_mask ^= 1 << item;
+            selected_mask ^= 1 << item;
             offset += 1;
         }
     }
 
-    /// Fills `list` with the indices of the most preferred ties. `tied` is the bitmask of this lane's ties.
+    /// Fills `list` with the indices of the most preferred ties. `tie_mask` is the bitmask of this lane's
+    /// ties.
     ///
     /// # Safety
     ///
     /// All 32 lanes must call this function together. The lanes of one subwarp must pass the same `list`, and
     /// must have enough ties between them to fill it.
     #[inline(always)]
-    unsafe fn store_tie_indices(tied: u32, preference: TiePreference, list: Shared<u32>) {
+    unsafe fn store_tie_indices(tie_mask: u32, preference: TiePreference, list: Shared<u32>) {
         // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
-        let (mut tied, mirror) = if preference.is_reversed() {
-            (tied.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
+        // XORing an index with `mirror_mask` converts between the two ways of counting.
+        let (mut tie_mask, mirror_mask) = if preference.is_reversed() {
+            (tie_mask.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
         } else {
-            (tied, 0)
+            (tie_mask, 0)
         };
-        let lane = subwarp::lane::<LANES>() ^ (mirror % LANES);
+        let lane = subwarp::lane::<LANES>() ^ (mirror_mask % LANES);
+        // Each iteration takes the first remaining tie of the whole subwarp.
         for offset in 0..warp::reduce_max(warp::FULL_MASK, list.len()) {
             // A lane without ties gets item 32, whose index is past the end of the tile, so it never wins.
-            let lane_first = Self::key_index(lane, tied.trailing_zeros());
+            let lane_first = Self::key_index(lane, tie_mask.trailing_zeros());
             // SAFETY: all lanes of the warp run the same number of iterations.
             let subwarp_first = unsafe { subwarp_reduce::<_, LANES>(lane_first, u32::min) };
             if lane_first == subwarp_first && offset < list.len() {
-                list.store(offset, lane_first ^ mirror);
-                tied &= tied - 1;
+                list.store(offset, lane_first ^ mirror_mask);
+                tie_mask &= tie_mask - 1;
             }
         }
     }
@@ -223,6 +229,7 @@ unsafe fn write<K: Key, const LANES: u32>(
         // SAFETY: the flags are the same for all segments, so the branch is uniform across the warp.
         unsafe { warp::sync(warp::FULL_MASK) };
     }
+    // `row` is a faster writer, which exists only if the call writes keys and 32-bit indices.
     let row = segment.key_index_row();
     for (i, &(index, key)) in items.iter().enumerate() {
         if slot_of(i) < k {

@@ -12,9 +12,9 @@
 //!    single loop over the offsets then writes the items to the output row.
 //!
 //! If there are very few candidates, a shortcut replaces steps 2 to 4. For k up to 128, one warp selects from
-//! up to 256 candidates, or up to 96 in the kernels for few segments (see `stages::candidates`). For larger
-//! k, the whole block selects from up to 512 candidates (see `write_best`), unless the output is sorted and
-//! the call prefers larger indices.
+//! up to 256 candidates (see `stages::candidates`). That limit is 96 in the kernels for calls with few
+//! segments, which give each segment more threads. For larger k, the whole block selects from up to 512
+//! candidates (see `write_best`), unless the output is sorted and the call prefers larger indices.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties are broken by index. The module
 //! `write_sorted` sorts the output in shared memory. If the keys do not fit there along with the indices, a
@@ -22,8 +22,8 @@
 //! sorted and the segment fits in shared memory, the planner uses `sort::segment` instead of this kernel.
 //!
 //! The selection loads each key once. If the keys change while the kernel runs, the result is wrong, but no
-//! access is out of bounds. The sort reloads the selected keys once, and derives both its buckets and their
-//! limits from that single load.
+//! access is out of bounds. The sort reloads the selected keys only once, so the keys that it puts into
+//! buckets are the same keys from which it has computed the range of the buckets.
 
 mod pass;
 pub(super) mod tile;
@@ -44,8 +44,8 @@ use cluster_topk_abi::policy::BlockMemory;
 use tile::{BlockTile, PartitionedItems};
 use write_sorted::write_selected_sorted;
 
-/// The keys that pass the bound are collected in the candidate buffer only if the delegates that pass fill at
-/// most this many sixteenths of it. The rest is a margin, because somewhat more keys pass than delegates.
+/// The candidate buffer is used only if the delegates that pass the bound would fill at most this many
+/// sixteenths of it. The remaining space is a margin, because somewhat more keys than delegates pass.
 const MAX_DELEGATE_SIXTEENTHS: u32 = 13;
 
 /// The block kernel's entry point. Each block selects from the segment whose index equals its block index.
@@ -98,6 +98,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
     let selected_indices = Shared::<u16>::carve(memory.selected_indices, k);
     let shared_state = SharedSegmentState::<K>::carve();
+    // Without a list of indices, all keys are written in their original order.
     let has_index_list = needs_selection || is_sorted;
     if has_index_list {
         let key_order = KeyOrder::from_params(params);
@@ -119,7 +120,10 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             if thread::index() == 0 {
                 candidates.clear();
             }
+            // A slack of `u32::MAX` asks for a single histogram pass. The last argument is the largest
+            // possible ordered key.
             let bound = tile.find_bound(k, u32::MAX, K::ONES.zero_extended());
+            // Each thread copies its keys that pass the bound to a staging area in shared memory.
             let staged = tile.stage_candidates(&bound, KeyOrder::<K>::min_ordered_of_worst());
             if let Some(staged) = &staged
                 && (selects_by_warp || block_can_select)
@@ -129,9 +133,10 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
                 block::sync();
                 begin_stage!("select");
                 let mut count = candidates.count();
-                // With fewer than 64 keys per thread, this recovery saves nothing and costs registers. No
-                // kernel has that many keys per thread, but do not delete the code: without it, LLVM
-                // generates different code for the kernels with 32 keys per thread.
+                // `complete_candidates` reloads the keys that did not fit in the staging area. With fewer
+                // than 64 keys per thread, that saves nothing and costs registers. No kernel has 64 keys per
+                // thread, but do not delete the branch: without it, LLVM generates different code for the
+                // kernels with 32 keys per thread.
                 if ITEMS >= 64 && count > candidates.capacity {
                     count = complete_candidates::<K, THREADS>(
                         candidates,
@@ -167,6 +172,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             }
             tile.select_best(&bound, staged, k, params.flags)
         } else {
+            // All keys are selected, so one interval holds them all.
             PartitionedItems {
                 better: ItemSet::EMPTY,
                 in_interval: tile.valid_items(),
@@ -175,6 +181,7 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
         };
         tile.scatter(items, selected_indices);
         block::sync();
+        // Reload these values, so that they occupy no registers during the selection.
         let flags;
         (segment, flags) = segment.load_from_shared(shared_state.segment);
         is_sorted = flags.contains(Flags::SORTED);
@@ -216,8 +223,8 @@ unsafe fn sort_indices<K: Key, const THREADS: u32>(
     });
 }
 
-/// A copy of the segment's description and of the key order at the start of shared memory. Reloading them
-/// from there after the selection frees their registers for the keys.
+/// A copy of the segment's description and of the key order, at the start of shared memory. The threads
+/// reload both after the selection, so neither occupies registers while the threads hold their keys.
 #[derive(Clone, Copy)]
 struct SharedSegmentState<K> {
     segment: Shared<u64>,
@@ -254,8 +261,9 @@ impl<K: Key> SharedSegmentState<K> {
     }
 }
 
-/// Calls [`CandidateBuffer::reload_missing_keys`] with keys from global memory, and returns its result. Each
-/// key is clamped to `bound`, in case it has changed since the first load.
+/// Repairs the candidate buffer if some threads could add only the indices of their candidates, by reloading
+/// the keys from global memory. Returns the number of candidates, as [`CandidateBuffer::reload_missing_keys`]
+/// does. Each key is clamped to `bound`, in case it has changed since the first load.
 ///
 /// # Safety
 ///

@@ -25,8 +25,8 @@ impl<const THREADS: u32> BlockRadixPass<THREADS> {
         clear_shared::<THREADS, BUCKETS>(self.histogram);
     }
 
-    /// Counts `ordered` in the histogram if it is within `interval`. Each bucket is `2^shift` wide. The
-    /// barrier that follows [`Self::clear`] must have been passed.
+    /// Counts `ordered` in the histogram if it is within `interval`. Each bucket is `2^shift` wide. A block
+    /// barrier must separate this call from [`Self::clear`].
     #[inline(always)]
     pub(super) fn count_key<W: OrderedKey>(&self, ordered: W, interval: KeyInterval<W>, shift: u32) {
         // For a key below the interval the subtraction wraps around, so one comparison tests both ends.
@@ -37,12 +37,13 @@ impl<const THREADS: u32> BlockRadixPass<THREADS> {
     }
 
     /// Like [`count_key`](Self::count_key), but without a branch. `ordered` must be at least `min`, the start
-    /// of the first bucket. A key past the last bucket is counted in a *discard bin*. The histogram must be
-    /// followed by 32 such words, one for each lane.
+    /// of the first bucket. A key past the last bucket is counted in a *discard bucket*, whose count is
+    /// ignored. The histogram must be followed by 32 discard buckets, one for each lane.
     #[inline(always)]
     pub(super) fn count_key_branchless<W: OrderedKey>(&self, ordered: W, min: W, shift: u32) {
-        let discard_bin = W::from_shifted(BUCKETS + thread::lane(), 0);
-        self.histogram.add(ordered.wrapping_sub(min).shr(shift).min(discard_bin).low_u32(), 1);
+        // With a shift of 0, `from_shifted` only converts the number to the type `W`.
+        let discard_bucket = W::from_shifted(BUCKETS + thread::lane(), 0);
+        self.histogram.add(ordered.wrapping_sub(min).shr(shift).min(discard_bucket).low_u32(), 1);
     }
 
     /// Waits for the block to finish counting, and returns the bucket that holds the `k`-th counted key.

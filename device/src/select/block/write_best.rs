@@ -6,8 +6,8 @@
 //! boundary bucket, and writes the best of them.
 //!
 //! Sorted output goes through the [select stage](crate::stages::select) instead. That stage is not used for
-//! unsorted output, because it executes more instructions than the steps above, and because the keys would
-//! have to stay in registers in case it declines.
+//! unsorted output, for two reasons. It executes more instructions than the steps above. And it gives up if a
+//! bucket is too full, so the segment's keys would have to stay in registers for a fallback.
 
 use super::pass::BlockRadixPass;
 use super::write_sorted::{BlockItemList, write_candidates_sorted};
@@ -29,12 +29,14 @@ use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 #[derive(Clone, Copy)]
 pub(super) struct BoundaryBucket<W> {
     items: SharedItems<W>,
-    /// Word 0 counts the items that have been written directly to the output row. Word 1 counts `items`.
+    /// Word 0 counts the items that have been written directly to the output row. Word 1 counts the entries
+    /// of `items`.
     counters: Shared<u32>,
 }
 
 impl<W: OrderedKey> BoundaryBucket<W> {
-    /// The size in bytes of the shared memory that [`carve`](Self::carve) uses; a multiple of 16.
+    /// The size in bytes of the shared memory that [`carve`](Self::carve) uses; a multiple of 16. The
+    /// counters take 16 bytes, and each item takes up to 8 bytes for its key and 2 for its index.
     pub(super) const BYTES: u32 = 16 + WARP_SIZE * 10;
 
     /// Returns a `BoundaryBucket` at byte offset `start` of shared memory.
@@ -77,6 +79,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
                 write_candidates_sorted(segment, key_order, candidates, interval.min, interval.max, memory)
             };
         } else {
+            // Only sorted output needs the select stage's list, so its memory holds the boundary bucket.
             self.write_unsorted_by_block(segment, key_order, count, interval, pass, memory.list);
         }
     }
@@ -85,8 +88,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     ///
     /// # Safety
     ///
-    /// The conditions of [`write_best_by_block`](Self::write_best_by_block) apply, and `boundary_offset` must
-    /// be valid for [`BoundaryBucket::carve`].
+    /// The conditions of [`write_best_by_block`](Self::write_best_by_block) apply, and
+    /// `boundary_memory_offset` must be valid for [`BoundaryBucket::carve`].
     #[inline(always)]
     unsafe fn write_unsorted_by_block<K: Key<Ordered = W>, const THREADS: u32>(
         self,
@@ -95,11 +98,12 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         count: u32,
         interval: KeyInterval<W>,
         pass: BlockRadixPass<THREADS>,
-        boundary_offset: u32,
+        boundary_memory_offset: u32,
     ) {
-        let boundary = BoundaryBucket::carve(boundary_offset);
+        let boundary = BoundaryBucket::carve(boundary_memory_offset);
         let flags = segment.flags();
         let preference = TiePreference::from_flags(flags, segment.len());
+        // `row` is a faster writer, which exists only if the call writes keys and 32-bit indices.
         let row = segment.key_index_row();
         let thread_index = thread::index();
         if thread_index < 2 {
@@ -109,10 +113,13 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         let (kth_interval, mut boundary_count) = unsafe {
             self.narrow_by_radix_passes(count, interval, &pass, |slot| Some(self.items.ordered(slot)))
         };
+        // The boundary bucket holds `boundary_count` candidates, of which `boundary_k` are selected.
+        // `tie_interval` is set if the bucket has also been narrowed to a range of tie-break preferences.
         let mut tie_interval = None;
         let mut boundary_k = kth_interval.k;
         if boundary_count > WARP_SIZE && boundary_count != kth_interval.k {
-            // More than 32 candidates tie with the k-th key, so continue with passes over their preferences.
+            // More than 32 candidates tie with the k-th key, so continue with passes over their tie-break
+            // preferences, which are derived from their indices.
             let preference_if_tied = |slot| {
                 let is_tie = self.items.ordered(slot) == kth_interval.max;
                 is_tie.then(|| preference.for_index(self.items.index(slot)))
@@ -137,6 +144,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
                 is_in_boundary = item_preference >= tie_interval.min;
             }
             let needs_ranking = is_in_boundary && !selects_whole_boundary;
+            // Counter 0 yields an output offset, and counter 1 a slot of the boundary bucket.
             let position = boundary.counters.fetch_add(needs_ranking.into(), 1);
             if !needs_ranking {
                 if position < interval.k {
@@ -161,10 +169,10 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         }
     }
 
-    /// Runs radix passes over `value(slot)` for the first `count` candidates, skipping those for which it is
-    /// `None`. Each pass narrows `interval` to the bucket of the k-th value. The passes stop when the
-    /// interval holds at most 32 values, or when its values are all selected or all equal. Returns the final
-    /// interval and the number of values in it.
+    /// Runs radix passes over `value(slot)` for the first `count` candidates, skipping those for which
+    /// `value` returns `None`. Each pass narrows `interval` to the bucket of the k-th value. The passes stop
+    /// when the interval holds at most 32 values, or when its values are all selected or all equal. Returns
+    /// the final interval and the number of values in it.
     ///
     /// # Safety
     ///

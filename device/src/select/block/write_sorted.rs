@@ -1,8 +1,8 @@
 //! Writes the output row of the block algorithm in sorted order, by key and then by index.
 //!
-//! The [select stage](crate::stages::select) does the sorting, but it declines if too many items fall into
-//! one bucket. [`write_selected_sorted`] then tries again with separate buckets for the ties. The last resort
-//! is a bitonic network.
+//! The [select stage](crate::stages::select) does the sorting, but it *declines* (gives up without writing
+//! anything) if too many items fall into one bucket. [`write_selected_sorted`] then tries again with separate
+//! buckets for the items that tie at the worst key. The last resort is a bitonic network.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -43,12 +43,12 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     begin_stage!("order");
     let k = segment.selected_count();
     // SAFETY: the launch provides both regions. Only 64-bit keys need a separate array of indices. That array
-    // is `selected_indices` itself, in which the loop below leaves every index where it is.
+    // is `selected_indices` itself, which is harmless: the loop below stores each index back in its own slot.
     let items =
         unsafe { SharedItems::<K::Ordered>::carve(memory.sort_items_offset(k), memory.selected_indices, k) };
     let (mut min_key, mut max_key) = (K::Ordered::WORST, K::Ordered::BEST);
-    // `opaque` stops the compiler from computing these addresses before the selection, while registers are
-    // scarce.
+    // `opaque` stops the compiler from computing this loop's addresses before the selection, where
+    // registers are scarce.
     for slot in strided(opaque(thread::index()), k, THREADS) {
         let index = selected_indices.load(slot).into();
         let ordered = segment.load_ordered(index, key_order);
@@ -63,8 +63,8 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     let (min_key, max_key) = block_extremes::<K::Ordered, THREADS>(warp_extremes, min_key, max_key);
     let index_bits = segment.len().wrapping_sub(1).bit_length();
     let mut bucket_map = UniformBucketMap::for_key_order(min_key, max_key, key_order, index_bits, BUCKETS);
-    // Finding the low bits that all keys share takes a pass over all items. It is worthwhile only if at least
-    // the two extreme keys agree in several low bits.
+    // Finding the low bits that all keys share takes a pass over all items. It is worthwhile only if the
+    // minimum and the maximum key agree in at least five low bits.
     if min_key < max_key && max_key.wrapping_sub(min_key).low_u32().trailing_zeros() >= 5 {
         // SAFETY: the stage's list is free until the stage moves items there, and barriers separate the two
         // uses.
@@ -76,7 +76,8 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     if stage.write_sorted(segment, key_order, &items, bucket_map) {
         return;
     }
-    // Every item in the list is selected, so the call's tie-break does not matter and its flag is left out.
+    // Every item in the list is selected, so the tie-break rule does not matter. `Flags::SORTED` is therefore
+    // passed instead of the call's flags.
     // SAFETY: the early return above is uniform across the block, and the first attempt has just declined.
     let outcome = unsafe {
         stage.write_with_separate_ties(segment, Flags::SORTED, key_order, &items, min_key, max_key)
@@ -88,8 +89,9 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
 
 /// Returns the number of low bits in which the ordered keys of all items agree. Executes one block barrier.
 ///
-/// Floats that hold integers, or values of a narrower float type, have many such bits. Ignoring these bits
-/// frees buckets for the bits of the indices, which spread out equal keys.
+/// Floats that hold integers, or that were converted from a narrower float type, have many such bits. If the
+/// bucket map ignores these bits, it can use more bits of the index, and so spreads equal keys over more
+/// buckets.
 ///
 /// # Safety
 ///
@@ -108,6 +110,7 @@ unsafe fn count_equal_low_bits<W: OrderedKey, const THREADS: u32>(
         let distance = ordered.wrapping_sub(min_key);
         min_mask = min_mask.min(distance ^ distance.wrapping_sub(W::from_shifted(1, 0)));
     });
+    // Only the minimum is needed, so the input for the maximum is a dummy value.
     let (min_mask, _) = block_extremes::<W, THREADS>(warp_extremes, min_mask, W::BEST);
     min_mask.bit_length().wrapping_sub(1)
 }
@@ -155,6 +158,7 @@ unsafe fn bitonic_sort_and_write<K: Key, const THREADS: u32>(
 ) {
     let BlockItemList { items, count } = candidates;
     bitonic_sort::<THREADS>(count, |low, high| items.compare_and_swap(low, high));
+    // As in `write_selected_sorted`, `opaque` keeps the addresses from being computed early.
     for slot in strided(opaque(thread::index()), segment.selected_count(), THREADS) {
         segment.write_ordered(slot, items.index(slot), items.ordered(slot), key_order);
     }

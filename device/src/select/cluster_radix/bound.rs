@@ -8,9 +8,9 @@
 //! histogram of all keys would take one per key, and most of those would contend for the same few buckets,
 //! because real keys are not evenly distributed.
 //!
-//! If only some of the keys fit in shared memory, and they have enough delegates, the bound comes from those
-//! delegates alone. Such a bound is looser, but the remaining keys then need to be read only once, when the
-//! candidates are collected.
+//! If only some of the keys are *resident* in shared memory, and they have enough delegates, the bound comes
+//! from those delegates alone. Such a bound is looser, but the other keys then need to be read only once,
+//! when the candidates are collected.
 
 use super::chunk_range::ChunkRange;
 use super::destination::Destination;
@@ -49,21 +49,26 @@ pub(super) enum ExpectedFit {
     Overflow,
 }
 
-/// Returns the maximum number of delegates that may pass the bound if all keys that pass it are to be ranked
-/// directly. This is an estimate: slightly more keys than delegates pass, because several keys of one
-/// delegate's group can pass.
+/// Returns the maximum number of delegates that may pass the bound for the kernel to try
+/// [ranking](super::ranking) all candidates without a radix pass. The limit is an estimate: slightly more
+/// keys than delegates pass, because several keys of one delegate's group can pass.
 #[inline(always)]
 fn max_rankable_delegates<K: Key, T: RadixTuning>(
     delegate_groups: DelegateGroups,
     source: BoundSource,
 ) -> u32 {
-    let max = const {
-        let max = ranking::max_keys_after_bound::<K, T>();
+    let max_keys = const {
+        let max_keys = ranking::max_keys_after_bound::<K, T>();
         // The keys to be ranked must also fit in the candidate buffer.
-        assert!(max <= T::POLICY.list_capacity);
-        max
+        assert!(max_keys <= T::POLICY.list_capacity);
+        max_keys
     };
-    if source == BoundSource::ResidentDelegates { delegate_groups.resident_portion(max) } else { max }
+    // If only the resident delegates were counted, scale the limit by the fraction that is resident.
+    if source == BoundSource::ResidentDelegates {
+        delegate_groups.resident_portion(max_keys)
+    } else {
+        max_keys
+    }
 }
 
 /// Waits for the resident keys to be loaded, and returns a bound on the `k`-th key. The delegates are counted
@@ -86,11 +91,14 @@ where
     T: RadixTuning,
 {
     let buckets = const { RadixSharedMemory::<K, T>::BUCKETS };
+    // All possible ordered keys.
     let full_interval = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
     let source = delegate_groups.bound_source(k);
     let (batches, uses_bulk_copies) = (LoadBatches::for_range(range), range.segment().is_contiguous());
     let shift = full_interval.bucket_shift(buckets);
     let mut min_key = K::Ordered::WORST;
+    // `total_order` is cheaper than `ordered`, and gives the same order except that −0.0 ≠ +0.0.
+    // `from_total_order` below converts the result to ordered keys.
     let mut count_delegate = |tile: ThreadTile| {
         let mut best = K::Ordered::WORST;
         tile.for_each_key(|key, _| best = best.min(range.key_order.total_order(key)));

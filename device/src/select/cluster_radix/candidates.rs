@@ -38,6 +38,7 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
     /// [`ChunkRange::for_each_tile`].
     #[inline(always)]
     pub(super) unsafe fn collect_within_bound(range: &'s ChunkRange<'p, K, T>, bound: K::Ordered) -> Self {
+        // `total_order` is a cheaper form of the ordered key, so convert the bound to that form.
         let bound = range.key_order.total_order_limit(bound);
         let candidate_mask = |tile: &ThreadTile| {
             let mut mask = 0u32;
@@ -48,15 +49,15 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         };
         // Registers cannot be indexed by a run-time value, so each candidate is reloaded from its stage.
         let mut add_staged = |tile: ThreadTile| {
-            let mut remaining = candidate_mask(&tile);
-            if remaining != 0 {
+            let mut remaining_mask = candidate_mask(&tile);
+            if remaining_mask != 0 {
                 // One atomic operation claims the slots for all candidates of the tile.
-                let mut slot = claim_slots(range, remaining.count_ones());
-                while remaining != 0 {
-                    let tile_slot = remaining.trailing_zeros();
+                let mut slot = claim_slots(range, remaining_mask.count_ones());
+                while remaining_mask != 0 {
+                    let tile_slot = remaining_mask.trailing_zeros();
                     let index = tile.key_index::<K>(tile_slot);
                     range.store_candidate(slot, index, range.staged_key(&tile, tile_slot));
-                    remaining &= remaining - 1;
+                    remaining_mask &= remaining_mask - 1;
                     slot += 1;
                 }
             }
@@ -156,7 +157,7 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
     }
 
     /// Counts this thread's candidates in the block's histogram. `bucket_of(key, index)` returns a
-    /// candidate's bucket, or the [discard bin](RadixGroup::DISCARD_BIN) to ignore the candidate.
+    /// candidate's bucket, or [`RadixGroup::DISCARD_BUCKET`] to ignore the candidate.
     ///
     /// The loop over a tile has no branch per key. It computes all buckets of the tile before it increments
     /// any of them, so that no atomic operation waits for another.
@@ -173,7 +174,7 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         if let Some(count) = self.buffered_count {
             self.for_each_buffered(count, |key, index| {
                 let bucket = bucket_of(key, index);
-                if bucket != const { RadixGroup::<K, T>::DISCARD_BIN } {
+                if bucket != const { RadixGroup::<K, T>::DISCARD_BUCKET } {
                     group.increment_bucket(bucket);
                 }
             });
@@ -185,7 +186,7 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
                 let bucket = bucket_of(key, tile.key_index::<K>(tile_slot));
                 // Without `opaque`, the compiler would increment the bucket right here, behind a branch.
                 buckets[tile_slot as usize] =
-                    opaque(if is_valid { bucket } else { const { RadixGroup::<K, T>::DISCARD_BIN } });
+                    opaque(if is_valid { bucket } else { const { RadixGroup::<K, T>::DISCARD_BUCKET } });
             });
             for &bucket in &buckets[..const { ThreadTile::keys_per_tile::<K>() }] {
                 group.increment_bucket(bucket);

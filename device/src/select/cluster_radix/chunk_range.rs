@@ -32,12 +32,14 @@ pub(super) struct ChunkRange<'p, K: Key, T> {
     /// The number of keys in chunks that are not resident. Each sweep loads them from global memory, or
     /// through the ring if chunks are streamed.
     pub(super) nonresident_keys: u32,
-    /// The number of head keys in the low 16 bits, and of tail keys in the high 16 bits, to save a register.
+    /// The number of head keys in the low 16 bits, and of tail keys in the high 16 bits. Packing them saves a
+    /// register.
     packed_edge_counts: u32,
 }
 
 impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
-    /// Creates the range of block `rank`, which must not be idle. Loads the block's edge keys, but no chunks.
+    /// Creates the range of block `rank`, to which `partition` must have assigned work. Loads the block's
+    /// edge keys, but no chunks.
     #[inline(always)]
     pub(super) fn new(
         segment: &Segment<'p, K>,
@@ -52,19 +54,19 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         let block_chunks = partition.chunks_of(rank);
         let first_index = split.head_keys + block_chunks.first_chunk * chunk_keys;
         // Only the last chunk of a segment can be short, and the block that owns that chunk also owns the
-        // tail.
+        // tail. `split.bulk_keys` is the number of keys in all chunks of the segment.
         let keys_to_end = split.head_keys + split.bulk_keys - first_index;
-        let keys = if block_chunks.owns_tail {
+        let key_count = if block_chunks.owns_tail {
             keys_to_end
         } else {
             keys_to_end.min(block_chunks.chunks * chunk_keys)
         };
         // In a strided segment, the last few keys may not fill a vector. They are treated as tail keys.
-        let vector_keys = keys & !(keys_per_vector - 1);
+        let vector_keys = key_count & !(keys_per_vector - 1);
         let resident_keys =
             if const { T::STREAMS_CHUNKS } { 0 } else { vector_keys.min(memory.staged_keys.len()) };
-        let head = if block_chunks.owns_head { split.head_keys } else { 0 };
-        let tail = keys - vector_keys + if block_chunks.owns_tail { split.tail_keys } else { 0 };
+        let head_count = if block_chunks.owns_head { split.head_keys } else { 0 };
+        let tail_count = key_count - vector_keys + if block_chunks.owns_tail { split.tail_keys } else { 0 };
         let range = Self {
             base_segment: *segment,
             key_order,
@@ -72,7 +74,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
             first_index,
             resident_keys,
             nonresident_keys: vector_keys - resident_keys,
-            packed_edge_counts: head | tail << 16,
+            packed_edge_counts: head_count | tail_count << 16,
         };
         // A thread only reads the edge key that it has stored itself, so no barrier is needed.
         if let Some(index) = range.edge_index() {
@@ -153,7 +155,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     }
 
     /// Loads the key at `index` in the segment, which must belong to this block. The key comes from shared
-    /// memory if it is known to be staged, and from global memory otherwise.
+    /// memory if it is known to be in a stage, and from global memory otherwise.
     #[inline(always)]
     pub(super) fn load_key(&self, index: u32) -> K {
         let position = index.wrapping_sub(self.first_index);

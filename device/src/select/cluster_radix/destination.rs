@@ -21,10 +21,10 @@ use cluster_topk_abi::policy::BucketSortLayout;
 pub(super) struct Destination<K, T> {
     /// The byte offset of the sort buffer in shared memory.
     buffer_offset: u32,
-    /// The byte offset in shared memory of the sort buffer's array of items.
+    /// The byte offset in shared memory of the items, which are one of the sort buffer's arrays.
     items_offset: u32,
-    /// The number of items in the sort buffer, or 0 if the output is not sorted. It never exceeds the number
-    /// for which the launch provides memory.
+    /// The number of items that the sort buffer receives, or 0 if the output is not sorted. It never exceeds
+    /// the number for which the launch provides memory.
     sort_capacity: u32,
     marker: core::marker::PhantomData<(K, T)>,
 }
@@ -34,6 +34,8 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
     #[inline(always)]
     pub(super) fn new(params: &KernelParams, memory: RadixSharedMemory<K, T>, k: u32) -> Self {
         let sorts = params.flags.contains(Flags::SORTED);
+        // `order()` is the policy of the sort, and `list_capacity` is the number of items for which the
+        // launch provides sort memory.
         let sort_capacity = if sorts {
             k.min(params.launch.list_capacity).min(const { T::POLICY.order().capacity() })
         } else {
@@ -55,8 +57,8 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
     }
 
     #[inline(always)]
-    fn sort_layout(items: u32) -> BucketSortLayout {
-        BucketSortLayout::new(const { T::POLICY.order() }, <K::Ordered as Scalar>::BYTES, items)
+    fn sort_layout(item_count: u32) -> BucketSortLayout {
+        BucketSortLayout::new(const { T::POLICY.order() }, <K::Ordered as Scalar>::BYTES, item_count)
     }
 
     /// Stores a selected item at `offset` in the leader's sort buffer if the output is sorted, and in the
@@ -75,25 +77,27 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
             segment.write_key(offset, index, key);
         } else if offset < self.sort_capacity {
             let ordered = key_order.ordered(key);
-            let is_wide = <K::Ordered as Scalar>::BYTES > 4;
-            let word = if is_wide { ordered.widen() } else { ordered.widen() << 32 | u64::from(index) };
+            // A 32-bit ordered key shares one word with its index. A 64-bit key takes the whole word.
+            let is_64_bit = <K::Ordered as Scalar>::BYTES > 4;
+            let word = if is_64_bit { ordered.widen() } else { ordered.widen() << 32 | u64::from(index) };
             // SAFETY: the launch provides shared memory for `sort_capacity` items.
             let words = unsafe { Shared::<u64>::carve(self.items_offset, self.sort_capacity) };
             // In a `BucketSortLayout` for 64-bit ordered keys, a separate array of indices follows the keys.
             let indices_offset = self.items_offset + 8 * self.sort_capacity;
             // SAFETY: the memory for `sort_capacity` items includes their indices.
-            let indices =
-                unsafe { Shared::<u32>::carve(indices_offset, if is_wide { self.sort_capacity } else { 0 }) };
+            let indices = unsafe {
+                Shared::<u32>::carve(indices_offset, if is_64_bit { self.sort_capacity } else { 0 })
+            };
             if group.is_single_block() {
                 words.store(offset, word);
-                if is_wide {
+                if is_64_bit {
                     indices.store(offset, index);
                 }
             } else {
                 // SAFETY: the leader has started, because selecting the items took a group barrier. It is
                 // still running, because it waits for all items at another group barrier.
                 unsafe { words.map_to_rank(group.leader_rank()) }.store(offset, word);
-                if is_wide {
+                if is_64_bit {
                     // SAFETY: the leader is running, as for the previous store.
                     unsafe { indices.map_to_rank(group.leader_rank()) }.store(offset, index);
                 }
@@ -112,19 +116,19 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
     pub(super) unsafe fn write_sorted(&self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         let (layout, start, count) =
             (Self::sort_layout(self.sort_capacity), self.buffer_offset, self.sort_capacity);
-        let policy = const { T::POLICY.order() };
+        let sort_policy = const { T::POLICY.order() };
         // SAFETY: the launch provides shared memory for `count` items, and all stores to it have finished.
         let items = unsafe {
             SharedItems::<K::Ordered, u32>::carve(start + layout.items, start + layout.indices, count)
         };
         // SAFETY: in a `BucketSortLayout`, the scratch arrays do not overlap the items.
-        let scratch = unsafe { BucketSortScratch::carve(policy, &layout, start, count) };
+        let scratch = unsafe { BucketSortScratch::carve(sort_policy, &layout, start, count) };
         // If the keys changed while the kernel ran, some slots may not have been written, and then hold
         // arbitrary indices. The sort clamps each index to `last_index`, which keeps it inside the segment.
         let last_index = segment.len().wrapping_sub(1);
         // SAFETY: all threads of the block are here.
         let sorted = unsafe { T::sort(items, scratch, count, last_index) };
-        for i in strided(thread::index(), count, policy.threads) {
+        for i in strided(thread::index(), count, sort_policy.threads) {
             let (offset, ordered, index) = sorted.ranked_item(i);
             segment.write_ordered(offset, index, ordered, key_order);
         }

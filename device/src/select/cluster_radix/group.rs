@@ -14,8 +14,11 @@ use cluster_topk_abi::partition::{ClusterPartition, ScanOrder};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RadixGroup<K, T> {
     pub(super) memory: RadixSharedMemory<K, T>,
+    /// This block's rank in the cluster.
     rank: u32,
+    /// The number of blocks in the group.
     width: u32,
+    /// The order, by ascending or descending rank, in which the blocks get their output offsets.
     scan_order: ScanOrder,
 }
 
@@ -60,8 +63,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         self.scan_order.successors(self.rank, self.width)
     }
 
-    /// Returns the mask that, XORed with an index, gives the index's tie-break preference. See
-    /// [`TiePreference::xor_mask`].
+    /// Returns the mask that, XORed with an index, gives the index's
+    /// [tie-break preference](crate::primitives::ties). Smaller indices are preferred if the scan order is
+    /// ascending, and larger ones otherwise.
     #[inline(always)]
     pub(super) fn preference_mask(&self) -> u32 {
         TiePreference::xor_mask(!matches!(self.scan_order, ScanOrder::Ascending))
@@ -79,9 +83,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together. If another block relies on the order of an access by
-    /// this block, `needs_fence` must be true in the thread that made the access, or in a thread that has
-    /// since passed a block barrier with it.
+    /// All threads of the group must call this together. If another block relies on one of this block's
+    /// memory accesses being complete, `needs_fence` must be true in the thread that made the access, or in a
+    /// thread that has passed a block barrier together with it since the access.
     #[inline(always)]
     pub(super) unsafe fn sync(&self, needs_fence: bool) {
         if self.is_single_block() {
@@ -125,13 +129,13 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         count > self.width.wrapping_mul(T::POLICY.list_capacity)
     }
 
-    /// Returns the number of this block's items in the bucket that the latest pass found. `ties_before` is
-    /// the number of items in that bucket that belong to earlier blocks in scan order.
+    /// Returns the number of this block's *ties*, which are its keys in the bucket that the latest pass
+    /// found. `ties_before` is the number of ties that belong to earlier blocks in scan order.
     #[inline(always)]
     pub(super) fn block_tie_count(&self, ties_before: u32) -> u32 {
         let state = self.memory.state;
         // The leader's histogram holds the merged counts, so the leader does not know its own count. But it
-        // is the last block in scan order, so it owns all items that the earlier blocks do not.
+        // is the last block in scan order, so it owns all ties that the earlier blocks do not.
         if self.is_leader() {
             state.load(state_word::MERGED_BUCKET_COUNT).wrapping_sub(ties_before)
         } else {

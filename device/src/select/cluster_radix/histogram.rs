@@ -25,13 +25,13 @@ pub(super) enum HistogramMerge {
 
 impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// An extra bucket for the keys that a pass ignores, which saves a branch. Its count is never read.
-    pub(super) const DISCARD_BIN: u32 = RadixSharedMemory::<K, T>::BUCKETS;
+    pub(super) const DISCARD_BUCKET: u32 = RadixSharedMemory::<K, T>::BUCKETS;
 
     /// Adds one to `bucket` in this block's histogram.
     ///
     /// The atomic operation has cluster scope, because the leader may still be counting while other blocks
-    /// add to its histogram. On the block's own memory, cluster scope compiles to the same instruction as
-    /// block scope (`ATOMS.POPC.INC`).
+    /// add to its histogram. For an address in the block's own memory, cluster scope compiles to the same
+    /// instruction as block scope (`ATOMS.POPC.INC`).
     #[inline(always)]
     pub(super) fn increment_bucket(&self, bucket: u32) {
         self.memory.histogram.add_in_cluster(bucket, 1);
@@ -40,12 +40,14 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// Sums the histograms of all blocks, finds the bucket that contains the `k`-th item, and clears the
     /// histograms. Takes two group barriers.
     ///
-    /// After a pass over keys, each block except the leader has added its keys that precede the bucket to
-    /// [`state_word::BLOCK_BETTER_COUNT`], and has stored the number of its keys in the bucket in
-    /// [`state_word::BLOCK_TIE_COUNT`]. After a pass over delegates, [`Self::min_key`] is available.
+    /// After a pass over keys, each block except the leader has updated two counters. It has added the number
+    /// of its keys before the bucket to [`state_word::BLOCK_BETTER_COUNT`], and stored the number of its keys
+    /// in the bucket in [`state_word::BLOCK_TIE_COUNT`]. After a pass over delegates, [`Self::min_key`] is
+    /// available.
     ///
     /// With [`HistogramMerge::Pull`] and the outcome [`RadixPassOutcome::Rankable`], only the leader's
-    /// histogram is cleared, because the keys to be ranked may already be arriving in the other histograms.
+    /// histogram is cleared. [Ranking](super::ranking) reuses the histograms as receive buffers, and its keys
+    /// may already be arriving in the other blocks.
     ///
     /// # Safety
     ///
@@ -53,9 +55,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// `counted`. The group's first merge must be [`HistogramMerge::PushAfterStart`], or
     /// [`HistogramMerge::Pull`] in the search for large k. No other merge may be `PushAfterStart`.
     ///
-    /// The histograms must hold at least `k` items, unless the keys have changed since the previous pass. In
-    /// that case the previous result is returned again, so the bucket exists, and the number of selected
-    /// items does not grow.
+    /// The histograms must hold at least `k` items, unless the keys have changed since the previous pass. If
+    /// they then hold fewer, the previous pass's result is returned again. So the bucket is still valid, and
+    /// the number of selected items does not grow.
     #[inline(always)]
     pub(super) unsafe fn merge_and_find_bucket(
         &self,
@@ -64,7 +66,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         merge: HistogramMerge,
     ) -> PassResult {
         let memory = self.memory;
-        let pulls =
+        let leader_pulls =
             const { T::USES_LARGE_K_SEARCH } && merge == HistogramMerge::Pull && !self.is_single_block();
         let min_key =
             if let CountedItems::Delegates { min_key, .. } = counted { Some(min_key) } else { None };
@@ -72,8 +74,8 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         let first_bucket = thread::index() * 4;
         let has_buckets = first_bucket < const { RadixSharedMemory::<K, T>::BUCKETS };
         let (is_leader, mut counts) = (self.is_leader(), Vec16([0; 4]));
-        // Thread 0 fences for its whole block. All threads have read the previous pass's result from the
-        // leader before the block barrier below.
+        // Thread 0 fences for its whole block. That fence also covers the other threads' reads of the
+        // previous pass's result from the leader, because those reads precede the block barrier below.
         let mut needs_fence = thread::index() == 0;
         if let Some(min_key) = min_key {
             // SAFETY: all lanes of the warp are here.
@@ -93,7 +95,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
             }
             if !is_leader && has_buckets {
                 counts = memory.histogram.load16(first_bucket);
-                if !pulls {
+                if !leader_pulls {
                     memory.histogram.store16(first_bucket, Vec16([0; 4]));
                     needs_fence |= self.push_counts_to_leader(first_bucket, counts);
                 }
@@ -106,7 +108,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         }
         self.sync(needs_fence);
         if is_leader && has_buckets {
-            counts = if pulls {
+            counts = if leader_pulls {
                 self.pull_bucket_sums(first_bucket)
             } else {
                 memory.histogram.load16(first_bucket)
@@ -130,19 +132,19 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         }
         self.sync(needs_fence);
         let result = PassResult::unpack(self.load_from_leader(memory.pass_result()));
-        if pulls && result.outcome != RadixPassOutcome::Rankable {
+        if leader_pulls && result.outcome != RadixPassOutcome::Rankable {
             if !is_leader && has_buckets {
                 memory.histogram.store16(first_bucket, Vec16([0; 4]));
             }
-            // Only a further pass needs this barrier. But we do not know here whether one follows, and a
-            // conditional barrier would cost registers.
+            // Only a further pass needs this barrier. But we do not know here whether another pass follows,
+            // and a conditional barrier would cost registers.
             // SAFETY: the condition is the same in the whole group.
             unsafe { block::sync() };
         }
         if matches!(counted, CountedItems::Keys { .. }) && !is_leader && result.bucket / 4 == thread::index()
         {
-            // This thread handled the bucket in the scan, so it knows how many of the block's keys precede
-            // it.
+            // The k-th item's bucket is one of this thread's four, so this thread knows how many of the
+            // block's keys precede that bucket.
             for (i, &count) in counts.0.iter().enumerate() {
                 if first_bucket + i as u32 == result.bucket {
                     let better = memory.state.load(state_word::BLOCK_BETTER_COUNT);
@@ -200,9 +202,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         }
     }
 
-    /// Stores the result of the pass, if one of this thread's four buckets contains the `k`-th item, and
-    /// returns whether it did. The buckets start at `first_bucket`, and `count_before` items precede them.
-    /// Only the leader's threads call this.
+    /// If one of this thread's four buckets contains the `k`-th item, stores the result of the pass and
+    /// returns `true`. The buckets start at `first_bucket`, and `count_before` items precede them. Only the
+    /// leader's threads call this.
     #[inline(always)]
     fn store_result(
         &self,
@@ -282,15 +284,15 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     }
 }
 
-/// Returns the minimum of the first `count` elements of `words`, where `count` is at most 32.
+/// Returns the minimum of the first `count` elements of `keys`, where `count` is at most 32.
 ///
 /// # Safety
 ///
 /// All 32 lanes of a warp must call this together.
 #[inline(always)]
-unsafe fn warp_min_of_slice<W: OrderedKey>(words: Shared<W>, count: u32) -> W {
+unsafe fn warp_min_of_slice<W: OrderedKey>(keys: Shared<W>, count: u32) -> W {
     let lane = thread::lane();
-    let lane_value = if lane < count { words.load(lane) } else { W::WORST };
+    let lane_value = if lane < count { keys.load(lane) } else { W::WORST };
     lane_value.warp_min()
 }
 

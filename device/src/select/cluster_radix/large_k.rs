@@ -4,10 +4,10 @@
 //! 1. A [`sample`] of the keys gives an estimate of an interval that contains the k-th key.
 //! 2. The first pass counts all keys in a histogram over this interval, so that few keys share a bucket with
 //!    the k-th key.
-//! 3. A second sweep over all keys writes the keys that are better than this bucket, because they are certain
-//!    to be selected. It also copies the keys in the bucket to the candidate buffer
-//!    ([`ScatterRound::EarlyBetterKeys`]). If they would not fit, more passes over all keys narrow the bucket
-//!    first.
+//! 3. A second sweep over all keys writes the keys that are better than this bucket *early*, because they are
+//!    certain to be selected. It also copies the keys in the bucket to the candidate buffer
+//!    ([`ScatterRound::EarlyBetterKeys`]). If the bucket's keys would not fit there, more passes over all
+//!    keys narrow the bucket first.
 //! 4. Later passes read only the buffer, and the remaining selected items are written from there
 //!    ([`ScatterRound::RemainingItems`]).
 
@@ -52,26 +52,30 @@ pub(super) unsafe fn select<K: Key, T>(
     // not in use yet.
     let mut interval =
         unsafe { sample::estimate_interval(group, range.memory, range.key_order, segment.len(), k, sampled) };
+    // Publish the estimate, so that all blocks can adopt the leader's copy in `run_pass`.
     let estimate = range.memory.estimated_interval();
     if thread::index() == 0 {
         estimate.store(0, interval.min);
         estimate.store(1, interval.max);
     }
     let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
-    let (mut outcome, mut is_decided, mut interval_kind) =
+    let (mut outcome, mut is_search_finished, mut interval_kind) =
         (RadixPassOutcome::NeedsAnotherPass, false, IntervalKind::Estimated);
     loop {
         let mut writes_early = false;
-        if !is_decided {
+        if !is_search_finished {
+            // A pass over all keys fills most buckets in every block, so the leader loads the blocks' counts.
+            // A pass over the buffer fills few, so the blocks add their counts to the leader's histogram.
             let merge = if is_buffered { HistogramMerge::Push } else { HistogramMerge::Pull };
             // SAFETY: the interval, and therefore the control flow of this loop, is the same in the whole
             // group.
             (interval, outcome) = unsafe { run_pass(&candidates, group, interval, interval_kind, merge) };
             interval_kind = IntervalKind::Exact;
-            is_decided = outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
+            is_search_finished =
+                outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
             // Copying the interval's keys to the buffer pays off if they fit and would be read more than
             // once. Keys that are few enough to be ranked always fit.
-            let reads_again = !is_decided || range.flags().contains(Flags::DETERMINISTIC);
+            let reads_again = !is_search_finished || range.flags().contains(Flags::DETERMINISTIC);
             writes_early = !is_buffered
                 && match outcome {
                     RadixPassOutcome::Rankable => true,
@@ -80,7 +84,7 @@ pub(super) unsafe fn select<K: Key, T>(
                 };
         }
         // All rounds share one call site, because `scatter` is large and always inlined.
-        if is_decided || writes_early {
+        if is_search_finished || writes_early {
             let round = if writes_early {
                 ScatterRound::EarlyBetterKeys
             } else if is_buffered {
@@ -145,7 +149,11 @@ where
         if is_estimated {
             offset = ordered.max(interval.min).wrapping_sub(interval.min).min(span);
         }
-        if offset <= span { offset.shr(shift).low_u32() } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
+        if offset <= span {
+            offset.shr(shift).low_u32()
+        } else {
+            const { RadixGroup::<K, T>::DISCARD_BUCKET }
+        }
     };
     // SAFETY: the caller guarantees that all threads are here, and that a barrier followed the previous
     // sweep.
@@ -162,6 +170,8 @@ where
     let (shift, span) = (interval.bucket_shift(buckets), interval.max.wrapping_sub(interval.min));
     let last_bucket = span.shr(shift).low_u32();
     interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
+    // The first and the last bucket of an estimate have also counted the keys outside it, so they extend to
+    // the best and to the worst possible ordered key.
     if is_estimated && result.bucket == 0 {
         interval.min = K::Ordered::BEST;
     }

@@ -47,9 +47,9 @@ impl LoadBatches {
     /// Returns the number of batches.
     #[inline(always)]
     fn count(self) -> u32 {
-        self.resident_keys
-            .checked_div(self.keys_per_batch)
-            .map_or(0, |full| full + u32::from(full * self.keys_per_batch < self.resident_keys))
+        self.resident_keys.checked_div(self.keys_per_batch).map_or(0, |full_batches| {
+            full_batches + u32::from(full_batches * self.keys_per_batch < self.resident_keys)
+        })
     }
 }
 
@@ -84,6 +84,7 @@ pub(super) unsafe fn start<K: Key, T>(
             range.prefetch_nonresident(segment);
         }
     }
+    // Clear the counters, which are the state words before `BLOCK_MIN_KEYS`.
     for word in strided(thread::index(), state_word::BLOCK_MIN_KEYS, threads) {
         memory.state.store(word, 0);
     }
@@ -114,8 +115,8 @@ pub(super) unsafe fn start<K: Key, T>(
     // memory before the first barrier of the first pass.
     if const { !T::USES_LARGE_K_SEARCH } && !group.is_single_block() {
         // Blocks may access each other's memory only after all of them have arrived here. The matching wait
-        // comes as late as possible, in the first histogram merge. Thread 0 fences for the whole block, which
-        // suffices because of the block barrier above.
+        // comes as late as possible, when the blocks first sum their histograms. Thread 0 fences for the
+        // whole block, which suffices because of the block barrier above.
         if thread::index() == 0 {
             fence::cluster();
         }
@@ -155,9 +156,9 @@ where
         }
         let len = chunk_keys.min(range.resident_keys - position);
         let source = keys.slice(u64::from(range.first_index + position), len.into());
-        // SAFETY: both ends of a chunk are aligned. `SegmentSplit` ensures that in global memory, and the
-        // layout in shared memory. No thread has accessed the stage, and the mbarrier's phase expects these
-        // bytes.
+        // SAFETY: both ends of a chunk are aligned. `SegmentSplit` ensures this for the source, and the
+        // layout of shared memory ensures it for the destination. No thread has accessed the stage, and the
+        // mbarrier's phase expects these bytes.
         unsafe {
             bulk::copy(
                 memory.staged_keys.slice(position, len),

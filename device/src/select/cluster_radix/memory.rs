@@ -10,6 +10,9 @@ use cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
 use cluster_topk_abi::layout::{FixedRegion, TileGeometry};
 
 /// Indices into [`RadixSharedMemory::state`], an array of 32-bit words.
+///
+/// In these names, a *better* key is better than the bucket that holds the k-th key, and a *tie* is any key
+/// in that bucket.
 pub(super) mod state_word {
     /// The packed result of the latest radix pass (two words). Only the leader's copy is used.
     pub(crate) const PASS_RESULT: u32 = 0;
@@ -17,34 +20,35 @@ pub(super) mod state_word {
     pub(crate) const NEXT_BETTER_OFFSET: u32 = 2;
     /// The output offset for this block's next selected key in the k-th key's bucket.
     pub(crate) const NEXT_TIE_OFFSET: u32 = 3;
-    /// The number of this block's keys that are better than the k-th key's bucket. The leader does not
-    /// maintain it.
+    /// The number of this block's keys that are better than the k-th key's bucket. The leader does not keep
+    /// this count, because its histogram holds the sums of all blocks.
     pub(crate) const BLOCK_BETTER_COUNT: u32 = 4;
-    /// The number of this block's keys in the k-th key's bucket. The leader does not maintain it.
+    /// The number of this block's keys in the k-th key's bucket. The leader does not keep this count either.
     pub(crate) const BLOCK_TIE_COUNT: u32 = 5;
     /// The smallest key that any block read while it counted the delegates (up to two words). Only the
     /// leader's copy is used.
     pub(crate) const MIN_KEY: u32 = 6;
-    /// The number of items of all blocks in the bucket that the latest pass found. Only the leader's copy is
-    /// used.
+    /// The number of keys or delegates, over all blocks, in the bucket that the latest pass found. Only the
+    /// leader's copy is used.
     pub(crate) const MERGED_BUCKET_COUNT: u32 = 8;
     /// Three words that describe a bucket of this block's own histogram: its index, the number of items
-    /// before it, and the number of items in it. The key sample instead stores two bucket indices here.
+    /// before it, and the number of items in it. The [key sample](super::super::sample) instead stores two
+    /// bucket indices here.
     pub(crate) const LOCAL_BUCKET: u32 = 9;
     /// The output offset for this block's next *early* key. The search for large k writes these keys, which
     /// are better than its current interval, before it knows the k-th key.
     ///
-    /// This word is also the third word of [`LOCAL_BUCKET`]. The two uses do not conflict, because the
-    /// [key sample](super::super::sample) needs only the first two words, and the search for the tie cutoff
-    /// starts after the early keys have been written.
+    /// This word is also the third word of [`LOCAL_BUCKET`]. The two uses do not conflict, because the key
+    /// sample needs only the first two words, and the search for the
+    /// [tie cutoff](super::super::tie_cutoff) starts after the early keys have been written.
     pub(crate) const NEXT_EARLY_OFFSET: u32 = 11;
     /// The number of this block's candidates, including any that did not fit in the candidate buffer.
     pub(crate) const CANDIDATE_COUNT: u32 = 12;
-    /// The number of keys that this block has sent to be ranked. If the block instead compares its own few
-    /// ties with each other, this word counts those ties.
+    /// The number of keys that this block has sent to be [ranked](super::super::ranking). If the block
+    /// instead compares its own few ties with each other, this word counts those ties.
     pub(crate) const SENT_COUNT: u32 = 13;
-    /// One bit for each stage of the ring: the parity of the mbarrier phase in which the stage's latest copy
-    /// completes.
+    /// One bit for each stage of the [ring](super::super::ring): the parity of the mbarrier phase in which
+    /// the stage's latest copy completes.
     pub(crate) const STAGE_PHASES: u32 = 14;
     /// The stage at which the next sweep over the ring starts, with the sweep's direction in the highest bit.
     pub(crate) const RING_POSITION: u32 = 15;
@@ -60,7 +64,8 @@ pub(super) mod state_word {
 pub(super) struct RadixSharedMemory<K, T> {
     /// Counters and other small values, indexed by the constants in [`state_word`].
     pub(super) state: Shared<u32>,
-    /// One count for each bucket, followed by the discard bin.
+    /// One count for each bucket, followed by the *discard bucket*, which counts the keys that a pass
+    /// ignores.
     pub(super) histogram: Shared<u32>,
     /// Two words per warp. They are scratch space for block scans, and also hold [`Self::warp_min_keys`].
     pub(super) scan_scratch: Shared<u32>,
@@ -68,10 +73,11 @@ pub(super) struct RadixSharedMemory<K, T> {
     pub(super) candidate_indices: Shared<u32>,
     /// The keys in the candidate buffer.
     pub(super) candidate_keys: Shared<K>,
-    /// The mbarriers for the bulk copies: one per batch of resident chunks, or two per stage of the ring.
+    /// The mbarriers for the bulk copies: one per [batch](super::load::LoadBatches) of resident chunks, or
+    /// two per stage of the ring.
     pub(super) barriers: Shared<u64>,
-    /// The keys before the segment's first chunk and after its last chunk, indexed by the thread that loaded
-    /// each.
+    /// The unaligned keys before the segment's first chunk and after its last chunk. Slot `t` holds the key
+    /// that thread `t` has loaded.
     pub(super) edge_keys: Shared<K>,
     /// The keys of all stages, in one contiguous array.
     pub(super) staged_keys: Shared<K>,
@@ -79,7 +85,10 @@ pub(super) struct RadixSharedMemory<K, T> {
 }
 
 impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
+    /// The sizes of the chunks and stages. The last argument, here and below, is the number of bytes of
+    /// additional scratch memory.
     pub(super) const GEOMETRY: TileGeometry = TileGeometry::of(&T::POLICY, K::WIDTH, 0);
+    /// The layout of the *fixed region*, which is all arrays that precede the stages.
     const FIXED_REGION: FixedRegion = FixedRegion::of(&T::POLICY, K::WIDTH, 0);
     /// The number of threads per block.
     pub(super) const THREADS: u32 = T::POLICY.threads_per_block;
@@ -90,7 +99,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
             if T::POLICY.bits_per_pass < K::WIDTH.bits() { T::POLICY.bits_per_pass } else { K::WIDTH.bits() };
         let buckets = 1 << bits;
         assert!(buckets >= 4 && buckets <= 4 * Self::THREADS);
-        // Each thread loads at most one of the edge keys.
+        // Each thread loads at most one edge key. Each end of the segment has fewer than `line_keys` of them,
+        // which is the number of keys between two aligned addresses.
         assert!(2 * (Self::GEOMETRY.line_keys() as u32 - 1) <= Self::THREADS);
         assert!(T::POLICY.load_align_bytes <= BASE_ALIGN);
         buckets
@@ -114,7 +124,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         let carve_words = |offset, len| unsafe { Shared::<u32>::carve(offset, len) };
         let barriers =
             Shared::carve(const { Self::FIXED_REGION.barriers }, const { 2 * T::POLICY.pipeline_stages });
-        // SAFETY: the arrays for the head and the tail are adjacent, so one handle can cover both.
+        // SAFETY: the arrays for the edge keys at the two ends of the segment are adjacent, so one handle can
+        // cover both.
         let edge_keys = unsafe {
             Shared::carve(
                 const { Self::FIXED_REGION.head_edge },
@@ -130,6 +141,7 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
             state: carve_words(const { Self::FIXED_REGION.state }, FixedRegion::STATE_BYTES / 4),
             histogram: carve_words(
                 const { Self::FIXED_REGION.histogram },
+                // `DISCARD_BINS` is 1, for the discard bucket.
                 const { Self::BUCKETS + FixedRegion::DISCARD_BINS },
             ),
             scan_scratch: carve_words(const { Self::FIXED_REGION.scan }, const { Self::THREADS / 32 * 2 }),
@@ -145,8 +157,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         }
     }
 
-    /// Returns a copy of these handles in which the number of stages is hidden from the compiler by
-    /// [`opaque`].
+    /// Returns a copy of these handles in which [`opaque`] hides the number of stages from the compiler, so
+    /// that it cannot hoist values that depend on that number out of a loop.
     #[inline(always)]
     pub(super) fn opaque(self) -> Self {
         Self { staged_keys: self.staged_keys.slice(0, opaque(self.staged_keys.len())), ..self }
@@ -190,8 +202,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         self.state.slice(state_word::BLOCK_MIN_KEYS, 2 * MAX_CLUSTER_WIDTH).cast()
     }
 
-    /// For each block, the number of keys that it has sent to be ranked. This array aliases the first half of
-    /// [`Self::block_min_keys`].
+    /// For each block, the number of keys that it has sent to be [ranked](super::ranking). This array aliases
+    /// the first half of [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn sent_counts(&self) -> Shared<u32> {
         self.state.slice(state_word::BLOCK_MIN_KEYS, MAX_CLUSTER_WIDTH)

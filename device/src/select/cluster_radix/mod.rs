@@ -32,18 +32,20 @@
 //!
 //! The planner chooses among three kernels:
 //!
-//! * `radix_resident` keeps as many keys as fit in shared memory, and reloads the rest from global memory in
-//!   every pass. With a fixed cluster size of 8 blocks it is the *portable* kernel.
+//! * `radix_resident` keeps as many keys as fit in shared memory (the *resident* keys), and reloads the
+//!   others from global memory in every pass. With a fixed cluster size of 8 blocks it is the *portable*
+//!   kernel.
 //! * `radix_ring` streams all chunks through a ring of stages. That is faster when keys are read more than
 //!   once and several blocks share an SM.
 //! * `radix_large_k` also streams, and adds the search for large k.
 //!
 //! **Cluster barriers.** A pass takes two barriers: one before the leader reads the sum of the histograms,
-//! and one before the other blocks read the leader's result. Finding the bound counts as a pass. Each round
-//! of the scatter takes one barrier, and sorted output takes one more. A block may access another block's
-//! shared memory only after that block has started, which takes one further barrier. `radix_large_k` does not
-//! need this barrier, because its first such access comes after the first barrier of a pass. If one block
-//! does all the work, there are no cluster barriers.
+//! and one before the other blocks read the leader's result. Finding the bound counts as a pass. The scatter
+//! takes one barrier (two if the search for large k writes some items early), and sorted output takes one
+//! more. A block may access another block's shared memory only after that block has started, and waiting for
+//! that takes one further barrier. `radix_large_k` does not need this barrier, because its first remote
+//! access comes after the first barrier of a pass. If one block does all the work, there are no cluster
+//! barriers.
 //!
 //! **The keys must not change while the kernel runs.** If they do, the counts of different sweeps contradict
 //! each other, and the result is arbitrary. Even so, every loop terminates and no access is out of bounds,
@@ -108,13 +110,14 @@ use passes::RemainingWork;
 #[inline(always)]
 pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     let threads = const { T::POLICY.threads_per_block };
-    let (segment_index, rank, width) = (cluster::index(), cluster::rank(), cluster::width());
+    let (segment_index, rank, cluster_size) = (cluster::index(), cluster::rank(), cluster::width());
     if segment_index >= params.num_segments {
         return;
     }
     let segment = Segment::<K>::new(params, segment_index.into());
     let (len, k) = (segment.len(), segment.selected_count());
-    let (cluster_thread_index, cluster_thread_count) = (rank * threads + thread::index(), width * threads);
+    let (cluster_thread_index, cluster_thread_count) =
+        (rank * threads + thread::index(), cluster_size * threads);
     segment.fill_padding(cluster_thread_index, cluster_thread_count);
     // SAFETY: the caller guarantees that the launch provides shared memory for this number of stages.
     let memory = unsafe { RadixSharedMemory::<K, T>::carve(params.launch.stages) };
@@ -122,6 +125,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     if k == len && !destination.sorts_output() {
         // All keys are selected, or the segment is empty, so there is nothing to search for.
         for offset in strided(cluster_thread_index, k, cluster_thread_count) {
+            // The key at index `offset` goes to the same offset of the output row.
             segment.write_by_index(offset, offset);
         }
         return;
@@ -131,6 +135,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     }
 
     let geometry = const { RadixSharedMemory::<K, T>::GEOMETRY };
+    // Divide the segment into aligned chunks, and the few unaligned *edge* keys at each end.
     let split = if segment.is_contiguous() {
         SegmentSplit::aligned(&geometry, segment.address(), len)
     } else {
@@ -138,18 +143,21 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     };
     let uses_single_block = k == len
         || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
-    let scan = scan_order(params.flags);
+    let block_order = scan_order(params.flags);
+    // Assign the chunks to the blocks.
     let partition = ClusterPartition::new(
         &split,
-        if uses_single_block { 1 } else { width },
+        if uses_single_block { 1 } else { cluster_size },
         params.launch.min_chunks_per_block,
-        scan,
+        block_order,
     );
     if partition.is_idle(rank) {
         // An idle block can exit, because the cluster barrier does not wait for threads that have exited, and
         // no other block accesses an idle block's shared memory.
         return;
     }
+    // Count the delegates, to decide later whether they can give a bound. In a policy, `list_capacity` is the
+    // capacity of the candidate buffer.
     let delegate_groups = DelegateGroups::new(
         &split,
         &partition,
@@ -183,8 +191,8 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
         }
     }
     begin_stage!("order");
-    // SAFETY: the output is sorted, and all threads of the block get here. A barrier has followed the stores
-    // to the sort buffer.
+    // SAFETY: the call asks for sorted output, and all threads of the block get here. A barrier has followed
+    // the stores to the sort buffer.
     unsafe { destination.write_sorted(&range.segment(), range.key_order) };
 }
 
@@ -216,8 +224,8 @@ unsafe fn select<K: Key, T: RadixTuning>(
     passes::select(range, group, destination, initial_bound)
 }
 
-/// Returns the order in which the blocks get their output offsets. This is [`ScanOrder::from_contract`] for
-/// the contract that `flags` encode.
+/// Returns the order in which the blocks get their output offsets. Earlier blocks also take their ties first.
+/// This is what [`ScanOrder::from_contract`] returns for the requirements that `flags` encode.
 fn scan_order(flags: Flags) -> ScanOrder {
     if flags.contains(Flags::DETERMINISTIC) && !flags.contains(Flags::PREFER_LARGER_INDEX) {
         ScanOrder::Ascending

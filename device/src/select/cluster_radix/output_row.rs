@@ -11,13 +11,14 @@ use crate::primitives::ordered_key::Key;
 /// Writes keys and 32-bit indices to an output row, with coalesced stores by a whole warp.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WarpRowWriter<K: Key> {
+    /// The addresses of the row's keys and indices.
     pub(super) row: KeyIndexRow<K>,
     /// The number of items in the row. Stores at larger offsets are dropped.
     pub(super) len: u32,
 }
 
-/// [`WarpRowWriter::store_dense`] is used if more than this many out of every 32 keys are selected. It was
-/// faster than the sparse loop when a quarter of the keys were selected, and slower for an eighth.
+/// [`WarpRowWriter::store_dense`] is used if more than this many out of every 32 keys are selected. The dense
+/// loop is faster when a quarter of the keys are selected, and slower when an eighth are.
 const MAX_SPARSE_KEYS_PER_32: u32 = 7;
 
 impl<K: Key> WarpRowWriter<K> {
@@ -61,8 +62,8 @@ impl<K: Key> WarpRowWriter<K> {
     ) {
         let keys_per_vector = K::PER_VEC16 as u32;
         for vector in 0..const { vectors_per_tile::<K>() } {
-            // The keys are reloaded, because keeping the whole tile in registers until here would take
-            // registers that the preceding code needs.
+            // The keys are reloaded from shared memory, because keeping the whole tile in registers until
+            // here would take registers that the preceding code needs.
             let keys = range.staged_vector(tile, vector);
             for i in 0..keys_per_vector {
                 let slot = vector * keys_per_vector + i;

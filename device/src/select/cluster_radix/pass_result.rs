@@ -1,5 +1,5 @@
-//! The result of a radix pass: which bucket of the merged histogram contains the k-th item, and what remains
-//! to be done.
+//! The result of a radix pass: which bucket contains the k-th item, in the sum of all blocks' histograms, and
+//! what remains to be done.
 
 /// The result of a radix pass. It is the same in every thread of the group.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,8 @@ pub(super) enum CountedItems<W> {
         /// together have at most this many delegates.
         max_rankable: u32,
         /// The smallest key that this thread has read, as a value in the
-        /// [total order](crate::primitives::ordered_key::KeyOrder::total_order).
+        /// [total order](crate::primitives::ordered_key::KeyOrder::total_order), which is a cheaper form of
+        /// the ordered key.
         min_key: W,
     },
     /// The keys themselves.

@@ -37,9 +37,9 @@ pub(super) enum RemainingWork {
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together, after the resident keys have been loaded. In the
-/// interval of `initial_bound`, at least `k` ordered keys must be at most `max`. No ordered key may be less
-/// than `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
+/// All threads of the group must call this together, after the resident keys have been loaded. At least `k`
+/// ordered keys must be at most `initial_bound.interval.max`. No ordered key may be less than the interval's
+/// `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     range: &ChunkRange<'_, K, T>,
@@ -51,16 +51,18 @@ where
     T: RadixTuning,
 {
     let InitialBound { mut interval, source, expected_fit } = initial_bound;
+    // Finding a bound has merged the blocks' histograms once already, unless there is no bound.
     let mut is_first_merge = source == BoundSource::None;
-    // If only the resident keys were read, other keys may be better than `interval.min`. The first pass
-    // counts such keys in bucket 0.
-    let mut is_open_below = source == BoundSource::ResidentDelegates;
-    let mut overflows = expected_fit == ExpectedFit::Overflow;
+    // If the bound comes from the resident keys alone, other keys may be better than `interval.min`. The
+    // first pass counts such keys in bucket 0.
+    let mut may_have_better_keys = source == BoundSource::ResidentDelegates;
+    let mut overflows_buffers = expected_fit == ExpectedFit::Overflow;
     // Until the candidates have been collected, every key counts as a candidate.
     let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
     let buckets = const { RadixSharedMemory::<K, T>::BUCKETS };
     loop {
-        if !is_first_merge && !is_buffered && !overflows {
+        // Collect the candidates as soon as there is a bound and they are expected to fit.
+        if !is_first_merge && !is_buffered && !overflows_buffers {
             // SAFETY: the condition is the same in the whole group, and holds at most once.
             candidates = unsafe { RadixCandidates::collect_within_bound(range, interval.max) };
             is_buffered = true;
@@ -73,12 +75,12 @@ where
         let span = interval.max.wrapping_sub(interval.min);
         let bucket_of = |key, _| {
             let ordered = range.key_order.ordered(key);
-            let offset =
-                if is_open_below { ordered.max(interval.min) } else { ordered }.wrapping_sub(interval.min);
+            let offset = if may_have_better_keys { ordered.max(interval.min) } else { ordered }
+                .wrapping_sub(interval.min);
             if offset <= span {
                 offset.shr(shift).low_u32()
             } else {
-                const { RadixGroup::<K, T>::DISCARD_BIN }
+                const { RadixGroup::<K, T>::DISCARD_BUCKET }
             }
         };
         // SAFETY: all threads are here, and a block or group barrier has followed the previous sweep.
@@ -89,16 +91,16 @@ where
         let result = unsafe { group.merge_and_find_bucket(interval.k, counted, merge) };
         is_first_merge = false;
         interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
-        if is_open_below && result.bucket == 0 {
+        if may_have_better_keys && result.bucket == 0 {
             interval.min = K::Ordered::BEST;
         }
-        is_open_below = false;
+        may_have_better_keys = false;
         if result.outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max {
             let boundary = SelectionBoundary { interval, outcome: result.outcome };
             // SAFETY: all threads of the group are here, and the passes have counted this block's candidates.
             unsafe { scatter::scatter(&candidates, group, destination, boundary, ScatterRound::AllItems) };
             return RemainingWork::SortIfRequested;
         }
-        overflows = overflows && group.bucket_overflows_buffers();
+        overflows_buffers = overflows_buffers && group.bucket_overflows_buffers();
     }
 }

@@ -1,12 +1,14 @@
 //! Ranking, which ends the search when few keys remain. Every block sends its remaining keys to all blocks.
 //! Each block then counts, for each of its own keys, how many of all the remaining keys are better. That
-//! count is the key's rank, which determines its output offset.
+//! count is the key's rank, which determines its output offset. (In this file, a plain `rank` is a block's
+//! rank in the cluster, and a key's rank is called `item_rank`.)
 //!
 //! After a radix pass, the keys are sent together with the counts that the [scatter](super::scatter) needs
 //! anyway. Ranking therefore takes no extra group barrier, whereas another pass would take two.
 //!
-//! Directly after the bound, [`try_rank_all`] replaces both the passes and the scatter, and takes one group
-//! barrier. If the keys do not fit in the receive buffers, it takes a second barrier, and the passes follow.
+//! If very few keys pass the [bound](super::bound), [`try_rank_all`] replaces both the passes and the
+//! scatter, and takes one group barrier. If the keys do not fit in the blocks'
+//! [receive buffers](ReceiveBuffer), it takes a second barrier, and the passes follow.
 
 use super::candidates::RadixCandidates;
 use super::group::RadixGroup;
@@ -26,7 +28,7 @@ const LANES_PER_ITEM: u32 = 8;
 /// The number of items that a lane loads at once from the receive buffer.
 const LOADS_IN_FLIGHT: u32 = 4;
 
-/// Returns the maximum number of keys in the k-th key's bucket for which a radix pass is followed by ranking.
+/// Returns the maximum number of keys that the k-th key's bucket may have for ranking to follow a radix pass.
 /// That many keys fit in the receive buffer even if they all belong to one block. Keys narrower than 32 bits
 /// are never ranked after a pass, because many of them are equal.
 pub(super) const fn max_keys_after_pass<K: Key, T: RadixTuning>() -> u32 {
@@ -50,7 +52,8 @@ pub(super) const fn max_keys_after_bound<K: Key, T: RadixTuning>() -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RankingItem<W> {
     ordered: W,
-    /// The key's index, XORed with [`RadixGroup::preference_mask`].
+    /// The [tie-break preference](crate::primitives::ties): the key's index, XORed with
+    /// [`RadixGroup::preference_mask`].
     preference: u32,
 }
 
@@ -198,6 +201,7 @@ pub(super) fn send_count<K: Key, T: RadixTuning>(
     store_count(memory, group, rank, memory.state.load(state_word::SENT_COUNT).min(capacity));
 }
 
+/// Stores `count` in block `rank`'s memory, as the number of keys that this block has sent.
 #[inline(always)]
 fn store_count<K: Key, T: RadixTuning>(
     memory: RadixSharedMemory<K, T>,
@@ -231,12 +235,12 @@ where
 {
     let range = candidates.range;
     let has_sent = send_all_candidates(candidates, group);
-    // Thread 0 fences for its whole block, all of whose threads have read the bound from the leader's memory.
+    // Thread 0 fences for its whole block, to cover all threads' reads of the bound from the leader's memory.
     group.sync(has_sent || thread::index() == 0);
     // SAFETY: all threads of the block are here, and the group barrier has followed the sends.
     if unsafe { all_candidates_fit(range.memory, group) } {
         let segment = range.segment();
-        let store = |rank, index, key| segment.write_key(rank, index, key);
+        let store = |item_rank, index, key| segment.write_key(item_rank, index, key);
         rank_sent_keys(candidates, group, segment.selected_count(), store);
         return true;
     }
@@ -272,10 +276,12 @@ where
     let mut has_sent = false;
     if count <= receive_buffer.capacity_per_block {
         // Each thread sends one candidate to one block per iteration.
-        let log_width = group.width().next_power_of_two().trailing_zeros();
-        for pair in strided(thread::index(), count << log_width, const { RadixSharedMemory::<K, T>::THREADS })
+        let log2_group_size = group.width().next_power_of_two().trailing_zeros();
+        for slot_and_rank in
+            strided(thread::index(), count << log2_group_size, const { RadixSharedMemory::<K, T>::THREADS })
         {
-            let (slot, rank) = (pair >> log_width, pair & ((1 << log_width) - 1));
+            let (slot, rank) =
+                (slot_and_rank >> log2_group_size, slot_and_rank & ((1 << log2_group_size) - 1));
             if rank < group.width() {
                 has_sent = true;
                 let (key, index) = candidates.item(slot);
@@ -310,15 +316,16 @@ unsafe fn all_candidates_fit<K: Key, T: RadixTuning>(
         || memory.sent_counts().load(lane) <= ReceiveBuffer::<K>::new(memory, group).capacity_per_block;
     // SAFETY: all threads of the block are here, so all lanes of the warp are.
     let all_fit = unsafe { warp::all(warp::FULL_MASK, fits) };
-    // This is true in every lane, but ptxas cannot tell. If ptxas treats the caller's branch on the result as
-    // warp-uniform, it abandons a convergence barrier there, and the shuffles in `rank_sent_keys` may then
-    // run with only part of the warp. See "Abandoned barriers" in docs/maintainers/device-code.md.
+    // `depends_on_lane` is true in every lane, but ptxas cannot tell, so it must assume that the caller's
+    // branch on the result diverges. If ptxas treated that branch as warp-uniform, it would not reconverge
+    // the warp there, and the shuffles in `rank_sent_keys` could run with only part of the warp. See
+    // "Abandoned barriers" in docs/maintainers/device-code.md.
     let depends_on_lane = warp::lanes_below() != u32::MAX;
     all_fit & depends_on_lane
 }
 
 /// Ranks the keys that this block has sent among the keys that all blocks have sent, and calls
-/// `store(rank, index, key)` for each of them that is among the `k` best.
+/// `store(item_rank, index, key)` for each of them that is among the `k` best.
 ///
 /// The tie-break preference decides which equal keys are selected. It also orders them, unless the output is
 /// sorted, in which case they are ordered by ascending index.
@@ -350,10 +357,11 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
     };
     let log_lanes_per_sender =
         (lanes_per_item >> group.width().next_power_of_two().trailing_zeros()).max(1).trailing_zeros();
-    let sublane = thread::lane() & (lanes_per_item - 1);
+    let lane_in_item = thread::lane() & (lanes_per_item - 1);
     let (first_sender, sender_step) =
-        (sublane >> log_lanes_per_sender, lanes_per_item >> log_lanes_per_sender);
-    let (first_slot, step) = (sublane & ((1 << log_lanes_per_sender) - 1), 1 << log_lanes_per_sender);
+        (lane_in_item >> log_lanes_per_sender, lanes_per_item >> log_lanes_per_sender);
+    let (first_slot, slot_step) =
+        (lane_in_item & ((1 << log_lanes_per_sender) - 1), 1 << log_lanes_per_sender);
     // If larger indices are preferred, equal keys are ranked by descending index. Sorted output needs them by
     // ascending index, so the selected ones must be reversed.
     let reverses_ties = preference_mask != 0 && range.flags().contains(Flags::SORTED);
@@ -362,22 +370,22 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
         let slot = warp_first_slot + (thread::lane() >> lanes_per_item.trailing_zeros());
         // Lanes past the last item must still take part in the shuffles, so they repeat the last item.
         let item = receive_buffer.get(group.rank(), slot.min(item_count - 1));
-        let (mut item_rank, mut better, mut equal) = (0u32, 0u32, 0u32);
+        let (mut item_rank, mut better_count, mut equal_count) = (0u32, 0u32, 0u32);
         for sender in strided(first_sender, group.width(), sender_step) {
             let count = counts.load(sender);
             let mut other_slot = first_slot;
             while other_slot < count {
                 for i in 0..LOADS_IN_FLIGHT {
-                    let other_slot = other_slot + i * step;
+                    let other_slot = other_slot + i * slot_step;
                     let other_item = receive_buffer.get(sender, other_slot.min(count - 1));
                     let is_valid = other_slot < count;
                     item_rank += u32::from(is_valid & (other_item < item));
                     if reverses_ties {
-                        better += u32::from(is_valid & (other_item.ordered < item.ordered));
-                        equal += u32::from(is_valid & (other_item.ordered == item.ordered));
+                        better_count += u32::from(is_valid & (other_item.ordered < item.ordered));
+                        equal_count += u32::from(is_valid & (other_item.ordered == item.ordered));
                     }
                 }
-                other_slot += LOADS_IN_FLIGHT * step;
+                other_slot += LOADS_IN_FLIGHT * slot_step;
             }
         }
         let mut distance = 1;
@@ -386,14 +394,14 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
             item_rank += unsafe { warp::shuffle_xor(warp::FULL_MASK, item_rank, distance) };
             if reverses_ties {
                 // SAFETY: `reverses_ties` is warp-uniform too.
-                better += unsafe { warp::shuffle_xor(warp::FULL_MASK, better, distance) };
-                equal += warp::shuffle_xor(warp::FULL_MASK, equal, distance);
+                better_count += unsafe { warp::shuffle_xor(warp::FULL_MASK, better_count, distance) };
+                equal_count += warp::shuffle_xor(warp::FULL_MASK, equal_count, distance);
             }
             distance *= 2;
         }
-        if sublane == 0 && slot < item_count && item_rank < k {
+        if lane_in_item == 0 && slot < item_count && item_rank < k {
             if reverses_ties {
-                item_rank = better + ((better + equal).min(k) - 1 - item_rank);
+                item_rank = better_count + ((better_count + equal_count).min(k) - 1 - item_rank);
             }
             let index = item.preference ^ preference_mask;
             store(item_rank, index, range.load_key(index));

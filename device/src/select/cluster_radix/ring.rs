@@ -8,11 +8,11 @@
 //!
 //! Each stage has two mbarriers. [`full_barrier`] completes when the copy into the stage has finished, and
 //! [`empty_barrier`] completes when every thread has read the chunk. Only thread 0 waits for the empty
-//! barrier, before it refills the stage, so the warps need not run in lockstep. Thread 0 refills each stage
-//! one chunk late, so that it rarely has to wait.
+//! barrier, before it refills the stage, so the warps need not run in lockstep. Thread 0 refills a stage only
+//! after it has also read the following chunk, so that it rarely has to wait.
 //!
-//! Every thread arrives at the empty barrier. The alternative, a warp barrier followed by one arrival per
-//! warp, was slower, and Compute Sanitizer's racecheck does not recognise the ordering that it provides.
+//! Every thread arrives at the empty barrier. A warp barrier followed by one arrival per warp would be
+//! slower, and Compute Sanitizer's racecheck does not recognise the ordering that it provides.
 
 use super::chunk_range::ChunkRange;
 use super::memory::{RadixSharedMemory, state_word};
@@ -155,8 +155,10 @@ impl RingSweep {
         // Refill the previous chunk's stage, which most threads have finished reading by now. With a single
         // stage, only the current chunk's stage can be refilled.
         let lag = u32::from(stages > 1);
+        // The number of chunks that remained when the sweep was at the chunk that is to be replaced.
         let remaining_with_lag = self.remaining_chunks + lag;
         if remaining_with_lag > stages && remaining_with_lag <= chunk_count(range) {
+            // `self.step & lag.wrapping_neg()` is `self.step * lag`, as `lag` is 0 or 1.
             let stage = wrap_stage(
                 self.stage.wrapping_sub(self.step & lag.wrapping_neg()),
                 stages,
@@ -187,8 +189,8 @@ impl RingSweep {
         if !self.refills_stages {
             return;
         }
-        // No barrier is needed before these stores. Thread 0 has refilled at least one stage, and for that it
-        // waited for every thread, so all threads have already read these words in `begin`.
+        // No barrier is needed before these stores. Thread 0 has refilled at least one stage, and has waited
+        // for every thread before that refill. So all threads have already read these words in `begin`.
         if thread::index() == 0 {
             let state = range.memory.state;
             state.store(state_word::STAGE_PHASES, self.phases);
@@ -301,8 +303,8 @@ unsafe fn start_chunk_copy<K: Key, T>(
     unsafe {
         barrier.arrive_expect(len * K::BYTES);
     }
-    // SAFETY: a chunk starts at an aligned address and consists of whole vectors. `SegmentSplit` ensures that
-    // in global memory, and the layout in shared memory.
+    // SAFETY: a chunk starts at an aligned address and consists of whole vectors. `SegmentSplit` ensures this
+    // for the source, and the layout of shared memory ensures it for the destination.
     unsafe {
         bulk::copy(destination, source, barrier);
     }

@@ -35,8 +35,8 @@ where
     (run_stride >= SAMPLE_RUN_LEN).then(|| segment.load_key(run * run_stride + index_in_run))
 }
 
-/// Returns the maximum number of bits that a number may have if its product with the sample size must fit in
-/// 32 bits.
+/// Returns the number of bits that a factor may have so that multiplying it by the sample size cannot
+/// overflow 32 bits.
 const fn max_multiplicand_bits<K: Key, T: RadixTuning>() -> u32 {
     RadixSharedMemory::<K, T>::THREADS.leading_zeros()
 }
@@ -62,6 +62,7 @@ pub(super) unsafe fn estimate_interval<K: Key, T>(
 where
     T: RadixTuning,
 {
+    // All possible ordered keys.
     let full_interval = KeyInterval { min: K::Ordered::BEST, max: K::ONES.zero_extended(), k };
     let (buckets, sample_size) =
         const { (RadixSharedMemory::<K, T>::BUCKETS, RadixSharedMemory::<K, T>::THREADS) };
@@ -73,12 +74,14 @@ where
     let ordered = key_order.ordered(key);
     group.increment_bucket(ordered.shr(shift).low_u32());
     // Compute the k-th key's expected rank in the sample, and a margin of about three standard deviations on
-    // each side. The standard deviation is less than 12, so a margin of 36 is always enough.
+    // each side. The standard deviation is less than 12, so a margin of 36 is always enough. `k` and `len`
+    // are first scaled down, so that the product cannot overflow.
     let scale_shift =
         (u32::BITS - len.leading_zeros()).saturating_sub(const { max_multiplicand_bits::<K, T>() });
     let expected_rank = ((k >> scale_shift) * sample_size / (len >> scale_shift).max(1)).min(sample_size);
     let margin = (expected_rank.min(sample_size - expected_rank) / 2 + 4).min(36);
     let (low_rank, high_rank) = (expected_rank.saturating_sub(margin), expected_rank + margin);
+    // Find the buckets that hold these two ranks. Each thread handles four buckets, and clears them.
     let first_bucket = thread::index() * 4;
     let mut counts = Vec16([0; 4]);
     block::sync();
@@ -103,13 +106,13 @@ where
     if low_bucket == high_bucket {
         let thread_key = (ordered.shr(shift).low_u32() == low_bucket).then_some(ordered);
         // SAFETY: the branch is block-uniform, and the caller guarantees that the candidate buffer is unused.
-        if let Some(tie) = unsafe { common_key(memory, thread_key) } {
+        if let Some(tied_key) = unsafe { common_key(memory, thread_key) } {
             // The two neighbouring values get the first and the last bucket, which also count all keys
             // outside the interval. The tied key thus has a bucket to itself.
             let one = K::Ordered::from_shifted(1, 0);
             let (min, max) = (
-                tie.max(one).wrapping_sub(one),
-                tie.min(full_interval.max.wrapping_sub(one)).saturating_add(one),
+                tied_key.max(one).wrapping_sub(one),
+                tied_key.min(full_interval.max.wrapping_sub(one)).saturating_add(one),
             );
             return KeyInterval { min, max, k };
         }

@@ -10,7 +10,8 @@
 //! one group barrier, a block's counters therefore hold the offsets of its first items, and it can write its
 //! items without waiting for any other block.
 //!
-//! If the last pass left only a few ties, their offsets come from their ranks instead. See [`ranking`].
+//! If the last pass left only a few ties, they are compared with each other instead, and their offsets come
+//! from their sorted order. See [`ranking`].
 
 use super::candidates::RadixCandidates;
 use super::destination::Destination;
@@ -72,34 +73,38 @@ pub(super) unsafe fn scatter<K: Key, T>(
         };
         exchange_counts(group, range.memory, better_total, round, exchange);
         if outcome == RadixPassOutcome::Rankable {
+            // Ranking writes the selected ties, so the loops below must skip them.
             cutoff = TieCutoff::NONE;
-            let store = |rank, index, key| {
-                destination.store(&segment, range.key_order, group, better_total + rank, index, key);
+            let store = |tie_rank, index, key| {
+                destination.store(&segment, range.key_order, group, better_total + tie_rank, index, key);
             };
             // SAFETY: `exchange_counts` has sent the counts and ended with a barrier.
             unsafe { ranking::rank_sent_keys(candidates, group, interval.k, store) };
         } else if range.flags().contains(Flags::DETERMINISTIC)
             && outcome != RadixPassOutcome::WholeBucketSelected
         {
+            // The ties must be chosen by index. Earlier blocks in scan order take theirs first, and this
+            // block may select at most `selected_ties` of its own.
             let ties_before = range.memory.state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
             let block_ties = group.block_tie_count(ties_before);
-            let selected_ties = interval.k.saturating_sub(ties_before);
-            if 0 < selected_ties
-                && selected_ties < block_ties
+            let ties_still_needed = interval.k.saturating_sub(ties_before);
+            if 0 < ties_still_needed
+                && ties_still_needed < block_ties
                 && block_ties <= const { max_compared_ties::<K, T>() }
                 && candidates.buffered_count().is_some()
             {
+                // The block selects only some of its few ties, so it compares them with each other.
                 tie_order = TieOrder::ByPreference;
             } else {
                 // No thread may advance the offset counters until all threads have read them above.
                 // SAFETY: the branch is block-uniform.
                 unsafe { block::sync() };
-                if selected_ties == 0 {
+                if ties_still_needed == 0 {
                     cutoff = TieCutoff::NONE;
-                } else if selected_ties < block_ties {
+                } else if ties_still_needed < block_ties {
                     // SAFETY: the branch is block-uniform, and the passes left the histogram empty. The
-                    // interval is a single value, because it is neither ranked nor wholly selected.
-                    cutoff = unsafe { TieCutoff::find(candidates, group, interval.max, selected_ties) };
+                    // interval is a single value, because otherwise the passes would have continued.
+                    cutoff = unsafe { TieCutoff::find(candidates, group, interval.max, ties_still_needed) };
                 }
             }
         }
@@ -142,7 +147,7 @@ unsafe fn exchange_better_counts<K: Key, T: RadixTuning>(
     }
     let block_better = memory.state.load(state_word::BLOCK_BETTER_COUNT);
     let (first_successor, successors_end) = group.successors();
-    // Thread 0 fences for its whole block, all of whose threads have read from the leader's memory.
+    // Thread 0 fences for its whole block, to cover all threads' earlier reads from the leader's memory.
     let mut needs_fence = thread::index() == 0;
     for rank in strided(
         first_successor + thread::index(),
@@ -195,6 +200,7 @@ unsafe fn exchange_counts<K: Key, T: RadixTuning>(
         block::sync();
         if sends_keys {
             if thread::index() == 0 {
+                // The only receiver is block 0, which is this block.
                 ranking::send_count(memory, group, 0);
             }
             // SAFETY: the branch is block-uniform.
@@ -205,13 +211,14 @@ unsafe fn exchange_counts<K: Key, T: RadixTuning>(
     // The barrier makes the block's counts visible, whichever thread stored them.
     block::sync();
     let sends_count = sends_keys && thread::index() < group.width();
+    // Thread `i` sends the number of keys to block `i`.
     if sends_count {
         ranking::send_count(memory, group, thread::index());
     }
     let (block_better, block_ties) =
         (state.load(state_word::BLOCK_BETTER_COUNT), state.load(state_word::BLOCK_TIE_COUNT));
     let (first_successor, successors_end) = group.successors();
-    // Thread 0 fences for its whole block, all of whose threads have read from the leader's memory.
+    // Thread 0 fences for its whole block, to cover all threads' earlier reads from the leader's memory.
     let mut needs_fence = matches!(exchange, ScatterExchange::CountsAndKeys { has_sent: true })
         || thread::index() == 0
         || sends_count;

@@ -1,5 +1,5 @@
-//! The scatter's sweep over all keys of a block, for large k. The lanes of a warp cooperate so that adjacent
-//! lanes write to adjacent offsets, which coalesces the stores.
+//! The [scatter](super::scatter)'s sweep over all keys of a block, for large k. The lanes of a warp cooperate
+//! so that adjacent lanes write to adjacent offsets, which coalesces the stores.
 
 use super::memory::state_word;
 use super::output_row::{WarpRowWriter, next_lane_offset};
@@ -10,7 +10,8 @@ use crate::arch::{thread, warp};
 use crate::primitives::ordered_key::Key;
 
 /// Sweeps over all keys of the block, and writes the selected items that belong to `round`. In
-/// [`ScatterRound::EarlyBetterKeys`], it also copies the keys inside the interval to the candidate buffer.
+/// [`ScatterRound::EarlyBetterKeys`], it writes the keys that are better than `selected.interval`, and copies
+/// the keys inside that interval to the candidate buffer.
 ///
 /// # Safety
 ///
@@ -25,6 +26,7 @@ where
     let SelectedItems { candidates, segment, interval, cutoff, .. } = selected;
     let range = candidates.range;
     let (state, k) = (range.memory.state, segment.selected_count());
+    // The counters that give the next offset for a better key, and for a key inside the interval.
     let (better_counter, interval_counter) = match round {
         ScatterRound::EarlyBetterKeys => (state_word::NEXT_EARLY_OFFSET, state_word::CANDIDATE_COUNT),
         ScatterRound::AllItems | ScatterRound::RemainingItems => {
@@ -32,7 +34,7 @@ where
         }
     };
     let early_write_limit = range.memory.early_write_limit();
-    let is_written = |key: K| {
+    let was_written_early = |key: K| {
         round == ScatterRound::RemainingItems && range.key_order.ordered(key) < early_write_limit.load(0)
     };
     // Fast path for unsorted output that has only keys and 32-bit indices: look up the row's addresses once.
@@ -46,59 +48,60 @@ where
         }
     };
     let mut scatter_tile = |tile: ThreadTile| {
-        let (mut better, mut in_interval) = (0u32, 0u32);
+        let (mut better_mask, mut interval_mask) = (0u32, 0u32);
         tile.for_each_key_branchless(|key, slot, _| {
             let (ordered, bit) = (range.key_order.ordered(key), 1 << slot);
-            better |= if ordered < interval.min { bit } else { 0 };
-            in_interval |= if ordered <= interval.max { bit } else { 0 };
+            better_mask |= if ordered < interval.min { bit } else { 0 };
+            interval_mask |= if ordered <= interval.max { bit } else { 0 };
         });
-        let valid = tile.valid_mask::<K>();
-        let in_interval = if cutoff.selects_none() {
+        let valid_mask = tile.valid_mask::<K>();
+        let interval_mask = if cutoff.selects_none() {
             0
         } else {
-            in_interval & !better & valid & cutoff.tile_selection_mask::<K>(&tile)
+            interval_mask & !better_mask & valid_mask & cutoff.tile_selection_mask::<K>(&tile)
         };
-        let mut better = better & valid;
+        let mut better_mask = better_mask & valid_mask;
         if round == ScatterRound::RemainingItems {
             tile.for_each_key_branchless(|key, slot, _| {
-                better &= if is_written(key) { !(1 << slot) } else { u32::MAX };
+                better_mask &= if was_written_early(key) { !(1 << slot) } else { u32::MAX };
             });
         }
-        // One reduction computes both totals: the better keys in the low half, the interval's keys in the
-        // high.
+        // One reduction computes both totals: the number of better keys in the low 16 bits, and the number of
+        // keys inside the interval in the high 16 bits.
         // SAFETY: all lanes are here, because this sweep visits the tiles with whole warps.
         let warp_totals = unsafe {
-            warp::reduce_add(warp::FULL_MASK, better.count_ones() | in_interval.count_ones() << 16)
+            warp::reduce_add(warp::FULL_MASK, better_mask.count_ones() | interval_mask.count_ones() << 16)
         };
         if warp_totals == 0 {
             return;
         }
+        // Lane 0 claims the offsets for the warp's better keys, and lane 1 those for the interval's keys.
         let (counter, count) = if thread::lane() == 0 {
             (better_counter, warp_totals & 0xffff)
         } else {
             (interval_counter, warp_totals >> 16)
         };
         let (first_better, first_in_interval) = claim_warp_offsets(state, counter, count);
-        let (mut remaining, mut next_offset, mut is_better) = (better, first_better, true);
+        let (mut remaining_mask, mut next_offset, mut is_better) = (better_mask, first_better, true);
         if let Some(row) = row {
             // SAFETY: the claimed offset and the count are warp-uniform.
-            unsafe { row.store(range, &tile, better, first_better, warp_totals & 0xffff) };
-            (remaining, next_offset, is_better) = (in_interval, first_in_interval, false);
+            unsafe { row.store(range, &tile, better_mask, first_better, warp_totals & 0xffff) };
+            (remaining_mask, next_offset, is_better) = (interval_mask, first_in_interval, false);
         }
         loop {
             // Each iteration writes one item per lane: first the better keys, then the keys inside the
             // interval.
             // SAFETY: the loop's control flow and `next_offset` are warp-uniform.
-            let Some(offset) = (unsafe { next_lane_offset(remaining, &mut next_offset) }) else {
+            let Some(offset) = (unsafe { next_lane_offset(remaining_mask, &mut next_offset) }) else {
                 if !is_better {
                     break;
                 }
-                (remaining, next_offset, is_better) = (in_interval, first_in_interval, false);
+                (remaining_mask, next_offset, is_better) = (interval_mask, first_in_interval, false);
                 continue;
             };
-            if remaining != 0 {
-                let slot = remaining.trailing_zeros();
-                remaining &= remaining - 1;
+            if remaining_mask != 0 {
+                let slot = remaining_mask.trailing_zeros();
+                remaining_mask &= remaining_mask - 1;
                 store(offset, tile.key_index::<K>(slot), range.load_tile_key(&tile, slot), is_better);
             }
         }
@@ -106,7 +109,7 @@ where
     // SAFETY: all threads of the block are here, and a block barrier has followed the previous sweep.
     unsafe { range.for_each_streamed_tile_by_warp(&mut scatter_tile) };
     if let Some((key, index)) = range.edge_item()
-        && !is_written(key)
+        && !was_written_early(key)
     {
         let ordered = range.key_order.ordered(key);
         let is_better = ordered < interval.min;

@@ -1,5 +1,9 @@
 //! The loops that find a block's selected items, either in its candidate buffer or among all of its keys, and
 //! write each item at its offset.
+//!
+//! As in [`scatter`](super::scatter), the *better* keys are better than the interval of the last radix pass,
+//! and the *ties* are the keys inside that interval, even if they are not equal. The block's two *offset
+//! counters* hold the next output offset for each of these two kinds.
 
 use super::candidates::RadixCandidates;
 use super::destination::Destination;
@@ -45,8 +49,9 @@ pub(super) enum ScatterRound {
 pub(super) enum TieOrder {
     /// Each tie takes the next free offset when a thread finds it.
     FirstFound,
-    /// The ties are ranked by their tie-break preference, which also decides which of them are selected. This
-    /// requires at most [`max_compared_ties`] ties, and a cutoff of [`TieCutoff::ALL`].
+    /// The ties are ranked by their [tie-break preference](crate::primitives::ties), which also decides which
+    /// of them are selected. This requires at most [`max_compared_ties`] ties, and a cutoff of
+    /// [`TieCutoff::ALL`].
     ByPreference,
 }
 
@@ -89,8 +94,11 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
             let better_lanes = unsafe { warp::ballot(warp::FULL_MASK, is_better) };
             let tied_lanes = warp::ballot(warp::FULL_MASK, is_tied);
             let lane = thread::lane();
+            // Ties that will be compared do not get an output offset yet. They get a slot in the histogram,
+            // which serves as scratch memory, and `SENT_COUNT` counts them.
             let tie_counter =
                 if compares_ties { state_word::SENT_COUNT } else { state_word::NEXT_TIE_OFFSET };
+            // Lane 0 claims the offsets for the warp's better keys, and lane 1 those for its ties.
             let (counter, lanes) = if lane == 0 {
                 (state_word::NEXT_BETTER_OFFSET, better_lanes)
             } else {
@@ -139,6 +147,8 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
         let (range, k) = (self.candidates.range, self.segment.selected_count());
         let (state, better_total) = (range.memory.state, k - self.interval.k);
         let ties_before = state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
+        // The leader does not count its own better keys. It is the last block to get offsets, so it has all
+        // better keys that the other blocks do not.
         let block_better = if self.group.is_leader() {
             better_total.wrapping_sub(state.load(state_word::NEXT_BETTER_OFFSET))
         } else {
@@ -159,28 +169,30 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
         // A thread can stop early if the block has no better keys, and all offsets for ties have been taken.
         let is_done = Cell::new(false);
         let mut scatter_tile = |tile: ThreadTile| {
-            let (mut better, mut tied) = (0u32, 0u32);
+            let (mut better_mask, mut tie_mask) = (0u32, 0u32);
             tile.for_each_key(|key, slot| {
                 // This code avoids branches, which would make the compiler keep both masks in memory.
                 let (ordered, bit) = (range.key_order.ordered(key), 1 << slot);
                 let is_better = ordered < self.interval.min;
                 let is_tied = !is_better & self.contains(ordered, tile.key_index::<K>(slot));
-                better |= if is_better { bit } else { 0 };
-                tied |= if is_tied { bit } else { 0 };
+                better_mask |= if is_better { bit } else { 0 };
+                tie_mask |= if is_tied { bit } else { 0 };
             });
             // One atomic operation claims the offsets for all better keys of the tile, and another for all
             // ties.
             let claim = |counter: u32, mask: u32| {
                 if mask == 0 { 0 } else { state.fetch_add(counter, mask.count_ones()) }
             };
-            let (mut next_better, mut next_tie) =
-                (claim(state_word::NEXT_BETTER_OFFSET, better), claim(state_word::NEXT_TIE_OFFSET, tied));
+            let (mut next_better, mut next_tie) = (
+                claim(state_word::NEXT_BETTER_OFFSET, better_mask),
+                claim(state_word::NEXT_TIE_OFFSET, tie_mask),
+            );
             is_done.set(is_done.get() | (block_better == 0 && next_tie >= k));
-            let mut remaining = better | tied;
-            while remaining != 0 {
-                let lowest_bit = remaining.isolate_lowest_one();
-                remaining ^= lowest_bit;
-                let is_better = better & lowest_bit != 0;
+            let mut remaining_mask = better_mask | tie_mask;
+            while remaining_mask != 0 {
+                let lowest_bit = remaining_mask.isolate_lowest_one();
+                remaining_mask ^= lowest_bit;
+                let is_better = better_mask & lowest_bit != 0;
                 let offset = if is_better { next_better } else { next_tie };
                 next_better += u32::from(is_better);
                 next_tie += u32::from(!is_better);

@@ -1,5 +1,5 @@
 //! *Sweeps*: the loops in which each thread visits its portion of a block's keys, one [tile](super::tile) at
-//! a time. Edge keys are not included.
+//! a time. They skip the few unaligned [edge keys](super::chunk_range) at the ends of the segment.
 //!
 //! If chunks are streamed, all keys arrive through the [ring](super::ring). Otherwise the *resident* keys
 //! stay in shared memory, and the threads load the *nonresident* keys from global memory in every sweep.
@@ -20,8 +20,7 @@ use crate::primitives::segment::Segment;
 /// whether it can stop.
 const TILES_PER_STOP_CHECK: u32 = 4;
 
-/// The prefetch distance for nonresident keys, in stripes. A stripe has one vector for each thread of the
-/// block.
+/// The prefetch distance for nonresident keys, in stripes.
 const PREFETCH_DISTANCE_STRIPES: u32 = 16;
 
 /// A streamed chunk that has arrived in its stage.
@@ -62,8 +61,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         }
     }
 
-    /// Prefetches the first keys that do not fit in the stages to the L2 cache. Only one thread should call
-    /// this.
+    /// Issues an L2 prefetch for the first of the keys that do not fit in the stages. Only one thread should
+    /// call this.
     #[inline(always)]
     pub(super) fn prefetch_nonresident(&self, segment: &Segment<'p, K>) {
         let first_unstaged =
@@ -74,22 +73,21 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     /// The number of keys in a stripe, which has one vector for each thread of the block.
     const KEYS_PER_STRIPE: u32 = RadixSharedMemory::<K, T>::THREADS * K::PER_VEC16 as u32;
 
-    /// Prefetches up to `len` keys, starting at `position`, to the L2 cache. Only one thread should call
-    /// this.
+    /// Issues an L2 prefetch for up to `len` keys, starting at `position`. Only one thread should call this.
     #[inline(always)]
     fn prefetch(&self, segment: &Segment<'p, K>, position: u32, len: u32) {
         let end = self.chunk_key_count();
         if position < end && segment.is_contiguous() {
             let keys =
                 segment.keys().slice(u64::from(self.first_index + position), len.min(end - position).into());
-            // SAFETY: the range is aligned to 16 bytes. The keys without a stage start at a chunk boundary,
-            // and both a stripe and the block's chunks consist of whole vectors.
+            // SAFETY: the range is aligned to 16 bytes. The keys that do not fit in the stages start at a
+            // chunk boundary, and both a stripe and the block's chunks consist of whole vectors.
             unsafe { bulk::prefetch(keys) };
         }
     }
 
-    /// Calls `visit` with this thread's tiles of all chunks. It uses a single loop, so a large `visit` is
-    /// inlined only once.
+    /// Calls `visit` with this thread's tiles of all chunks. One loop covers both the resident and the
+    /// nonresident keys, so a large `visit` is inlined only once.
     ///
     /// # Safety
     ///
@@ -173,6 +171,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         let thread_offset = thread::index() * const { K::PER_VEC16 as u32 };
         self.for_each_chunk(scope, |StagedChunk { len, first_index, stage_offset }| {
             let load = |offset: u32| self.memory.staged_keys.load16(stage_offset + offset);
+            // Subtracting this from a key's index gives the key's offset in `staged_keys`.
             let stage_index_bias = first_index.wrapping_sub(stage_offset);
             let tile = |offset: u32, first_vector, second_vector, has_second_vector| {
                 let second_index = first_index + offset + const { Self::KEYS_PER_STRIPE };
@@ -224,17 +223,18 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
             // A lane without keys loads the chunk's last vector, so that the loads are unconditional.
             let last_vector_offset = len - keys_per_vector;
             let load = |offset: u32| self.memory.staged_keys.load16(stage_offset + offset);
-            let is_in_range = |offset: u32| {
+            let warp_continues = |offset: u32| {
                 if const { Self::CHUNK_HAS_WHOLE_TILES } {
                     // Every thread iterates as if the chunk were full. That saves registers, and few chunks
                     // are short.
                     offset < const { RadixSharedMemory::<K, T>::CHUNK_KEYS }
                 } else {
+                    // The warp continues while its lane 0 has keys.
                     offset - thread::lane() * keys_per_vector < len
                 }
             };
             let mut offset = thread::index() * keys_per_vector;
-            while is_in_range(offset) {
+            while warp_continues(offset) {
                 let second_offset = offset + const { Self::KEYS_PER_STRIPE };
                 let has_second_vector = const { vectors_per_tile::<K>() > 1 } && second_offset < len;
                 let (first_clamped, second_clamped) =

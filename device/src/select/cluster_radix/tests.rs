@@ -33,6 +33,7 @@ use core::cell::RefCell;
 use std::rc::Rc;
 use std::vec::Vec;
 
+/// A tuning with small chunks and buffers, so that a few hundred keys take many chunks.
 #[derive(Clone, Copy, Debug)]
 struct TinyTuning;
 
@@ -49,9 +50,10 @@ impl RadixTuning for TinyTuning {
     crate::impl_tuning_sort!(64);
 }
 const _: () = assert!(TinyTuning::POLICY.is_valid());
+/// The number of buckets in a histogram of [`TinyTuning`].
 const BUCKETS: u32 = 16;
 
-/// The state of a thread in a non-idle block after `load::start`.
+/// What a tested step receives in each thread of the group, after `load::start`.
 struct StepContext<'p, T> {
     params: &'p KernelParams,
     range: ChunkRange<'p, u32, T>,
@@ -63,7 +65,8 @@ struct StepContext<'p, T> {
 /// of the group. The call asks for the `k` smallest keys, and prefers smaller indices among ties. Returns the
 /// output row of indices.
 ///
-/// The keys start 12 bytes after an aligned address, so the segment always has head keys.
+/// The keys start 12 bytes after an aligned address, so the segment always begins with unaligned edge keys.
+/// `seed` chooses the order in which the emulator runs the threads.
 fn launch_step<T: RadixTuning + 'static>(
     keys: &[u32],
     k: u32,
@@ -149,9 +152,9 @@ impl<E: Ord> SharedLog<E> {
 
     /// Removes all entries, and returns them in ascending order.
     fn take_sorted(&self) -> Vec<E> {
-        let mut all = core::mem::take(&mut *self.0.borrow_mut());
-        all.sort_unstable();
-        all
+        let mut entries = core::mem::take(&mut *self.0.borrow_mut());
+        entries.sort_unstable();
+        entries
     }
 }
 
@@ -180,24 +183,24 @@ fn wait_for_resident_keys<T: RadixTuning>(range: &ChunkRange<'_, u32, T>) {
 
 /// Checks that each of several sweeps visits every key exactly once and with the right index, in both
 /// directions of the ring.
-fn check_every_pass_sees_every_key<T: RadixTuning + 'static>() {
+fn check_sweeps_visit_every_key<T: RadixTuning + 'static>() {
     for (seed, shape) in (0..20).zip(SHAPES.into_iter().cycle()) {
         let keys = random_keys(seed, 700 + seed as u32 * 7, u32::MAX);
-        let seen = SharedLog::new();
-        let log = seen.clone();
+        let visited = SharedLog::new();
+        let log = visited.clone();
         launch_step::<T>(&keys, 1, shape, seed, move |StepContext { range, group, .. }| {
             wait_for_resident_keys(&range);
-            for pass in 0..4u32 {
+            for sweep in 0..4u32 {
                 let mut log_tile = |tile: ThreadTile| {
                     tile.for_each_key(|key: u32, slot| {
                         assert_eq!(range.load_tile_key(&tile, slot), key);
-                        log.add((pass, tile.key_index::<u32>(slot), key));
+                        log.add((sweep, tile.key_index::<u32>(slot), key));
                     });
                 };
                 // SAFETY: all threads of the block are here, and the barrier below follows each sweep.
                 unsafe { range.for_each_tile(&mut log_tile) };
                 if let Some((key, index)) = range.edge_item() {
-                    log.add((pass, index, key));
+                    log.add((sweep, index, key));
                 }
                 // SAFETY: all threads of the block are here.
                 unsafe { block::sync() };
@@ -206,19 +209,19 @@ fn check_every_pass_sees_every_key<T: RadixTuning + 'static>() {
             unsafe { finish_start_barrier(&group) };
         });
         let expected: Vec<_> =
-            (0..4).flat_map(|pass| (0..).zip(&keys).map(move |(index, &key)| (pass, index, key))).collect();
-        assert!(seen.take_sorted() == expected, "{shape:?}, seed {seed}");
+            (0..4).flat_map(|sweep| (0..).zip(&keys).map(move |(index, &key)| (sweep, index, key))).collect();
+        assert!(visited.take_sorted() == expected, "{shape:?}, seed {seed}");
     }
 }
 
 #[test]
-fn every_pass_sees_every_key_loaded() {
-    check_every_pass_sees_every_key::<TinyTuning>();
+fn resident_sweeps_visit_every_key_once() {
+    check_sweeps_visit_every_key::<TinyTuning>();
 }
 
 #[test]
-fn every_pass_sees_every_key_streamed() {
-    check_every_pass_sees_every_key::<RingTuning<TinyTuning>>();
+fn streamed_sweeps_visit_every_key_once() {
+    check_sweeps_visit_every_key::<RingTuning<TinyTuning>>();
 }
 
 /// Completes the cluster barrier at which the threads arrived in `load::start`.
@@ -239,8 +242,8 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
     let mut bounded_cases = 0;
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
         // Keys in buckets 3 to 15 of the first pass: at a bucket's start, at its end, or anywhere inside it.
-        let spread = |bits: u32| (3 + bits % 13) << 28 | [0, 0x0fff_ffff, bits >> 4][bits as usize / 13 % 3];
-        let keys: Vec<u32> = random_keys(seed, 900, u32::MAX).into_iter().map(spread).collect();
+        let to_key = |bits: u32| (3 + bits % 13) << 28 | [0, 0x0fff_ffff, bits >> 4][bits as usize / 13 % 3];
+        let keys: Vec<u32> = random_keys(seed, 900, u32::MAX).into_iter().map(to_key).collect();
         let k = [1, 5, 20, 100][seed as usize / 5 % 4];
         let (bounds, buffered) = (SharedLog::new(), SharedLog::new());
         let (bound_log, buffer_log) = (bounds.clone(), buffered.clone());
@@ -273,6 +276,8 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
                         candidates.for_each_buffered(count, |key, index| buffer_log.add((index, key)))
                     }
                     None => {
+                        // The buffer has overflowed. Log all of the block's indices with the marker
+                        // `u32::MAX`, so that the comparison below skips them.
                         if thread::index() == 0 {
                             assert!(
                                 range.memory.state.load(state_word::CANDIDATE_COUNT)
@@ -289,7 +294,8 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
             },
         );
         let bounds = bounds.take_sorted();
-        let &(min, max, selected, has_no_bound, is_from_resident) = bounds.first().expect("threads ran");
+        let &(min, max, selected_count, has_no_bound, is_from_resident) =
+            bounds.first().expect("threads ran");
         assert!(
             bounds.iter().all(|initial_bound| *initial_bound == bounds[0]),
             "the threads disagree: seed {seed}"
@@ -298,7 +304,7 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
         sorted.sort_unstable();
         let kth = sorted[k as usize - 1];
         assert!(
-            kth <= max && selected == k && (is_from_resident || min <= sorted[0]),
+            kth <= max && selected_count == k && (is_from_resident || min <= sorted[0]),
             "{shape:?}, seed {seed}"
         );
         if has_no_bound {
@@ -318,19 +324,19 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
 }
 
 #[test]
-fn the_bound_and_the_buffer_loaded() {
+fn resident_bound_is_valid_and_candidates_are_buffered() {
     check_bound_and_buffer::<TinyTuning>();
 }
 
 #[test]
-fn the_bound_and_the_buffer_streamed() {
+fn streamed_bound_is_valid_and_candidates_are_buffered() {
     check_bound_and_buffer::<RingTuning<TinyTuning>>();
 }
 
 /// A radix pass finds the k-th key's bucket and the number of selected keys in it. The scatter then writes
 /// the selected items, and among the ties it picks the smallest indices.
 #[test]
-fn a_pass_and_the_scatter() {
+fn radix_pass_and_scatter_select_the_k_smallest_keys() {
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
         // Each key value gets its own bucket.
         let keys = random_keys(seed, 800, BUCKETS);
@@ -369,9 +375,9 @@ fn a_pass_and_the_scatter() {
         let mut sorted: Vec<(u32, u32)> = (0..).zip(&keys).map(|(index, &key)| (key, index)).collect();
         sorted.sort_unstable();
         let kth = sorted[k as usize - 1].0;
-        let before = keys.iter().filter(|&&key| key < kth).count() as u32;
-        let ties = keys.iter().filter(|&&key| key == kth).count() as u32;
-        let expected = (kth, k - before, ties == k - before);
+        let better_count = keys.iter().filter(|&&key| key < kth).count() as u32;
+        let tie_count = keys.iter().filter(|&&key| key == kth).count() as u32;
+        let expected = (kth, k - better_count, tie_count == k - better_count);
         assert!(result_log.take_sorted().iter().all(|result| *result == expected), "{shape:?}, seed {seed}");
         written.sort_unstable();
         let mut selected: Vec<u32> = sorted[..k as usize].iter().map(|item| item.1).collect();
@@ -382,31 +388,33 @@ fn a_pass_and_the_scatter() {
 
 /// The cutoff selects exactly the requested number of a block's ties, and picks the smallest indices.
 #[test]
-fn the_cutoff() {
+fn tie_cutoff_selects_the_smallest_indices() {
     const TIE: u32 = 3;
     for (seed, shape) in (0..40).zip(SHAPES.into_iter().cycle()) {
         let keys = random_keys(seed, 800, 5);
-        let (limits, own) = (SharedLog::new(), keys.clone());
-        let log = limits.clone();
+        let (outcomes, segment_keys) = (SharedLog::new(), keys.clone());
+        let log = outcomes.clone();
         launch_step::<TinyTuning>(&keys, 1, shape, seed, move |StepContext { range, group, .. }| {
             wait_for_resident_keys(&range);
-            let ties = (range.start_index()..range.end_index()).filter(|&index| own[index as usize] == TIE);
+            let ties =
+                (range.start_index()..range.end_index()).filter(|&index| segment_keys[index as usize] == TIE);
             let ties: Vec<u32> = ties.collect();
             if ties.len() > 1 {
-                let wanted = 1 + seed as u32 % (ties.len() as u32 - 1);
+                let needed = 1 + seed as u32 % (ties.len() as u32 - 1);
                 // SAFETY: the whole block is here, and has used the histogram for nothing else.
                 let cutoff =
-                    unsafe { TieCutoff::find(&RadixCandidates::from_all_keys(&range), &group, TIE, wanted) };
-                let selected = ties.iter().take_while(|&&index| cutoff.selects(index)).count() as u32;
-                let any_behind = ties[selected as usize..].iter().any(|&index| cutoff.selects(index));
-                log.add((selected == wanted, any_behind));
+                    unsafe { TieCutoff::find(&RadixCandidates::from_all_keys(&range), &group, TIE, needed) };
+                let selected_count = ties.iter().take_while(|&&index| cutoff.selects(index)).count() as u32;
+                let selects_later_tie =
+                    ties[selected_count as usize..].iter().any(|&index| cutoff.selects(index));
+                log.add((selected_count == needed, selects_later_tie));
             }
             // SAFETY: all threads of the group are here.
             unsafe { finish_start_barrier(&group) };
         });
-        let limits = limits.take_sorted();
+        let outcomes = outcomes.take_sorted();
         assert!(
-            !limits.is_empty() && limits.iter().all(|&limit| limit == (true, false)),
+            !outcomes.is_empty() && outcomes.iter().all(|&outcome| outcome == (true, false)),
             "{shape:?}, seed {seed}"
         );
     }

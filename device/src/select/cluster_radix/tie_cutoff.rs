@@ -1,5 +1,5 @@
 //! The tie cutoff, which decides which of a block's ties are selected when the call asks for a deterministic
-//! set. (It is unrelated to [`stages::cutoff`](crate::stages::cutoff), which is an item.)
+//! set.
 //!
 //! Ties are selected by index. A tie's *preference* is its index or, if larger indices are preferred, its
 //! index counted from the other end. Ties with lower preferences are selected first, so a block selects the
@@ -89,8 +89,8 @@ impl TieCutoff {
             self.limit
         };
         let vector_mask = |first_index: u32| {
-            let below = (1 << boundary_index.saturating_sub(first_index).min(keys_per_vector)) - 1;
-            if prefers_larger { !below & ((1 << keys_per_vector) - 1) } else { below }
+            let below_boundary = (1 << boundary_index.saturating_sub(first_index).min(keys_per_vector)) - 1;
+            if prefers_larger { !below_boundary & ((1 << keys_per_vector) - 1) } else { below_boundary }
         };
         let first_mask = vector_mask(tile.first_index);
         if const { ThreadTile::keys_per_tile::<K>() > K::PER_VEC16 } {
@@ -100,8 +100,8 @@ impl TieCutoff {
         }
     }
 
-    /// Finds the cutoff that selects exactly `k` of this block's keys whose ordered key is `tie`. The block
-    /// must have more than `k` such keys.
+    /// Finds the cutoff that selects exactly `k` of this block's keys whose ordered key is `tied_key`. The
+    /// block must have more than `k` such keys.
     ///
     /// # Safety
     ///
@@ -111,7 +111,7 @@ impl TieCutoff {
     pub(super) unsafe fn find<K: Key, T>(
         candidates: &RadixCandidates<'_, '_, K, T>,
         group: &RadixGroup<K, T>,
-        tie: K::Ordered,
+        tied_key: K::Ordered,
         k: u32,
     ) -> Self
     where
@@ -119,16 +119,20 @@ impl TieCutoff {
     {
         let range = candidates.range;
         let preference_mask = group.preference_mask();
-        let (a, b) =
+        let (first_preference, last_preference) =
             (range.start_index() ^ preference_mask, range.end_index().wrapping_sub(1) ^ preference_mask);
-        let mut interval = KeyInterval { min: a.min(b), max: a.max(b), k };
+        let mut interval = KeyInterval {
+            min: first_preference.min(last_preference),
+            max: first_preference.max(last_preference),
+            k,
+        };
         loop {
             let shift = interval.bucket_shift(const { RadixSharedMemory::<K, T>::BUCKETS });
             let span = interval.max - interval.min;
             let bucket_of = |key, index: u32| {
                 let offset = (index ^ preference_mask).wrapping_sub(interval.min);
-                let is_counted = range.key_order.ordered(key) == tie && offset <= span;
-                if is_counted { offset >> shift } else { const { RadixGroup::<K, T>::DISCARD_BIN } }
+                let is_counted = range.key_order.ordered(key) == tied_key && offset <= span;
+                if is_counted { offset >> shift } else { const { RadixGroup::<K, T>::DISCARD_BUCKET } }
             };
             // SAFETY: the loop is block-uniform, and a block barrier has followed the previous sweep, either
             // before this call or in `find_local_bucket`.

@@ -1,6 +1,5 @@
-//! A *thread tile*: the one or two 16-byte vectors of keys that a thread holds in registers at a time. A
-//! key's
-//! *slot* is its number within the tile. The best key of a tile is the tile's *delegate*, and
+//! A *thread tile*: the one or two 16-byte vectors of keys that a thread holds in registers at a time. The
+//! number of a key within the tile is its *slot*. The best key of a tile is the tile's *delegate*, and
 //! [`bound`](super::bound) uses the delegates to bound the k-th key.
 
 use crate::arch::Vec16;
@@ -27,7 +26,8 @@ pub(super) struct ThreadTile {
     /// Whether the tile has any keys. A lane that has none must still take part in warp-wide operations, so
     /// it gets an invalid tile that repeats the keys of another lane.
     pub(super) is_valid: bool,
-    /// For a tile in shared memory, subtracting this from a key's index gives the key's offset in the stages.
+    /// If the tile was loaded from shared memory, subtracting this from a key's index gives the key's offset
+    /// in [`staged_keys`](super::memory::RadixSharedMemory::staged_keys).
     pub(super) stage_index_bias: u32,
 }
 

@@ -20,8 +20,8 @@ pub trait RadixTuning: Copy + core::fmt::Debug {
     const USES_LARGE_K_SEARCH: bool = false;
 
     /// Sorts `count` items in place with [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()),
-    /// using all threads of the block. `count` may be up to the capacity of the policy's
-    /// [`order`](ClusterPolicy::order). Indices above `last_index` are clamped to `last_index`.
+    /// using all threads of the block. `count` may be up to the capacity of the sort policy, which
+    /// [`ClusterPolicy::order`] returns. Indices above `last_index` are clamped to `last_index`.
     ///
     /// # Safety
     ///
@@ -47,8 +47,8 @@ macro_rules! impl_tuning_sort {
             last_index: u32,
         ) -> $crate::primitives::bucket_sort::BucketSortResult<W, u32> {
             const {
-                let order = Self::POLICY.order();
-                assert!(order.threads == $threads && order.items_per_thread == 4);
+                let sort_policy = Self::POLICY.order();
+                assert!(sort_policy.threads == $threads && sort_policy.items_per_thread == 4);
             }
             $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4, _>(
                 items,

@@ -1,8 +1,9 @@
-//! The step of gather in which each block finds its candidates: its keys that pass the sampled bound, which
-//! is the same in all blocks of the group.
+//! The step of gather in which each block finds its candidates, which are its keys that pass the sampled
+//! bound. The bound is the same in all blocks of the group. It is stored as a [`Cutoff`], a threshold on both
+//! key and index.
 //!
-//! For keys in random order, the bound fails in about one segment in a million. Either fewer than k keys pass
-//! it, or more than the lists can hold.
+//! For keys in random order, the bound fails in about one segment in a million: either fewer than k keys pass
+//! it, or more keys pass than the blocks' candidate lists can hold.
 
 use crate::group::BlockGroup;
 use crate::primitives::items::SharedItems;
@@ -12,13 +13,15 @@ use crate::source::GlobalKeys;
 use crate::stages::cutoff::Cutoff;
 use crate::stages::filter::filter;
 
-/// The index, among a block's broadcast words, of the word that counts the block's candidates.
+/// The word of [`BlockGroup::broadcast_words`], a small array in shared memory, that counts the block's
+/// candidates.
 const CANDIDATE_COUNT_WORD: u32 = 2;
 
 /// Describes one block's list of candidates.
 #[derive(Clone, Copy)]
 pub(super) struct GatherListHeader<W> {
-    /// The cutoff that the block has filtered with. Every item of the block that it admits is a candidate.
+    /// The bound that the block has filtered its keys with. Every item of the block that passes it is a
+    /// candidate.
     #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only the cluster kernel reads it"))]
     pub(super) cutoff: Cutoff<W>,
     /// The number of candidates that the block has found, which may exceed the capacity of its list.

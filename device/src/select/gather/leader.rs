@@ -39,6 +39,8 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     let memory =
         SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, list_capacity);
     let mut search = KthSearch::over_full_range::<K>(segment.selected_count());
+    // First try to select with a single histogram. That attempt declines (writes nothing) if a bucket is
+    // too full.
     if let Some(source) = &candidates {
         // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
         let select =
@@ -51,6 +53,7 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
         search = KthSearch { min_key, max_key, ..search };
     }
 
+    // Fall back to radix passes. The leader works alone, so it reads the keys as rank 0 of a group of 1.
     let keys = GlobalKeys::<K, THREADS>::new(segment, key_order, 0, 1);
     let source = CandidatesOrKeys { candidates, keys: &keys };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
@@ -58,8 +61,8 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     write_within_cutoff::<K, THREADS>(segment, &source, cutoff);
 }
 
-/// Writes the items that `cutoff` admits, which must be exactly the k best, to the output row. It sorts them
-/// first if the call asks for sorted output.
+/// Writes the items that pass `cutoff` to the output row, after sorting them if the call asks for sorted
+/// output. Exactly the k best items must pass `cutoff`.
 ///
 /// # Safety
 ///
@@ -72,16 +75,20 @@ unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
 ) {
     let (key_order, list_capacity) =
         (KeyOrder::from_params(segment.params), opaque(segment.params.launch.list_capacity));
+    // This is the layout of `selection_memory`, which has space for 0 candidates because they are stored
+    // elsewhere.
     let memory = GridMemory::new(
         GridPolicy { threads: THREADS, buckets: BUCKETS },
         <K::Ordered as Scalar>::BYTES,
         0,
         list_capacity,
     );
+    // With a capacity of 0, `sort.set_or_write` writes each item straight to the output row.
     let sort_capacity = if segment.flags().contains(Flags::SORTED) { list_capacity } else { 0 };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
     let sort =
         SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(memory.list_or_sort, sort_capacity);
+    // `rematerialized_scratch` is the scan's scratch memory, with an address that is not computed in advance.
     let (scratch, preference) =
         (group.rematerialized_scratch(), TiePreference::from_flags(segment.flags(), segment.len()));
     let store = |offset, ordered, index| sort.set_or_write(segment, key_order, offset, ordered, index);

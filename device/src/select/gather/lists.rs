@@ -35,11 +35,13 @@ impl<W: OrderedKey> GatherListHeader<W> {
     }
 }
 
-/// One block's handle to the candidate lists of its cluster. There is one list for each block, and the lists
-/// are at the same offset in every block's shared memory.
+/// One block's handle to the candidate lists of its cluster. Every block's shared memory has space for the
+/// lists of all blocks, at the same offset. A block collects its candidates in its own copy of its list, and
+/// sends them to the leader's copy.
 #[derive(Clone, Copy)]
 pub(super) struct GatherLists<'p, W> {
     launch: &'p LaunchParams,
+    /// This block's rank, and the size of its cluster.
     member: GatherMember,
     marker: PhantomData<W>,
 }
@@ -116,24 +118,25 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         unsafe { cluster::wait() };
     }
 
-    /// Writes the header of block `rank`'s list to the leader. One thread must call this function. Unless
-    /// that thread belongs to the leader, it must have called
+    /// Writes the header of block `rank`'s list to the leader. Only one thread may call this function for
+    /// each `rank`. Unless that thread belongs to the leader, it must have called
     /// [`wait_until_started`](Self::wait_until_started).
     #[inline(always)]
     fn set_leader_header(&self, rank: u32, header: GatherListHeader<W>) {
         self.set_header_in_block(0, rank, header);
     }
 
-    /// Writes this block's header to every block of the cluster, and releases the block's remote writes. All
-    /// threads of the block must call this function after they have sent their candidates. Every block of the
-    /// cluster must have started, and none may have exited.
+    /// Writes this block's header to every block of the cluster, and fences the block's writes to other
+    /// blocks. All threads of the block must call this function after they have sent their candidates. Every
+    /// block of the cluster must have started, and none may have exited.
     #[inline(always)]
     pub(super) fn broadcast_header(&self, header: GatherListHeader<W>) {
         if thread::index() < self.member.group_size {
             self.set_header_in_block(thread::index(), self.member.rank, header);
         }
-        // `sync` arrives without releasing anything, so each thread that has written a header or a candidate
-        // to another block needs a fence.
+        // The barrier in `sync` is relaxed, so each thread that has written to another block needs a fence.
+        // The first `group_size` threads have written a header. In every block but the leader, the first
+        // `header.count` threads have also sent candidates.
         if self.member.group_size > 1
             && thread::index()
                 < if self.member.rank > 0 { header.count } else { 0 }.max(self.member.group_size)
@@ -153,7 +156,7 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     }
 
     /// Writes the leader's headers for `count` candidates that fill the lists contiguously, starting with the
-    /// first list. These candidates must include the k best. All threads of the leader must call this
+    /// first list. These candidates must include the k best items. All threads of the leader must call this
     /// function.
     #[inline(always)]
     pub(super) fn set_contiguous_headers(&self, count: u32) {
@@ -171,11 +174,11 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         GatherListHeader::from_words(core::array::from_fn(|i| headers.load(rank * HEADER_WORDS + i as u32)))
     }
 
-    /// Returns this thread's share of the candidates in the first `list_count` lists. Only threads of the
+    /// Returns this thread's portion of the candidates in the first `list_count` lists. Only threads of the
     /// leader may call this function.
     #[inline(always)]
     pub(super) fn thread_candidates<const THREADS: u32>(&self, list_count: u32) -> GatherThreadCandidates<W> {
-        // The threads are divided equally among the lists.
+        // The threads are divided equally among the lists, so each list has `stride` threads.
         let stride = THREADS >> self.member.group_size.trailing_zeros();
         let (rank, first_slot) = (thread::index() >> stride.trailing_zeros(), thread::index() & (stride - 1));
         let count = if rank < list_count { self.header(rank).count.min(self.list_capacity()) } else { 0 };
@@ -210,6 +213,7 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     #[inline(always)]
     pub(super) fn send_to_leader(&self, slot: u32, (ordered, index): (W, u32)) {
         // SAFETY: the leader has started, and the caller of `new` guarantees that it has not exited.
+        // The target of the store is block 0, the leader.
         unsafe {
             self.combined_buffer().0.set_in_block(
                 0,

@@ -2,20 +2,21 @@
 //! and synchronise with each other once.
 //!
 //! ```text
-//! each block:  segment = prologue()
-//!              candidates = find(its part of the keys)    the keys that pass a bound from a sample
-//!              send the candidates to the leader          a list, and a header with its length
-//! the leader:  selects, sorts and writes, using one histogram
+//! each block:  finds its segment and its rank in the group
+//!              estimates a bound from a sample of the keys
+//!              collects its keys that pass the bound (its candidates) in a list
+//!              sends the list to the leader, with a header that gives its length
+//! the leader:  selects, sorts and writes the best candidates, using one histogram
 //! ```
 //!
 //! The blocks read short, interleaved runs of keys, so that each block gets a similar share of the best keys
 //! even if the input is sorted. The sampled bound can still leave too few candidates, or more than a list can
 //! hold. In that case the group reads the keys again.
 //!
-//! | kernel | sends the candidates through |
+//! | version | sends the candidates through |
 //! | --- | --- |
-//! | `sampled_cluster` | the leader's shared memory |
-//! | [`grid`] | the workspace, unless the group has only one block |
+//! | the cluster kernel, `sampled_cluster` | the leader's shared memory |
+//! | the [`grid`] kernel | the workspace, unless the group has only one block |
 //!
 //! If the keys change while a kernel runs, the result is arbitrary, but every loop terminates and no access
 //! is out of bounds, because every address that is computed from a count is checked where it is used.

@@ -42,8 +42,8 @@ impl GatherMember {
         }
     }
 
-    /// Returns the group's segment. If `fills_padding` is set, the block also writes its share of the padding
-    /// of the output row.
+    /// Returns the group's segment. If `fills_padding` is set, the block also writes its portion of the
+    /// padding, which fills the output row after the selected items.
     ///
     /// # Safety
     ///
@@ -66,8 +66,9 @@ impl GatherMember {
 /// Evaluates to [`GatherMember::segment`], but returns from the enclosing function if the block has no
 /// segment, or if the segment selects no items. `K` and `THREADS` must be in scope.
 ///
-/// This is a macro rather than a function that returns an `Option`. The `Option` would choose between
-/// `params` and a null pointer, which makes the compiler copy the parameters to local memory.
+/// This is a macro rather than a function that returns an `Option<Segment>`. A segment points to `params`,
+/// and `None` would be represented by a null pointer in that field. Choosing between the two pointers makes
+/// the compiler copy the kernel's parameters to local memory.
 macro_rules! segment_or_return {
     ($member:expr, $params:expr, $fills_padding:expr) => {{
         if $member.segment_index >= $params.num_segments {

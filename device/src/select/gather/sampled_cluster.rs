@@ -16,8 +16,8 @@ use crate::stages::bound::sample::estimate_bound;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::SampledClusterPolicy;
 
-/// The leader selects alone from a segment that has at most this many keys per thread of one block. For
-/// longer segments the whole cluster is faster.
+/// If a segment has at most this many times `THREADS` keys, the leader selects from it alone. For longer
+/// segments the whole cluster is faster.
 const SINGLE_BLOCK_MAX_KEYS_PER_THREAD: u32 = 4;
 /// The number of bytes that each block prefetches into the L2 cache while it takes the sample. It is roughly
 /// what the device memory can deliver in that time.
@@ -30,23 +30,28 @@ const PREFETCH_BYTES: u32 = 64 << 10;
 ///
 /// * The kernel must be launched with one cluster per segment, and with `THREADS` threads per block. The
 ///   cluster width and `THREADS` must be powers of two, and `THREADS` must be at least 32.
-/// * The launch must provide the shared memory of
-///   [`ClusterLists::for_policy`](cluster_topk_abi::policy::ClusterLists::for_policy) that `params.launch`
-///   describes, with space for k selected items and for at least `THREADS` candidates in total.
+/// * The launch must provide the shared memory that
+///   [`ClusterLists::for_policy`](cluster_topk_abi::policy::ClusterLists::for_policy) lays out and that
+///   `params.launch` describes, with space for k selected items and for at least `THREADS` candidates in
+///   total.
 /// * `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let member = GatherMember::for_cluster();
     // SAFETY: `params` describes live memory. The macro's early returns are uniform across the cluster.
-    let segment = unsafe { segment_or_return!(member, params, true) };
+    let segment = unsafe {
+        segment_or_return!(member, params, /* fills_padding */ true)
+    };
     let lists = GatherLists::new(&params.launch, member);
+    // A short segment must also fit in the leader's lists. `combined_buffer().1` is their total capacity.
     if segment.len() > lists.combined_buffer().1.min(const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS }) {
-        gather_candidates::<K, THREADS>(&segment, member, lists, false);
+        gather_candidates::<K, THREADS>(&segment, member, lists, /* is_retry */ false);
         // Recompute the segment, because keeping it would occupy registers that the previous steps need.
+        // `opaque` stops the compiler from reusing the earlier value.
         let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
         if !lists_are_complete(&segment, member, lists) {
             cluster::sync();
-            gather_candidates::<K, THREADS>(&segment, member, lists, true);
+            gather_candidates::<K, THREADS>(&segment, member, lists, /* is_retry */ true);
         }
     } else if member.rank == 0 {
         copy_all_keys_to_lists::<K, THREADS>(&segment, lists);
@@ -59,7 +64,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let candidates = lists_are_complete(&segment, member, lists)
         .then(|| lists.thread_candidates::<THREADS>(member.group_size));
     // The filter never drops an item that is better than one that it keeps, so complete lists include the k
-    // best items.
+    // best items. If the lists are incomplete even after the retry, the leader selects from all keys.
     // SAFETY: all threads of the leader are here, and a barrier has followed the last write to the lists.
     unsafe { select_and_write::<K, THREADS>(&segment, candidates) };
 }
@@ -83,8 +88,9 @@ fn lists_are_complete<K: Key>(
 /// Finds this block's candidates, sends them to the leader, and waits for the other blocks to do the same.
 /// Afterwards every block has the headers of all lists.
 ///
-/// A retry samples single vectors instead of runs, and shuffles how the keys are interleaved among the
-/// blocks. That is slower, but it also works if the best keys are adjacent or recur periodically.
+/// A retry samples single 16-byte vectors instead of longer runs of keys, and shuffles how the keys are
+/// interleaved among the blocks. That is slower, but it also works if the best keys are adjacent or recur
+/// periodically.
 ///
 /// # Safety
 ///
@@ -105,6 +111,7 @@ unsafe fn gather_candidates<K: Key, const THREADS: u32>(
     let keys = if is_retry { keys.shuffled() } else { keys };
     let preference = TiePreference::from_flags(segment.flags(), segment.len());
     lists.signal_started();
+    // This step needs no space for selected items, so their number is 0.
     let memory = SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = BlockGroup::<THREADS, BUCKETS>::new(&memory);
     // Taking the sample uses little memory bandwidth, so prefetch keys for the filter in the meantime.
@@ -119,8 +126,8 @@ unsafe fn gather_candidates<K: Key, const THREADS: u32>(
         segment.selected_count(),
         segment.len(),
         preference,
-        lists.combined_buffer().1,
-        !is_retry,
+        /* capacity */ lists.combined_buffer().1,
+        /* samples_runs */ !is_retry,
         prefetch,
     );
     let (block_list, capacity) = lists.block_buffer();
@@ -133,7 +140,8 @@ unsafe fn gather_candidates<K: Key, const THREADS: u32>(
     }
     lists.broadcast_header(header);
     lists.sync();
-    // The leader's own list is written without a fence, so this barrier makes it visible to all its threads.
+    // The leader has written its own list without a fence, so a block barrier must make that list visible to
+    // all of the leader's threads.
     block::sync();
 }
 
@@ -145,6 +153,7 @@ fn copy_all_keys_to_lists<K: Key, const THREADS: u32>(
     lists: GatherLists<'_, K::Ordered>,
 ) {
     let (items, _) = lists.combined_buffer();
+    // As rank 0 of a group of 1, this block reads all keys.
     GlobalKeys::<K, THREADS>::new(segment, KeyOrder::from_params(segment.params), 0, 1)
         .for_each(|ordered, index| items.set(index, ordered, index));
     lists.set_contiguous_headers(segment.len());

@@ -3,13 +3,14 @@
 //!
 //! A warp works on a *tile* of 512 *slots*, which holds anything from 2 rows of 256 keys to 128 rows of 4.
 //!
-//! 1. *Load* the keys with coalesced accesses. A row's keys fill its slots in tie-breaking order. The number
-//!    of a slot within its row is its *position*.
+//! 1. *Load* the keys with coalesced accesses. The number of a slot within its row is its *position*. A row
+//!    is loaded in reverse if larger indices win ties, so a smaller position always wins a tie.
 //! 2. *Sort.* Each lane takes 16 adjacent slots. It turns each ordered key into a *word* by putting the
 //!    position into the lowest bits, so that a comparator of the network is just a minimum and a maximum.
-//! 3. *Refine.* A 32-bit key loses its lowest bits to the position. If that makes the order of a selected key
-//!    ambiguous, the warp numbers the runs of words whose remaining bits are equal. A run's number is short
-//!    enough to share a word with the lost bits and the position, so a second sort is exact for any keys.
+//! 3. *Refine.* In the word of a 32-bit key, the position overwrites the key's lowest bits, so different keys
+//!    can appear equal. If that affects a selected key, the warp numbers the runs of keys that appear equal,
+//!    and sorts again by run number, lost bits and position. These three fit in one word, so the second sort
+//!    is exact for any keys.
 //! 4. *Reorder.* If the output order differs from the order used for selecting, a final sort produces it.
 //! 5. *Write* the items with coalesced accesses.
 //!
@@ -49,13 +50,14 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
 
     begin_stage!("sort");
     let mut words = LaneWords::from_tile(&tile);
+    // The mask with which the reorder step has XORed the positions, if that step has run.
     let mut position_flip = 0;
     if tile.selected_per_row < tile.row_len || params.flags.contains(Flags::SORTED) {
         let mut has_lost_bits = K::BYTES == 4;
         let mut is_reorder_pending = needs_reorder(params.flags, tile.is_reversed);
         // All sorts share one loop, because a copy of the network for each would overflow the instruction
-        // cache. The flags are cleared with `opaque(0) != 0` so that the compiler cannot unroll the loop into
-        // such copies.
+        // cache. `opaque(0) != 0` is `false`, but the compiler cannot see that, and so cannot unroll the loop
+        // into such copies.
         loop {
             // SAFETY: the loop is warp-uniform.
             unsafe { words.sort() };
@@ -72,8 +74,8 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     }
 
     begin_stage!("write");
-    // Other lanes may have read this lane's ordered keys to refine their words, and the store overwrites
-    // them.
+    // `words.store` overwrites the ordered keys, which other lanes may have read in the refine step. The
+    // barrier waits for those reads.
     // SAFETY: all lanes of the warp are here.
     unsafe { warp::sync(warp::FULL_MASK) };
     words.store(&tile);
@@ -84,7 +86,7 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
 }
 
 /// Returns whether the output order differs from the order used for selecting, which is by key and then by
-/// position.
+/// position. `is_reversed` says whether the rows were loaded in reverse.
 #[inline(always)]
 fn needs_reorder(flags: Flags, is_reversed: bool) -> bool {
     flags.contains(Flags::BY_INDEX) || (flags.contains(Flags::STABLE) && is_reversed)

@@ -1,6 +1,6 @@
-//! The sorting network. Each lane first sorts its own words with Batcher's odd-even merges, which need the
-//! fewest comparators. The lanes' runs are then combined with bitonic merges, in which every word has a
-//! partner in every step.
+//! The sorting network, which sorts the [words](super::words) in a warp's registers. Each lane first sorts
+//! its own words with Batcher's odd-even merges, which need the fewest comparators. The lanes' sorted runs
+//! are then combined with bitonic merges, in which every word has a partner in every step.
 
 use super::tile::SLOTS_PER_LANE;
 use crate::arch::{opaque, thread, warp};
@@ -32,8 +32,7 @@ pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     }
 }
 
-/// Sorts each aligned run of `len` words of this lane, or all of the lane's words if `len` is larger than
-/// that.
+/// Sorts each aligned run of `len` words of this lane. If `len` exceeds the lane's 16 words, it sorts all 16.
 #[inline(always)]
 fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     const { assert!(SLOTS_PER_LANE == 16) };
@@ -80,8 +79,8 @@ fn compare_and_swap(words: &mut [u32; SLOTS_PER_LANE], low: usize, high: usize) 
 }
 
 /// Compares each of this lane's `words` with the corresponding element of the partner lane's `sent_words`.
-/// The partner is lane `lane ^ partner_mask`. Of the two lanes, the one in whose number `high_bit` is clear
-/// keeps the smaller word, and the other keeps the larger.
+/// The partner is lane `lane ^ partner_mask`. The lane for which `lane & high_bit` is 0 keeps the smaller
+/// word, and its partner keeps the larger.
 ///
 /// # Safety
 ///
@@ -107,10 +106,10 @@ mod tests {
     /// By the zero-one principle, a comparator network that sorts all inputs of zeros and ones sorts every
     /// input.
     #[test]
-    fn a_lane_sorts_all_zeros_and_ones() {
+    fn sort_within_lane_sorts_every_zero_one_input() {
         for len in [1, 2, 4, 8, 16] {
             for bits in 0..=u16::MAX {
-                let mut words = core::array::from_fn(|at| u32::from(bits >> at & 1));
+                let mut words = core::array::from_fn(|i| u32::from(bits >> i & 1));
                 let mut expected = words;
                 expected.chunks_mut(len).for_each(<[u32]>::sort_unstable);
                 sort_within_lane(&mut words, len as u32);

@@ -25,6 +25,7 @@ fn striped_slot(i: usize) -> u32 {
 /// slots, and the number of a slot within its row is its *position*.
 pub(super) struct NetworkTile<'p, K> {
     params: &'p KernelParams,
+    /// The index of the tile's first row among all rows of the call.
     first_row: u32,
     /// The number of rows in the tile. It is 0 if the tile is past the last row of the call.
     pub(super) row_count: u32,
@@ -51,6 +52,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     /// The conditions of [`run`](super::run) apply, and no other warp may use the same `tile_index`.
     #[inline(always)]
     pub(super) unsafe fn new(params: &'p KernelParams, tile_index: u32) -> Self {
+        // The host knows the row length and k, and passes them by value.
         let row_len = params.size.immediate as u32;
         let selected_per_row = (params.k.immediate as u32).min(row_len);
         let position_bits = NetworkPolicy::row_slots_log2(row_len);
@@ -133,6 +135,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
             }
         }
         for (i, &ordered) in ordered.iter().enumerate() {
+            // `word_of_slot` skips the padding that avoids bank conflicts.
             self.words.store(NetworkPolicy::word_of_slot(WARP_SIZE * i as u32) + thread::lane(), ordered);
         }
     }
@@ -140,13 +143,13 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     /// Loads the keys for this lane's [striped slots](striped_slot). A slot without a key gets zero.
     #[inline(always)]
     fn load_lane_keys(&self) -> [K; SLOTS_PER_LANE] {
-        // A slot's offset is the sum of the offsets of its set bits, so each address is an earlier one plus
-        // one term.
-        let first_row = self.segment(0);
+        // The element offset of a slot is the sum of the offsets of the set bits in its number. Each address
+        // is therefore an earlier address plus the offset of one bit.
+        let first_segment = self.segment(0);
         let first_element =
-            first_row.range.element(self.key_index(0)).wrapping_add(self.element_offset(thread::lane()));
+            first_segment.range.element(self.key_index(0)).wrapping_add(self.element_offset(thread::lane()));
         let mut sources: [Global<K>; SLOTS_PER_LANE] =
-            [first_row.keys.slice(first_element, 1); SLOTS_PER_LANE];
+            [first_segment.keys.slice(first_element, 1); SLOTS_PER_LANE];
         for i in 1..SLOTS_PER_LANE {
             let bit = 1 << i.trailing_zeros();
             sources[i] = sources[i - bit].slice(self.element_offset(WARP_SIZE * bit as u32), 1);
@@ -155,13 +158,15 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
             return core::array::from_fn(|i| sources[i].load(0));
         }
         core::array::from_fn(|i| {
+            // A slot is loaded only if its position is below `end`. Otherwise it gets `K::ZERO`.
             let end = if striped_slot(i) < self.used_slots() { self.row_len } else { 0 };
             sources[i].load_once_if_below(0, striped_slot(i) & self.position_mask(), end, K::ZERO)
         })
     }
 
-    /// Returns the [`Magnitude`] for the key type, which must be signed. It is derived from the key masks,
-    /// because matching on the key type would compile to a lookup table in memory.
+    /// Returns the [`Magnitude`] map, which replaces a key with its absolute value. The key type must be
+    /// signed. It is inferred from the key masks, because matching on the key type would compile to a lookup
+    /// table in memory.
     #[inline(always)]
     fn magnitude(&self) -> Magnitude {
         let are_floats = self.params.key_masks.negative_zero != 0;
@@ -170,20 +175,21 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     }
 
     /// Writes the selected items, whose sorted words are in the first slots of each row. XORing a word with
-    /// `position_flip` restores the position of its key.
+    /// `position_flip` restores the position of its key, which
+    /// [`rekey_for_output_order`](super::words::LaneWords::rekey_for_output_order) may have inverted.
     #[inline(always)]
     pub(super) fn write(&self, position_flip: u32) {
-        let has_keys = self.params.flags.contains(Flags::WRITE_KEYS);
+        let writes_keys = self.params.flags.contains(Flags::WRITE_KEYS);
         // The most common kinds of output get their own loops, which do not branch on the kind.
         match self.params.value_kind {
-            ValueKind::IndexI64 if has_keys => {
+            ValueKind::IndexI64 if writes_keys => {
                 self.for_each_item(position_flip, |segment, offset, index, key| {
                     let element = segment.output_start().wrapping_add(offset.into());
                     segment.keys_out().store(element, key);
                     segment.values_out::<u64>().store(element, index.into());
                 })
             }
-            ValueKind::IndexU32 | ValueKind::IndexI32 if has_keys => {
+            ValueKind::IndexU32 | ValueKind::IndexI32 if writes_keys => {
                 self.for_each_item(position_flip, |segment, offset, index, key| {
                     let element = segment.output_start().wrapping_add(offset.into());
                     segment.keys_out().store(element, key);

@@ -39,6 +39,7 @@ impl LaneWords {
             tile.words.slice(NetworkPolicy::word_of_slot(blocked_slot(0)), SLOTS_PER_LANE as u32);
         let vectors: [Vec16; SLOTS_PER_LANE / 4] = core::array::from_fn(|i| lane_slots.load16(4 * i as u32));
         let words = core::array::from_fn(|i| {
+            // Move a narrow key to the highest bits, where the position does not overwrite it.
             let ordered = vectors[i / 4].0[i % 4] << (32 - 8 * K::BYTES);
             (ordered & !position_mask) | (blocked_slot(i) & position_mask)
         });
@@ -65,9 +66,10 @@ impl LaneWords {
         sort(&mut self.words, self.position_mask + 1);
     }
 
-    /// Checks whether the key bits that the positions displaced could change which keys are selected, or
-    /// their order. If so, replaces the words with words that order the keys exactly, and returns `true`. The
-    /// words must be sorted before this call, and must be sorted again if it returns `true`.
+    /// Each word has lost the lowest bits of its key to the position. Checks whether these lost bits could
+    /// change which keys are selected, or their order. If so, replaces the words with words that order the
+    /// keys exactly, and returns `true`. The words must be sorted before this call, and must be sorted again
+    /// if it returns `true`.
     ///
     /// # Safety
     ///
@@ -88,22 +90,22 @@ impl LaneWords {
         }
         // The order is certain if each selected key ends a run. A row's last key is exempt, since no key
         // follows it.
-        let selected_ranks =
+        let selected_slots =
             self.mask_positions_below(tile.selected_per_row.min(tile.row_len.saturating_sub(1)));
         let slots_to_check =
-            selected_ranks & first_slots_mask(tile.used_slots().saturating_sub(blocked_slot(0)));
+            selected_slots & first_slots_mask(tile.used_slots().saturating_sub(blocked_slot(0)));
         if warp::all(warp::FULL_MASK, slots_to_check & !run_ends == 0) {
             return false;
         }
         // A new word consists of the run's number (9 bits), the lost key bits (up to 8) and the position (up
         // to 8).
-        let mut run = warp_exclusive_sum(run_ends.count_ones());
+        let mut run_number = warp_exclusive_sum(run_ends.count_ones());
         for (i, word) in self.words.iter_mut().enumerate() {
             let position = *word & self.position_mask;
             let source_slot = (blocked_slot(i) & !self.position_mask) | position;
             let lost_bits = tile.words.load(NetworkPolicy::word_of_slot(source_slot)) & self.position_mask;
-            *word = run << 16 | lost_bits << 8 | position;
-            run += run_ends >> i & 1;
+            *word = run_number << 16 | lost_bits << 8 | position;
+            run_number += run_ends >> i & 1;
         }
         true
     }
@@ -122,11 +124,12 @@ impl LaneWords {
         bits
     }
 
-    /// Replaces the words, which must be exactly sorted, with words whose sorted order is the output order.
-    /// The selected keys stay at the front of their row. They are ordered by index if `by_index` is true, and
-    /// otherwise by key and then by index.
+    /// Replaces the words with words whose sorted order is the output order. On entry, the words must be
+    /// sorted, with any ambiguity [resolved](Self::refine_if_ambiguous). The selected keys stay at the front
+    /// of their row. They are ordered by index if `by_index` is true, and otherwise by key and then by index.
     ///
-    /// Returns the mask with which the positions have been XORed to undo a reversed load.
+    /// If the rows were loaded in reverse, the positions are inverted, so that they ascend with the index.
+    /// Returns the mask with which they have been XORed, which is 0 otherwise.
     #[inline(always)]
     pub(super) fn rekey_for_output_order<K: Key<Ordered = u32>>(
         &mut self,
@@ -134,16 +137,16 @@ impl LaneWords {
         by_index: bool,
     ) -> u32 {
         let kept_bits = if by_index { self.position_mask } else { u32::MAX };
-        let flip = if tile.is_reversed { self.position_mask } else { 0 };
+        let position_flip = if tile.is_reversed { self.position_mask } else { 0 };
         for (i, word) in self.words.iter_mut().enumerate() {
             // A selected word can also equal `u32::MAX`. That is harmless, because equal words decode to the
             // same item.
             *word = if blocked_slot(i) & self.position_mask < tile.selected_per_row {
-                (*word ^ flip) & kept_bits
+                (*word ^ position_flip) & kept_bits
             } else {
                 u32::MAX
             };
         }
-        flip
+        position_flip
     }
 }

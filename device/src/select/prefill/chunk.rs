@@ -1,6 +1,6 @@
-//! Compares the codes of a *chunk* with the splitter's code. A chunk is 32 adjacent positions of the row,
-//! which correspond to one word of the bitmap. Each code is one byte, so 32-bit arithmetic compares four at a
-//! time.
+//! Compares the codes of a *chunk* with the splitter's code. A chunk is 32 adjacent [positions](super::row)
+//! of the row, which correspond to one word of the bitmap of selected keys. Each code is one byte, so 32-bit
+//! arithmetic compares four at a time.
 
 use super::code::MAX_CODE;
 use super::row::PrefillRow;
@@ -40,11 +40,11 @@ pub(super) fn compare_with_splitter<K: Key, const THREADS: u32>(
     // With a carry-in of 1, it also overflows if the codes are equal.
     let complement = (MAX_CODE - splitter_code) * BYTE_LOW_BITS;
     let worse = pack_high_bits(words.map(|word| byte_carries(word, complement, 0)));
-    let not_better = pack_high_bits(words.map(|word| byte_carries(word, complement, BYTE_LOW_BITS)));
+    let equal_or_worse = pack_high_bits(words.map(|word| byte_carries(word, complement, BYTE_LOW_BITS)));
 
     let before_end = !u32::MAX.unbounded_shl(row.end - first_position);
     let in_row = if chunk == 0 { before_end & u32::MAX << row.start } else { before_end };
-    ChunkMasks { better: in_row & !not_better, in_splitter: in_row & not_better & !worse }
+    ChunkMasks { better: in_row & !equal_or_worse, in_splitter: in_row & equal_or_worse & !worse }
 }
 
 /// Adds `a`, `b` and `carries_in` byte by byte, and returns each byte's carry-out in the highest bit of that

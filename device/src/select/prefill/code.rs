@@ -1,8 +1,9 @@
 //! Maps keys to *codes*. A key's code is the one-byte number of its bucket, and bucket 0 holds the best keys.
 //!
-//! A better key must never get a larger code than a worse key, but nothing else is required, because the keys
-//! in the splitter (the k-th key's bucket) are ranked exactly. The range of the buckets can therefore be an
-//! estimate. The first and the last bucket also take all keys outside that range.
+//! The only requirement is that the mapping is monotonic: a better key gets the same code as a worse key, or
+//! a smaller one. That suffices because the keys in the splitter (the k-th key's bucket) are ranked exactly.
+//! The range of the buckets can therefore be an estimate. The first and the last bucket also take all keys
+//! outside that range.
 
 use super::row::PrefillRow;
 use crate::arch::float::{multiply_add, multiply_add_saturated, reciprocal};
@@ -69,7 +70,9 @@ impl FloatEncoder {
         let vector =
             vectors.start + vectors.end.saturating_sub(vectors.start) * thread::lane() / thread::WARP_SIZE;
         let position = vector * PrefillRow::<K, THREADS>::KEYS_PER_VECTOR;
+        // If the row has no whole vector, nothing is loaded and the keys are zeros.
         let keys = row.keys.load16_once_if_below(position.into(), vector, vectors.end);
+        // Multiplying by `sign`, which is 1 or −1, makes the best key the smallest.
         let [a, b, c, d] = [0, 1, 2, 3].map(|i| {
             params.sign * key_bits_to_f32(key_bits_in_vector::<K>(keys, i), has_f16_keys::<K>(params))
         });
@@ -92,8 +95,8 @@ impl FloatEncoder {
     fn from_range(best: f32, worst: f32, sign: f32) -> Self {
         let scale = (1.0 - Self::MARGIN_BEFORE_SAMPLE - Self::MARGIN_AFTER_SAMPLE) * reciprocal(worst - best);
         let offset = multiply_add(-best, scale, Self::MARGIN_BEFORE_SAMPLE);
-        // Any finite offset and positive scale preserve the order of the keys, so the fallback is correct
-        // too.
+        // Any finite offset and positive scale preserve the order of the keys. So if the sample gives no
+        // usable range, fixed values are correct too.
         let is_usable = scale > 0.0 && offset.abs() < f32::INFINITY;
         if is_usable { Self { scale: sign * scale, offset } } else { Self { scale: sign, offset: 0.5 } }
     }
@@ -145,11 +148,12 @@ pub(super) struct IntegerEncoder {
 }
 
 impl IntegerEncoder {
-    /// Creates an encoder that maps `range` to the middle buckets, using at most half of all buckets. The
-    /// range must not be empty.
+    /// Creates an encoder that maps `range` to the middle buckets, using about half of all buckets at most.
+    /// The range must not be empty.
     #[inline(always)]
     pub(super) fn centered_on(range: PrefillKeyRange) -> Self {
         let span = range.max - range.min;
+        // The smallest shift that leaves at most 32 − 25 = 7 bits of the span, or 128 buckets.
         let shift = 25u32.saturating_sub(span.leading_zeros());
         let middle = range.min + span / 2;
         Self { base: middle.saturating_sub((MAX_CODE / 2) << shift), shift }

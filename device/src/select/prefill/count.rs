@@ -1,5 +1,5 @@
-//! A counting pass over the row. It computes the code of every key, counts the codes in the histogram, and
-//! stores them in shared memory.
+//! A counting pass over the row. It computes the code (the bucket number) of every key, counts the codes in
+//! the histogram, and stores them in shared memory, indexed by the key's [position](super::row).
 
 use super::code::{FloatEncoder, IntegerEncoder, has_f16_keys, to_ordered_key};
 use super::row::PrefillRow;
@@ -15,11 +15,13 @@ pub(super) struct PrefillCountPass<'r, K, const THREADS: u32, const VECTORS_IN_F
     row: &'r PrefillRow<K, THREADS>,
     /// The number of the first vector in `batch`. The other vectors follow with a stride of `THREADS`.
     first_vector: u32,
+    /// The 16-byte vectors of keys that this thread has loaded and will count next.
     batch: [Vec16; VECTORS_IN_FLIGHT],
     /// The position of this thread's edge key. *Edge keys* are the few keys at either end of the row that are
     /// not part of a whole vector. The first threads get one each, and the other threads get a position past
     /// the end.
     edge_position: u32,
+    /// The bits of this thread's edge key, in the highest bits of the word.
     edge_key: u32,
 }
 
@@ -62,8 +64,8 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
             memory.collected_count.store(0, 0);
             memory.nan_thread_count.store(0, 0);
         }
-        // Chunks are always read whole, so the unused positions in the first and last chunks must be
-        // initialised.
+        // Later steps read the codes in whole chunks of 32, so the unused positions in the first and the last
+        // chunk must be initialised.
         const WORDS_PER_CHUNK: u32 = PrefillMemory::KEYS_PER_CHUNK / 4;
         if thread::index() < WORDS_PER_CHUNK {
             let words = memory.codes.cast::<u32>();
@@ -136,10 +138,11 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
             return;
         }
         loop {
+            // A length of `u32::MAX` leaves the slice open-ended.
             let codes = memory.codes.slice(self.first_vector * Self::KEYS_PER_VECTOR, u32::MAX);
             for i in 0..VECTORS_IN_FLIGHT {
-                let vector = i as u32 * THREADS;
-                if i > 0 && vector >= end - self.first_vector {
+                let vector_offset = i as u32 * THREADS;
+                if i > 0 && vector_offset >= end - self.first_vector {
                     break;
                 }
                 let mut four_codes = |first_key: usize| {
@@ -148,11 +151,11 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
                     a + (b << 8) + (c << 16) + (d << 24)
                 };
                 if K::BYTES == 4 {
-                    codes.cast::<u32>().store(vector, four_codes(0));
+                    codes.cast::<u32>().store(vector_offset, four_codes(0));
                 } else {
                     codes
                         .cast::<u64>()
-                        .store(vector, u64::from(four_codes(0)) | u64::from(four_codes(4)) << 32);
+                        .store(vector_offset, u64::from(four_codes(0)) | u64::from(four_codes(4)) << 32);
                 }
             }
             self.first_vector += VECTORS_IN_FLIGHT as u32 * THREADS;
@@ -170,10 +173,11 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
         let keys = self.row.keys.slice((self.first_vector * Self::KEYS_PER_VECTOR).into(), u64::MAX);
         let remaining_vectors = self.row.whole_vectors().end.saturating_sub(self.first_vector);
         for i in 0..VECTORS_IN_FLIGHT {
-            let vector = i as u32 * THREADS;
+            let vector_offset = i as u32 * THREADS;
+            // The load happens only if `vector_offset < remaining_vectors`.
             keys.reload16_if_below(
-                (vector * Self::KEYS_PER_VECTOR).into(),
-                vector,
+                (vector_offset * Self::KEYS_PER_VECTOR).into(),
+                vector_offset,
                 remaining_vectors,
                 &mut self.batch[i],
             );

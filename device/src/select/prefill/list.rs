@@ -24,58 +24,63 @@ const DENSE_SELECTION_RATIO: u32 = 6;
 pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     begin_stage!("list");
     let memory = row.memory();
-    let thread_count: u32 = row.thread_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
+    let thread_selected_count: u32 =
+        row.thread_chunks().map(|chunk| memory.bitmap.load(chunk).count_ones()).sum();
     // A GPU finds the highest set bit faster than the lowest, so each thread fills its part of the list
-    // backwards.
-    let mut list = memory
-        .index_list
-        .slice(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, thread_count) + thread_count, 0);
+    // backwards. `cursor` starts as an empty slice at the end of that part, and each prepend moves it back.
+    let mut cursor = memory.index_list.slice(
+        block_exclusive_sum_no_total(THREADS, memory.scan_scratch, thread_selected_count)
+            + thread_selected_count,
+        0,
+    );
     let is_dense = DENSE_SELECTION_RATIO * row.k > row.end;
     for chunk in row.thread_chunks().rev() {
         let bits = memory.bitmap.load(chunk);
         let first_index = (CHUNK_KEYS * chunk).wrapping_sub(row.start);
         if bits == u32::MAX {
-            prepend_full_chunk(&mut list, first_index);
+            prepend_full_chunk(&mut cursor, first_index);
         } else if is_dense && bits != 0 {
-            prepend_dense_chunk(&mut list, first_index, bits);
+            prepend_dense_chunk(&mut cursor, first_index, bits);
         } else {
-            prepend_sparse_chunk(&mut list, first_index, bits);
+            prepend_sparse_chunk(&mut cursor, first_index, bits);
         }
     }
     block::sync();
 }
 
-/// Prepends all 32 indices of a chunk, starting at `first_index`, to `list`.
+/// Prepends all 32 indices of a [chunk](super::chunk), starting at `first_index`, before `cursor`.
 ///
 /// If a long run of keys is selected, the lanes' parts of the list all start in the same bank of shared
 /// memory. To avoid bank conflicts, each lane starts at a different key of its chunk.
 #[inline(always)]
-fn prepend_full_chunk(list: &mut Shared<u16>, first_index: u32) {
+fn prepend_full_chunk(cursor: &mut Shared<u16>, first_index: u32) {
     // `opaque` keeps the compiler from hoisting this work, which would slow down rows without a full chunk.
     let (lane, first_index) = (opaque(thread::lane()), opaque(first_index));
     for step in 0..CHUNK_KEYS {
         let bit = (step + 2 * lane) % CHUNK_KEYS;
-        list.store(bit.wrapping_sub(CHUNK_KEYS), (first_index + bit) as u16);
+        // The slot is negative, in two's complement, because the cursor has not moved yet.
+        cursor.store(bit.wrapping_sub(CHUNK_KEYS), (first_index + bit) as u16);
     }
-    // Move the handle only after the loop. If it moves before the loop, ptxas can give a store a wrong
+    // Move the cursor only after the loop. If it moves before the loop, ptxas can give a store a wrong
     // address.
-    *list = list.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
+    *cursor = cursor.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
 }
 
-/// Prepends the indices of the chunk's set `bits` to `list`, by testing each of the 32 bits.
+/// Prepends the indices of the chunk's set `bits` before `cursor`, by testing each of the 32 bits.
 #[inline(always)]
-fn prepend_dense_chunk(list: &mut Shared<u16>, first_index: u32, bits: u32) {
+fn prepend_dense_chunk(cursor: &mut Shared<u16>, first_index: u32, bits: u32) {
     for bit in (0..CHUNK_KEYS).rev() {
-        list.prepend_if(bits & 1 << bit, first_index.wrapping_add(bit));
+        cursor.prepend_if(bits & 1 << bit, first_index.wrapping_add(bit));
     }
 }
 
-/// Prepends the indices of the chunk's set `bits` to `list`, by repeatedly finding the highest set bit.
+/// Prepends the indices of the chunk's set `bits` before `cursor`, by repeatedly finding the highest set bit.
 #[inline(always)]
-fn prepend_sparse_chunk(list: &mut Shared<u16>, first_index: u32, mut bits: u32) {
+fn prepend_sparse_chunk(cursor: &mut Shared<u16>, first_index: u32, mut bits: u32) {
     while bits != 0 {
         let bit = highest_bit(bits);
-        list.prepend_if(1, first_index.wrapping_add(bit));
+        // The condition 1 is always true.
+        cursor.prepend_if(1, first_index.wrapping_add(bit));
         bits ^= 1u32.unbounded_shl(bit);
     }
 }

@@ -9,20 +9,22 @@ use cluster_topk_abi::policy::PrefillMemory;
 /// Handles to the arrays in a block's shared memory.
 #[derive(Clone, Copy)]
 pub(super) struct PrefillSharedMemory {
-    /// The number of keys with each code.
+    /// The histogram of the [codes](super::code): the number of keys in each bucket.
     pub(super) histogram: Shared<u32>,
-    /// A counter of the splitter's keys, used while they are collected for ranking or sampled.
+    /// Counts the keys of the splitter (the k-th key's bucket) while they are collected for ranking, or
+    /// numbered for sampling.
     pub(super) collected_count: Shared<u32>,
     /// The number of threads that have seen a NaN.
     pub(super) nan_thread_count: Shared<u32>,
     /// The scale and the offset of the first pass's encoder, which warp 0 publishes here.
     pub(super) float_encoder: Shared<u64>,
+    /// Scratch memory for block-wide prefix sums.
     pub(super) scan_scratch: Shared<u32>,
     /// Ordered keys sampled from the splitter, from which the next pass chooses its buckets.
     pub(super) sample: Shared<u32>,
     /// The splitter's keys while they are [ranked](super::rank).
     pub(super) splitter_items: Shared<u64>,
-    /// The code of each key, indexed by position.
+    /// The code of each key, indexed by the key's [position](super::row).
     pub(super) codes: Shared<u8>,
     /// One bit per position, which is set if the key is selected.
     pub(super) bitmap: Shared<u32>,
@@ -40,6 +42,7 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
             )
         };
         let layout = self.params().memory;
+        // Ranking reads several items per step, so it needs padding after the last item.
         let item_capacity = PrefillMemory::max_ranked_keys(THREADS) + PrefillMemory::ITEMS_PER_COMPARE_STEP;
         // SAFETY: the launch provides the bytes of this layout, which is sized for the longest row and the
         // largest k. Each step ends with a barrier if the next step reads what other threads have written.

@@ -1,10 +1,10 @@
-//! Further counting passes for a row that has a NaN or an overfull splitter. These passes compute the codes
-//! from ordered keys, using an [`IntegerEncoder`].
+//! Further counting passes for a row that has a NaN, or whose splitter (the k-th key's bucket) has too many
+//! keys to rank. These passes compute the codes from ordered keys, using an [`IntegerEncoder`].
 //!
-//! The first of these passes spread their buckets over the range of a sample of the splitter's keys. One such
-//! pass is enough for nearly every row, even if most keys are masked or equal. If the samples are misleading,
-//! later passes subdivide the range that is known to contain the k-th key. Each of them shrinks that range by
-//! a factor of at least 64.
+//! The first two passes spread their buckets over the range of a sample of the splitter's keys. One such pass
+//! is enough for nearly every row, even if most keys are masked or equal. If the samples are misleading,
+//! later passes subdivide the range that is known to contain the k-th key. Each later pass shrinks that range
+//! by a factor of at least 64.
 
 use super::chunk;
 use super::code::{IntegerEncoder, PrefillKeyRange, to_ordered_key};
@@ -23,8 +23,9 @@ const MAX_SAMPLED_PASSES: u32 = 2;
 /// The number of 16-byte loads that each thread has in flight. With more, these passes would spill registers.
 const VECTORS_IN_FLIGHT: usize = 2;
 
-/// Repeats the counting pass with finer buckets, until the splitter is not overfull or all of its keys are
-/// equal, and returns that splitter. It also stops if it detects that the keys have changed.
+/// Repeats the counting pass with finer buckets, until the splitter has few enough keys to rank or all of its
+/// keys are equal, and returns that splitter. It also stops if it detects that the keys have changed while
+/// the kernel was running.
 ///
 /// # Safety
 ///
@@ -58,8 +59,8 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
         };
         let are_all_equal = splitter_range.min == splitter_range.max;
         let have_keys_changed = known_range.min > known_range.max;
-        // The loop has a single exit, with `|` instead of `||`, so that ptxas does not abandon a convergence
-        // barrier. See "Abandoned barriers" in docs/maintainers/device-code.md.
+        // The loop has a single exit, with `|` instead of `||`, so that ptxas reconverges the warp after it.
+        // See "Abandoned barriers" in docs/maintainers/device-code.md.
         if !splitter.is_overfull(THREADS) | are_all_equal | have_keys_changed {
             return splitter;
         }
@@ -68,19 +69,21 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
 
 /// Stores a sample of the splitter's ordered keys in shared memory, and returns the size of the sample.
 ///
-/// The splitter's keys are numbered in an arbitrary order, and one key is sampled for each number that is a
-/// multiple of a fixed step.
+/// The splitter's keys get consecutive numbers, in an arbitrary order. The sample has one key for each number
+/// that is a multiple of a fixed step.
 #[inline(always)]
 fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) -> u32 {
     begin_stage!("sample again");
     let memory = row.memory();
     let step = splitter.key_count.div_ceil(PrefillMemory::MAX_SAMPLED_KEYS).next_power_of_two();
+    // Counts the multiples of `step`, including 0, that are below `number`.
     let multiples_below = |number: u32| (number + step - 1) >> highest_bit(step);
     for chunk in strided(thread::index(), row.chunk_count(), THREADS) {
         let mut in_splitter = chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter;
         let first_number = memory.collected_count.fetch_add(0, in_splitter.count_ones());
-        // Each multiple among this chunk's numbers gives one slot of the sample. There are at most as many
-        // multiples as keys, and it does not matter which of the chunk's keys fills which slot.
+        // This chunk's keys have the numbers from `first_number` onwards, and the chunk fills one slot of the
+        // sample for each multiple of `step` among them. There are at most as many multiples as keys, and it
+        // does not matter which of the chunk's keys fills which slot.
         for slot in multiples_below(first_number)..multiples_below(first_number + in_splitter.count_ones()) {
             let bit = highest_bit(in_splitter);
             let key = row.load_key_bits(PrefillMemory::KEYS_PER_CHUNK * chunk + bit);
@@ -104,6 +107,7 @@ unsafe fn sample_range<K: Key, const THREADS: u32>(
 ) -> PrefillKeyRange {
     let is_sampled = thread::lane() < sample_size;
     let middle = row.memory().sample.load(sample_size / 2);
+    // Each lane loads one sampled key. The lanes past the end of the sample get `middle`.
     let lane_key = row.memory().sample.load_if_below(thread::lane(), thread::lane(), sample_size, middle);
     let equal_count = warp::ballot(warp::FULL_MASK, is_sampled & (lane_key == middle)).count_ones();
     let lane_key = if 2 * equal_count > sample_size { middle } else { lane_key };

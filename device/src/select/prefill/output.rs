@@ -1,4 +1,8 @@
-//! Writes the items in the index list to each output of the call in turn, followed by any padding.
+//! Writes the selected items, whose indices are in the [index list](super::list), to each output of the call
+//! in turn, followed by any padding.
+//!
+//! The call's *index map* translates each index before it is written, by adding an offset, through a page
+//! table, or both.
 
 use super::row::{self, PrefillRow};
 use crate::arch::global::Global;
@@ -22,6 +26,7 @@ pub(super) fn prefetch_page_table<K: Key, const THREADS: u32>(row: &PrefillRow<K
     if params.map.form != IndexMapForm::PageTable {
         return;
     }
+    // Each thread prefetches one 32-byte sector of entries.
     // SAFETY: the reader is only asked for the size of its entries, and loads nothing.
     let page = unsafe { ScalarReader::new(params.map.entries) }.scalars_per_sector() * thread::index();
     if row.len() > 0 && page <= page_of(&params.map, row.len() - 1) {
@@ -63,6 +68,7 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THRE
     if map.form == IndexMapForm::Offset {
         // SAFETY: the host has checked that there is one offset per row.
         let offsets = unsafe { ScalarReader::new(map.row_values) };
+        // The `_if` loads of a `ScalarReader` are predicated. With `true`, they are unconditional.
         let upper_half =
             if I::BYTES == 8 { offsets.load_upper_half_if(row::block_row_index(params), true) } else { 0 };
         let offset = offsets.join_halves([row.map_entry_low, upper_half]);
@@ -84,6 +90,7 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THRE
             })
         });
     } else {
+        // Any other index map takes the general code, one item at a time.
         let map = SegmentIndexMap::new(&call.options.index_map, row::block_row_index(params).into());
         write_items::<K, THREADS, I, 1>(row, out, |index| I::truncate(map.map_indices([index])[0] as u64));
     }
@@ -104,13 +111,14 @@ fn page_of(map: &PrefillIndexMap, index: u32) -> u32 {
 }
 
 /// Returns the page translation for this block's row. The call's index map must have the form
-/// [`IndexMapForm::PageTable`], and `map_entry_low` is [`PrefillRow::map_entry_low`].
+/// [`IndexMapForm::PageTable`]. An optional *row map* says which row of the page table each row of keys
+/// uses, and `map_entry_low` is the low half of this row's entry in that map.
 #[inline(always)]
 fn page_translation(params: &PrefillParams, map_entry_low: u32) -> PageTranslation {
     let table = &params.call.options.index_map.pages;
     // SAFETY: the host has checked that a row map has one element per row, and that the buffer holds all rows
-    // of the page table. With this form, the table has at least one row, and each row covers the longest
-    // segment.
+    // of the page table. With `IndexMapForm::PageTable`, the table has at least one row, and each of its rows
+    // covers the longest segment.
     let (row_map, all_entries) =
         unsafe { (ScalarReader::new(params.map.row_values), ScalarReader::in_memory(params.map.entries)) };
     let row_index = row::block_row_index(params);
@@ -153,16 +161,17 @@ fn write_items<K: Key, const THREADS: u32, T: Scalar, const BATCH: usize>(
     }
 }
 
-/// Fills the output row after the selected items with the low bits of `bits`, if the call asks for padding.
+/// Fills the output row after the selected items with the low bits of `fill_bits`, if the call asks for
+/// padding.
 #[inline(always)]
 fn fill_padding<K: Key, const THREADS: u32, T: Scalar>(
     row: &PrefillRow<K, THREADS>,
     out: Global<T>,
-    bits: u64,
+    fill_bits: u64,
 ) {
     let mut slot = u64::from(row.selected_count() + thread::index());
     while slot < row.params().fill_len {
-        out.store(slot, T::truncate(bits));
+        out.store(slot, T::truncate(fill_bits));
         slot += u64::from(THREADS);
     }
 }

@@ -1,5 +1,6 @@
-//! Finishes the selection in the typical case, where the splitter has few keys. Each of these keys is ranked
-//! by comparing it with all the others.
+//! Finishes the selection in the typical case, where the splitter (the k-th key's bucket) has few keys. Each
+//! of these keys is ranked by comparing it with all the others. The result is the bitmap of the selected
+//! keys.
 //!
 //! Here an *item* is a 64-bit word, with an ordered key in the high half and a
 //! [tie-break preference](crate::primitives::ties) in the low half. No two items are equal, and the smallest
@@ -40,8 +41,8 @@ pub(super) unsafe fn select_by_ranking<K: Key, const THREADS: u32>(
     block::sync();
 }
 
-/// Initialises the bitmap with the keys that are better than the splitter. Also stores the position of each
-/// of the splitter's keys in a slot of `splitter_items`.
+/// Initialises the bitmap with the keys that are better than the splitter. Also stores the
+/// [position](super::row) of each of the splitter's keys in the low half of a slot of `splitter_items`.
 #[inline(always)]
 fn collect_splitter_positions<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -98,6 +99,7 @@ fn flag_best_items<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, spl
         }
         if rank < splitter.selected_count {
             let position = item as u32 ^ preference_mask(row);
+            // The bit is still clear, so the atomic addition sets it.
             memory.bitmap.add(position / CHUNK_KEYS, 1 << (position % CHUNK_KEYS));
         }
     }

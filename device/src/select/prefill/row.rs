@@ -16,6 +16,7 @@ use core::ops::Range;
 
 /// The row that a block works on. All threads of the block hold the same value.
 pub(super) struct PrefillRow<K, const THREADS: u32> {
+    /// A handle through which [`Self::params`] reads the kernel parameters.
     parameter: Parameter<PrefillParams>,
     /// The keys, indexed by position. Only the positions in `start..end` may be read.
     pub(super) keys: Global<K>,
@@ -43,9 +44,11 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
         begin_stage!("row");
         let params = &parameter.get();
         let row_index = block_row_index(params);
+        // The `_if` loads of a `ScalarReader` are predicated. With `true`, they are unconditional.
         let map_entry_low = ScalarReader::new(params.map.row_values).load_lower_half_if(row_index, true);
         let (first, len) = load_row_extent(params, row_index);
         let address = params.call.keys_in.wrapping_add(first.wrapping_mul(K::BYTES.into()));
+        // The number of keys between the previous 16-byte boundary and the row.
         let start = head_len::<K>(address);
         let end = start + len;
         Self {
@@ -75,7 +78,8 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
         self.k.min(self.len())
     }
 
-    /// Returns whether the row needs a search, which is not the case if all of its keys or none are selected.
+    /// Returns whether the k-th key must be searched for, which is the case if some keys are selected but not
+    /// all.
     #[inline(always)]
     pub(super) fn needs_selection(&self) -> bool {
         0 < self.k && self.k < self.len()
@@ -88,6 +92,7 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
         u32::from(self.start != 0)..self.end / Self::KEYS_PER_VECTOR
     }
 
+    /// Returns the number of [chunks](super::chunk), or runs of 32 positions, that cover the row.
     #[allow(
         clippy::manual_div_ceil,
         reason = "the sum cannot overflow, and `div_ceil` takes more instructions"
@@ -128,7 +133,8 @@ pub(super) fn block_row_index(params: &PrefillParams) -> u32 {
 }
 
 /// Returns the offset of the row's first key in the key buffer, and the row's length after it has been
-/// [sanitized](cluster_topk_abi::sanitize). The loads of the start and of the length are in flight at once.
+/// [clamped to its valid range](cluster_topk_abi::sanitize). The start and the length are loaded at the same
+/// time.
 ///
 /// # Safety
 ///
@@ -136,10 +142,14 @@ pub(super) fn block_row_index(params: &PrefillParams) -> u32 {
 #[inline(always)]
 unsafe fn load_row_extent(params: &PrefillParams, row_index: u32) -> (u64, u32) {
     let PrefillParams { rows, call, .. } = params;
+    // `next_n` consecutive rows share one entry of `lengths`. This row is `length_deficit` keys shorter than
+    // that entry.
     let (length_index, length_deficit) = rows.length_index_and_deficit(row_index, call.next_n);
     let (starts, lengths) = (ScalarReader::new(rows.starts), ScalarReader::new(rows.lengths));
     let lengths_are_ends = call.flags.contains(Flags::LENGTHS_ARE_ENDS);
     let row_offset = u64::from(row_index) * call.segment_stride;
+    // Starts and lengths with 64 bits need the general code. In the branch for 32 bits, `non_negative_word`
+    // turns a negative value into 0.
     let (first, len) = if rows.has_wide_scalars != 0 {
         let [start, len] = load_start_and_len(
             [starts, lengths],

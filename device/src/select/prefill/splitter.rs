@@ -36,8 +36,8 @@ impl PrefillSplitter {
         let [a, b, c, d] =
             counts.load16(BUCKETS_PER_LANE * lane).wrapping_add(counts.load16(BUCKETS_PER_LANE * lane + 4)).0;
         let (group, rank_in_group) = find_lane_with_rank(a + b + c + d, row.k);
-        // Lanes 8 to 31 repeat the counts of lanes 0 to 7, which is harmless because the key is among the
-        // first eight.
+        // Lanes 8 to 31 repeat the counts of lanes 0 to 7. That is harmless, because the search stops at one
+        // of the first eight lanes.
         let count = counts.load(BUCKETS_PER_LANE * group + lane % BUCKETS_PER_LANE);
         let (bucket_in_group, selected_count) = find_lane_with_rank(count, rank_in_group);
         Self {

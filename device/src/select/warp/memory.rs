@@ -8,10 +8,13 @@ use crate::stages::candidates::CandidateBuffer;
 use cluster_topk_abi::policy::WarpMemory;
 
 /// One warp's shared memory. `staging`, `selected_indices` and `sort_items` overlay each other. After the
-/// last use of the staged keys, the region holds either the selected indices or the items to be sorted.
+/// last use of `staging`, the region holds either the selected indices or the items to be sorted.
 #[derive(Clone, Copy)]
 pub(super) struct WarpSharedMemory<W: OrderedKey, const ITEMS: usize> {
+    /// The byte offset at which the warp's memory starts. The first word there counts the candidates.
     base_offset: u32,
+    /// The area to which each lane copies its keys that pass the bound, so that it can index them at run
+    /// time. See [`StagedKeys`](crate::stages::candidates::StagedKeys).
     pub(super) staging: Shared<W>,
     pub(super) selected_indices: Shared<u32>,
     pub(super) sort_items: SharedItems<W>,
@@ -35,7 +38,7 @@ impl<W: OrderedKey, const ITEMS: usize> WarpSharedMemory<W, ITEMS> {
         Self { base_offset, staging: Shared::carve(staging_offset, len), selected_indices, sort_items }
     }
 
-    /// Returns a candidate buffer with the capacity for selecting `k` items, and makes lane 0 clear it. The
+    /// Returns the candidate buffer, with a capacity that depends on `k`, and makes lane 0 clear it. The
     /// buffer may be used after the next warp barrier.
     #[inline(always)]
     pub(super) fn init_candidates(self, k: u32) -> CandidateBuffer<W> {
@@ -56,8 +59,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpSharedMemory<W, ITEMS> {
         candidates
     }
 
-    /// Returns the segment index of the selected item at output offset `offset`. If there is no list of
-    /// indices, all keys are selected in their original order.
+    /// Returns the index in the segment of the selected item at output offset `offset`. `has_index_list` says
+    /// whether `selected_indices` has been filled. If it has not, and the output is unsorted, all keys are
+    /// selected in their original order.
     #[inline(always)]
     pub(super) fn selected_index(self, offset: u32, is_sorted: bool, has_index_list: bool) -> u32 {
         match (is_sorted, has_index_list) {

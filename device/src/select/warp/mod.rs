@@ -6,9 +6,9 @@
 //!    *delegate*. If at least k delegates pass a bound, then at least k keys do. The warp finds such a bound
 //!    by removing the best delegate k times, or by bisection. For larger k it uses no bound.
 //! 2. *If there are few candidates* (up to 96, or up to 256 if k is above 64), they are copied to shared
-//!    memory, and the stage `candidates` writes the best of them. Usually only a few more than k keys pass
-//!    the bound. As a special case, if at least k keys equal the best key, the warp takes k of them in index
-//!    order.
+//!    memory, and the warp [selects from them there](crate::stages::candidates). Usually only a few more than
+//!    k keys pass the bound. As a special case, if at least k keys equal the best key, the warp takes k of
+//!    them in index order.
 //! 3. *If there are more candidates*, bisection finds the k-th key exactly, and ballots assign the output
 //!    offsets.
 //!
@@ -54,6 +54,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     }
     let segment = Segment::<K>::new(params, segment_index);
     let base_offset = thread::warp_index() * params.launch.smem_bytes_per_warp;
+    // Only the form of this kernel with options uses `list_offset`. In that form, `select` leaves the
+    // selected indices in a list in shared memory, and `write_warp_list` writes the output row. In the plain
+    // form, `select` writes the row, and `write_warp_list` does nothing.
     let list_offset =
         base_offset + const { WarpMemory::new(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list_offset() };
     // SAFETY: the early return above is uniform across the warp, so all lanes are here.
@@ -61,8 +64,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     write_warp_list::<K>(params, segment_index as u32, base_offset, list_offset);
 }
 
-/// Calls [`run`] with [`WarpMemory::WARPS_PER_BLOCK`] warps per block. Its generic parameters have the form
-/// that the table of tile sizes expects, for a tile of `ITEMS × LANES` keys. `LANES` must be 32.
+/// Calls [`run`] with [`WarpMemory::WARPS_PER_BLOCK`] warps per block, for segments of up to `ITEMS × LANES`
+/// keys. `LANES` must be 32. It is a parameter only so that `kernels.rs` can instantiate this function in the
+/// same way as [`subwarp::run`](super::subwarp::run).
 ///
 /// # Safety
 ///
@@ -82,6 +86,7 @@ pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &Ke
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
     let segment_index = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
+    // Use the segment's full length, before any option narrows it to a window.
     match Segment::<K>::without_window(params, segment_index.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),
@@ -116,12 +121,16 @@ unsafe fn select<K: Key, const ITEMS: usize>(
         let key_order = KeyOrder::from_params(params);
         let keys = segment.load_ordered_tile::<ITEMS, WARP_SIZE>(thread::lane(), key_order);
         let tile = WarpTile { keys, remaining: segment.remaining_from(thread::lane()) };
+        // `K::ONES.zero_extended()` is the largest possible ordered key.
         let (mut bound, bound_is_best_key) = tile.find_bound(k, K::ONES.zero_extended());
         // The bound is usable only if the padding past the end of the segment cannot pass it.
         let is_bounded = bound < KeyOrder::<K>::min_ordered_of_worst();
         warp::sync(warp::FULL_MASK);
-        let mut count = if len <= MAX_FEW_CANDIDATES { len } else { u32::MAX };
+        // The number of candidates in the buffer, or `u32::MAX` if the buffer is not used.
+        let mut candidate_count = if len <= MAX_FEW_CANDIDATES { len } else { u32::MAX };
         if is_bounded {
+            // Copy this lane's keys that pass the bound to the staging area, which has `ITEMS` slots per
+            // lane.
             let staged = StagedKeys::<_, ITEMS, WARP_SIZE>::new(
                 &tile.keys,
                 bound,
@@ -140,9 +149,11 @@ unsafe fn select<K: Key, const ITEMS: usize>(
             }
             candidates.add(&staged, thread::lane());
             warp::sync(warp::FULL_MASK);
-            count = candidates.count();
-            if count > candidates.capacity {
-                (bound, count) = tile.shrink_candidates(
+            candidate_count = candidates.count();
+            if candidate_count > candidates.capacity {
+                // `opaque` makes the compiler compute the preference again in this rare case, instead of
+                // keeping it in registers.
+                (bound, candidate_count) = tile.shrink_candidates(
                     staged,
                     candidates,
                     bound,
@@ -151,12 +162,14 @@ unsafe fn select<K: Key, const ITEMS: usize>(
                 );
             }
         } else if len <= MAX_FEW_CANDIDATES {
+            // There is no bound, but the segment is so short that all of its keys can be candidates.
             tile.for_each_short_segment_key(|index, ordered| candidates.items.set(index, ordered, index));
             warp::sync(warp::FULL_MASK);
         }
-        if count <= candidates.capacity {
-            return candidates.write_best(&segment, key_order, count, k, bound);
+        if candidate_count <= candidates.capacity {
+            return candidates.write_best(&segment, key_order, candidate_count, k, bound);
         }
+        // There are too many candidates for the buffer, so select from the keys in registers.
         let store = |offset, index, ordered| {
             if is_sorted {
                 sort_items.set(offset, ordered, index)
@@ -181,7 +194,7 @@ unsafe fn select<K: Key, const ITEMS: usize>(
 /// # Safety
 ///
 /// All lanes must call this function together, with at least `k` tied items in total. `selected_indices`
-/// overlays the staged keys, so these must not be read afterwards.
+/// overlays the staging area, so the staged keys must not be read afterwards.
 #[inline(always)]
 unsafe fn write_best_key_ties<K: Key, const ITEMS: usize>(
     segment: &Segment<'_, K>,

@@ -1,5 +1,8 @@
 //! The steps of the [warp algorithm](crate::select::warp) that work on the keys in registers: finding a bound
-//! on the k-th key, reducing too many candidates, and selecting without a candidate buffer.
+//! on the k-th key, shrinking a set of candidates that has overflowed its buffer, and selecting without that
+//! buffer.
+//!
+//! A lane's keys are numbered as its *items* `0..ITEMS`.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
@@ -61,10 +64,12 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
                 *delegate = ordered.min(*delegate);
             }
         }
+        // The minimum of several delegates is the delegate of their combined groups.
         let [a, b, c, d, e, f, g, h] = delegates;
         let (first_half, second_half) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
         let lane_best = first_half.min(second_half);
         if k <= MAX_K_ONE_DELEGATE && W::HAS_NATIVE_WARP_REDUCE {
+            // Remove the best remaining delegate k times. The last one removed is the bound.
             // SAFETY: the branches depend only on `k`, so they are uniform across the warp.
             return unsafe { kth_distinct_bound(lane_best, k) };
         }
@@ -89,8 +94,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             a.min(b).max(c.min(d)).max(e.min(f).max(g.min(h)))
         };
         let max_bound = lane_limit.warp_max();
-        // If many lanes share that largest limit, the k-th delegate may be on a plateau there. Test for that
-        // directly, because the bisection would need one step per bit to reach it.
+        // If many lanes have the same `lane_limit`, `max_bound`, then the k-th best delegate may equal it
+        // too. Test for that directly, because the bisection would need one step per bit to get there.
         let lanes_at_max = || warp::ballot(warp::FULL_MASK, lane_limit == max_bound);
         if ITEMS > MAX_DELEGATES_PER_LANE && lanes_at_max().count_ones() >= WARP_SIZE / 4 {
             let better_count = delegates.iter().map(|&delegate| u32::from(delegate < max_bound)).sum();
@@ -98,6 +103,7 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
                 return (max_bound, false);
             }
         }
+        // The bisection may stop as soon as at most `k + slack` delegates pass.
         let slack = k / 8 + 2;
         let bound = if k > MAX_K_FOUR_DELEGATES {
             bisect_for_bound(&delegates, best, max_bound, k, slack)
@@ -112,14 +118,15 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     /// Refills `candidates` after it has overflowed, because the bound was loose or many keys equal it. The
     /// new candidates fit in the buffer and include the `k` best. Returns their bound and their number.
     ///
-    /// The function tightens the bound until the keys that are strictly better than it fit. If these are
-    /// fewer than `k`, it adds the most preferred ties of the bound.
+    /// The function tightens the bound until the keys that are strictly better than the bound fit in the
+    /// buffer. If there are fewer than `k` such keys, it adds keys that equal the bound, in the order of
+    /// their [tie-break preference](crate::primitives::ties).
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`, and each
-    /// with its `staged` keys that pass `bound`. There must be at least `k` of these in total, and the
-    /// capacity of `candidates` must be at least `k`.
+    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. Each lane
+    /// passes as `staged` its keys that pass `bound`, which it has copied to shared memory. There must be at
+    /// least `k` such keys in total, and the capacity of `candidates` must be at least `k`.
     #[inline(always)]
     pub(super) unsafe fn shrink_candidates(
         &self,
@@ -129,17 +136,17 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         k: u32,
         preference: TiePreference,
     ) -> (W, u32) {
-        let mut passing = staged.items;
-        let count = loop {
+        let mut passing_items = staged.items;
+        let better_count = loop {
             staged.items = ItemSet::matching(&self.keys, |ordered| ordered < bound);
             // SAFETY: the loop's exit condition is uniform across the warp.
-            let count = unsafe { warp::reduce_add(warp::FULL_MASK, staged.items.count()) };
-            if count <= candidates.capacity {
-                break count;
+            let better_count = unsafe { warp::reduce_add(warp::FULL_MASK, staged.items.count()) };
+            if better_count <= candidates.capacity {
+                break better_count;
             }
             let min = self.keys.iter().fold(bound, |min, &ordered| min.min(ordered)).warp_min();
             bound = bisect_for_bound(&self.keys, min, bound, k, candidates.capacity - k);
-            passing = ItemSet::matching(&self.keys, |ordered| ordered <= bound);
+            passing_items = ItemSet::matching(&self.keys, |ordered| ordered <= bound);
         };
         // SAFETY: all lanes leave the loop together. The barrier ensures that they have all read the buffer's
         // count before it is cleared.
@@ -149,10 +156,15 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         }
         warp::sync(warp::FULL_MASK);
         candidates.add(&staged, thread::lane());
-        let store = |offset, index| candidates.items.set(count + offset, bound, index);
-        select_ties::<ITEMS>(passing.difference(staged.items), k.saturating_sub(count), preference, store);
+        let store = |offset, index| candidates.items.set(better_count + offset, bound, index);
+        select_ties::<ITEMS>(
+            passing_items.difference(staged.items),
+            k.saturating_sub(better_count),
+            preference,
+            store,
+        );
         warp::sync(warp::FULL_MASK);
-        (bound, count.max(k))
+        (bound, better_count.max(k))
     }
 
     /// Finds the `k` best keys by bisection, and calls `store(offset, index, ordered)` for each of them that
@@ -179,8 +191,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     }
 }
 
-/// Selects the `k` most preferred of the warp's `tied` items, and calls `store(offset, index)` for each of
-/// them that this lane holds. The offsets run from 0 to `k - 1`, in ascending order of index.
+/// Selects `k` of the warp's `tied` items: those with the smallest indices, or the largest if `preference` is
+/// reversed. Calls `store(offset, index)` for each selected item that this lane holds. The offsets run from 0
+/// to `k - 1`, in ascending order of index.
 ///
 /// # Safety
 ///
@@ -194,16 +207,17 @@ pub(super) unsafe fn select_ties<const ITEMS: usize>(
     store: impl Fn(u32, u32),
 ) {
     let prefers_larger = preference.is_reversed();
-    let (mut count, mut step) = (0, 0);
-    while count < k && step < ITEMS as u32 {
+    let (mut ties_seen, mut step) = (0, 0);
+    while ties_seen < k && step < ITEMS as u32 {
         let item = if prefers_larger { ITEMS as u32 - 1 - step } else { step };
         // SAFETY: the loop's condition is uniform across the warp.
-        let lanes = unsafe { warp::ballot(warp::FULL_MASK, tied.contains(item)) };
-        let rank = count + (lanes & preference.preferred_lanes()).count_ones();
+        let tied_lanes = unsafe { warp::ballot(warp::FULL_MASK, tied.contains(item)) };
+        // `preferred_lanes` are the lanes whose tie would be selected before this lane's tie.
+        let rank = ties_seen + (tied_lanes & preference.preferred_lanes()).count_ones();
         if tied.contains(item) && rank < k {
             store(if prefers_larger { k - 1 - rank } else { rank }, item * WARP_SIZE + thread::lane());
         }
-        count += lanes.count_ones();
+        ties_seen += tied_lanes.count_ones();
         step += 1;
     }
 }

@@ -53,10 +53,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         while delegate_interval.min < delegate_interval.max {
             let shift = delegate_interval.bucket_shift(BUCKETS);
             pass.clear();
-            // Branchless counting requires that no delegate is better than the interval. That holds in the
-            // first pass, so it is used only if there is no other pass.
-            let counts_branchless = Self::DISCARD_BINS > 0 && slack == u32::MAX;
-            if counts_branchless && thread::index() < Self::DISCARD_BINS {
+            // Branchless counting requires that no delegate is better than the interval. That holds only in
+            // the first pass, so branchless counting is used only if the caller asks for a single pass.
+            let counts_branchless = Self::DISCARD_BUCKETS > 0 && slack == u32::MAX;
+            if counts_branchless && thread::index() < Self::DISCARD_BUCKETS {
                 pass.histogram.store(BUCKETS + thread::index(), 0);
             }
             // SAFETY: the caller guarantees that all threads are here, and the loop is uniform across the
@@ -77,14 +77,15 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             delegate_count = k.wrapping_sub(k_in_bucket).wrapping_add(bucket.count);
             if is_first_pass && delegate_interval.max == previous_max {
                 // The k-th delegate is in the last bucket, so at least half of the delegates are in that
-                // bucket or worse. Often they all equal the end of the range, for example if most keys are
-                // masked.
+                // bucket or worse. Often they all equal `previous_max`, for example if most keys are masked.
                 let better_count = self.count_better(previous_max);
                 if better_count < k {
+                    // Fewer than k keys are better than `previous_max`, so it is the k-th key.
                     let interval = KeyInterval { min: previous_max, max: previous_max, k: k - better_count };
                     return BlockBound { interval, delegate_count: u32::MAX };
                 }
                 if better_count - k <= slack {
+                    // Enough keys are better than `previous_max`, so lower the bound by 1 to exclude it.
                     (delegate_interval.max, delegate_count) =
                         (previous_max.wrapping_sub(W::from_shifted(1, 0)), delegate_count.min(better_count));
                 }
@@ -109,13 +110,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// # Safety
     ///
     /// All threads of the block must call this function together. Barriers must separate the call from the
-    /// previous and from the next use of the scan's scratch memory.
+    /// previous and from the next use of the radix pass's scratch memory.
     #[inline(always)]
     unsafe fn count_better(&self, limit: W) -> u32 {
         let mut thread_count = 0;
         for &ordered in &self.ordered_keys {
             thread_count += u32::from(ordered < limit);
         }
+        // The second result of the scan is the block's total.
         block_exclusive_sum::<THREADS>(Self::radix_pass().scratch, thread_count).1
     }
 
@@ -132,25 +134,25 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn delegate_range(&self, delegates: &[W; GROUPS], k: u32) -> (W, W) {
-        let mut halves = [W::WORST; 2];
+        let mut even_and_odd_best = [W::WORST; 2];
         for (group, &delegate) in delegates.iter().enumerate() {
-            let [even, odd] = &mut halves;
-            let half = if group % 2 == 0 { even } else { odd };
-            *half = delegate.min(*half);
+            let [even, odd] = &mut even_and_odd_best;
+            let best = if group % 2 == 0 { even } else { odd };
+            *best = delegate.min(*best);
         }
-        // Groups that hold only padding are ignored. Group `g` starts with item `g`, so it holds a key if
-        // that item is valid.
+        // `worst_of` ignores the groups that hold only padding. Group `g` starts with the thread's item `g`,
+        // so the group holds a key if that item is valid.
         let worst_of = |delegates: &[W]| {
             let unless_padding =
                 |(group, &delegate)| if self.is_valid_item(group) { delegate } else { W::BEST };
             delegates.iter().enumerate().map(unless_padding).fold(W::BEST, W::max)
         };
-        let [even, odd] = halves;
+        let [even, odd] = even_and_odd_best;
         let thread_min = even.min(odd);
         let thread_max = if k <= self.len.min(THREADS) / 2 {
             worst_of(&[thread_min])
         } else if GROUPS > 2 && k <= self.len.min(2 * THREADS) / 2 {
-            worst_of(&halves)
+            worst_of(&even_and_odd_best)
         } else {
             worst_of(delegates)
         };

@@ -1,6 +1,9 @@
 //! [`BlockTile`], which holds a segment's keys in the registers of a thread block, and the regions of shared
 //! memory that it uses. The submodules `bound`, `search` and `scatter` implement the steps of the
 //! [block algorithm](crate::select::block) on a tile.
+//!
+//! The *staging area* is the region of shared memory to which each thread copies its keys that pass the
+//! bound, because registers cannot be indexed at run time. See [`StagedKeys`].
 
 mod bound;
 mod scatter;
@@ -23,8 +26,8 @@ use crate::stages::candidates::{
 };
 use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 
-/// One thread's share of a segment that a block holds in registers. Item `i` of thread `t` is key
-/// `THREADS × i + t`.
+/// One thread's portion of a segment that a block holds in registers. The thread's keys are numbered as its
+/// *items*: item `i` of thread `t` is key `THREADS × i + t` of the segment.
 ///
 /// Each thread divides its `ITEMS` keys into `GROUPS` groups, whose best keys are its delegates.
 /// `HAS_WHOLE_SM` says whether the block has all the shared memory of an SM to itself.
@@ -55,10 +58,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// The number of words after the histogram in which [`BlockRadixPass::count_key_branchless`] may count
-    /// the keys that it discards: one per lane. They borrow the start of the staging area before any key is
-    /// staged, so a block without a staging area has none.
-    const DISCARD_BINS: u32 = if Self::memory_layout().staged_keys_per_thread > 0 { WARP_SIZE } else { 0 };
+    /// The number of extra buckets after the histogram, in which [`BlockRadixPass::count_key_branchless`]
+    /// counts the keys that it discards: one per lane. These buckets borrow the start of the staging area
+    /// before any key is staged, so a block without a staging area has none.
+    const DISCARD_BUCKETS: u32 = if Self::memory_layout().staged_keys_per_thread > 0 { WARP_SIZE } else { 0 };
 
     /// Returns the shared memory for a radix pass over the tile.
     #[inline(always)]
@@ -66,13 +69,13 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         Self::radix_pass_at(const { Self::memory_layout().histogram })
     }
 
-    /// Returns the shared memory for a radix pass whose histogram is at byte offset `histogram`.
+    /// Returns the shared memory for a radix pass whose histogram is at byte `histogram_offset`.
     #[inline(always)]
-    fn radix_pass_at(histogram: u32) -> BlockRadixPass<THREADS> {
+    fn radix_pass_at(histogram_offset: u32) -> BlockRadixPass<THREADS> {
         let memory = const { Self::memory_layout() };
         // SAFETY: the launch provides the block's `BlockMemory`, and both callers pass an offset in it that
-        // has space for the histogram and the discard bins.
-        let histogram = unsafe { Shared::<u32>::carve(histogram, BUCKETS + Self::DISCARD_BINS) };
+        // has space for the histogram and the discard buckets.
+        let histogram = unsafe { Shared::<u32>::carve(histogram_offset, BUCKETS + Self::DISCARD_BUCKETS) };
         // SAFETY: the launch provides the scratch memory, whose size `memory_layout` checks.
         let scratch = unsafe { Shared::<u32>::carve(memory.scratch, find_bucket_scratch_words(THREADS)) };
         BlockRadixPass { histogram, scratch }
@@ -95,8 +98,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         {
             return None;
         }
-        // SAFETY: the launch provides the staging area. The selected indices reuse its bytes, but only after
-        // the last use of the staged keys.
+        // SAFETY: the launch provides the staging area. It starts at the offset of the selected indices,
+        // which are stored only after the last use of the staged keys.
         let staging_area =
             unsafe { Shared::carve(memory.selected_indices, memory.staged_keys_per_thread * THREADS) };
         Some(StagedKeys::new(
@@ -109,7 +112,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Returns the largest k for which a single warp selects from the candidates. `block_can_select` says
-    /// whether the whole block could do that instead, which is faster for large k.
+    /// whether the whole block could select from them instead, which is faster for large k.
     pub(in crate::select) const fn max_k_for_warp(block_can_select: bool) -> u32 {
         // With 64 keys per thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items,
         // but only 170 µs if the whole block selects 130.
@@ -117,23 +120,24 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// The maximum number of candidates that a single warp selects from. The limit is lower in the kernels
-    /// for few segments, which have more threads per segment. There, one warp would take longer for many
-    /// candidates than the whole block does.
+    /// for calls with few segments, which have many threads and few keys per thread. In those kernels, the
+    /// whole block finishes its radix passes sooner than one warp could select from many candidates.
     const MAX_WARP_CANDIDATES: u32 =
         if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MAX_CANDIDATES } else { MAX_FEW_CANDIDATES };
 
-    /// The maximum number of candidates that the whole block selects from. The candidates then overlay the
-    /// first histogram, and a second histogram overlays the staging area.
+    /// The maximum number of candidates that the whole block selects from. The candidate buffer overlays the
+    /// block's usual histogram, so selecting from it needs a second histogram, in the staging area.
     ///
     /// The value is 0, which disables this path, in the kernels for short segments, in kernels whose staging
     /// area is too small for the second histogram, and in kernels that would spill registers.
     pub(in crate::select) const MAX_BLOCK_CANDIDATES: u32 = {
         let memory = Self::memory_layout();
-        // The staging area must hold the second histogram, followed by either the boundary bucket or the list
-        // for sorting the candidates.
+        // The staging area must hold the second histogram, followed by either a `BoundaryBucket` or the list
+        // for sorting the candidates. `memory.bytes(0)` is the end of the staging area.
         let has_space = memory.candidate_pass_memory().list + memory.list_bytes(BUCKETS / 2)
             <= memory.bytes(0)
             && BoundaryBucket::<W>::BYTES <= memory.list_bytes(0);
+        // The histogram has `BUCKETS * 4` bytes. A candidate takes 8 bytes, or 10 with a 64-bit key.
         match W::BYTES {
             4 if ITEMS >= 32 && has_space => BUCKETS * 4 / 8,
             8 if ITEMS >= 64 && has_space => BUCKETS * 4 / 10 / WARP_SIZE * WARP_SIZE,
@@ -160,8 +164,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Returns the shared memory with which the whole block selects from the candidates. Its histogram and
-    /// its list overlay the staging area.
+    /// Returns the shared memory with which the whole block selects from the candidates: a radix pass for
+    /// unsorted output, and the layout of the [select stage](crate::stages::select) for sorted output. Their
+    /// histogram and the stage's list overlay the staging area.
     #[inline(always)]
     pub(super) fn candidate_select_memory() -> (BlockRadixPass<THREADS>, SelectMemory) {
         let memory = const { Self::memory_layout().candidate_pass_memory() };

@@ -15,8 +15,8 @@ use crate::select::block::pass::{BUCKETS, BlockRadixPass};
 use crate::stages::candidates::StagedKeys;
 use cluster_topk_abi::params::Flags;
 
-/// A thread's items that are to be written, split by whether they are in the interval that holds the k-th key
-/// or better than that interval.
+/// A thread's items that are to be written, in two sets: those in the interval that holds the k-th key, and
+/// those that are better than this interval. An *item* is one of the thread's keys in the [`BlockTile`].
 #[derive(Clone, Copy)]
 pub(in crate::select) struct PartitionedItems {
     /// The items that are better than the interval.
@@ -30,9 +30,9 @@ pub(in crate::select) struct PartitionedItems {
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
     BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Finds the block's `k` best keys, and returns this thread's share of them. The k-th key must be within
-    /// `bound`. If any ties will do, the result can include surplus ties, which [`scatter`](Self::scatter)
-    /// drops.
+    /// Finds the block's `k` best keys, and returns those that this thread holds. The k-th key must be within
+    /// `bound`. If the call does not care which ties are selected, the result can include surplus ties, which
+    /// [`scatter`](Self::scatter) drops.
     ///
     /// # Safety
     ///
@@ -56,7 +56,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Finds which of this thread's keys are better than `interval`, and which of them are in it. The
-    /// interval holds the `k`-th key. If `staged` is given, only the staged keys are read.
+    /// interval holds the `k`-th key. If `staged` is given, only the keys that it holds in shared memory are
+    /// read, instead of the whole tile.
     #[inline(always)]
     fn partition(
         &self,
@@ -64,18 +65,18 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         k: u32,
         staged: Option<StagedKeys<W, ITEMS, THREADS>>,
     ) -> PartitionedItems {
-        let (mut better, mut up_to_interval) = (ItemSet::EMPTY, ItemSet::EMPTY);
+        let (mut better, mut in_interval_or_better) = (ItemSet::EMPTY, ItemSet::EMPTY);
         if let Some(staged) = staged {
             staged.for_each(|item, ordered| {
                 if ordered < interval.min {
                     better.insert(item as usize);
                 }
                 if ordered <= interval.max {
-                    up_to_interval.insert(item as usize);
+                    in_interval_or_better.insert(item as usize);
                 }
             });
         } else {
-            up_to_interval = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= interval.max);
+            in_interval_or_better = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= interval.max);
             // If all k selected keys are in the interval, none is better. That happens when many keys equal
             // the best key.
             if interval.k < k {
@@ -84,7 +85,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
         PartitionedItems {
             better,
-            in_interval: up_to_interval.difference(better).intersection(self.valid_items()),
+            in_interval: in_interval_or_better.difference(better).intersection(self.valid_items()),
             interval_output_offset: k.wrapping_sub(interval.k),
         }
     }
@@ -105,8 +106,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Returns only the first few of this thread's ties, provided that every warp then still has its share of
-    /// the `k` ties that are needed. Otherwise it returns all of them.
+    /// Returns only the first few of this thread's ties, provided that every warp then still has an equal
+    /// portion of the `k` ties that are needed. Otherwise returns all of the thread's ties.
     ///
     /// This balances the scatter. Without it, the first threads would store all of their ties one after
     /// another while the other threads wait.
@@ -127,7 +128,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Returns those of this thread's `tied` items that are among the block's `k` most preferred ties.
+    /// Returns those of this thread's `tied` items that are among the block's first `k` ties, in the order of
+    /// the [tie-break preference](crate::primitives::ties).
     ///
     /// # Safety
     ///
@@ -136,19 +138,21 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     unsafe fn preferred_ties(tied: ItemSet, k: u32, preference: TiePreference) -> ItemSet {
         const { assert!(ITEMS as u32 * warps_per_block(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
-        // Item `i` of the 32 lanes of a warp is a *run* of 32 consecutive keys. The histogram gets one bucket
-        // per run, which holds the run's number of ties. The buckets are in index order, or in reverse order
-        // if larger indices are preferred.
-        let runs = const { ITEMS as u32 * warps_per_block(THREADS) };
-        let in_preferred_order = |run: u32| if prefers_larger { runs.wrapping_sub(run + 1) } else { run };
+        // For each `i`, the items `i` of a warp's 32 lanes form a *run* of 32 consecutive keys. The histogram
+        // gets one bucket per run, which holds the run's number of ties. The buckets are in index order, or
+        // in reverse order if larger indices are preferred.
+        let run_count = const { ITEMS as u32 * warps_per_block(THREADS) };
+        let in_preferred_order =
+            |run: u32| if prefers_larger { run_count.wrapping_sub(run + 1) } else { run };
         let BlockRadixPass { histogram, scratch } = Self::radix_pass();
-        for unused in strided(runs + thread::index(), BUCKETS, THREADS) {
-            histogram.store(unused, 0);
+        for unused_bucket in strided(run_count + thread::index(), BUCKETS, THREADS) {
+            histogram.store(unused_bucket, 0);
         }
         // `opaque` stops the compiler from computing the addresses and masks in advance and keeping them in
         // registers.
         let lane = opaque(thread::lane());
         for first_item in strided(0, ITEMS as u32, WARP_SIZE) {
+            // Each lane gets the number of ties in one run: the run of item `first_item + lane`.
             // SAFETY: all threads of the block are here, so all lanes of the warp are.
             let (item, count) = (first_item + lane, unsafe { tied.count_lanes_containing(first_item, lane) });
             if item < ITEMS as u32 {
@@ -166,6 +170,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             (run / const { warps_per_block(THREADS) }, run % const { warps_per_block(THREADS) });
         let is_tied = owner_warp == thread::warp_index() && tied.contains(item);
         let tied_lanes = warp::ballot(warp::FULL_MASK, is_tied);
+        // `preferred_lanes` are the lanes whose tie would be selected before this lane's tie.
         if is_tied
             && (tied_lanes & preference.preferred_lanes()).count_ones() + 1
                 == k.wrapping_sub(bucket.count_before)
@@ -188,12 +193,12 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
 
     /// Stores the index of each of the `items` in `selected_indices`, at the item's output offset. The items
     /// that are better than the interval come first. The items in the interval follow in thread order, until
-    /// the list is full. Other threads may read the list after a block barrier.
+    /// `selected_indices` is full. Other threads may read the indices after a block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, and nothing else may be using the scan's
-    /// scratch memory.
+    /// All threads of the block must call this function together, and nothing else may be using the radix
+    /// pass's scratch memory.
     #[inline(always)]
     pub(in crate::select) unsafe fn scatter(&self, items: PartitionedItems, selected_indices: Shared<u16>) {
         begin_stage!("scatter");
@@ -209,8 +214,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 }
 
-/// Stores the segment indices of this thread's `items` in consecutive slots of `list`, starting at `offset`.
-/// It stops at the end of the list.
+/// Stores the indices in the segment of this thread's `items` in consecutive slots of `list`, starting at
+/// `offset`. Stops at the end of the list.
 #[inline(always)]
 pub(in crate::select) fn store_item_indices<const THREADS: u32>(
     items: ItemSet,

@@ -15,16 +15,17 @@ pub(super) struct BlockSearchResult<W, const ITEMS: usize, const THREADS: u32> {
     /// Whether all keys in the interval are selected. If not, the interval is a single value, and only
     /// `interval.k` of the keys with that value are selected.
     pub(super) selects_whole_interval: bool,
-    /// This thread's staged keys, if the search read them instead of the tile. They include all of the
-    /// thread's keys that are in the interval or better.
+    /// This thread's [staged keys](StagedKeys), if the search read them from shared memory instead of reading
+    /// the tile. They include all of the thread's keys that are in the interval or better.
     pub(super) staged: Option<StagedKeys<W, ITEMS, THREADS>>,
 }
 
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
     BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Narrows the interval of `bound` until its keys are either all selected or all equal. If every thread's
-    /// keys have fitted in the staging area, the passes read only the `staged` keys.
+    /// Narrows the interval of `bound` until its keys are either all selected or all equal. `staged` is this
+    /// thread's keys that pass the bound, if they were copied to shared memory. If that copy is complete in
+    /// every thread, the passes read only the staged keys.
     ///
     /// # Safety
     ///
@@ -38,16 +39,16 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ) -> BlockSearchResult<W, ITEMS, THREADS> {
         begin_stage!("refine");
         let pass = Self::radix_pass();
-        let (mut interval, mut selects_whole_interval, mut all_staged, mut keys_in_interval) =
+        let (mut interval, mut selects_whole_interval, mut all_staged_keys_fit, mut keys_in_interval) =
             (bound.interval, false, false, self.len);
         // Without ties, about k delegates pass the bound, and k is at most half of all delegates. If more
-        // than five eighths pass, there are probably many ties.
-        let mut may_be_equal =
+        // than five eighths pass, there are probably many ties. A count of `u32::MAX` means "unknown".
+        let mut keys_may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegate_count);
         while !selects_whole_interval && interval.min < interval.max {
-            // If all keys in the interval are equal, their minimum and maximum show that faster than more
-            // passes would. A block that has a whole SM tests for ties in `find_bound` instead.
-            if may_be_equal && !HAS_WHOLE_SM {
+            // If all keys in the interval are equal, comparing their minimum with their maximum detects this
+            // faster than further passes would. With `HAS_WHOLE_SM`, `find_bound` tests for ties instead.
+            if keys_may_be_equal && !HAS_WHOLE_SM {
                 // SAFETY: the loop and the branch are uniform across the block, and barriers have followed
                 // the last use of the min/max scratch memory.
                 interval = unsafe { self.tighten_interval(interval) };
@@ -58,13 +59,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let shift = interval.bucket_shift(BUCKETS);
             pass.clear();
             if let Some(staged) = &staged {
+                // This is also the barrier that must follow `pass.clear()`.
                 // SAFETY: the loop and the branch are uniform across the block.
-                all_staged = unsafe { !block::sync_any(!staged.fits()) };
+                all_staged_keys_fit = unsafe { !block::sync_any(!staged.fits()) };
             } else {
                 block::sync();
             }
             match &staged {
-                Some(staged) if all_staged => {
+                Some(staged) if all_staged_keys_fit => {
                     staged.for_each(|_, ordered| pass.count_key(ordered, interval, shift))
                 }
                 _ => self.ordered_keys.iter().for_each(|&ordered| pass.count_key(ordered, interval, shift)),
@@ -75,10 +77,14 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
                 interval.narrow_to_bucket(bucket.index, shift, interval.k.wrapping_sub(bucket.count_before));
             selects_whole_interval = bucket.count == interval.k;
             // If all keys fell into the same bucket, they may be equal.
-            may_be_equal = bucket.count == keys_in_interval;
+            keys_may_be_equal = bucket.count == keys_in_interval;
             keys_in_interval = bucket.count;
         }
-        BlockSearchResult { interval, selects_whole_interval, staged: if all_staged { staged } else { None } }
+        BlockSearchResult {
+            interval,
+            selects_whole_interval,
+            staged: if all_staged_keys_fit { staged } else { None },
+        }
     }
 
     /// Shrinks `interval` so that it runs from the smallest to the largest of the block's keys within it.
@@ -97,7 +103,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             gap_at_min = gap_at_min.min(ordered.wrapping_sub(interval.min));
             gap_at_max = gap_at_max.min(interval.max.wrapping_sub(ordered));
         }
-        // One min/max reduction finds both minima: the smallest value has the largest complement.
+        // One min/max reduction finds both minima, because the smallest `gap_at_max` has the largest bitwise
+        // complement. XORing with `W::WORST`, whose bits are all set, takes the complement.
         let (gap_at_min, complement) =
             block_extremes::<W, THREADS>(Self::min_max_scratch(), gap_at_min, gap_at_max ^ W::WORST);
         KeyInterval {

@@ -19,8 +19,8 @@ use cluster_topk_abi::policy::GridMemory;
 #[derive(Clone, Copy)]
 struct WorstKey<W> {
     ordered: W,
-    /// The smallest index of the items with this key. Keys that tie can differ in their sign, so every
-    /// engine reports the key at this index.
+    /// The smallest index of the items with this key. Keys that tie can differ in their sign, so the CPU and
+    /// the GPU both report the key at this index as the k-th key.
     min_index: u32,
     /// The number of items with this key.
     count: u32,
@@ -46,6 +46,8 @@ impl<W: OrderedKey> WorstKey<W> {
     fn reduce_over_block<const THREADS: u32>(self, team: &OutputTeam<THREADS, false>) -> Self {
         let ordered = team.max(self.ordered);
         let contribution = if self.ordered == ordered { self } else { Self::NONE };
+        // The team has no `min`, but the minimum is the complement of the maximum of the complements. The
+        // second result of `exclusive_sum` is the total.
         Self {
             ordered,
             min_index: !team.max(!contribution.min_index),
@@ -57,9 +59,9 @@ impl<W: OrderedKey> WorstKey<W> {
 impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     GridWorker<'_, K, THREADS, BUCKETS, HAS_OPTIONS>
 {
-    /// Writes the segment's k-th key and its number of better keys, to the outputs that the call has for
-    /// them. The selected items consist of the candidates that `cutoff` admits, and the items that a
-    /// partition has already written.
+    /// Writes the segment's k-th key, and the number of keys that are better than it, if the call has outputs
+    /// for them. The selected items consist of the candidates that pass `cutoff`, and the items that a
+    /// [partition](super::partition) has already written.
     ///
     /// # Safety
     ///
@@ -75,6 +77,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         begin_stage!("k-th key");
         let GatheredCandidates { group, candidates, written_tie_limit, .. } = gathered;
         let mut thread_worst = WorstKey::NONE;
+        // The ties that a partition has already written are not candidates, so read the keys again to find
+        // them.
         if *written_tie_limit > 0 {
             self.block_keys(segment, group).for_each(|ordered, index| {
                 if ordered == cutoff.ordered && preference.for_index(index) < *written_tie_limit {
@@ -93,23 +97,28 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                     <= GridMemory::new(Self::POLICY, 4, 0, 0).candidates
             )
         };
+        // The team provides block-wide reductions. `false` means that it is a block rather than a warp.
         // SAFETY: all threads of the block use the team together. Its scratch memory ends before the
         // candidates, in a region that holds no data between the steps.
         let team = unsafe { OutputTeam::<THREADS, false>::new() };
         let mut worst = thread_worst.reduce_over_block(&team);
         if group.size() > 1 {
-            // Each block publishes two records: its worst key with the smallest index, and the count.
-            let (records, members, member) = (self.exchange_buffer(group), group.size(), thread::index());
+            // Each block publishes two records in global memory: its worst key with the smallest index, and
+            // the same key with the count in place of an index. Thread `i` of the last block to reach the
+            // barrier then reads the records of block `i`.
+            let (records, group_size, source_rank) =
+                (self.exchange_buffer(group), group.size(), thread::index());
             if thread::index() == 0 {
                 records.set(group.rank(), worst.ordered, worst.min_index);
-                records.set(members + group.rank(), worst.ordered, worst.count);
+                records.set(group_size + group.rank(), worst.ordered, worst.count);
             }
             if !group.sync() {
                 return;
             }
             thread_worst = WorstKey::NONE;
-            if member < members {
-                let ((ordered, min_index), (_, count)) = (records.get(member), records.get(members + member));
+            if source_rank < group_size {
+                let ((ordered, min_index), (_, count)) =
+                    (records.get(source_rank), records.get(group_size + source_rank));
                 thread_worst = WorstKey { ordered, min_index, count };
             }
             worst = thread_worst.reduce_over_block(&team);

@@ -7,15 +7,16 @@
 //!    its candidates.
 //! 3. *Gather.* If the candidates of all blocks fit in one block's buffer, the last block to reach the
 //!    barrier takes them all and continues alone. Otherwise each block continues with its own candidates.
-//! 4. *Select.* A block that continues alone tries to select, sort and write the items in one pass. If that
-//!    succeeds, the remaining steps are skipped.
+//! 4. *Select.* A block that continues alone tries to select, sort and write the items with a single
+//!    histogram. If that succeeds, the remaining steps are skipped.
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
 //! 6. *Scatter.* The blocks write the selected items to the output row. If this kernel has to sort the
 //!    output, one block gathers, sorts and writes them instead.
 //!
-//! For large k, the launch can ask for a *partition* (see the module `partition`) in place of the first three
-//! steps. A partition is also the fallback if the bound was wrong, or if a block has more candidates than its
-//! buffer can hold.
+//! For large k, the launch can ask for a *partition* in place of the first three steps. It counts the keys in
+//! a histogram, writes those that are certain to be selected, and keeps only the keys near the k-th key as
+//! candidates (see the module `partition`). A partition is also the fallback if fewer than k keys pass the
+//! bound, or if a block has more candidates than its buffer can hold.
 //!
 //! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch planned.
 //! A short segment is handled by one block alone.
@@ -44,7 +45,7 @@ use cluster_topk_abi::params::{Flags, KernelParams, ValueKind};
 use cluster_topk_abi::policy::{GridMemory, GridPolicy, GridWorkspace};
 use core::ops::ControlFlow;
 
-/// A single block selects alone from a segment that has at most this many keys per thread of one block.
+/// If a segment has at most this many times `THREADS` keys, a single block selects from it alone.
 const SINGLE_BLOCK_MAX_KEYS_PER_THREAD: u32 = 16;
 
 /// The approximate number of clock cycles that a single block needs per byte of keys. The roll call derives
@@ -60,7 +61,7 @@ const CYCLES_PER_BYTE: f32 = 1.0 / 16.0;
 ///
 /// * `THREADS` and `BUCKETS` must form a valid [`GridPolicy`].
 /// * The kernel must be launched with one group per segment. Each group must have `params.launch.members`
-///   blocks of `THREADS` threads, and at most `THREADS / 2` blocks.
+///   blocks of `THREADS` threads, and that number of blocks must be at most `THREADS / 2`.
 /// * The launch must provide the dynamic shared memory of [`GridMemory`], with space for at least `THREADS`
 ///   candidates per block.
 /// * `params` must describe live device memory, and the first [`GridWorkspace::zeroed_bytes`] of the
@@ -69,22 +70,22 @@ const CYCLES_PER_BYTE: f32 = 1.0 / 16.0;
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>(
     params: &KernelParams,
 ) {
-    // The padding of the output row is divided by each block's position in the launch, and not by its rank in
-    // the roll call, because blocks that miss the roll call write their share too.
-    let launched = GatherMember::for_grid(params.launch.members);
-    let segment = segment_or_return!(launched, params, true);
+    // The blocks divide the work of padding the output row by their position in the launch, and not by their
+    // rank in the roll call, because blocks that miss the roll call write their portion too.
+    let launched_member = GatherMember::for_grid(params.launch.members);
+    let segment = segment_or_return!(launched_member, params, /* fills_padding */ true);
     // For a short segment, one block finishes sooner than several blocks could pass a barrier.
     let expected_blocks = if segment.len() <= const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS } {
         1
     } else {
-        launched.group_size
+        launched_member.group_size
     };
-    if launched.rank >= expected_blocks {
+    if launched_member.rank >= expected_blocks {
         return;
     }
     let single_block_cycles = segment.len() as f32 * const { K::BYTES as f32 * CYCLES_PER_BYTE };
     let roll_call = RollCall { expected_blocks, single_block_cycles };
-    let group_index = launched.segment_index;
+    let group_index = launched_member.segment_index;
     // `join_group` returns only the group. An `Option` of the whole worker would contain `params`, which the
     // compiler would then copy to local memory.
     let Some(grid) =
@@ -108,6 +109,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTI
 /// compiler would compute the offsets in advance and keep them in registers.
 struct GridWorker<'p, K, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool> {
     params: &'p KernelParams,
+    /// The blocks that have answered the roll call.
     grid: GridGroup<THREADS, BUCKETS>,
     /// The index of the block's group, which is also the index of its segment.
     group_index: u32,
@@ -131,17 +133,18 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
         group_index: u32,
         roll_call: RollCall,
     ) -> Option<GridGroup<THREADS, BUCKETS>> {
-        // Only the offsets of the first regions are needed here. They do not depend on the two capacities,
-        // which can therefore be 0.
+        // Only the offsets of the first regions are needed here. They do not depend on the capacities for
+        // candidates and for selected items, which can therefore both be 0.
         let memory = GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, 0, 0);
+        // The workspace starts with one *exchange region* per group, for its counters and histograms.
         let exchange_bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
         let exchange =
             params.launch.workspace.wrapping_add(u64::from(group_index).wrapping_mul(exchange_bytes));
         GridGroup::join(roll_call, exchange, &memory)
     }
 
-    /// Returns the layout of this block's shared memory, and the number of selected items that its list
-    /// holds.
+    /// Returns the layout of this block's shared memory, and the number of selected items for which the
+    /// layout has space.
     #[inline(always)]
     fn memory_layout(&self) -> (GridMemory, u32) {
         let (candidate_capacity, list_capacity) =
@@ -156,6 +159,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
     #[inline(always)]
     fn candidate_buffer(&self) -> (SharedItems<K::Ordered, u32>, u32) {
         let capacity = self.params.launch.candidate_capacity;
+        // The offsets of the buffer do not depend on the space for selected items, so 0 is passed for that.
         let memory = GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, capacity, 0);
         // SAFETY: the launch provides the shared memory of `GridMemory` for this capacity.
         (unsafe { SharedItems::carve(memory.candidates, memory.indices, capacity) }, capacity)
@@ -188,26 +192,28 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
         let params = self.params;
         let (key_order, preference) =
             (KeyOrder::from_params(params), TiePreference::from_flags(params.flags, segment.len()));
-        let mut filtered = None;
+        let mut filter_result = None;
         if params.launch.always_partitions == 0 {
             let keys = self.block_keys(segment, &self.grid);
             // SAFETY: the branch is uniform across the group.
             let estimate = unsafe { self.estimate_bound(&keys, k, segment.len(), preference) };
             let (list, capacity) = self.candidate_buffer();
-            let block_count =
+            let block_candidate_count =
                 find_candidates(&self.grid.block, &keys, estimate.cutoff, preference, list, capacity).count;
-            let ControlFlow::Continue(gathered) = self.gather_candidates(block_count, k, estimate) else {
+            let ControlFlow::Continue(gathered) = self.gather_candidates(block_candidate_count, k, estimate)
+            else {
                 return;
             };
-            filtered = gathered;
+            filter_result = gathered;
         }
-        let mut gathered = match filtered {
+        let mut gathered = match filter_result {
             Some(gathered) => gathered,
             None => self.partition(segment, k),
         };
         let (memory, list_capacity) = self.memory_layout();
-        // The form with options cannot use the single pass. That pass rebuilds each key from its ordered key,
-        // which loses the sign of a magnitude, and it does not report which item is the k-th.
+        // The kernel with options cannot select with a single histogram. That shortcut rebuilds each key from
+        // its ordered key, which loses the sign of a magnitude, and it does not report which item is the
+        // k-th.
         if !HAS_OPTIONS && gathered.group.size() == 1 && k <= list_capacity {
             // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
             let select =
@@ -215,10 +221,12 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
             // SAFETY: the branch is uniform across the block, and each thread reads only the candidates that
             // it has written itself.
             let outcome = unsafe { select.write_best(segment, key_order, &gathered.candidates) };
+            // `Declined` means that a bucket was too full, and that nothing has been written.
             let BucketSelectOutcome::Declined { min_key, max_key } = outcome else { return };
             gathered.search = KthSearch { min_key, max_key, may_have_better: false, ..gathered.search };
         }
         let cutoff = refine(&mut gathered.group, &gathered.candidates, preference, gathered.search);
+        // Both fields are addresses of outputs, and are 0 if the call does not have that output.
         if HAS_OPTIONS && params.options.kth_keys | params.options.better_counts != 0 {
             self.write_kth(segment, &mut gathered, cutoff, preference);
         }

@@ -25,17 +25,18 @@ use cluster_topk_abi::hash_u32;
 
 /// The number of keys that each thread loads at a time.
 const KEYS_PER_TILE: usize = 8;
-/// The limit on the number of counting passes. Every pass that does not try a guess determines at least ten
-/// more bits of the k-th item's key or index. The limit is therefore reached only if the keys change while
-/// the kernel runs.
+/// The maximum number of counting passes. A pass either tries a range that was guessed from the sample, or
+/// determines at least ten more bits of the k-th item's key or index. The maximum is therefore reached only
+/// if the keys change while the kernel runs.
 const MAX_COUNT_PASSES: u32 = 16;
-/// The index, among a block's broadcast words, of the word that counts the block's candidates.
+/// The word of the block's `broadcast_words`, a small array in shared memory, that counts its candidates.
 const CANDIDATE_COUNT_WORD: u32 = 2;
-/// The index, among a block's broadcast words, of the word that holds the block's next output offset.
+/// The word of the block's `broadcast_words` that holds its next output offset.
 const NEXT_OFFSET_WORD: u32 = 3;
 
-/// A *band*: a contiguous range of items, in the order of key and then preference. It is either a range of
-/// ordered keys, or a range of the items that tie at one key.
+/// A *band*: a contiguous range of items, in the order of key and then
+/// [tie-break preference](crate::primitives::ties). It is either a range of ordered keys, or a range of the
+/// items that tie at one key.
 #[derive(Clone, Copy)]
 struct KeyBand<W> {
     /// The key that all items in the band share, if the band is a range of ties.
@@ -52,6 +53,8 @@ impl<W: OrderedKey> KeyBand<W> {
         if keys.min != keys.max {
             return Self { tied_key: None, values: keys };
         }
+        // The band is a single key, so it covers the preferences of all of that key's ties. With a shift of
+        // 0, `from_shifted` only converts a number to the type `W`.
         let values = KeyInterval { min: W::from_shifted(1, 0), max: W::from_shifted(len, 0), ..keys };
         Self { tied_key: Some(keys.min), values }
     }
@@ -63,9 +66,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     /// Partitions the segment around its `k`-th item, and returns this block's candidates, which fit in its
     /// buffer.
     ///
-    /// The items that are better than the final band are written directly to the output row. But if the
-    /// selected items fit in the block's list, as they do when this kernel sorts them, the better items
-    /// become candidates too.
+    /// The items that are better than the final band are written directly to the output row. But if one
+    /// block's shared memory can hold all selected items, as it can when this kernel sorts them, the better
+    /// items become candidates too.
     ///
     /// # Safety
     ///
@@ -76,25 +79,28 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         segment: &Segment<'_, K>,
         k: u32,
     ) -> GatheredCandidates<K::Ordered, THREADS, BUCKETS> {
-        let keeps_better = k <= self.params.launch.list_capacity;
+        let better_are_candidates = k <= self.params.launch.list_capacity;
         let guess = self.estimate_kth_interval(segment, k);
         let mut band = KeyBand::from_key_interval(guess, segment.len());
         let mut pass_count = 0;
         let (bucket, first_offset) = loop {
-            let (bucket, block_better, block_in_band) = self.count_and_narrow(segment, &mut band, k);
-            let block_kept =
-                if keeps_better { block_better.wrapping_add(block_in_band) } else { block_in_band };
-            let first_offset = self.grid.reserve(block_better);
+            let (bucket, block_better_count, block_band_count) = self.count_and_narrow(segment, &mut band, k);
+            let block_candidate_count = if better_are_candidates {
+                block_better_count.wrapping_add(block_band_count)
+            } else {
+                block_band_count
+            };
+            let first_offset = self.grid.reserve(block_better_count);
             pass_count += 1;
-            if !self.is_true_in_any_block(block_kept > self.params.launch.candidate_capacity)
+            if !self.is_true_in_any_block(block_candidate_count > self.params.launch.candidate_capacity)
                 || pass_count == MAX_COUNT_PASSES
             {
                 break (bucket, first_offset);
             }
             if band.tied_key.is_none() {
-                // If an overfull bucket contains an end of the guess, it usually consists of ties of that
-                // sampled key, such as the zeros after a ReLU. Trying that single key next saves the passes
-                // that would narrow the bucket down to it.
+                // If an overfull bucket contains the minimum or the maximum of the guess, the bucket usually
+                // consists of ties of that sampled key, such as the zeros after a ReLU. Trying that single
+                // key next saves the passes that would narrow the bucket down to it.
                 let mut next_keys = band.values;
                 if pass_count == 1 && next_keys.min <= guess.max && guess.max <= next_keys.max {
                     (next_keys.min, next_keys.max) = (guess.max, guess.max);
@@ -104,12 +110,17 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 band = KeyBand::from_key_interval(next_keys, segment.len());
             }
         };
-        let candidates = self.partition_by_band(segment, band, keeps_better, first_offset);
-        let written_count = if keeps_better { 0 } else { bucket.count_before };
+        let candidates = self.partition_by_band(segment, band, better_are_candidates, first_offset);
+        let written_count = if better_are_candidates { 0 } else { bucket.count_before };
         let (min_key, max_key) = band.tied_key.map_or((band.values.min, band.values.max), |key| (key, key));
-        let search =
-            KthSearch { k: k - written_count, min_key, max_key, slack: 0, may_have_better: keeps_better };
-        let has_written_ties = band.tied_key.is_some() && !keeps_better;
+        let search = KthSearch {
+            k: k - written_count,
+            min_key,
+            max_key,
+            slack: 0,
+            may_have_better: better_are_candidates,
+        };
+        let has_written_ties = band.tied_key.is_some() && !better_are_candidates;
         let written_tie_limit =
             if has_written_ties { band.values.min.low_u32().saturating_sub(1) } else { 0 };
         GatheredCandidates { group: self.grid, candidates, search, written_count, written_tie_limit }
@@ -117,8 +128,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
 
     /// Returns a range of ordered keys that probably contains the `k`-th key.
     ///
-    /// The leader samples one key per thread. The other blocks use the leader's result, so that all blocks
-    /// take the same branches even if the keys change while the kernel runs.
+    /// The leader (block 0) samples one key per thread. The other blocks use the leader's result, so that all
+    /// blocks take the same branches even if the keys change while the kernel runs.
     ///
     /// # Safety
     ///
@@ -139,10 +150,12 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             let (min_key, max_key) =
                 block_extremes::<_, THREADS>(self.grid.block.extremes_scratch(), ordered, ordered);
             let expected_rank = (k as f32 / len as f32 * THREADS as f32) as u32;
-            // The margin is four standard deviations of the median's rank, which varies more than any other.
+            // The margin is four standard deviations of a rank in the sample. It is computed for the median,
+            // whose rank varies the most.
             let margin = const { 2 * THREADS.isqrt() };
             // The two iterations find the sampled keys of rank `expected_rank - margin` and
-            // `expected_rank + margin`, which become the ends of the guess.
+            // `expected_rank + margin`. Each shifts its result into `guess`, so that the first becomes
+            // `guess.min` and the second `guess.max`.
             for rank in strided(expected_rank, expected_rank + 2 * margin + 1, 2 * margin) {
                 let rank = rank.saturating_sub(margin).clamp(1, THREADS);
                 let search = KthSearch {
@@ -172,9 +185,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         guess
     }
 
-    /// Calls `visit(first_index, keys, values)` for each tile of this thread's keys. The keys of a tile are
-    /// [`WARP_SIZE`] apart in the segment, starting at `first_index`, and are padded with the worst possible
-    /// key past its end. `values` holds the keys in the form that can be compared with `band.values`.
+    /// Calls `visit(first_index, keys, values)` for each *tile* of [`KEYS_PER_TILE`] of this thread's keys.
+    /// The keys of a tile are [`WARP_SIZE`] apart in the segment, starting at `first_index`. Past the end of
+    /// the segment, the tile is padded with the worst possible key. `values` holds what is compared with
+    /// [`KeyBand::values`]: the ordered keys, or preferences if the band is a range of ties.
     ///
     /// Adjacent lanes load adjacent keys, rather than adjacent vectors, so that their writes to the output
     /// row are adjacent too.
@@ -194,19 +208,21 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let first_tile = thread::warp_index() * self.grid.size() + self.grid.rank();
         let step = self.grid.size() * const { THREADS * KEYS_PER_TILE as u32 };
         for start in strided(first_tile * const { WARP_SIZE * KEYS_PER_TILE as u32 }, segment.len(), step) {
+            // View the keys from `start` onwards as a segment of their own.
             let mut remainder = *segment;
             (remainder.range.first, remainder.range.len) =
                 (segment.range.element(start), segment.remaining_from(start));
             let keys =
                 remainder.load_tile::<KEYS_PER_TILE, WARP_SIZE, _>(thread::lane(), key_order, |keys| *keys);
             let (first_index, signs) = (start + thread::lane(), self.signs());
-            let mut compared = signs.apply_to_keys(keys);
+            let mut compared_keys = signs.apply_to_keys(keys);
             if signs.drops_signs && remainder.len() < const { WARP_SIZE * KEYS_PER_TILE as u32 } {
                 // The padding must keep its sign, because the magnitude of the worst key may be the best.
                 let is_in_segment = |i: usize| first_index + i as u32 * WARP_SIZE < segment.len();
-                compared = core::array::from_fn(|i| if is_in_segment(i) { compared[i] } else { keys[i] });
+                compared_keys =
+                    core::array::from_fn(|i| if is_in_segment(i) { compared_keys[i] } else { keys[i] });
             }
-            let mut values = key_order.ordered_array(&compared);
+            let mut values = key_order.ordered_array(&compared_keys);
             if let Some(key) = band.tied_key {
                 for (i, value) in values.iter_mut().enumerate() {
                     let tie_value =
@@ -240,6 +256,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         begin_stage!("count");
         let (KeyInterval { min, max, .. }, histogram) = (band.values, self.grid.block.histogram);
         let mut shift = band.values.bucket_shift(BUCKETS);
+        // The band must fit between the first and the last bucket, which are for the items outside it.
         if max.wrapping_sub(min).shr(shift).low_u32() >= BUCKETS - 2 {
             shift += 1;
         }
@@ -264,21 +281,23 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             block::sync();
             sum
         };
-        let (count_before, count_through) =
+        let (count_before, count_including_bucket) =
             (block_count_before(bucket.index), block_count_before(bucket.index + 1));
 
         let (first_key, last_key) = band.tied_key.map_or((min, max), |key| (key, key));
         let one = K::Ordered::from_shifted(1, 0);
         // If the keys change while the kernel runs, the k-th item can appear to be past the worst possible
         // key. Even then, the band's minimum must not exceed its maximum.
-        let worst = K::ONES.zero_extended();
+        let worst_key = K::ONES.zero_extended();
         let band_for_keys = |min, max| KeyBand { tied_key: None, values: KeyInterval { min, max, k } };
         *band = match bucket.index {
             0 => band_for_keys(K::Ordered::BEST, first_key.wrapping_sub(one)),
-            index if index == BUCKETS - 1 => band_for_keys(last_key.saturating_add(one).min(worst), worst),
+            index if index == BUCKETS - 1 => {
+                band_for_keys(last_key.saturating_add(one).min(worst_key), worst_key)
+            }
             index => KeyBand { values: band.values.narrow_to_bucket(index - 1, shift, k), ..*band },
         };
-        (bucket, count_before, count_through - count_before)
+        (bucket, count_before, count_including_bucket - count_before)
     }
 
     /// Returns whether `condition` is true in any block of the group. All threads of a block must pass the
@@ -299,9 +318,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         self.grid.read_counter(GridCounter::Overflows) > 0
     }
 
-    /// Stores this block's items that are in `band` as its candidates, and returns them. If `keeps_better` is
-    /// set, the items that are better than the band become candidates too. Otherwise they are written to the
-    /// output row, starting at `first_offset`.
+    /// Stores this block's items that are in `band` as its candidates, and returns them. If
+    /// `better_are_candidates` is set, the items that are better than the band become candidates too.
+    /// Otherwise they are written to the output row, starting at `first_offset`.
     ///
     /// # Safety
     ///
@@ -311,19 +330,19 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         &self,
         segment: &Segment<'_, K>,
         band: KeyBand<K::Ordered>,
-        keeps_better: bool,
+        better_are_candidates: bool,
         first_offset: u32,
     ) -> CandidateSource<K::Ordered, THREADS> {
         begin_stage!("partition");
-        let ((items, capacity), words) = (self.candidate_buffer(), self.grid.block.broadcast_words);
-        let min_kept = if keeps_better { K::Ordered::BEST } else { band.values.min };
+        let ((items, capacity), counters) = (self.candidate_buffer(), self.grid.block.broadcast_words);
+        let min_kept = if better_are_candidates { K::Ordered::BEST } else { band.values.min };
         if thread::index() == 0 {
-            words.store(CANDIDATE_COUNT_WORD, 0);
-            words.store(NEXT_OFFSET_WORD, first_offset);
+            counters.store(CANDIDATE_COUNT_WORD, 0);
+            counters.store(NEXT_OFFSET_WORD, first_offset);
         }
         block::sync();
         self.for_each_tile(segment, band, |first_index, keys, values| {
-            if !keeps_better && self.writes_items() {
+            if !better_are_candidates && self.writes_items() {
                 let mut warp_total = 0;
                 let offsets = values.map(|value| {
                     let lanes = warp::ballot(warp::FULL_MASK, value < min_kept);
@@ -332,12 +351,13 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                     // `write_tile` skips an item whose offset is past the end of the output row.
                     if value < min_kept { offset_in_warp } else { segment.selected_count() }
                 });
-                let reserved =
-                    if thread::lane() == 0 { words.fetch_add(NEXT_OFFSET_WORD, warp_total) } else { 0 };
+                let warp_offset =
+                    if thread::lane() == 0 { counters.fetch_add(NEXT_OFFSET_WORD, warp_total) } else { 0 };
                 // If the keys have changed, there may be more better items than were counted. The clamp keeps
                 // the sums below from wrapping around even then.
-                let reserved = warp::shuffle(warp::FULL_MASK, reserved, 0).min(segment.selected_count());
-                segment.write_tile(offsets.map(|offset| reserved + offset), first_index, keys);
+                let warp_offset =
+                    warp::shuffle(warp::FULL_MASK, warp_offset, 0).min(segment.selected_count());
+                segment.write_tile(offsets.map(|offset| warp_offset + offset), first_index, keys);
             }
             let mut kept_mask = 0u32;
             for (i, &value) in values.iter().enumerate() {
@@ -346,16 +366,20 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             }
             while kept_mask != 0 {
                 let index = first_index + kept_mask.trailing_zeros() * WARP_SIZE;
-                let slot =
-                    if index < segment.len() { words.fetch_add(CANDIDATE_COUNT_WORD, 1) } else { capacity };
+                let slot = if index < segment.len() {
+                    counters.fetch_add(CANDIDATE_COUNT_WORD, 1)
+                } else {
+                    capacity
+                };
                 if slot < capacity {
+                    // The key is a placeholder, which `load_candidate_keys` replaces below.
                     items.set(slot, K::Ordered::BEST, index);
                 }
                 kept_mask &= kept_mask - 1;
             }
         });
         block::sync();
-        let count = words.load(CANDIDATE_COUNT_WORD).min(capacity);
+        let count = counters.load(CANDIDATE_COUNT_WORD).min(capacity);
         load_candidate_keys(&self.block_keys(segment, &self.grid), items, count);
         CandidateSource { items, count }
     }

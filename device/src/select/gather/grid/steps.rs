@@ -28,11 +28,15 @@ pub(super) struct GatheredCandidates<W, const THREADS: u32, const BUCKETS: u32> 
     pub(super) group: GridGroup<THREADS, BUCKETS>,
     /// The candidates of this block.
     pub(super) candidates: CandidateSource<W, THREADS>,
-    /// The rank and the key range of the last item to select from the candidates.
+    /// What remains to be found: the rank among the candidates of the last item to select, and the range of
+    /// keys in which to look for it.
     pub(super) search: KthSearch<W>,
-    /// The number of items that a partition has already written to the start of the output row.
+    /// The number of items that a [partition](super::partition) has already written to the start of the
+    /// output row.
     pub(super) written_count: u32,
-    /// An item that ties with the k-th key has already been written if its preference is below this limit.
+    /// An item that ties with the k-th key has already been written if its
+    /// [tie-break preference](crate::primitives::ties) is below this limit. The limit is 0 if no ties have
+    /// been written.
     pub(super) written_tie_limit: u32,
 }
 
@@ -55,8 +59,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ) -> SampleEstimate<K::Ordered> {
         let (buffer, capacity) = self.candidate_buffer();
         let Some(group_sample) = GroupSample::new(keys, k, len, self.grid.size(), capacity) else {
+            // The last two arguments say: sample runs of adjacent keys, and do nothing while they load.
             return estimate_bound(&mut self.grid.block, keys, k, len, preference, capacity, true, || ());
         };
+        // Each block publishes the best sampled key of each of its warps as a delegate.
         let delegates = self.exchange_buffer(&self.grid);
         // SAFETY: the exchange buffer has `capacity` records, and `GroupSample::new` has checked that the
         // delegates fit in that many.
@@ -72,12 +78,13 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     pub(super) fn exchange_buffer(&self, group: &GridGroup<THREADS, BUCKETS>) -> GlobalRecords<K::Ordered> {
         // The layout depends on the number of blocks that were launched, not on how many have answered the
         // roll call.
-        let (members, capacity) = (self.params.launch.members, opaque(self.params.launch.candidate_capacity));
+        let (launched_blocks, capacity) =
+            (self.params.launch.members, opaque(self.params.launch.candidate_capacity));
         let layout = GridWorkspace::new(
             Self::POLICY,
             <K::Ordered as Scalar>::BYTES,
             self.params.launch.groups,
-            members,
+            launched_blocks,
             capacity,
         );
         let group_offset = layout.buffer_bytes.wrapping_mul(u64::from(opaque(self.group_index)));
@@ -89,8 +96,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         unsafe { GlobalRecords::from_workspace_half(buffers, capacity, group.buffer_parity()) }
     }
 
-    /// Gathers the candidates of all blocks, of which this block has found `block_count`. If they all fit in
-    /// one buffer, the last block to reach the barrier takes them. Otherwise each block keeps its own.
+    /// Gathers the candidates of all blocks, of which this block has found `block_candidate_count`. If they
+    /// all fit in one buffer, the last block to reach the barrier takes them. Otherwise each block keeps its
+    /// own.
     ///
     /// Returns `Break` if another block has taken all candidates, so that this block is finished. Returns
     /// `Continue(None)` if the bound has failed: there are fewer than `k` candidates, or some block's buffer
@@ -102,16 +110,18 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     #[inline(always)]
     pub(super) unsafe fn gather_candidates(
         &mut self,
-        block_count: u32,
+        block_candidate_count: u32,
         k: u32,
         estimate: SampleEstimate<K::Ordered>,
     ) -> ControlFlow<(), Option<GatheredCandidates<K::Ordered, THREADS, BUCKETS>>> {
         begin_stage!("gather");
         let (candidates, capacity) = self.candidate_buffer();
         let (best_sampled, bound) = (estimate.best_key.widen(), estimate.cutoff.ordered.widen());
-        let (mut group, mut count) = (self.grid, block_count);
+        let (mut group, mut count) = (self.grid, block_candidate_count);
+        // `overflows` counts the blocks whose buffer has overflowed. `limits` is the range in which the k-th
+        // key is expected, from the best sampled key to the bound.
         let (mut total, mut overflows, mut limits) =
-            (block_count, u32::from(block_count > capacity), (best_sampled, bound));
+            (block_candidate_count, u32::from(block_candidate_count > capacity), (best_sampled, bound));
         if group.size() > 1 {
             if thread::index() == 0 {
                 self.grid.add_to_counter(GridCounter::Overflows, overflows);
@@ -120,8 +130,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 }
             }
             let buffer = self.exchange_buffer(&group);
-            let block_start = self.grid.reserve_from_counter(GridCounter::Candidates, block_count);
-            for slot in strided(thread::index(), block_count.min(capacity), THREADS) {
+            let block_start = self.grid.reserve_from_counter(GridCounter::Candidates, block_candidate_count);
+            for slot in strided(thread::index(), block_candidate_count.min(capacity), THREADS) {
                 let group_slot = block_start.saturating_add(slot);
                 if group_slot < capacity {
                     buffer.set(group_slot, candidates.ordered(slot), candidates.index(slot));
@@ -132,8 +142,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             group = self.grid;
             (total, overflows) =
                 (group.read_counter(GridCounter::Candidates), group.read_counter(GridCounter::Overflows));
-            // All blocks use the leader's limits, so that they take the same branches even if the keys have
-            // changed in the meantime.
+            // All blocks use the limits that block 0 has published, so that they take the same branches even
+            // if the keys have changed in the meantime.
             limits = group.limits();
             if k <= total && total <= capacity {
                 if !is_last {
@@ -159,7 +169,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         })
     }
 
-    /// Writes the candidates that `cutoff` admits to the output row, after any items that a partition has
+    /// Writes the candidates that pass `cutoff` to the output row, after any items that a partition has
     /// already written. For sorted output, one block collects and sorts the items first.
     ///
     /// # Safety
@@ -178,6 +188,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         preference: TiePreference,
     ) {
         let (key_order, signs) = (KeyOrder::<K>::from_params(self.params), self.signs());
+        // The ordered key of a magnitude has lost its sign. The inner closure then returns `None`, which
+        // makes the writer reload the key from the input.
         let write = |offset, ordered, index| {
             segment.write_with_optional_key(offset, index, || {
                 key_order.key(ordered).filter(|_| !signs.drops_signs)
@@ -194,7 +206,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 sort_capacity,
             )
         };
-        let (is_sorted, is_alone, selected_count) =
+        let (is_sorted, is_single_block, selected_count) =
             (sort_capacity > 0, group.size() == 1, segment.selected_count());
         let count = selected_count.min(sort.capacity).min(capacity);
         // An offset can be out of range only if the keys have changed while the kernel ran.
@@ -203,19 +215,21 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 if written_count.wrapping_add(offset) < selected_count {
                     write(written_count.wrapping_add(offset), ordered, index);
                 }
-            } else if offset < count && is_alone {
+            } else if offset < count && is_single_block {
                 sort.items.set(offset, ordered, index);
             } else if offset < count {
                 buffer.set(offset, ordered, index);
             }
         };
+        // This is the scan's scratch memory, with an address that is not computed in advance.
         let scratch = group.block.rematerialized_scratch();
         // SAFETY: all threads of the group are here, and nothing else is using the scratch memory.
         unsafe { scatter::<_, _, _, THREADS>(&mut group, &candidates, scratch, cutoff, preference, store) };
         if !is_sorted {
             return;
         }
-        if !is_alone {
+        if !is_single_block {
+            // Only the last block to reach the barrier continues, and sorts the items of all blocks.
             if !group.sync() {
                 return;
             }
