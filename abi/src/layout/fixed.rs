@@ -14,12 +14,12 @@ pub struct FixedRegion {
     pub barriers: u32,
     /// Offset of the block's shared state, which takes [`STATE_BYTES`](Self::STATE_BYTES); a multiple of 16.
     pub state: u32,
-    /// Offset of the histogram, which has one `u32` for each bucket and for the [discard
-    /// bin](Self::DISCARD_BINS); a multiple of 16.
+    /// Offset of the histogram; a multiple of 16. It has one `u32` for each bucket, including the
+    /// [discard bucket](Self::DISCARD_BINS).
     pub histogram: u32,
-    /// Offset of the unaligned keys before the first chunk; a multiple of 16.
+    /// Offset of the *head*, the unaligned keys before the first chunk; a multiple of 16.
     pub head_edge: u32,
-    /// Offset of the unaligned keys after the last chunk; a multiple of 16.
+    /// Offset of the *tail*, the unaligned keys after the last chunk; a multiple of 16.
     pub tail_edge: u32,
     /// Offset of the scratch memory for block-wide scans, which has two `u32` values per warp; a multiple of
     /// 16.
@@ -40,15 +40,15 @@ impl FixedRegion {
     /// of the widest cluster, and 32 bytes that describe the segment and the call.
     pub const STATE_BYTES: u32 = 64 + 8 * MAX_CLUSTER_WIDTH + 32;
 
-    /// Number of extra histogram bins for keys that belong to no bucket. The bin is never read, but counting
-    /// such a key is faster than branching around it.
+    /// Number of *discard buckets*: extra histogram entries that count the keys which belong to no real
+    /// bucket. The count is never read, but counting such a key is faster than branching around it.
     pub const DISCARD_BINS: u32 = 1;
 
     /// Returns the layout for a valid `policy` and keys of the given width, with `scratch_bytes` of
     /// additional scratch memory at the end.
     #[must_use]
     pub const fn of(policy: &ClusterPolicy, width: KeyWidth, scratch_bytes: u32) -> Self {
-        // No pass needs more buckets than there are keys of this width.
+        // No pass needs more buckets than there are distinct keys of this width.
         let bucket_bits =
             if policy.bits_per_pass < width.bits() { policy.bits_per_pass } else { width.bits() };
         let buckets = match 1u32.checked_shl(bucket_bits) {
@@ -62,6 +62,7 @@ impl FixedRegion {
             next_aligned_offset(histogram, buckets.saturating_add(Self::DISCARD_BINS).saturating_mul(4));
         let tail_edge = next_aligned_offset(head_edge, policy.load_align_bytes);
         let scan = next_aligned_offset(tail_edge, policy.load_align_bytes);
+        // The scan needs 8 bytes per warp, and `>> 5` gives the number of warps.
         let candidate_indices = next_aligned_offset(scan, (policy.threads_per_block >> 5).saturating_mul(8));
         let candidate_keys = next_aligned_offset(candidate_indices, policy.list_capacity.saturating_mul(4));
         let scratch = next_aligned_offset(candidate_keys, policy.list_capacity.saturating_mul(width.bytes()));

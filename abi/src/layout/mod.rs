@@ -1,8 +1,9 @@
 //! Computes how many keys fit in the shared memory of a thread block.
 //!
-//! Rust has no static shared memory, so a block of the cluster backend takes everything from one *budget* of
-//! dynamic shared memory. The parts of a fixed size come first ([`FixedRegion`]). The remainder is divided
-//! into *stages*, each of which holds one *chunk* of keys:
+//! Rust has no static shared memory, so a block of the cluster radix kernel takes everything from one
+//! *budget* of dynamic shared memory. The parts of a fixed size come first ([`FixedRegion`]). The remainder
+//! is divided into *stages*, each of which holds one *chunk* of keys. The keys in all stages are the block's
+//! *tile*.
 //!
 //! ```text
 //! | fixed region | pad | stage 0 | stage 1 | … | stage m−1 | unused |
@@ -129,8 +130,12 @@ pub struct SmemBlockTileLayout {
 /// Divides a block's budget of dynamic shared memory into as many stages as fit.
 #[must_use]
 pub const fn smem_block_tile_layout(budget_bytes: u64, geometry: TileGeometry) -> SmemBlockTileLayout {
-    let for_stages = budget_bytes.saturating_sub(geometry.worst_case_stages_offset());
-    SmemBlockTileLayout { geometry, budget_bytes, stages: arith::div_floor(for_stages, geometry.chunk_bytes) }
+    let bytes_for_stages = budget_bytes.saturating_sub(geometry.worst_case_stages_offset());
+    SmemBlockTileLayout {
+        geometry,
+        budget_bytes,
+        stages: arith::div_floor(bytes_for_stages, geometry.chunk_bytes),
+    }
 }
 
 impl SmemBlockTileLayout {
@@ -152,8 +157,8 @@ impl SmemBlockTileLayout {
     /// Returns the maximum length of a segment that fits in the shared memory of a cluster of `width` blocks,
     /// for any start address.
     ///
-    /// This is the capacity of all stages, plus the longest possible unaligned tail. A segment with an
-    /// unaligned start could be longer.
+    /// This is the capacity of all stages, plus the longest possible unaligned tail. Some longer segments fit
+    /// too, if their start is unaligned, because the head is stored outside the stages.
     #[must_use]
     pub const fn resident_capacity(self, width: u64) -> u64 {
         let in_stages = self.block_tile_capacity().saturating_mul(arith::max(width, 1));

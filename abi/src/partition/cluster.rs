@@ -8,9 +8,9 @@ use crate::requirement::{Contract, TieBreak};
 /// The order of the blocks in a prefix sum over the cluster, which is also the order of their items in the
 /// output.
 ///
-/// The last block in this order is the leader. The leader's histogram is merged with those of all other
-/// blocks, so it loses its own counts. As the last block it receives the sum over all other blocks, and
-/// recovers its counts by subtraction.
+/// The last block in this order is the leader. The histograms of the other blocks are merged into the
+/// leader's, so the leader cannot read its own counts there. Because it comes last, the prefix sum gives it
+/// the total of all other blocks, and it recovers its own counts by subtracting that total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScanOrder {
@@ -21,8 +21,8 @@ pub enum ScanOrder {
 }
 
 impl ScanOrder {
-    /// Returns `Ascending` if ties go to the smaller index. Otherwise returns `Descending`, in which the
-    /// leader is block 0 for any effective width.
+    /// Returns `Ascending` if the call's `contract` (the guarantees that it asks for) breaks ties in favour
+    /// of the smaller index. Otherwise returns `Descending`, in which the leader is always block 0.
     #[must_use]
     pub const fn from_contract(contract: Contract) -> Self {
         match contract.effective_tie_break() {
@@ -96,7 +96,7 @@ pub const fn fits_single_block(
     len <= single_block_max_seg_size && geometry.worst_case_chunks(len as u64) <= stages as u64
 }
 
-/// The part of a segment that one block owns.
+/// The part of a segment that one block (one rank of the cluster) owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RankChunks {
     /// Index of the block's first chunk.
@@ -119,14 +119,15 @@ impl RankChunks {
 pub struct ClusterPartition {
     /// Number of chunks in the segment.
     pub chunks: u32,
-    /// Number of blocks that work on the segment: 1 to the cluster width. Blocks with this rank or a higher
-    /// one are idle.
+    /// Number of blocks that work on the segment: 1 to the cluster width. Blocks whose rank is at least this
+    /// number are idle.
     pub effective_width: u32,
     /// The order of the blocks in prefix sums over the cluster.
     pub order: ScanOrder,
-    // The quotient and remainder of `chunks / effective_width`, stored so that the division happens only
-    // once.
+    /// Number of chunks that every working block owns at least: `chunks / effective_width`. It is stored so
+    /// that the division happens only once.
     base_chunks: u32,
+    /// Number of blocks that own one more chunk: `chunks % effective_width`.
     ranks_with_extra_chunk: u32,
 }
 

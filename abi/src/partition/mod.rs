@@ -16,7 +16,9 @@
 //! is the *effective width*, and any further blocks are idle. The first working block also takes the head,
 //! and the last one takes the tail.
 //!
-//! The host and the device call the same functions, so they agree on all of these decisions.
+//! The host and the device call the same functions, so they agree on all of these decisions. The code uses
+//! wrapping and saturating arithmetic even where nothing can overflow, so that the kernels have no panic
+//! path.
 
 mod bound;
 mod cluster;

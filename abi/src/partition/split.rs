@@ -30,7 +30,7 @@ pub struct SegmentSplit {
     /// Number of keys before the first chunk. If the segment contains no aligned address, all keys are in the
     /// head.
     pub head_keys: u32,
-    /// Total number of keys in the chunks.
+    /// Total number of keys in the chunks, which is the part that bulk copies can load.
     pub bulk_keys: u32,
     /// Number of keys after the last chunk.
     pub tail_keys: u32,

@@ -20,8 +20,8 @@ pub struct Choice {
     pub short_row_launch: Option<SelectionLaunch>,
     /// The launch that sorts the items, if the selection kernel does not.
     pub sort: Option<SortLaunch>,
-    /// The estimated time of all launches, in nanoseconds. If the lengths vary, this is the geometric mean of
-    /// the times for full rows and for mixed lengths.
+    /// The estimated time of all launches, in nanoseconds. If the rows may be short, this is the geometric
+    /// mean of two times: one if all rows have the maximum length, and one if most rows are much shorter.
     pub time_ns: u64,
     /// Why the planner made this choice, in the words that a plan prints.
     pub reason: &'static str,

@@ -35,8 +35,9 @@ impl Planner {
         Ok(with_reason(&context, &choice))
     }
 
-    /// Evaluates every variant that supports the call and passes the [pruning rules](super::PruningRule). If
-    /// nothing is forced, [`choose`](Self::choose) tries these variants first.
+    /// Evaluates the *feasible* variants: those that support the call and pass the
+    /// [pruning rules](super::PruningRule). If the caller forces no backend or family,
+    /// [`choose`](Self::choose) tries these variants first.
     pub fn feasible_variants<'a>(&'a self, problem: &'a Problem) -> impl Iterator<Item = Choice> {
         let context = PlanContext::new(self, problem, BackendOverride::Automatic).ok();
         context.into_iter().flat_map(feasible_variants)
@@ -51,8 +52,11 @@ impl Planner {
         } else {
             u64::MAX
         };
+        // Two variants that differ only in their style may still have the same launch.
         let has_different_launch = |other: &Choice| {
-            Variant { style: choice.variant.style, ..other.variant } != choice.variant
+            let differs_beyond_style =
+                Variant { style: choice.variant.style, ..other.variant } != choice.variant;
+            differs_beyond_style
                 || (other.variant != choice.variant && !other.launch.is_equivalent_to(&choice.launch))
         };
         let alternatives = feasible_variants(context)
@@ -99,7 +103,8 @@ impl Planner {
     }
 }
 
-/// Returns `None` if the caller does not allow the variant, or if the variant does not support the call.
+/// Plans the variant's launches and estimates their time. Returns `None` if the caller does not allow the
+/// variant, or if the variant does not support the call.
 fn evaluate_if_allowed(context: &PlanContext, variant: Variant) -> Option<Choice> {
     if context.allows(variant) {
         context.planner.evaluate(variant, context.problem, context.lengths)
@@ -141,12 +146,13 @@ fn dedup_launches(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item =
     })
 }
 
-/// Returns the fastest variant that fits in `workspace_bytes`. If no competing variant fits, the search
-/// widens to grid kernels with one block per segment, and then to the pruned variants. The estimates
-/// therefore decide only which launch is chosen, and never whether there is one.
+/// Returns the fastest variant that fits in `workspace_bytes`. The search starts with the *competing*
+/// variants, which pass the pruning rules. If none fits, it tries them again with the grid kernels limited to
+/// one block per segment, and then does the same with all variants. Pruning therefore affects which launch is
+/// chosen, but never makes a call fail.
 fn fastest_choice(context: &PlanContext, workspace_bytes: u64) -> Option<Choice> {
-    // A forced family is tried before all others. Its variants that apply the options in the kernel come
-    // first.
+    // A forced family is tried before all others. Among its variants, those without auxiliary launches are
+    // preferred.
     if let Some(family) = context.planner.forced_family {
         for with_auxiliary_launches in [false, true] {
             let is_forced = |variant: Variant| {
@@ -170,6 +176,7 @@ fn fastest_choice(context: &PlanContext, workspace_bytes: u64) -> Option<Choice>
         .or_else(|| with_single_block_groups(context, among_all))
 }
 
+/// Returns the fastest allowed variant that fits in `workspace_bytes`, and for which `competes` returns true.
 fn fastest_among(
     context: &PlanContext,
     competes: impl Fn(Variant) -> bool,
@@ -180,7 +187,7 @@ fn fastest_among(
 }
 
 /// Runs `find` with the grid kernels limited to one block per segment. For a few long segments that is far
-/// slower, but the blocks need no workspace to exchange results.
+/// slower, but a single block needs no workspace, because it exchanges no results.
 fn with_single_block_groups(
     context: &PlanContext,
     find: impl Fn(&PlanContext) -> Option<Choice>,
@@ -190,7 +197,7 @@ fn with_single_block_groups(
 }
 
 /// Returns the error for a call that no variant supports. Cluster radix supports every call that any cluster
-/// kernel does, so its error gives the cause for the whole cluster backend.
+/// kernel does, so its error also explains why the other cluster kernels cannot run.
 fn no_plan_error(context: &PlanContext) -> PlanError {
     if context.backend == Backend::Cluster
         && let Err(error) = context.planner.fastest_radix_launch(context.problem)

@@ -27,7 +27,8 @@ pub struct DeviceLimits {
     pub max_active_clusters: [ActiveClusters; 5],
     /// The number of SMs, which is at least 1.
     pub sm_count: u32,
-    /// The caller's limit on the blocks of a grid kernel, whose blocks wait for each other without a cluster.
+    /// The caller's limit on the number of blocks in a launch of a grid kernel. A *grid kernel* is one whose
+    /// blocks synchronise through global memory, such as the grid versions of gather and of the sort.
     pub max_grid_kernel_blocks: Option<u32>,
 }
 
@@ -69,8 +70,8 @@ impl DeviceLimits {
         }
     }
 
-    /// Returns the maximum number of blocks per segment in a grid kernel with `segments` segments, such that
-    /// each block has its own SM. The result is at least 1.
+    /// Returns the maximum number of blocks that a grid kernel can give to each of `segments` segments, such
+    /// that each block has its own SM. The result is at least 1.
     #[must_use]
     pub const fn max_group_blocks(&self, segments: u64) -> u32 {
         let sms_per_segment = self.grid_kernel_sms() as u64 / arith::max(segments, 1);
@@ -90,11 +91,11 @@ impl DeviceLimits {
     /// Returns how many clusters of `width` blocks run at once according to the driver. For more than two
     /// blocks per SM, the figure for two is scaled up.
     fn driver_cluster_limit(&self, width: u32, blocks_per_sm: u32) -> u32 {
-        let active = self.max_active_clusters[width.ilog2() as usize];
+        let active_clusters = self.max_active_clusters[width.ilog2() as usize];
         if blocks_per_sm == 1 {
-            active.one_block_per_sm
+            active_clusters.one_block_per_sm
         } else {
-            active.two_blocks_per_sm * blocks_per_sm / 2
+            active_clusters.two_blocks_per_sm * blocks_per_sm / 2
         }
     }
 
@@ -103,7 +104,8 @@ impl DeviceLimits {
     pub fn concurrent_radix_clusters(&self, shape: ClusterShape) -> u32 {
         let width = shape.cluster_width;
         let blocks_per_sm = if self.blocks_fit_in_sm(2, shape.dynamic_smem_bytes) { 2 } else { 1 };
-        // `concurrent_clusters` is never 0, so the driver's limit must be applied again.
+        // `concurrent_clusters` rounds 0 up to 1, so the driver's limit is applied again to keep a result of
+        // 0.
         self.driver_cluster_limit(width, blocks_per_sm).min(self.concurrent_clusters(width, blocks_per_sm))
     }
 

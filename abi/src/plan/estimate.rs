@@ -1,4 +1,8 @@
 //! Estimates the total time of all launches of a [`Choice`].
+//!
+//! If the lengths are in device memory, the estimate covers two cases. In the first, all rows are *full*:
+//! they have the length that the launch is sized for. In the second, the rows have *mixed lengths*: a few are
+//! full, and the others are much shorter.
 
 use crate::params::{RowAssignment, ServingPlan};
 use crate::plan::choice::Choice;
@@ -21,14 +25,15 @@ const SHORT_ROW_KEYS_PER_ITEM: u32 = 3;
 pub struct Estimate {
     /// The work of the selection kernel if all rows have the maximum length.
     full_row_work: LaunchWork,
-    /// The work of the selection kernel if most rows are much shorter. `None` if they cannot be.
+    /// The work of the selection kernel for mixed lengths, or `None` if no row can be much shorter than a
+    /// full one.
     mixed_length_work: Option<MixedLengthWork>,
-    /// The work of zeroing the counters before a divided launch. The corresponding fill before the grid
-    /// kernel is included in that kernel's coefficients.
+    /// The work of the launch that zeroes the counters of a divided launch. The grid kernel needs such a
+    /// launch too, but its time is included in that kernel's coefficients.
     pub zero_fill_work: Option<LaunchWork>,
     /// The work of [`Choice::short_row_launch`].
     short_row_work: Option<LaunchWork>,
-    /// The work of a step that only some launches of the selection kernel have.
+    /// The work of assigning the rows in a divided launch, or of applying options in the grid kernel.
     optional_step_work: Option<LaunchWork>,
     auxiliary_work: AuxiliaryWork,
 }
@@ -40,6 +45,7 @@ struct MixedLengthWork {
     long_rows: LaunchWork,
     /// The work if every row, including the full ones, were short.
     short_rows: LaunchWork,
+    /// Whether the launch is a divided launch of the serving kernel.
     is_divided: bool,
     /// The probability that a call has no full row.
     all_short_probability: f64,
@@ -55,20 +61,22 @@ pub(super) struct MixedRows {
 }
 
 impl MixedRows {
-    /// Returns the mixed-length counterpart of the rows `full`, or `None` if the rows cannot be much shorter.
-    pub(super) fn new(problem: &Problem, lengths: AssumedLengths, full: UniformRows) -> Option<Self> {
-        let short_len = SHORT_ROW_KEYS_PER_ITEM.saturating_mul(full.items);
-        if lengths == AssumedLengths::Full || short_len >= full.len {
+    /// Returns the rows to assume for mixed lengths, or `None` if no row can be much shorter than
+    /// `full_rows`.
+    pub(super) fn new(problem: &Problem, lengths: AssumedLengths, full_rows: UniformRows) -> Option<Self> {
+        let short_len = SHORT_ROW_KEYS_PER_ITEM.saturating_mul(full_rows.items);
+        if lengths == AssumedLengths::Full || short_len >= full_rows.len {
             return None;
         }
-        // If the mean length is known, the long rows are longest when they hold all of the keys.
+        // A known mean limits the long rows: even if they held all keys, they would be only
+        // `ROWS_PER_FULL_ROW` times as long as the mean.
         let max_long_len =
             problem.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_FULL_ROW));
-        let len = full.len.max(max_long_len.min(problem.max_len().into()) as u32);
+        let len = full_rows.len.max(max_long_len.min(problem.max_len().into()) as u32);
         Some(Self {
-            long_rows: UniformRows { count: full.count.div_ceil(ROWS_PER_FULL_ROW), len, ..full },
-            short_rows: UniformRows { len: short_len, ..full },
-            all_short_probability: no_full_row_probability(full.count),
+            long_rows: UniformRows { count: full_rows.count.div_ceil(ROWS_PER_FULL_ROW), len, ..full_rows },
+            short_rows: UniformRows { len: short_len, ..full_rows },
+            all_short_probability: no_full_row_probability(full_rows.count),
         })
     }
 }
@@ -90,8 +98,8 @@ impl Estimate {
             all_short_probability: rows.all_short_probability,
         });
         let full_row_work = work(block_rows);
-        // For calls with lengths, inference servers keep the counters from one call to the next, and need no
-        // fill.
+        // A call with lengths in device memory is assumed to come from an inference server. Servers reuse the
+        // counters from one call to the next, so they need no launch that zeroes them.
         let zero_fill_work = (is_divided && !problem.has_device_lengths)
             .then(|| full_row_work.fixed_cost_launch(Model::ZeroFill));
         Self {
@@ -109,8 +117,11 @@ impl Estimate {
 
     /// Returns the models that the estimate depends on. A model may appear more than once.
     pub fn models(&self) -> impl Iterator<Item = Model> {
-        let mixed = self.mixed_length_work.iter().flat_map(|mixed| [&mixed.long_rows, &mixed.short_rows]);
-        self.extra_work().chain(mixed).chain([&self.full_row_work]).map(|work| work.model)
+        let mixed_work = self
+            .mixed_length_work
+            .iter()
+            .flat_map(|mixed_work| [&mixed_work.long_rows, &mixed_work.short_rows]);
+        self.extra_work().chain(mixed_work).chain([&self.full_row_work]).map(|work| work.model)
     }
 
     /// Returns the estimated time. If the rows may be short, this is the geometric mean of the times for full
@@ -144,8 +155,8 @@ impl Estimate {
     /// Returns all work other than the selection itself. This work is the same for full rows and mixed
     /// lengths.
     fn extra_work(&self) -> impl Iterator<Item = &LaunchWork> {
-        let for_selection = self.short_row_work.iter().chain(&self.optional_step_work);
-        for_selection.chain(self.auxiliary_work.launches()).chain(&self.zero_fill_work)
+        let selection_extras = self.short_row_work.iter().chain(&self.optional_step_work);
+        selection_extras.chain(self.auxiliary_work.launches()).chain(&self.zero_fill_work)
     }
 
     fn extra_time(&self, costs: &Costs) -> f64 {
@@ -160,8 +171,8 @@ impl MixedLengthWork {
         let overhead = costs.launch_overhead(self.long_rows.model);
         let all_short_time = costs.time(&self.short_rows);
 
-        // A full row may start in a later wave, and may share its SM with other rows. Each of these two
-        // measures is 0 if that cannot happen, and approaches 1 as the load grows.
+        // A full row may start in a later wave, and may share its SM with other rows. `late_start` and
+        // `sm_sharing` are 0 if the respective case cannot happen, and approach 1 as the load grows.
         let SmLoad { waves, blocks } = self.short_rows.load;
         let (late_start, sm_sharing) = (1.0 - 1.0 / waves, 1.0 - 1.0 / blocks);
         let slowdown = 1.0 + factors.long_row_slowdown * (late_start + sm_sharing);
@@ -172,6 +183,7 @@ impl MixedLengthWork {
         // the smaller time is added.
         let serial_fraction = factors.serial_fraction + factors.later_wave_serial_fraction * late_start;
         let mixed_time = overhead + long_time.max(short_time) + long_time.min(short_time) * serial_fraction;
+        // Take the weighted mean with the case in which no row is full.
         mixed_time + self.all_short_probability * (all_short_time - mixed_time)
     }
 }
@@ -254,7 +266,8 @@ impl AuxiliaryWork {
     }
 }
 
-/// Returns the work of the launch that copies the eligible keys to the workspace, with one block per tile.
+/// Returns the work of the launch that copies the keys that may be selected to the workspace. Each block
+/// copies one *tile*, a range of consecutive keys.
 fn collect_keys_work(rows: UniformRows, problem: &Problem, limits: &DeviceLimits) -> LaunchWork {
     let threads = CollectMemory::block_threads(rows.len.into());
     let tile_keys = CollectMemory::keys_per_tile(threads);
@@ -281,5 +294,5 @@ fn write_items_work(rows: UniformRows, problem: &Problem, limits: &DeviceLimits)
 /// block.
 fn auxiliary_sm_load(blocks: u64, threads: u32, limits: &DeviceLimits) -> SmLoad {
     let blocks_per_sm = (DeviceLimits::RESIDENT_THREADS_PER_SM / threads).max(1);
-    SmLoad::new(blocks, 1, blocks_per_sm, limits)
+    SmLoad::without_clusters(blocks, blocks_per_sm, limits)
 }

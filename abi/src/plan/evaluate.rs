@@ -15,16 +15,16 @@ impl Planner {
     /// support the call. It does not check whether the caller allows the variant, and leaves
     /// [`Choice::reason`] empty.
     pub fn evaluate(&self, variant: Variant, call: &Problem, lengths: AssumedLengths) -> Option<Choice> {
-        let stages = FusedStages::for_variant(variant, call, self)?;
-        let problem = stages.kernel_problem(call);
-        let mut launch = variant.launch(self, &problem)?;
-        let short_row_launch = split_off_short_rows(&mut launch, self, &problem);
+        let fused_stages = FusedStages::for_variant(variant, call, self)?;
+        let kernel_problem = fused_stages.kernel_problem(call);
+        let mut launch = variant.launch(self, &kernel_problem)?;
+        let short_row_launch = split_off_short_rows(&mut launch, self, &kernel_problem);
         let mut choice = Choice {
             variant,
-            problem,
+            problem: kernel_problem,
             launch,
             short_row_launch,
-            sort: stages.separate_sort(call, &self.limits),
+            sort: fused_stages.separate_sort(call, &self.limits),
             time_ns: 0,
             reason: "",
             preferred_workspace_bytes: None,

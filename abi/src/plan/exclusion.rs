@@ -14,9 +14,10 @@ pub enum ServingExclusion {
     UnsupportedKeyWidth,
     /// The selected items do not fit in a block's list in shared memory.
     TooManyItems,
-    /// The caller forces a backend, and so asks for that backend's own kernels.
+    /// The caller forces a backend, which is taken as a request for that backend's other kernels.
     ForcedBackend,
-    /// The caller restricts the clusters, and so asks for the kernels that these restrictions apply to.
+    /// The caller restricts the clusters, which is taken as a request for the kernels that these restrictions
+    /// are meant for.
     ClusterCaps,
 }
 
@@ -32,16 +33,16 @@ impl Problem {
         }
     }
 
-    /// Returns whether the key width and k suit the kernels that collect their items in a list in shared
-    /// memory: the serving kernel, the prefill kernel, and the warp kernel with options.
-    pub(super) const fn supports_item_list(&self) -> bool {
+    /// Returns whether the serving kernel supports the key width and k. The same limits apply to the prefill
+    /// kernel and to the warp kernel with options, which also collect their items in a list in shared memory.
+    pub(super) const fn is_within_serving_limits(&self) -> bool {
         self.serving_exclusion().is_none()
     }
 }
 
 impl Planner {
-    /// Returns which of the caller's settings rules out the serving kernel for calls without options or
-    /// lengths in device memory.
+    /// Returns which of the caller's settings rules out the serving kernel, if any. The result applies only
+    /// to calls that have neither options nor lengths in device memory.
     pub fn serving_exclusion(&self, backend: BackendOverride) -> Option<ServingExclusion> {
         if backend != BackendOverride::Automatic {
             Some(ServingExclusion::ForcedBackend)

@@ -9,7 +9,7 @@ use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
-/// The stages of a call that are fused into the selection kernel.
+/// The stages of a call that the selection kernel performs itself, in addition to selecting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FusedStages {
     /// The kernel applies the options, and sorts the items if the call asks for that.
@@ -21,11 +21,12 @@ pub(super) enum FusedStages {
 }
 
 impl FusedStages {
-    /// Returns `None` if the variant's kernel would have to apply an option that it does not support.
+    /// Returns the stages that the variant's kernel performs for `call`, or `None` if the kernel would have
+    /// to apply an option that it does not support.
     pub(super) fn for_variant(variant: Variant, call: &Problem, planner: &Planner) -> Option<Self> {
         let has_separate_sort = needs_separate_sort(variant.family, call, planner);
         if call.has_options && !variant.uses_auxiliary_launches {
-            // The separate sort supports no options.
+            // The sort kernel cannot apply options, so a call that needs it must use auxiliary launches.
             return (supports_options(variant.family, call) && !has_separate_sort)
                 .then_some(Self::OptionsAndSort);
         }
@@ -41,12 +42,13 @@ impl FusedStages {
             matches!(call.auxiliary_launches, AuxiliaryLaunches::Compaction { collects_keys: true, .. });
         Problem {
             is_sorted: call.is_sorted && self == Self::Sort,
+            // If a first launch filters the keys, the host does not know how many remain.
             are_sizes_known: call.are_sizes_known && !collects_keys,
             has_options: false,
             is_sorted_by_index: false,
             has_absent_keys: false,
             is_by_magnitude: false,
-            has_only_order_options: false,
+            has_only_network_options: false,
             has_only_grid_options: false,
             ..*call
         }
@@ -61,9 +63,11 @@ impl FusedStages {
 /// Returns whether the call is sorted, and the family's kernel cannot sort the items itself.
 fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> bool {
     let sizing = match family.backend() {
+        // The serving kernel and the kernels of the baseline backend never leave the sort to another launch.
         _ if family.is_serving() => return false,
         Backend::Baseline => return false,
         Backend::Cluster => planner.policy.sizing,
+        // A request for portable clusters does not affect the grid kernel.
         Backend::Grid => ClusterSizing::Searched,
     };
     matches!(SortedBy::for_items(call.is_sorted, call.max_items().into(), sizing), SortedBy::SortKernel)
@@ -72,12 +76,12 @@ fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> boo
 /// Returns whether the family has a kernel that supports all of the call's options.
 fn supports_options(family: Family, call: &Problem) -> bool {
     match family {
-        Family::Network => call.has_only_order_options,
+        Family::Network => call.has_only_network_options,
         Family::SampledCooperative => {
             call.has_only_grid_options
                 && call.serving_exclusion() != Some(ServingExclusion::UnsupportedKeyWidth)
         }
-        _ if call.is_by_magnitude => family.is_serving() && call.supports_item_list(),
-        _ => family.has_options_form() && call.supports_item_list(),
+        _ if call.is_by_magnitude => family.is_serving() && call.is_within_serving_limits(),
+        _ => family.has_options_form() && call.is_within_serving_limits(),
     }
 }

@@ -52,8 +52,8 @@ pub struct LaunchShape {
     pub threads: u32,
     /// The dynamic shared memory per block, in bytes.
     pub shared_bytes: u32,
-    /// The number of blocks per cluster that the launch requests. 1 requests nothing: the kernel then runs
-    /// without clusters, or with the cluster width that it was compiled for.
+    /// The number of blocks per cluster that the launch requests. If it is 1, the launch has no cluster
+    /// attribute, and the kernel runs without clusters or with the cluster width that it was compiled for.
     pub cluster_width: u32,
 }
 
@@ -64,7 +64,8 @@ impl LaunchShape {
     }
 }
 
-/// The planned launch of a cluster radix kernel.
+/// The planned launch of a cluster radix kernel. The kernel divides a segment into *chunks* of a fixed size,
+/// and each block of the cluster owns some of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RadixPlan {
     /// The cluster width, and the dynamic shared memory per block.
@@ -72,19 +73,19 @@ pub struct RadixPlan {
     /// The number of stages per block, which is at least 1. A stage is a buffer in shared memory for one
     /// chunk.
     pub stages: u32,
-    /// Whether the streaming kernel runs. In every pass over the keys, that kernel copies all of a block's
-    /// chunks through a ring of at most [`pipeline_stages`](crate::policy::ClusterPolicy::pipeline_stages)
-    /// stages. Without streaming, each stage keeps its chunk, and the threads load the other chunks from
-    /// global memory.
+    /// Whether the kernel *streams* its chunks. In every pass over the keys, a streaming block copies all of
+    /// its chunks through a ring of at most
+    /// [`pipeline_stages`](crate::policy::ClusterPolicy::pipeline_stages) stages. Without streaming, each
+    /// stage keeps its chunk, and the threads load the other chunks from global memory.
     ///
-    /// The kernel for large k always streams. Otherwise a block streams only if it has more chunks than
-    /// stages, and [`Streaming`](crate::policy::Streaming) says when.
+    /// The kernel for large k always streams. Otherwise a block can stream only if it has more chunks than
+    /// stages, and the policy's [`Streaming`](crate::policy::Streaming) setting decides whether it does.
     pub is_streaming: bool,
-    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates. It is chosen
-    /// for adjacent keys if k is too large for delegates to bound the k-th key, and the selected items do not
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates. It is chosen if
+    /// the keys are contiguous, k is too large for delegates to give a bound, and the selected items do not
     /// fit in the candidate buffers. It is never chosen for short segments that get a single block.
     pub uses_large_k_kernel: bool,
-    /// The maximum number of chunks that one block owns of a segment.
+    /// The maximum number of a segment's chunks that one block (one *rank* of the cluster) owns.
     pub chunks_per_rank: u32,
     /// The waves in which the segments are processed. They are unknown under
     /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable).

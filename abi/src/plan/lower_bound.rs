@@ -2,7 +2,7 @@
 //! most variants.
 //!
 //! The bound includes only the main terms of the estimate, and assumes the least work that the family could
-//! give a block. No coefficient is negative, so the bound holds for any fit of the cost model.
+//! give a block. No coefficient is negative, so the bound remains valid when the coefficients are refitted.
 
 use crate::plan::cost::{CostBound, Costs, UniformRows};
 use crate::plan::estimate::{AuxiliaryWork, MixedRows};
@@ -19,7 +19,9 @@ pub(super) struct TimeLowerBounds {
     planner: Planner,
     /// The part of the call that the selection kernel handles.
     problem: Problem,
+    /// The rows that the estimate assumes if all rows have the typical length.
     full_rows: UniformRows,
+    /// The rows that the estimate assumes if most rows are much shorter, or `None` if they cannot be.
     mixed_rows: Option<MixedRows>,
     /// The time of the separate sort and of the auxiliary launches, in nanoseconds.
     auxiliary_time: f64,
@@ -29,23 +31,23 @@ impl Planner {
     /// Returns a lower bound on the time that [`evaluate`](Self::evaluate) estimates for the variant, in
     /// nanoseconds. Returns `None` only if `evaluate` does too.
     pub fn time_lower_bound(&self, variant: Variant, call: &Problem, lengths: AssumedLengths) -> Option<u64> {
-        let stages =
+        let fused_stages =
             FusedStages::for_variant(variant, call, self).filter(|_| variant.may_support(self, call))?;
-        Some(TimeLowerBounds::new(stages, call, lengths, self).time_lower_bound(variant))
+        Some(TimeLowerBounds::new(fused_stages, call, lengths, self).time_lower_bound(variant))
     }
 }
 
 impl TimeLowerBounds {
     pub(super) fn new(
-        stages: FusedStages,
+        fused_stages: FusedStages,
         call: &Problem,
         lengths: AssumedLengths,
         planner: &Planner,
     ) -> Self {
-        let problem = stages.kernel_problem(call);
+        let problem = fused_stages.kernel_problem(call);
         let full_rows = UniformRows::new(&problem, problem.num_segments, problem.typical_len());
         let limits = &planner.limits;
-        let sort = stages.separate_sort(call, limits);
+        let sort = fused_stages.separate_sort(call, limits);
         let auxiliary_work = AuxiliaryWork::new(&problem, sort.as_ref(), full_rows, limits);
         let auxiliary_time = auxiliary_work.launches().map(|work| Costs::H200.time(work)).sum();
         Self {
@@ -68,14 +70,15 @@ impl TimeLowerBounds {
             let all_short_time =
                 if all_short_probability > 0.0 { all_short_probability * time_for(short_rows) } else { 0.0 };
             let mixed_time = (1.0 - all_short_probability) * time_for(long_rows) + all_short_time;
-            // The estimate takes the geometric mean. The harmonic mean is never larger, and needs no square
-            // root.
+            // The estimate takes the geometric mean of `time` and `mixed_time`. Their harmonic mean is never
+            // larger, and needs no square root.
             time = 2.0 * time * mixed_time / (time + mixed_time);
         }
         // Subtracting 1 keeps the bound valid despite rounding errors.
         (time as u64).saturating_sub(1)
     }
 
+    /// Returns a lower bound on the time of the selection kernel alone, or 0 if none is known.
     fn min_selection_time(&self, variant: Variant, rows: UniformRows) -> f64 {
         let Self { planner, problem, .. } = self;
         let time = |bound: CostBound| Costs::H200.time_lower_bound(&bound, rows, problem, &planner.limits);

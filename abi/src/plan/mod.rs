@@ -3,14 +3,21 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | [`Problem`] | a call, described by plain numbers and flags |
+//! | [`Problem`] | a call, described by plain numbers and flags. Where both occur, `call` is the whole call and `problem` is the selection kernel's part |
 //! | [`Family`] | one selection kernel, in all its key widths and sizes |
 //! | [`Variant`] | one way to launch a family, such as `sampled-cluster-w8`, which has clusters of 8 blocks |
 //! | [`Choice`] | all launches with which a variant runs a call, and their estimated time |
 //! | selection kernel | the kernel that finds the best keys, as opposed to the other kernels of a call |
 //! | options | features beyond selecting and sorting by key, such as a mask or a page table |
 //! | auxiliary launches | additional launches that apply the options, if the selection kernel does not |
+//! | compaction | auxiliary launches that pass the keys or the items through the workspace |
+//! | grid kernel | the gather algorithm without clusters. [`Family`] relates all families to their algorithms |
+//! | [backend](crate::selector::Backend) | a class of families: *baseline* (at most a block per segment), *cluster* or *grid* |
+//! | width | the number of blocks per cluster, unless it is a key width |
 //! | cluster caps | the caller's restrictions on clusters, in [`Planner::policy`] |
+//! | portable | a launch with 8 blocks per cluster and 48 KiB of shared memory, which needs no query of the device |
+//! | full row | a row of the length that the launch is sized for, which is usually the maximum length |
+//! | tuner | the tool that times the variants on the user's GPU, and saves the winners in a *tuning table* |
 //! | wave | the blocks of a launch that run at the same time |
 //!
 //! [`Planner::choose`] takes three steps:
@@ -33,15 +40,17 @@
 //! | which variants need not be evaluated | `shortlist.rs`, `lower_bound.rs` |
 //!
 //! `abi/plans.txt` records the choices for thousands of calls, each with an unlimited workspace. The test
-//! `abi/tests/abi/map_of_plans.rs` writes that file. A line marked `ragged` shows the mean segment length.
-//! The maximum length of such a call is its total number of keys, so `Problem::typical_len` sizes the launch.
+//! `abi/tests/abi/map_of_plans.rs` writes that file. A line marked `ragged` is a call whose segments have
+//! different lengths, and shows their mean. The host's only upper bound on such a length is the total number
+//! of keys, so the launch is sized for `Problem::typical_len` instead.
 //!
 //! # An example
 //!
 //! This call selects the 64 best keys of one row of 1,048,576 32-bit integers on an H200. No warp or block
-//! can hold that many keys in registers, so those families are dropped. `sampled-cooperative` spreads the row
-//! over 132 blocks, which exchange their candidates through the workspace. A call without a workspace gets a
-//! cluster instead. If the grid would be faster, the choice says how much workspace the grid needs.
+//! can hold that many keys in registers, so those families are dropped. The grid kernel (the variant
+//! `sampled-cooperative`) spreads the row over 132 blocks, which exchange their candidates through the
+//! workspace. A call without a workspace gets a cluster instead. If the grid kernel would be faster, the
+//! choice says how much workspace that kernel needs.
 //!
 //! ```
 //! use cluster_topk_abi::key_order::KeyWidth;

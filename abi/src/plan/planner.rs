@@ -16,9 +16,11 @@ pub enum ServingMode {
     LoadAfterLength,
     /// Every row takes the general path.
     GeneralPath,
-    /// On the general path, a block streams more than 8,192 keys even if they would fit in shared memory.
+    /// On the general path, a block with more than 8,192 keys streams them (it keeps only the candidates),
+    /// even if all of its keys would fit in shared memory.
     ForceStreaming,
-    /// Like `ForceStreaming`, but the bound from the key sample is too tight about half of the time.
+    /// Like `ForceStreaming`, but about half of the time, fewer than k keys pass the bound from the key
+    /// sample.
     UnreliableSample,
 }
 
@@ -58,8 +60,9 @@ impl Planner {
         if !self.capability.cluster_capable() {
             return None;
         }
-        let within_caps = self.policy.read_once_width(problem.max_items().into())?;
-        Some(within_caps.min(self.limits.max_cluster_width))
+        // The policy calls the gather kernel a kernel that "reads the keys once".
+        let max_policy_width = self.policy.read_once_width(problem.max_items().into())?;
+        Some(max_policy_width.min(self.limits.max_cluster_width))
     }
 }
 

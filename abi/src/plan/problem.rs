@@ -1,4 +1,7 @@
 //! [`Problem`], the planner's description of a call.
+//!
+//! Two terms recur here. A *compaction* applies options with additional launches, which pass keys or items
+//! through the workspace. An *indexer* is the part of sparse attention that selects the tokens to attend to.
 
 use crate::arith;
 use crate::key_order::KeyWidth;
@@ -6,7 +9,8 @@ use crate::layout::TileGeometry;
 use crate::partition::SegmentSplit;
 use crate::policy::{BucketSortLayout, ClusterPolicy, word_bytes};
 
-/// How a block loads the keys of a segment into shared memory. The number of chunks depends on the method.
+/// How a block loads the keys of a segment into shared memory. Cluster radix loads them in *chunks* of a
+/// fixed size, and the number of chunks depends on the method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LoadMethod {
     /// Bulk copies of adjacent keys. The unaligned keys at both ends of the segment are loaded separately
@@ -31,13 +35,13 @@ pub enum AuxiliaryLaunches {
     None,
     /// One launch after the selection kernel translates the selected indices.
     MapIndices,
-    /// The items pass through the workspace, and a final launch writes them to the outputs. Each selection
-    /// within a compaction is planned as a separate call.
+    /// The selection kernel writes the items to the workspace, and a final launch writes them to the outputs.
+    /// The host plans each selection within a compaction as a separate call.
     Compaction {
         /// The bytes of workspace that the compaction itself needs.
         workspace_bytes: u64,
-        /// Whether the eligible keys are first copied to the workspace. In that case only the device knows
-        /// how many keys the selection reads.
+        /// Whether a first launch copies the keys that may be selected to the workspace. In that case only
+        /// the device knows how many keys the selection reads.
         collects_keys: bool,
         /// Whether a second selection sorts the items by index.
         sorts_by_index: bool,
@@ -75,12 +79,13 @@ bitflags::bitflags! {
         const KTH_OUTPUTS = 1 << 10;
         /// Offsets or a page table translate the indices.
         const MAPS_INDICES = 1 << 11;
-        /// The call has at least one of the arguments of a sparse-attention indexer. Some of these arguments,
-        /// such as the row starts, are supported by kernels without options too.
+        /// The call has at least one of the arguments that exist for sparse-attention indexers. This alone
+        /// does not mean that it has options: kernels without options support some of them, such as row
+        /// starts.
         const INDEXER_ARGUMENTS = 1 << 12;
-        /// The segment lengths are derived from indexer arguments.
+        /// The segment lengths must be computed from indexer arguments, such as each row's start and end.
         const DERIVES_LENGTHS = 1 << 13;
-        /// The indexer arguments include additional outputs.
+        /// The indexer arguments ask for additional output, such as the untranslated indices.
         const INDEXER_OUTPUTS = 1 << 14;
         /// The call has an option that no selection kernel supports, so it always needs a compaction.
         const ALWAYS_COMPACTS = 1 << 15;
@@ -108,7 +113,7 @@ pub struct ProblemSize {
     pub max_k: u64,
 }
 
-/// The planner's description of a call. The fields depend on each other, so other crates must start from
+/// The planner's description of a call. The fields depend on each other, so other crates must build it with
 /// [`Problem::new`].
 ///
 /// [`Choice::problem`](super::Choice::problem) uses the same type for the part of a call that the selection
@@ -137,8 +142,9 @@ pub struct Problem {
     pub has_device_lengths: bool,
     /// The mean segment length, if the lengths are in device memory but the host knows their sum.
     pub mean_length: Option<u64>,
-    /// Whether the call has options, all of which a selection kernel could apply. If this is false, so are
-    /// the next five fields.
+    /// Whether the call has options that a selection kernel could apply by itself. It is false for a call
+    /// that [always needs a compaction](CallFlags::ALWAYS_COMPACTS). If it is false, so are the next five
+    /// fields.
     pub has_options: bool,
     /// Whether the options include `SortedByIndex`.
     pub is_sorted_by_index: bool,
@@ -146,8 +152,9 @@ pub struct Problem {
     pub has_absent_keys: bool,
     /// Whether the options include selection by magnitude.
     pub is_by_magnitude: bool,
-    /// Whether the call has options, and they are limited to `SortedByIndex` and selection by magnitude.
-    pub has_only_order_options: bool,
+    /// Whether the call has options, and they are limited to those that the network kernel supports:
+    /// `SortedByIndex` and selection by magnitude.
+    pub has_only_network_options: bool,
     /// Whether the call has options, and they are limited to those that the grid kernel supports: selection
     /// by magnitude, the k-th key, and the number of better keys.
     pub has_only_grid_options: bool,
@@ -156,7 +163,7 @@ pub struct Problem {
     /// relies on them to stay within its buffers.
     pub supports_fast_path: bool,
     /// Whether the prefill kernel supports the call's rows, options and outputs. Among other things, the keys
-    /// must be floats (at any alignment), and all of them must be eligible. No later step checks these
+    /// must be floats (at any alignment), and no option may exclude any of them. No later step checks these
     /// requirements again, and the kernel relies on them to stay within its buffers.
     pub supports_prefill: bool,
     /// The launches that apply the options if the selection kernel does not.
@@ -169,7 +176,7 @@ impl Problem {
     pub fn new(key_width: KeyWidth, size: ProblemSize, flags: CallFlags) -> Self {
         use CallFlags as F;
         let ProblemSize { num_segments, max_segment_size, max_k } = size;
-        let (has, has_any) = (|all| flags.contains(all), |any| flags.intersects(any));
+        let (has, has_any) = (|subset| flags.contains(subset), |subset| flags.intersects(subset));
         let eligibility_options = F::MASK | F::SKIPS_NEG_INFINITY | F::FORCED_KEYS;
         // The host's `WorkspaceLayout::new` makes the same decision, and a debug assertion there compares the
         // two.
@@ -188,10 +195,11 @@ impl Problem {
                 AuxiliaryLaunches::None
             };
         let has_options = auxiliary_launches != AuxiliaryLaunches::None && !has(F::ALWAYS_COMPACTS);
-        // Neither the network kernel nor the grid kernel supports these options.
-        let other_options = eligibility_options | F::MAPS_INDICES | F::DERIVES_LENGTHS | F::INDEXER_OUTPUTS;
-        // The library never combines these flags with `SUPPORTS_FAST_PATH` or `SUPPORTS_PREFILL`. The fit of
-        // the cost model and the test that writes `plans.txt` can, because they look only at the key type.
+        let unsupported_by_network_and_grid =
+            eligibility_options | F::MAPS_INDICES | F::DERIVES_LENGTHS | F::INDEXER_OUTPUTS;
+        // These options rule out the fast path and the prefill kernel. The library never combines them with
+        // `SUPPORTS_FAST_PATH` or `SUPPORTS_PREFILL`, but the tools that fit the cost model and write
+        // `plans.txt` may, because they set those two flags from the key type alone.
         let needs_general_path = has_any(F::MASK | F::FORCED_KEYS | F::BY_MAGNITUDE | F::KTH_OUTPUTS);
         Self {
             key_width,
@@ -208,9 +216,9 @@ impl Problem {
             is_sorted_by_index: has_options && has(F::BY_INDEX),
             has_absent_keys: has_options && has_any(F::MASK | F::SKIPS_NEG_INFINITY),
             is_by_magnitude: has_options && has(F::BY_MAGNITUDE),
-            has_only_order_options: has_options
-                && !has_any(other_options | F::KTH_OUTPUTS | F::INDEXER_ARGUMENTS),
-            has_only_grid_options: has_options && !has_any(other_options | F::BY_INDEX),
+            has_only_network_options: has_options
+                && !has_any(unsupported_by_network_and_grid | F::KTH_OUTPUTS | F::INDEXER_ARGUMENTS),
+            has_only_grid_options: has_options && !has_any(unsupported_by_network_and_grid | F::BY_INDEX),
             supports_fast_path: has(F::SUPPORTS_FAST_PATH) && !needs_general_path,
             supports_prefill: has(F::SUPPORTS_PREFILL)
                 && !needs_general_path
@@ -235,7 +243,8 @@ impl Problem {
         if self.is_sorted { self.max_items() } else { 0 }
     }
 
-    /// Returns the maximum number of chunks of a segment, over all alignments of its start.
+    /// Returns the maximum number of chunks into which cluster radix divides a segment, for any start
+    /// address.
     #[must_use]
     pub const fn worst_case_chunks(&self, geometry: &TileGeometry) -> u32 {
         let len = self.max_len();
@@ -245,8 +254,8 @@ impl Problem {
         }
     }
 
-    /// Returns the bytes of shared memory in which a cluster radix block sorts the items. They follow the
-    /// block's stages.
+    /// Returns the bytes of shared memory that a cluster radix block needs to sort the items. This memory
+    /// follows the block's buffers for chunks of keys.
     #[must_use]
     pub const fn sort_smem_bytes(&self, policy: &ClusterPolicy) -> u32 {
         if !self.is_sorted {
@@ -255,12 +264,15 @@ impl Problem {
         // Rounding up lets calls that differ only in k share a few launch shapes. Each new shape costs a
         // driver query.
         let items = self.max_items().next_power_of_two();
-        let items = arith::min(items as u64, policy.order().capacity() as u64) as u32;
-        BucketSortLayout::new(policy.order(), word_bytes(self.key_width), items).bytes.next_multiple_of(16)
+        let sort_policy = policy.order();
+        let items = arith::min(items as u64, sort_policy.capacity() as u64) as u32;
+        let ordered_key_bytes = word_bytes(self.key_width);
+        BucketSortLayout::new(sort_policy, ordered_key_bytes, items).bytes.next_multiple_of(16)
     }
 
-    /// Returns the segment length that a launch is sized and estimated for, if its kernel also supports
-    /// longer segments. This is the maximum length, unless the mean is known and far smaller.
+    /// Returns the segment length for which the planner sizes a launch and estimates its time. This is the
+    /// maximum length, unless the mean is known and far smaller. Some segments may then be longer than the
+    /// result, so it must not be used to decide whether a kernel supports the call.
     pub(super) fn typical_len(&self) -> u32 {
         const MULTIPLE_OF_MEAN: u64 = 4;
         const MIN_TYPICAL_LEN: u64 = 1 << 15;
@@ -269,9 +281,9 @@ impl Problem {
         well_above_mean.min(self.max_len().into()) as u32
     }
 
-    /// Returns whether the call has many rows and selects a large fraction of each. The prefill kernel has
-    /// been timed with mixed lengths only for such calls. For other calls, its small key sample would also
-    /// miss the k-th key too often.
+    /// Returns whether the call has many rows and selects a large fraction of each. Only such calls have been
+    /// timed on the prefill kernel with rows of mixed lengths. For other calls, the range that the kernel
+    /// estimates from its small key sample would also miss the k-th key too often.
     pub(super) const fn is_prefill_shaped(&self) -> bool {
         self.num_segments >= 512 && self.selects_large_fraction()
     }
@@ -287,9 +299,9 @@ impl Problem {
         self.max_k >= self.max_segment_size && !self.is_sorted
     }
 
-    /// Returns the number of blocks in a launch with `width` blocks per segment, or `None` if that exceeds
-    /// the limit of a grid.
-    pub(super) fn grid_blocks(&self, width: u32) -> Option<u32> {
+    /// Returns the number of blocks in a launch that gives each segment a cluster of `width` blocks, or
+    /// `None` if a grid cannot have that many blocks.
+    pub(super) fn blocks_at_cluster_width(&self, width: u32) -> Option<u32> {
         let blocks = self.num_segments.checked_mul(width.into())?;
         if blocks > crate::MAX_GRID_BLOCKS {
             return None;

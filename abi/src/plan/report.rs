@@ -8,7 +8,7 @@ use core::fmt;
 pub enum WidthReason {
     /// The longest segment is short and fits in a single thread block.
     SingleBlock,
-    /// The single-read algorithm, which reads the keys only once, has the lowest estimated run time.
+    /// The gather algorithm, which reads the keys only once, has the lowest estimated run time.
     ReadsOnce,
     /// This width has the lowest estimated run time of all widths that were searched.
     LeastTime,
@@ -43,9 +43,9 @@ pub struct Waves {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// A block's shared memory is too small for even one stage of cluster radix.
+    /// A block's shared memory is too small for cluster radix to buffer even one chunk of keys.
     TooLittleSharedMemory {
-        /// The bytes that a block needs with one stage.
+        /// The bytes that a block needs to buffer one chunk.
         required: u64,
         /// The bytes that a block may use.
         available: u32,

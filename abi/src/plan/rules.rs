@@ -1,4 +1,5 @@
-//! The rules that decide which variants the caller allows for a call, and which of those compete for it.
+//! The rules that decide which variants the caller allows for a call, and which of those *compete* for it.
+//! The planner picks the fastest competing variant, and turns to the others only if none of these can run.
 
 use crate::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use crate::plan::planner::Planner;
@@ -12,25 +13,26 @@ use crate::selector::{Backend, BackendOverride, UnsupportedRequest, select_backe
 pub enum AssumedLengths {
     /// All rows have the maximum length.
     Full,
-    /// Either all rows have the maximum length, or most rows are much shorter. The estimate averages both
-    /// cases.
+    /// Either all rows have the maximum length, or most rows are much shorter. The estimate is the geometric
+    /// mean of the two cases.
     MayBeShort,
 }
 
 /// A rule that keeps a variant from competing for a call, although the variant supports the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PruningRule {
-    /// A caller who sets cluster caps or forces a backend asks for the kernels that these settings apply to.
-    /// The serving kernel then competes only for calls with options or with rows that may be short. With
-    /// cluster caps, the prefill kernel does not compete at all.
+    /// The caller sets cluster caps or forces a backend. These settings are meant for the *plain* kernels,
+    /// which are all except the serving and prefill kernels. The serving kernel then competes only for calls
+    /// with options or with rows that may be short. With cluster caps, the prefill kernel does not compete at
+    /// all.
     PlainKernelsRequested,
     /// The prefill kernel competes only for calls that have many rows and select a large fraction of each.
     NotPrefillShaped,
     /// Only the tuner chooses [`LaunchStyle::LateLoads`].
     LateStyleNeedsTuning,
-    /// Options are left to the serving kernel, rather than to auxiliary launches.
+    /// The variant would apply the options with auxiliary launches, whereas the serving kernel needs none.
     PreferServingForOptions,
-    /// Rows that may be much shorter than their maximum length are left to the serving kernel.
+    /// The rows may be much shorter than their maximum length, and the serving kernel adapts to that.
     PreferServingForShortRows,
 }
 
@@ -47,7 +49,7 @@ impl PruningRule {
 
 impl Planner {
     /// Returns the first rule that excludes `variant` from the [feasible variants](Self::feasible_variants).
-    /// The fit of the cost model uses it to report how much time each rule costs.
+    /// The tool that fits the cost model uses it to report how much time is lost to each rule.
     pub fn pruning_rule(&self, variant: Variant, problem: &Problem) -> Option<PruningRule> {
         PlanContext::new(self, problem, BackendOverride::Automatic).ok()?.pruning_rule(variant)
     }
@@ -80,7 +82,7 @@ impl<'a> PlanContext<'a> {
         let is_anything_forced = is_backend_forced || is_portable || planner.forced_family.is_some();
         let may_be_short = problem.has_device_lengths && !is_anything_forced;
         let lengths = if may_be_short { AssumedLengths::MayBeShort } else { AssumedLengths::Full };
-        // A limit above the default cluster width restricts nothing, so it does not count as a cap.
+        // The default limit is the portable width. A higher limit restricts nothing, so it is not a cap.
         let max_cluster_width =
             planner.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
         let has_cluster_caps =
@@ -100,13 +102,14 @@ impl<'a> PlanContext<'a> {
             && self.allows_backend_of(variant.family)
             // A measurement may force the cluster width.
             && (variant.family.backend() != Backend::Cluster || self.planner.policy.tries_width(variant.width))
-            // A divided launch needs the whole device and a workspace. A caller who forces a backend or
-            // portable clusters has not asked for either.
+            // A divided launch uses the whole device and needs a workspace. A caller who forces a backend or
+            // portable clusters does not expect that.
             && (variant.style != LaunchStyle::Divided || !(self.is_backend_forced || self.is_portable))
     }
 
     /// Returns whether the family's backend is allowed. Forcing a backend or portable clusters excludes the
-    /// other backends, with two exceptions for calls with options. A forced family is always allowed.
+    /// other backends, with two exceptions for calls with options, which are explained below. A forced family
+    /// is always allowed.
     fn allows_backend_of(&self, family: Family) -> bool {
         let backend = family.backend();
         if self.is_family_forced(family) {
@@ -140,8 +143,10 @@ impl<'a> PlanContext<'a> {
 
     fn pruning_rule(&self, variant: Variant) -> Option<PruningRule> {
         let Variant { family, style, uses_auxiliary_launches, .. } = variant;
-        let is_plain = !self.problem.has_options && self.lengths == AssumedLengths::Full;
-        if family.is_serving() && is_plain && (self.has_cluster_caps || self.is_backend_forced)
+        let has_full_rows_and_no_options = !self.problem.has_options && self.lengths == AssumedLengths::Full;
+        if family.is_serving()
+            && has_full_rows_and_no_options
+            && (self.has_cluster_caps || self.is_backend_forced)
             || family.is_prefill() && self.has_cluster_caps
         {
             Some(PruningRule::PlainKernelsRequested)
@@ -163,24 +168,26 @@ impl<'a> PlanContext<'a> {
     /// Returns whether `variant` is pruned in favour of the serving kernel, because the call has options or
     /// its rows may be short.
     ///
-    /// The serving kernel handles both in one launch, whose time depends on each row's actual length. In
-    /// `benches/results/h200-lengths.csv`, it takes 4.5 µs for short rows with a maximum length of 131,072,
-    /// so an additional launch would nearly double the time. No other family has been timed with such
-    /// lengths.
+    /// The serving kernel handles options and short rows in one launch, whose time depends on each row's
+    /// actual length. In `benches/results/h200-lengths.csv`, it takes 4.5 µs for short rows with a maximum
+    /// length of 131,072, so an additional launch would nearly double the time. No other family has been
+    /// timed with such lengths.
     fn prefers_serving_kernel(&self, variant: Variant) -> bool {
         /// From this length on, a row takes far longer than an additional launch.
         const MIN_LONG_ROW_LEN: u32 = 1 << 21;
         let uses_auxiliary_launches = variant.uses_auxiliary_launches;
-        if !self.problem.supports_item_list()
+        if !self.problem.is_within_serving_limits()
             || !(uses_auxiliary_launches || self.lengths == AssumedLengths::MayBeShort)
         {
             return false;
         }
         match variant.family {
+            // The grid kernel still competes for very long rows, and if the caller forces its backend.
             Family::SampledCooperative => {
                 self.problem.typical_len() < MIN_LONG_ROW_LEN && !self.is_backend_forced
             }
-            // The warp kernels cannot select by magnitude without auxiliary launches.
+            // These kernels need auxiliary launches to select by magnitude, so in that case they still
+            // compete.
             Family::Subwarp | Family::Warp => uses_auxiliary_launches && !self.problem.is_by_magnitude,
             family => uses_auxiliary_launches || !(family.is_serving() || family.is_prefill()),
         }

@@ -27,18 +27,18 @@ impl Shortlist {
     pub(super) fn new(context: &PlanContext, competes: impl Fn(Variant) -> bool) -> Self {
         let PlanContext { planner, problem, lengths, .. } = *context;
         let mut list = Self { entries: [ShortlistEntry { min_time_ns: 0, variant_index: 0 }; _], len: 0 };
-        // One cache entry for each value of `FusedStages`.
-        let mut bounds_by_stages = [None, None, None];
+        // Variants with the same `FusedStages` share a `TimeLowerBounds`, which is created on first use.
+        let mut bounds_by_fused_stages = [None, None, None];
         // The variants with auxiliary launches come last, and only a call with options can use them.
         let variants =
             Variant::all().take_while(|variant| problem.has_options || !variant.uses_auxiliary_launches);
         for (variant_index, variant) in (0..).zip(variants) {
             if variant.may_support(planner, problem)
                 && competes(variant)
-                && let Some(stages) = FusedStages::for_variant(variant, problem, planner)
+                && let Some(fused_stages) = FusedStages::for_variant(variant, problem, planner)
             {
-                let bounds = bounds_by_stages[stages as usize]
-                    .get_or_insert_with(|| TimeLowerBounds::new(stages, problem, lengths, planner));
+                let bounds = bounds_by_fused_stages[fused_stages as usize]
+                    .get_or_insert_with(|| TimeLowerBounds::new(fused_stages, problem, lengths, planner));
                 let min_time_ns = bounds.time_lower_bound(variant).try_into().unwrap_or(u32::MAX);
                 list.entries[list.len] = ShortlistEntry { min_time_ns, variant_index };
                 list.len += 1;

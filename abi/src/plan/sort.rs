@@ -1,4 +1,7 @@
 //! Plans the separate launch that sorts the items, for calls in which the selection kernel cannot sort them.
+//!
+//! There are two kernels. The *block sort* gives each segment one block, which runs the interpolation sort.
+//! The *grid sort* is the grid sample sort, which can spread a segment over several blocks.
 
 use crate::params::LaunchParams;
 use crate::plan::cost::{BlockWork, LaunchWork, Model, SmLoad, UniformRows};
@@ -9,10 +12,10 @@ use crate::policy::{
     GridPolicy, GridSortLayout, GridWorkspace, InterpolationSortLayout, SortWorkspace, word_bytes,
 };
 
-/// A segment gets at most one block for this many items.
+/// The grid sort adds blocks to a segment only as long as each block gets at least this many items.
 const MIN_ITEMS_PER_BLOCK: u32 = 512;
 
-/// Up to this many items per block, the grid sort's small kernel, whose threads hold fewer items, is faster.
+/// Up to this many items per block, the grid sort uses its *small kernel*, whose threads hold fewer items.
 const MAX_SMALL_KERNEL_ITEMS: u32 = 3500;
 
 /// The fixed cost of the grid sort's key sample and barriers, expressed as the number of items that one block
@@ -21,6 +24,9 @@ const GRID_OVERHEAD_IN_ITEMS: u32 = 9500;
 
 /// The cost of an additional launch, expressed as the number of items that one block sorts in the same time.
 const LAUNCH_OVERHEAD_IN_ITEMS: u64 = 16_000;
+
+/// The offset of the interpolation sort's shared memory in the block sort, which has no other regions.
+const BLOCK_SORT_OFFSET: u32 = 0;
 
 /// A launch that sorts the selected items. It reads their indices from the start of the workspace, where the
 /// selection kernel has left them.
@@ -81,19 +87,22 @@ pub(super) struct BlockSortShape {
 impl BlockSortShape {
     /// Plans a launch for up to `items` items per segment. Returns `None` if they do not fit in a block.
     pub(super) fn new(problem: &Problem, limits: &DeviceLimits, items: u32) -> Option<Self> {
-        let word_bytes = word_bytes(problem.key_width);
-        if items > InterpolationSortLayout::max_capacity(word_bytes, 0, limits.smem_per_block_optin_bytes) {
+        let ordered_key_bytes = word_bytes(problem.key_width);
+        let smem_bytes = limits.smem_per_block_optin_bytes;
+        if items > InterpolationSortLayout::max_capacity(ordered_key_bytes, BLOCK_SORT_OFFSET, smem_bytes) {
             return None;
         }
-        let capacity = InterpolationSortLayout::capacity_for(word_bytes, items.max(1));
-        let shared_bytes = InterpolationSortLayout::new(word_bytes, 0, capacity).end;
+        let capacity = InterpolationSortLayout::capacity_for(ordered_key_bytes, items.max(1));
+        let shared_bytes = InterpolationSortLayout::new(ordered_key_bytes, BLOCK_SORT_OFFSET, capacity).end;
         let segments = u32::try_from(problem.num_segments).unwrap_or(u32::MAX);
+        // Only shared memory limits the blocks per SM here, because their thread count is yet to be chosen.
         let max_blocks_per_sm = limits.resident_blocks(u32::MAX, shared_bytes);
         let blocks_per_sm = segments.div_ceil(limits.sm_count).clamp(1, max_blocks_per_sm);
-        // Threads that hold no items still help to rank and write them. So the blocks of an SM divide all of
-        // its threads among themselves, in whole warps and up to one thread per item.
+        // Even threads that hold no items help to rank and write them. Each block therefore takes an equal
+        // part of the SM's threads, in whole warps, but no more than one thread per item.
         let useful_threads = (DeviceLimits::RESIDENT_THREADS_PER_SM / blocks_per_sm / 32 * 32).min(capacity);
-        let threads = useful_threads.max(capacity / InterpolationSortLayout::items_per_thread(word_bytes));
+        let threads =
+            useful_threads.max(capacity / InterpolationSortLayout::items_per_thread(ordered_key_bytes));
         Some(Self { shape: LaunchShape::new(segments, threads, shared_bytes), capacity })
     }
 }
@@ -106,7 +115,7 @@ pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
     // A call with more than `u32::MAX` segments is rejected when its selection launch is planned.
     let segments = problem.num_segments.min(u32::MAX.into()) as u32;
     let block_items = |segments| items_per_block(segments, items, limits);
-    // The grid sort moves each item twice and sorts it once, hence the factor of 3.
+    // The grid sort moves each item twice and sorts it once, so an item costs three times as much.
     let is_grid_faster = block_items(segments) <= MAX_SMALL_KERNEL_ITEMS
         && GRID_OVERHEAD_IN_ITEMS + 3 * block_items(segments) < items;
     if !is_grid_faster
@@ -126,50 +135,60 @@ pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
             tail_launch: None,
         };
     }
-    let (policy, word_bytes) = (GridPolicy::DEFAULT, word_bytes(problem.key_width));
+    let (policy, ordered_key_bytes) = (GridPolicy::DEFAULT, word_bytes(problem.key_width));
     // The first launch sorts `main_segments` segments, and the tail launch sorts any others.
     let main_segments = segments_in_first_launch(segments, items, limits);
-    let members = blocks_per_segment(main_segments, items, limits);
-    let sort_offset = GridSortLayout::new(policy, word_bytes).sort_offset;
+    let main_blocks_per_segment = blocks_per_segment(main_segments, items, limits);
+    // In the grid sort, the interpolation sort's shared memory starts at this offset.
+    let sort_offset = GridSortLayout::new(policy, ordered_key_bytes).sort_offset;
     let (kernel, items_per_thread) = if block_items(main_segments) <= MAX_SMALL_KERNEL_ITEMS {
         (
             kernel_for!(problem.key_width, "sort_grid", "_small"),
             InterpolationSortLayout::SMALL_KERNEL_ITEMS_PER_THREAD,
         )
     } else {
-        (kernel_for!(problem.key_width, "sort_grid"), InterpolationSortLayout::items_per_thread(word_bytes))
+        (
+            kernel_for!(problem.key_width, "sort_grid"),
+            InterpolationSortLayout::items_per_thread(ordered_key_bytes),
+        )
     };
     let register_capacity = policy.threads * items_per_thread;
-    let smem_capacity =
-        InterpolationSortLayout::max_capacity(word_bytes, sort_offset, limits.smem_per_block_optin_bytes);
-    // If not even one warp's items fit in shared memory, the driver rejects the launch.
+    let smem_capacity = InterpolationSortLayout::max_capacity(
+        ordered_key_bytes,
+        sort_offset,
+        limits.smem_per_block_optin_bytes,
+    );
+    // The capacity is at least one warp's items. If not even those fit, the driver rejects the launch.
     let capacity =
-        smem_capacity.clamp(InterpolationSortLayout::capacity_for(word_bytes, 1), register_capacity);
+        smem_capacity.clamp(InterpolationSortLayout::capacity_for(ordered_key_bytes, 1), register_capacity);
     let shape_for = |blocks| {
         LaunchShape::new(
             blocks,
             policy.threads,
-            InterpolationSortLayout::new(word_bytes, sort_offset, capacity).end,
+            InterpolationSortLayout::new(ordered_key_bytes, sort_offset, capacity).end,
         )
     };
-    let index_rows = SortWorkspace::double_buffered(word_bytes, items.into());
+    let index_rows = SortWorkspace::double_buffered(ordered_key_bytes, items.into());
     let exchange_offset = index_rows.bytes(problem.num_segments);
-    let offset_after_exchanges =
-        |count: u32| exchange_offset + u64::from(4 * GridWorkspace::exchange_words(policy.buckets) * count);
-    let workspace_bytes = offset_after_exchanges(if members > 1 { segments } else { 0 });
+    // Each segment has one exchange area, unless a single block sorts it.
+    let offset_after_exchanges = |segments: u32| {
+        exchange_offset + u64::from(4 * GridWorkspace::exchange_words(policy.buckets) * segments)
+    };
+    let workspace_bytes = offset_after_exchanges(if main_blocks_per_segment > 1 { segments } else { 0 });
     let tail_launch = (main_segments < segments).then(|| {
-        let members = blocks_per_segment(segments - main_segments, items, limits);
+        let tail_segments = segments - main_segments;
+        let tail_blocks_per_segment = blocks_per_segment(tail_segments, items, limits);
         SortTailLaunch {
             first_segment: main_segments,
-            shape: shape_for((segments - main_segments) * members),
-            members,
+            shape: shape_for(tail_segments * tail_blocks_per_segment),
+            members: tail_blocks_per_segment,
             exchange_offset: offset_after_exchanges(main_segments),
         }
     });
     SortLaunch {
         kernel,
-        shape: shape_for(main_segments * members),
-        members,
+        shape: shape_for(main_segments * main_blocks_per_segment),
+        members: main_blocks_per_segment,
         capacity,
         index_rows,
         exchange_offset,
@@ -214,9 +233,9 @@ pub(super) fn work(
     problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    let items_per_member = |members: u32| f64::from(rows.items) / f64::from(members);
+    let items_per_block = |blocks_per_segment: u32| f64::from(rows.items) / f64::from(blocks_per_segment);
     let block_items =
-        items_per_member(sort.members) + sort.tail_launch.map_or(0.0, |tail| items_per_member(tail.members));
+        items_per_block(sort.members) + sort.tail_launch.map_or(0.0, |tail| items_per_block(tail.members));
     let block = BlockWork {
         threads: sort.shape.threads.into(),
         row_peers: (sort.members - 1).into(),
@@ -224,14 +243,16 @@ pub(super) fn work(
         items: block_items,
         ..BlockWork::default()
     };
-    let model = match sort.index_rows.row_capacity <= sort.capacity {
-        true => Model::ItemSort,
-        false if sort.index_rows.row_capacity / sort.members <= MAX_SMALL_KERNEL_ITEMS => {
-            Model::SmallGridSort
-        }
-        false => Model::GridSort,
+    let max_items = sort.index_rows.row_capacity;
+    let model = if max_items <= sort.capacity {
+        Model::ItemSort
+    } else if max_items / sort.members <= MAX_SMALL_KERNEL_ITEMS {
+        Model::SmallGridSort
+    } else {
+        Model::GridSort
     };
     let load = sm_load(sort.shape, sort.shape.blocks.into(), limits);
+    // The sort reads only the selected items, so its rows are only that long.
     LaunchWork::new(model, block, load, UniformRows { len: rows.items, ..rows }, problem, limits)
 }
 
@@ -239,5 +260,5 @@ pub(super) fn work(
 pub(super) fn sm_load(shape: LaunchShape, blocks: u64, limits: &DeviceLimits) -> SmLoad {
     let blocks_per_sm =
         limits.resident_blocks(DeviceLimits::RESIDENT_THREADS_PER_SM / shape.threads, shape.shared_bytes);
-    SmLoad::new(blocks, 1, blocks_per_sm, limits)
+    SmLoad::without_clusters(blocks, blocks_per_sm, limits)
 }

@@ -1,4 +1,5 @@
-//! The policy of the cluster backend, and its validation.
+//! The policy of the cluster backend, and its validation. Most of its fields configure the cluster radix
+//! kernels, which load a segment in *chunks*, each into a buffer in shared memory that is called a *stage*.
 
 use core::fmt;
 
@@ -46,8 +47,8 @@ pub struct ClusterPolicy {
     /// A single block handles segments of up to this many keys, if they fit in its shared memory. At most
     /// 2^31 − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest `k` for which a cluster may use a kernel that reads the keys only once, instead of making
-    /// radix passes. At most 4,096; 0 disables those kernels.
+    /// The largest `k` for which a cluster may use a kernel that reads the keys only once (the gather or
+    /// serving kernel), instead of making radix passes. At most 4,096; 0 disables those kernels.
     pub read_once_max_k: u32,
     /// Minimum number of chunks that a block must own to work on a segment. It is at least 1, so blocks
     /// without a chunk are always idle.
@@ -61,9 +62,9 @@ pub struct ClusterPolicy {
     /// Restricts the planner's search to one cluster width, so that benchmarks can time launches that the
     /// planner would not choose.
     ///
-    /// A cluster then filters the keys if it can, and otherwise loads them into as much shared memory as the
-    /// limits allow. If the limits or the device rule out this width, the search finds no launch. Portable
-    /// launches and single-block launches for short segments involve no search, and so are not affected.
+    /// The planner still chooses the kernel and the shared memory size. If the other limits or the device
+    /// rule out this width, the search finds no launch. Portable launches and single-block launches for short
+    /// segments involve no search, and so are not affected.
     pub forced_width: Option<u32>,
 }
 
@@ -87,16 +88,17 @@ impl ClusterPolicy {
         forced_width: None,
     };
 
-    /// Returns the maximum cluster width for the kernels that read the keys only once, or `None` if this
-    /// policy rules out those kernels for `k` items. The result never exceeds the portable width, because
-    /// only the driver knows whether a device can run wider clusters.
+    /// Returns the maximum cluster width for the kernels that read the keys only once (gather and serving),
+    /// or `None` if this policy rules out those kernels for `k` items. The result never exceeds the portable
+    /// width of 8, because only the driver knows whether a device can run wider clusters.
     #[must_use]
     pub fn read_once_width(&self, k: u64) -> Option<u32> {
-        let has_chunk_caps = self.max_resident_chunks.is_some()
+        // Only cluster radix has chunks, so a caller who changes these settings wants that kernel.
+        let has_chunk_settings = self.max_resident_chunks.is_some()
             || self.streaming != Streaming::Estimated
             || self.min_chunks_per_block > 1;
         let is_searched = self.sizing == ClusterSizing::Searched;
-        (is_searched && !has_chunk_caps && k <= self.read_once_max_k.into())
+        (is_searched && !has_chunk_settings && k <= self.read_once_max_k.into())
             .then(|| MAX_PORTABLE_CLUSTER_WIDTH.min(self.max_cluster_width.unwrap_or(u32::MAX)))
     }
 
@@ -106,7 +108,8 @@ impl ClusterPolicy {
         self.forced_width.is_none_or(|forced| forced == width)
     }
 
-    /// Returns the configuration of the bucket sort with which a cluster's leader sorts the selected items.
+    /// Returns the sort policy: the configuration of the bucket sort with which a cluster's leader puts the
+    /// selected items in order.
     #[must_use]
     pub const fn order(&self) -> BucketSortPolicy {
         BucketSortPolicy { threads: self.threads_per_block, items_per_thread: 4 }
@@ -286,8 +289,8 @@ pub enum ClusterSizing {
 /// keys, and is never used in a portable launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Streaming {
-    /// Streams in the cases where streaming was found to be faster: when `k` is large, and when chunks are
-    /// read more than once while there are more concurrent blocks than SMs.
+    /// Streams only where that was found to be faster: when `k` is large, or when chunks are read more than
+    /// once and several blocks share an SM.
     #[default]
     Estimated,
     /// Streams whenever possible.

@@ -1,7 +1,11 @@
 //! The block sizes and shared memory layouts of the kernels that collect the eligible keys, and of the
 //! kernels that find the k-th key.
+//!
+//! A key is *eligible* if no option, such as a mask, excludes it. A *mask word* holds the eligibility bits of
+//! 32 keys, and a *tile* is the keys that a block processes in one iteration.
 
-/// The byte offsets of the shared memory regions of the kernel `collect`, which compacts the eligible keys.
+/// The byte offsets of the shared memory regions of the kernel `collect`, which copies the eligible keys to
+/// consecutive positions in the workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CollectMemory {
     /// Offset of an array with one `u32` per mask word: the output position of the word's first eligible key.

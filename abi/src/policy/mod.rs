@@ -3,6 +3,15 @@
 //! A *policy* holds the values that a kernel is compiled with, and the limits within which a launch is
 //! configured. The [planner](crate::plan) chooses the kernel for each call, along with the cluster width and
 //! the amount of shared memory.
+//!
+//! The layouts share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | ordered key | a key mapped to an unsigned integer, such that the best key is the smallest. It takes 4 or 8 bytes ([`word_bytes`]) |
+//! | ranking | finding the position of an item by comparing it with all other items of a small set, such as its bucket |
+//! | [backend](crate::selector::Backend) | a class of kernels: *baseline* (at most a block per segment), *cluster* or *grid* |
+//! | portable | within the limits that every GPU with clusters supports: 8 blocks per cluster, and 48 KiB of shared memory per block |
 
 mod block_memory;
 mod cluster_radix;

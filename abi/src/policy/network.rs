@@ -30,7 +30,8 @@ impl NetworkPolicy {
         slot + slot / 32 * 4
     }
 
-    /// Returns the bytes of shared memory that a warp needs: the words of its tile, followed by its keys.
+    /// Returns the bytes of shared memory that a warp needs: the 32-bit words that it sorts, followed by the
+    /// original keys of `key_bytes` bytes each.
     #[must_use]
     #[inline(always)]
     pub const fn warp_bytes(key_bytes: u32) -> u32 {

@@ -1,7 +1,8 @@
 //! The shared memory layout of the prefill kernel.
 //!
 //! A key's *code* is the index of its histogram bucket, and the *splitter* is the bucket that contains the
-//! k-th key.
+//! k-th key. The kernel ranks the splitter's keys. If there are too many, it samples them to prepare another
+//! pass with finer buckets.
 
 /// The byte offsets of the regions in the shared memory of a prefill block. The regions of a fixed size come
 /// first, and no two regions overlap.
@@ -25,11 +26,12 @@ impl PrefillMemory {
     pub const MAX_LEN: u32 = 1 << 16;
     /// Number of histogram buckets, such that a bucket index fits in one byte.
     pub const BUCKETS: u32 = 256;
-    /// Number of keys that share one word of the bitmap.
+    /// Number of keys in a *chunk*: the keys that share one word of the bitmap.
     pub const KEYS_PER_CHUNK: u32 = 32;
     /// Maximum number of keys that are sampled from a splitter which has too many keys to rank.
     pub const MAX_SAMPLED_KEYS: u32 = 32;
-    /// Number of items that the ranking compares per step. The last step may include padding.
+    /// Number of items with which an item is compared in one step of the ranking. The last step may include
+    /// padding.
     pub const ITEMS_PER_COMPARE_STEP: u32 = 4;
 
     /// Offset of the histogram, which has one `u32` per bucket.
@@ -48,8 +50,8 @@ impl PrefillMemory {
     pub const RANKED_ITEMS_OFFSET: u32 = Self::SAMPLE_OFFSET + 4 * Self::MAX_SAMPLED_KEYS;
 
     /// Returns the maximum number of splitter keys that a block of `threads` threads ranks. Ranking takes
-    /// quadratic time. Above this limit, another pass is faster for the row lengths that blocks of this size
-    /// are given.
+    /// quadratic time, so for more keys another pass over the row is faster. Larger blocks are given longer
+    /// rows, which makes that pass slower and the limit higher.
     #[must_use]
     #[inline(always)]
     pub const fn max_ranked_keys(threads: u32) -> u32 {
@@ -59,7 +61,8 @@ impl PrefillMemory {
     /// Returns the layout for rows of up to `max_len` keys, from which up to `items` items are selected.
     #[must_use]
     pub const fn new(threads: u32, max_len: u32, items: u32) -> Self {
-        // Chunks are aligned to vectors of up to eight keys, so up to seven unused positions precede a row.
+        // The first chunk starts at an aligned vector of up to eight keys, so up to seven unused positions
+        // precede the row's first key.
         let chunks = (max_len + 7).div_ceil(Self::KEYS_PER_CHUNK);
         let codes =
             Self::RANKED_ITEMS_OFFSET + 8 * (Self::max_ranked_keys(threads) + Self::ITEMS_PER_COMPARE_STEP);

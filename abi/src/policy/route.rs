@@ -15,8 +15,8 @@ impl RouterBlockPolicy {
     pub const MAX_K: u32 = 8;
     /// Maximum number of threads per block.
     pub const MAX_THREADS: u32 = 32 * Self::MAX_WARPS;
-    /// Dynamic shared memory per block, in bytes: two words per thread, two per warp, three per listed
-    /// expert, and two per selected expert.
+    /// Dynamic shared memory per block, in bytes. Counted in 4-byte words, it has two per thread, two per
+    /// warp, three per listed expert, and two per selected expert.
     pub const SHARED_BYTES: u32 =
         8 * Self::MAX_THREADS + (8 + 12 * Self::MAX_K) * Self::MAX_WARPS + 8 * Self::MAX_K;
 

@@ -1,4 +1,5 @@
-//! The shared memory layout of the stage that selects and sorts in one histogram pass.
+//! The shared memory layout of the *select stage*, in which one block selects from its candidates and sorts
+//! the result with a single histogram pass.
 
 /// The byte offsets of the shared memory regions with which a block selects and sorts in one histogram pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -16,12 +17,12 @@ impl SelectMemory {
     /// has space for this many items in addition to the selected ones.
     pub const MAX_RANKED_CANDIDATES: u32 = 128;
 
-    /// Returns the size in bytes of a list for `selected` selected items, whose ordered keys have
-    /// `word_bytes` bytes. A 4-byte key is packed with its index into 8 bytes. An 8-byte key needs
-    /// `index_bytes` more for its index.
+    /// Returns the size in bytes of a list for `selected` items, whose ordered keys have `ordered_key_bytes`
+    /// bytes. A 4-byte key is packed with its index into 8 bytes. An 8-byte key needs `index_bytes` more for
+    /// its index.
     #[must_use]
     #[inline(always)]
-    pub const fn list_bytes(word_bytes: u32, index_bytes: u32, selected: u32) -> u32 {
-        (selected + Self::MAX_RANKED_CANDIDATES) * if word_bytes > 4 { 8 + index_bytes } else { 8 }
+    pub const fn list_bytes(ordered_key_bytes: u32, index_bytes: u32, selected: u32) -> u32 {
+        (selected + Self::MAX_RANKED_CANDIDATES) * if ordered_key_bytes > 4 { 8 + index_bytes } else { 8 }
     }
 }

@@ -25,24 +25,25 @@ pub enum ServingOutputOrder {
     /// The items are sorted by key, and the launch uses only the general path.
     Sorted(u32),
     /// The items are sorted by key, and the launch also uses the fast path. The list then stores each item's
-    /// key as well as its index, and has space for [extra items](ServingMemory::MAX_EXTRA_SORTED_ITEMS).
+    /// key as well as its index, and has space for [a few unselected
+    /// items](ServingMemory::MAX_EXTRA_SORTED_ITEMS).
     SortedWithKeys(u32),
-    /// The items are written in index order, by the ascending form of the kernel.
+    /// The items are written in ascending index order, by the form of the kernel that is compiled for that.
     Ascending(u32),
 }
 
 impl ServingMemory {
-    /// Alignment of the slots, and of the ring buffers within them, in bytes. `cp.async` is fastest with this
-    /// alignment.
+    /// Alignment of the slots in bytes. It also applies to the buffers within the slots through which warps
+    /// read a long row, because `cp.async` is fastest with this alignment.
     pub const SLOTS_ALIGN: u32 = 128;
     /// Maximum number of blocks in a cluster.
     pub const MAX_MEMBERS: u32 = 16;
     /// Maximum number of rows that one block can be assigned when rows are assigned by length.
     pub const MAX_ROWS: u32 = 256;
-    /// Number of buckets that are summed into one bucket of the general path's coarse histogram.
+    /// Number of histogram buckets that the general path sums into one bucket of a second, coarser histogram.
     pub const FINE_BUCKETS_PER_COARSE: u32 = 128;
-    /// Maximum number of 4-byte words of padding that a block needs, in addition to one word per key, when it
-    /// keeps all its keys in shared memory.
+    /// Maximum padding that a block needs when it keeps all of its keys in shared memory. Despite the name,
+    /// it counts 4-byte words rather than 8-byte slots. Each key takes one such word.
     pub const PADDING_SLOTS: u32 = 24;
     /// Maximum number of items that the fast path sorts in addition to the selected ones. The extra items are
     /// the unselected keys of the splitter (the bucket that contains the k-th key).
@@ -83,6 +84,7 @@ impl ServingMemory {
         let sort_bytes = match order {
             ServingOutputOrder::Unsorted => 0,
             ServingOutputOrder::Sorted(threads) | ServingOutputOrder::SortedWithKeys(threads) => {
+                // The serving kernel has no 64-bit keys, so an ordered key takes 4 bytes.
                 BucketSortLayout::new(BucketSortPolicy { threads, items_per_thread: 4 }, 4, items).bytes
             }
             ServingOutputOrder::Ascending(threads) => Self::ascending_bytes(threads, items),

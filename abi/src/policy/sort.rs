@@ -10,7 +10,8 @@ use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 
 // The cluster radix and grid kernels must be able to sort any number of items up to the limit. The planner
-// chooses the other kernels only for as many items as their blocks can sort.
+// chooses the other kernels only if their blocks can sort all items. `order()` and `sort_policy()` both
+// return the kernel's `BucketSortPolicy`.
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
     assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
@@ -29,7 +30,7 @@ pub enum SortedBy {
 
 impl SortedBy {
     /// Returns which kernel sorts rows of up to `items` items. `items` is the smaller of the largest `k` and
-    /// the length of the longest segment.
+    /// the length of the longest segment. `sorted` says whether the call asks for sorted output.
     #[must_use]
     pub const fn for_items(sorted: bool, items: u64, sizing: ClusterSizing) -> Self {
         if !sorted || items <= 1 {
@@ -95,20 +96,20 @@ impl BucketSortLayout {
     /// Offset of the minimum and maximum ordered key of each warp.
     pub const WARP_MIN_MAX_OFFSET: u32 = 0;
 
-    /// Returns the layout for up to `count` items, whose ordered keys have `word_bytes` bytes (4 or 8). The
-    /// size never decreases as `count` grows.
+    /// Returns the layout for up to `count` items, whose ordered keys have `ordered_key_bytes` bytes (4 or
+    /// 8). The size never decreases as `count` grows.
     #[must_use]
     #[inline(always)]
-    pub const fn new(policy: BucketSortPolicy, word_bytes: u32, count: u32) -> Self {
+    pub const fn new(policy: BucketSortPolicy, ordered_key_bytes: u32, count: u32) -> Self {
         let warps = policy.threads / 32;
         let capacity = policy.capacity();
         let item_capacity = if count < capacity { count } else { capacity };
-        let scratch = 2 * warps * word_bytes;
-        // One spare word keeps the layout identical to that of the kernels that were timed.
+        let scratch = 2 * warps * ordered_key_bytes;
+        // The extra 4 bytes are unused. They remain because the benchmarks were measured with this layout.
         let bucket_starts = (scratch + 4 * warps + 4).next_multiple_of(16);
         let items = (bucket_starts + 4 * (policy.buckets(item_capacity) + 1)).next_multiple_of(16);
         let indices = items + 8 * item_capacity;
-        let bytes = indices + if word_bytes > 4 { 4 * item_capacity } else { 0 };
+        let bytes = indices + if ordered_key_bytes > 4 { 4 * item_capacity } else { 0 };
         Self { scratch, bucket_starts, items, indices, bytes }
     }
 }
@@ -116,10 +117,9 @@ impl BucketSortLayout {
 /// The workspace of a call whose items are sorted by a separate kernel. Each segment has one row of the same
 /// size, regardless of its length.
 ///
-/// The selection kernel writes the indices of the segment's items to the start of the row, as `u32`. If the
-/// items may not fit in shared memory, the row is a double buffer, and the sort moves records between its two
-/// halves. A record is an ordered key with its index, and takes 8 bytes, or 12 bytes for an 8-byte ordered
-/// key.
+/// The selection kernel writes the indices of the segment's items to the start of the row, as `u32`. The grid
+/// sample sort then uses the row as a double buffer, and moves records between its two halves. A
+/// *record* is an ordered key with its index, and takes 8 bytes, or 12 bytes for an 8-byte ordered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SortWorkspace {
     /// Maximum number of items in a row: the smaller of the largest `k` and the length of the longest
@@ -141,18 +141,18 @@ impl SortWorkspace {
     }
 
     /// Returns a workspace whose rows have two halves, each for the records of up to `items` items. The
-    /// ordered keys have `word_bytes` bytes (4 or 8).
+    /// ordered keys have `ordered_key_bytes` bytes (4 or 8).
     #[must_use]
-    pub const fn double_buffered(word_bytes: u32, items: u64) -> Self {
+    pub const fn double_buffered(ordered_key_bytes: u32, items: u64) -> Self {
         let row_capacity = arith::min(items, crate::MAX_SEGMENT_SIZE) as u32;
-        Self { row_capacity, row_bytes: 2 * Self::half_bytes(word_bytes, row_capacity) }
+        Self { row_capacity, row_bytes: 2 * Self::half_bytes(ordered_key_bytes, row_capacity) }
     }
 
     /// Returns the size in bytes of one half of a double-buffered row for `items` items; a multiple of 16.
     #[must_use]
     #[inline(always)]
-    pub const fn half_bytes(word_bytes: u32, items: u32) -> u64 {
-        let record_bytes = if word_bytes > 4 { 12 } else { 8 };
+    pub const fn half_bytes(ordered_key_bytes: u32, items: u32) -> u64 {
+        let record_bytes = if ordered_key_bytes > 4 { 12 } else { 8 };
         (record_bytes * items as u64 + 15) & !15
     }
 
@@ -175,23 +175,29 @@ mod tests {
     ];
 
     #[test]
-    fn one_threshold() {
-        let above = MAX_FUSED_SORT_ITEMS + 1;
-        let of = |sorted, items| SortedBy::for_items(sorted, items, ClusterSizing::Searched);
-        let portable = |items| SortedBy::for_items(true, items, ClusterSizing::Portable);
-        assert_eq!(of(true, above), SortedBy::SortKernel);
-        assert_eq!(of(true, crate::MAX_SEGMENT_SIZE), SortedBy::SortKernel);
-        for items in 2..above {
-            assert_eq!((of(true, items), portable(items)), (SortedBy::SelectionKernel, SortedBy::SortKernel));
+    fn sort_kernel_is_used_above_the_fused_limit() {
+        let above_limit = MAX_FUSED_SORT_ITEMS + 1;
+        let sorted_by = |sorted, items| SortedBy::for_items(sorted, items, ClusterSizing::Searched);
+        let portable_sorted_by = |items| SortedBy::for_items(true, items, ClusterSizing::Portable);
+        assert_eq!(sorted_by(true, above_limit), SortedBy::SortKernel);
+        assert_eq!(sorted_by(true, crate::MAX_SEGMENT_SIZE), SortedBy::SortKernel);
+        for items in 2..above_limit {
+            assert_eq!(
+                (sorted_by(true, items), portable_sorted_by(items)),
+                (SortedBy::SelectionKernel, SortedBy::SortKernel)
+            );
         }
         for items in [0, 1] {
-            assert_eq!((of(true, items), portable(items)), (SortedBy::NotSorted, SortedBy::NotSorted));
+            assert_eq!(
+                (sorted_by(true, items), portable_sorted_by(items)),
+                (SortedBy::NotSorted, SortedBy::NotSorted)
+            );
         }
-        assert_eq!(of(false, above), SortedBy::NotSorted);
+        assert_eq!(sorted_by(false, above_limit), SortedBy::NotSorted);
     }
 
     #[test]
-    fn buckets_are_about_as_many_as_items() {
+    fn two_to_four_buckets_per_item_up_to_capacity() {
         for policy in POLICIES {
             for count in 1..=policy.capacity() {
                 let buckets = policy.buckets(count);
@@ -205,43 +211,50 @@ mod tests {
     /// The expected values are the offsets of the scratch memory, the bucket starts, the items and the
     /// indices, followed by the total size.
     #[test]
-    fn layouts_are_as_small_as_they_were() {
-        for (policy, word, count, expected) in [
+    fn layouts_match_recorded_offsets() {
+        for (policy, ordered_key_bytes, count, expected) in [
             (POLICIES[0], 4, 1, [256, 400, 416, 424, 424]),
             (POLICIES[0], 4, 100, [256, 400, 1440, 2240, 2240]),
             (POLICIES[0], 8, 4096, [512, 656, 17_056, 49_824, 66_208]),
             (POLICIES[0], 4, 5000, [256, 400, 16_800, 49_568, 49_568]),
+            // The sort policy of cluster radix.
             (ClusterPolicy::DEFAULT.order(), 8, 2048, [256, 336, 8544, 24_928, 33_120]),
             (POLICIES[1], 4, 32, [8, 16, 160, 416, 416]),
             (POLICIES[1], 4, 33, [8, 16, 160, 416, 416]),
         ] {
             let BucketSortLayout { scratch, bucket_starts, items, indices, bytes } =
-                BucketSortLayout::new(policy, word, count);
+                BucketSortLayout::new(policy, ordered_key_bytes, count);
             assert_eq!(
                 [scratch, bucket_starts, items, indices, bytes],
                 expected,
-                "{policy:?} {word} {count}"
+                "{policy:?} {ordered_key_bytes} {count}"
             );
         }
     }
 
     #[test]
-    fn parts_are_aligned_and_apart() {
+    fn regions_are_aligned_and_disjoint() {
         for policy in POLICIES {
             let warps = policy.threads / 32;
-            for word in [4, 8] {
-                let mut last = 0;
+            for ordered_key_bytes in [4, 8] {
+                let mut previous_bytes = 0;
                 for count in 1..=policy.capacity() + 3 {
-                    let memory = BucketSortLayout::new(policy, word, count);
-                    let held = count.min(policy.capacity());
-                    assert!(memory.scratch >= BucketSortLayout::WARP_MIN_MAX_OFFSET + 2 * warps * word);
+                    let memory = BucketSortLayout::new(policy, ordered_key_bytes, count);
+                    let stored_items = count.min(policy.capacity());
+                    assert!(
+                        memory.scratch
+                            >= BucketSortLayout::WARP_MIN_MAX_OFFSET + 2 * warps * ordered_key_bytes
+                    );
                     assert!(memory.bucket_starts >= memory.scratch + 4 * warps);
                     assert_eq!((memory.bucket_starts % 4, memory.items % 16, memory.indices % 4), (0, 0, 0));
-                    assert!(memory.items >= memory.bucket_starts + 4 * (policy.buckets(held) + 1));
-                    assert!(memory.indices >= memory.items + 8 * held);
-                    assert!(memory.bytes >= memory.indices + if word == 8 { 4 * held } else { 0 });
-                    assert!(memory.bytes >= last, "a segment with fewer items takes no more");
-                    last = memory.bytes;
+                    assert!(memory.items >= memory.bucket_starts + 4 * (policy.buckets(stored_items) + 1));
+                    assert!(memory.indices >= memory.items + 8 * stored_items);
+                    assert!(
+                        memory.bytes
+                            >= memory.indices + if ordered_key_bytes == 8 { 4 * stored_items } else { 0 }
+                    );
+                    assert!(memory.bytes >= previous_bytes, "the size must not decrease as the count grows");
+                    previous_bytes = memory.bytes;
                 }
             }
         }
@@ -250,17 +263,17 @@ mod tests {
     }
 
     #[test]
-    fn a_workspace_takes_a_few_bytes_an_item() {
+    fn workspace_size_is_linear_in_the_item_count() {
         assert_eq!((SortWorkspace::half_bytes(4, 10), SortWorkspace::half_bytes(8, 10)), (80, 128));
         for items in [1, 2, 31, 32, 33, 4096, 4097, 100_001, (1 << 31) - 1] {
             assert_eq!(SortWorkspace::for_indices(items as u32).bytes(3), 3 * 4 * items);
-            for word in [4, 8] {
-                let workspace = SortWorkspace::double_buffered(word, items);
+            for ordered_key_bytes in [4, 8] {
+                let workspace = SortWorkspace::double_buffered(ordered_key_bytes, items);
                 assert_eq!(u64::from(workspace.row_capacity), items);
                 assert!(workspace.row_bytes <= 24 * items + 30);
-                let half = SortWorkspace::half_bytes(word, workspace.row_capacity);
-                assert!(half.is_multiple_of(16) && workspace.row_bytes == 2 * half);
-                assert!(half >= (word as u64 + 4) * items);
+                let half_bytes = SortWorkspace::half_bytes(ordered_key_bytes, workspace.row_capacity);
+                assert!(half_bytes.is_multiple_of(16) && workspace.row_bytes == 2 * half_bytes);
+                assert!(half_bytes >= (ordered_key_bytes as u64 + 4) * items);
             }
         }
         assert_eq!(SortWorkspace::double_buffered(8, u64::MAX).row_capacity, (1 << 31) - 1);

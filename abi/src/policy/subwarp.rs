@@ -18,7 +18,7 @@ impl SubwarpPolicy {
     /// start in different banks.
     pub const SEGMENT_BYTES: u32 = Self::SELECTED_OFFSET + 4 * Self::MAX_K + 16;
 
-    /// The number of segments per SM from which subwarps are expected to be faster than whole warps. Only
+    /// The number of segments per SM above which subwarps are expected to be faster than whole warps. Only
     /// tests use this constant: the planner decides by its cost model.
     ///
     /// A whole warp finishes one segment sooner, but subwarps execute fewer instructions per segment.

@@ -12,7 +12,7 @@ pub struct TransposeTile {
     pub width_log2: u32,
     /// Number of keys that the tile takes from each segment.
     pub height: u32,
-    /// 2^31 / `height`, rounded up, so that the kernel can multiply instead of dividing.
+    /// 2^31 / `height`, rounded up, so that the kernel can multiply instead of dividing by `height`.
     pub height_reciprocal: u32,
     /// Distance between consecutive segments in shared memory, in words. Each key takes one word.
     pub pitch: u32,
@@ -24,15 +24,16 @@ impl TransposeTile {
     /// Maximum number of keys that a thread copies. All of their loads are in flight at once.
     pub const MAX_KEYS_PER_THREAD: u32 = 16;
     const MAX_KEYS: u32 = Self::THREADS * Self::MAX_KEYS_PER_THREAD;
-    /// The side of a square tile. For every key width, this many keys fill a whole number of 32-byte sectors.
+    /// The side of a square tile. For every key width, this many keys fill a whole number of the 32-byte
+    /// sectors in which the GPU transfers memory.
     const SQUARE_SIDE: u32 = Self::MAX_KEYS.isqrt();
 
     /// Chooses the tile for segments of `length` keys, where `inner_size` segments are interleaved in memory.
     /// `length` must be at least 1.
     #[must_use]
     pub fn new(length: u32, inner_size: u32) -> Self {
-        // A tile takes short segments whole, so that its output is one contiguous range. If only a few
-        // segments are interleaved, the tile is tall and narrow.
+        // A short segment goes into the tile whole, so that the tile's output is one contiguous range. If
+        // only a few segments are interleaved, the tile takes correspondingly more keys from each.
         let max_height = Self::MAX_KEYS / inner_size.min(Self::SQUARE_SIDE).next_power_of_two();
         let height = if length <= 2 * Self::SQUARE_SIDE { length } else { length.min(max_height) };
         let width_log2 = (Self::MAX_KEYS / height).min(Self::THREADS).ilog2();
@@ -49,11 +50,12 @@ impl TransposeTile {
         1u32.wrapping_shl(self.width_log2)
     }
 
-    /// Converts a position in the tile, counted segment by segment, to the index of the segment and the index
-    /// of the key within it.
+    /// Returns the index of the segment and the index of the key within it, for a position in the tile. The
+    /// positions count all keys of the tile's first segment, then those of the second, and so on.
     #[must_use]
     #[inline(always)]
     pub const fn segment_and_key(self, position: u32) -> (u32, u32) {
+        // This is `position / height`.
         let segment = (((position << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
         (segment, position - segment * self.height)
     }
@@ -61,6 +63,7 @@ impl TransposeTile {
     /// Returns the dynamic shared memory per block, in bytes.
     #[must_use]
     pub const fn shared_bytes(self, key_width: KeyWidth) -> u32 {
+        // `word_bytes` is 4, or 8 for 64-bit keys.
         self.width() * self.pitch * word_bytes(key_width)
     }
 }
@@ -70,29 +73,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_tile_fits_a_block_and_finds_its_places() {
-        for (length, inner) in
-            (1..=4200).flat_map(|length| [2, 3, 8, 17, 64, 5000].map(|inner| (length, inner)))
+    fn tiles_fit_in_a_block_and_map_positions_correctly() {
+        for (length, inner_size) in
+            (1..=4200).flat_map(|length| [2, 3, 8, 17, 64, 5000].map(|inner_size| (length, inner_size)))
         {
-            let tile = TransposeTile::new(length, inner);
+            let tile = TransposeTile::new(length, inner_size);
             let (width, height) = (tile.width(), tile.height);
             assert!(width <= 256 && width * height <= 4096 && height <= length.min(tile.pitch), "{tile:?}");
             // Every GPU provides 48 KiB per block without an opt-in.
             assert!(tile.shared_bytes(KeyWidth::W64) <= 48 << 10, "{tile:?}");
-            for place in [0, height - 1, height, width * height - 1, 4095] {
-                assert_eq!(tile.segment_and_key(place), (place / height, place % height), "{tile:?}");
+            for position in [0, height - 1, height, width * height - 1, 4095] {
+                assert_eq!(
+                    tile.segment_and_key(position),
+                    (position / height, position % height),
+                    "{tile:?}"
+                );
             }
         }
     }
 
     #[test]
-    fn a_tile_fits_its_shape() {
-        let sides = |length, inner| {
-            let tile = TransposeTile::new(length, inner);
+    fn tile_shape_adapts_to_the_segments() {
+        let width_and_height = |length, inner_size| {
+            let tile = TransposeTile::new(length, inner_size);
             (tile.width(), tile.height)
         };
         assert_eq!(
-            [sides(4096, 4096), sides(19, 1 << 19), sides(1_000_000, 8)],
+            [width_and_height(4096, 4096), width_and_height(19, 1 << 19), width_and_height(1_000_000, 8)],
             [(64, 64), (128, 19), (8, 512)]
         );
     }

@@ -31,7 +31,8 @@ impl ModelSet {
     }
 }
 
-/// Limits on the work of a variant's launch, which are known without planning the launch.
+/// The most favourable values that the work of a variant's launch can have. They are known without planning
+/// the launch, and give a lower bound on its time.
 pub(in crate::plan) struct CostBound {
     /// The launch will use one of these models.
     pub possible_models: ModelSet,
@@ -39,15 +40,16 @@ pub(in crate::plan) struct CostBound {
     pub threads: u32,
     /// The number of blocks per cluster.
     pub cluster_width: u32,
+    /// The maximum number of blocks that run on an SM at once.
     pub max_blocks_per_sm: u32,
     /// The minimum number of other blocks in a cluster that work on the same row.
-    pub min_peers: u32,
+    pub min_row_peers: u32,
     /// The minimum number of keys that a block reads.
     pub min_keys: u32,
     /// The minimum number of items that a block writes.
     pub min_items: u32,
     /// The maximum number of bytes that one thread has in flight. It must be at least one vector.
-    pub max_bytes_in_flight: u32,
+    pub max_bytes_in_flight_per_thread: u32,
 }
 
 impl Costs {
@@ -65,16 +67,17 @@ impl Costs {
         let total_blocks = rows.count.saturating_mul(bound.cluster_width.min(limits.sm_count).into());
         let blocks = total_blocks.div_ceil(limits.sm_count.into());
         let (waves, blocks) = (blocks.div_ceil(bound.max_blocks_per_sm.into()) as f64, blocks as f64);
-        let [threads, peers, keys] = [bound.threads, bound.min_peers, bound.min_keys].map(f64::from);
+        let [threads, row_peers, keys] = [bound.threads, bound.min_row_peers, bound.min_keys].map(f64::from);
         let sorted_items = f64::from(problem.max_sorted_items().min(rows.items));
-        let [has_cluster, has_peers, sorts] =
-            [bound.cluster_width > 1, peers > 0.0, sorted_items > 1.0].map(f64::from);
+        // Each of these is 1.0 if its condition holds, and 0.0 otherwise.
+        let [has_cluster, has_row_peers, has_sort] =
+            [bound.cluster_width > 1, row_peers > 0.0, sorted_items > 1.0].map(f64::from);
         let items = f64::from(bound.min_items);
         let per_thread = 1.0 / threads;
         let [keys_per_thread, sorted_items_per_thread, items_per_thread] =
             [keys, sorted_items, items].map(|count| count * per_thread);
         let key_bytes = f64::from(problem.key_width.bytes());
-        let load_rounds = keys_per_thread * key_bytes / f64::from(bound.max_bytes_in_flight);
+        let load_rounds = keys_per_thread * key_bytes / f64::from(bound.max_bytes_in_flight_per_thread);
         let rows_per_sm = rows.count as f64 / f64::from(limits.sm_count);
         let bytes_per_sm = rows_per_sm * f64::from(rows.len) * key_bytes;
         let items_per_sm = rows_per_sm * f64::from(rows.items);
@@ -82,19 +85,21 @@ impl Costs {
         let mut min_time = f64::INFINITY;
         for model in bound.possible_models.iter() {
             let cost = |term: Term| self.models[model as usize][term as usize];
+            // Skip a model whose launch overhead alone cannot beat the best time so far.
             if cost(Launch) >= min_time {
                 continue;
             }
             let KeyWidthFactors { key_factor, non_key_factor } =
                 self.key_width_factors(model, problem.key_width);
-            let exchange_time =
-                cost(WaveCluster) * has_cluster + cost(WaveSharedRow) * has_peers + cost(WavePeer) * peers;
+            let exchange_time = cost(WaveCluster) * has_cluster
+                + cost(WaveSharedRow) * has_row_peers
+                + cost(WavePeer) * row_peers;
             let wave_time = cost(Wave)
                 + exchange_time
-                + cost(WaveSortSetup) * sorts
+                + cost(WaveSortSetup) * has_sort
                 + cost(WaveSortedItem) * sorted_items_per_thread
                 + cost(WaveItem) * items_per_thread;
-            let block_time = (cost(BlockThread) + cost(BlockPeer) * peers) * threads
+            let block_time = (cost(BlockThread) + cost(BlockPeer) * row_peers) * threads
                 + cost(BlockItem) * items
                 + cost(BlockSortedItem) * sorted_items;
             let serial_time = non_key_factor * (waves * wave_time + blocks * block_time);

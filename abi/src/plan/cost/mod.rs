@@ -5,6 +5,8 @@
 //! The rest is limited by three resources that work concurrently: the blocks wait for loads, the SM issues
 //! instructions, and the memory system transfers data.
 //!
+//! The fields of [`BlockWork`] define the quantities that the formula counts, such as key slots.
+//!
 //! `cargo xtask plan fit` fits the coefficients to the timings in `benches/fit`, and omits the terms that
 //! have no effect.
 //!
@@ -62,7 +64,8 @@ enum_with_all! {
         WaveSharedRow,
         /// The time per other block that works on the same row.
         WavePeer,
-        /// The time per key slot of one thread.
+        /// The time per key slot of one thread. A *key slot* is a position for a key in registers or shared
+        /// memory, which the kernel processes even if it is empty.
         WaveSlot,
         /// The time per sampled key of one thread.
         WaveSampledKey,
@@ -90,7 +93,7 @@ enum_with_all! {
         BlockSortedItem,
         /// The time per comparison.
         BlockComparison,
-        /// The fixed waiting time of a wave.
+        /// The fixed time for which a wave waits for its loads.
         Wait,
         /// The waiting time per round of loads that are in flight together.
         WaitLoad,
@@ -228,7 +231,7 @@ impl Costs {
         let per_thread = 1.0 / block.threads;
 
         // The steps that run one after another.
-        let time_of_all_threads = cost(WaveSampledKey) * block.sampled_keys
+        let summed_thread_time = cost(WaveSampledKey) * block.sampled_keys
             + cost(WaveCandidate) * block.candidates
             + cost(WaveItem) * block.items
             + cost(WaveSortedItem) * block.sorted_items
@@ -239,7 +242,8 @@ impl Costs {
         let wave_time = cost(Wave)
             + exchange_time
             + cost_if(WaveSortSetup, block.sorted_items > 1.0)
-            + time_of_all_threads * per_thread;
+            + summed_thread_time * per_thread;
+        // `row_peers.min(cluster_neighbors)` counts the blocks that share both the row and the cluster.
         let block_time = (cost(BlockThread) + cost(BlockPeer) * block.row_peers.min(block.cluster_neighbors))
             * block.threads
             + (cost(BlockItem) + cost(BlockWrittenKey) * writes_keys) * block.items
@@ -249,6 +253,7 @@ impl Costs {
         let serial_time = non_key_factor * (waves * wave_time + blocks * block_time) + key_factor * slot_time;
 
         // The three resources that work concurrently.
+        // Each thread has at least one vector load in flight.
         let bytes_in_flight = block.bytes_in_flight.max(f64::from(VECTOR_BYTES) * block.threads);
         let load_rounds = block.keys * key_bytes / bytes_in_flight;
         let wait_time = cost(WaitLoad) * load_rounds
@@ -264,7 +269,7 @@ impl Costs {
 }
 
 /// Returns the time of work that keeps two concurrent resources busy for the times `a` and `b`. This is the
-/// longer time, plus a delay that grows to a third of it as the shorter time approaches the longer one.
+/// longer time plus a penalty, which grows to a third of the longer time as the two times become equal.
 fn overlapped_time(a: f64, b: f64) -> f64 {
     let (shorter, longer) = (a.min(b), a.max(b));
     if longer > 0.0 { longer + shorter * shorter / (3.0 * longer) } else { 0.0 }

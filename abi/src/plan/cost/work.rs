@@ -6,7 +6,11 @@ use crate::plan::problem::Problem;
 
 enum_with_all! {
     /// A kernel, or a path through a kernel, that has its own coefficients in the cost model. Each family's
-    /// file decides which model applies to a launch.
+    /// file in `plan/family` decides which model applies to a launch.
+    ///
+    /// The *grid kernel* is the gather algorithm without clusters. It either *filters* the keys by a bound or
+    /// *partitions* them around the k-th key. The serving kernel *streams* a row if it keeps only the
+    /// candidates, instead of all keys.
     pub enum Model {
         /// The network kernel.
         Network,
@@ -16,7 +20,7 @@ enum_with_all! {
         WarpTinyK,
         /// The warp kernel with 17 to 32 items.
         WarpSmallK,
-        /// The warp kernel with more items, as long as it finds a bound.
+        /// The warp kernel with 33 to 128 items, if it has a useful bound.
         WarpMediumK,
         /// The warp kernel without a useful bound.
         WarpLargeK,
@@ -28,13 +32,13 @@ enum_with_all! {
         BlockLargeK,
         /// A selection kernel that only copies its rows, because all keys are selected.
         Copy,
-        /// The block sort, when it selects by sorting a whole segment.
+        /// The interpolation sort as a selection kernel, which sorts a whole segment with one block.
         SegmentSort,
         /// The separate sort, when one block can hold a segment's items.
         ItemSort,
-        /// The grid sort.
+        /// The grid sample sort.
         GridSort,
-        /// The grid sort's kernel for few items per block.
+        /// The grid sample sort's kernel for few items per block.
         SmallGridSort,
         /// The gather kernel with clusters.
         SampledCluster,
@@ -42,13 +46,15 @@ enum_with_all! {
         GridFilterSingleBlock,
         /// The grid kernel, when several blocks filter a segment and one block selects from their candidates.
         GridFilter,
-        /// The grid kernel, when one block cannot hold all candidates or list all items.
+        /// The grid kernel, when it filters, but all candidates or all items do not fit in one block's shared
+        /// memory.
         GridFilterLargeK,
         /// The grid kernel, when it partitions each segment.
         GridPartition,
         /// The additional time of the grid kernel when it filters by magnitude.
         GridMagnitudes,
-        /// The additional time of the grid kernel in any other call with options.
+        /// The additional time of the grid kernel in any other call with options, such as one for the k-th
+        /// key.
         GridKthKey,
         /// Cluster radix, when it reads the keys once or twice.
         Radix,
@@ -82,7 +88,7 @@ enum_with_all! {
         RowAssignment,
         /// The fill that zeroes the counters of a divided launch.
         ZeroFill,
-        /// The auxiliary launch that copies the eligible keys to the workspace.
+        /// The auxiliary launch that copies the keys that may be selected to the workspace.
         CollectKeys,
         /// The auxiliary launch that translates or writes the selected items.
         WriteItems,
@@ -92,6 +98,7 @@ enum_with_all! {
 /// A batch of rows that all have the same length.
 #[derive(Clone, Copy)]
 pub(in crate::plan) struct UniformRows {
+    /// The number of rows.
     pub count: u64,
     /// The number of keys per row.
     pub len: u32,
@@ -106,7 +113,7 @@ impl UniformRows {
     }
 }
 
-/// The work of one block. A field is 0 if it does not apply to the kernel.
+/// The work of one block. Each field is a count, and is 0 if it does not apply to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::plan) struct BlockWork {
     pub threads: f64,
@@ -114,8 +121,8 @@ pub(in crate::plan) struct BlockWork {
     pub cluster_neighbors: f64,
     /// The number of other blocks that work on the same row.
     pub row_peers: f64,
-    /// The slots for keys in registers or shared memory that the block processes, even if a row does not fill
-    /// them.
+    /// The positions for keys in registers or shared memory that the block processes, even if a row is too
+    /// short to fill them.
     pub key_slots: f64,
     /// The keys that the block reads.
     pub keys: f64,
@@ -152,18 +159,26 @@ pub(in crate::plan) struct SmLoad {
 }
 
 impl SmLoad {
+    /// Returns the load for a launch of `blocks` blocks without clusters, if `blocks_per_sm` of them fit on
+    /// an SM.
+    pub(in crate::plan) fn without_clusters(blocks: u64, blocks_per_sm: u32, limits: &DeviceLimits) -> Self {
+        Self::new(blocks, 1, blocks_per_sm, limits)
+    }
+
     /// Returns the load for a launch of `clusters` clusters of `width` blocks, if `blocks_per_sm` blocks fit
     /// on an SM. Without clusters, `width` is 1.
     pub(in crate::plan) fn new(clusters: u64, width: u32, blocks_per_sm: u32, limits: &DeviceLimits) -> Self {
         let clusters_per_wave = |blocks_per_sm| u64::from(limits.concurrent_clusters(width, blocks_per_sm));
         let full_waves = clusters.saturating_sub(1) / clusters_per_wave(blocks_per_sm);
-        // The last wave may be partial. It needs only as many blocks per SM as let all of its clusters run.
-        let last_clusters = clusters - full_waves * clusters_per_wave(blocks_per_sm);
-        let min_last_blocks = (last_clusters * u64::from(width)).div_ceil(limits.sm_count.into()) as u32;
-        let last_blocks = (min_last_blocks.max(1)..blocks_per_sm)
-            .find(|&blocks| clusters_per_wave(blocks) >= last_clusters)
+        // The last wave may be partial. Find the fewest blocks per SM with which all of its clusters run at
+        // once.
+        let last_wave_clusters = clusters - full_waves * clusters_per_wave(blocks_per_sm);
+        let min_last_wave_blocks =
+            (last_wave_clusters * u64::from(width)).div_ceil(limits.sm_count.into()) as u32;
+        let last_wave_blocks = (min_last_wave_blocks.max(1)..blocks_per_sm)
+            .find(|&blocks| clusters_per_wave(blocks) >= last_wave_clusters)
             .unwrap_or(blocks_per_sm);
-        let blocks = full_waves as f64 * f64::from(blocks_per_sm) + f64::from(last_blocks);
+        let blocks = full_waves as f64 * f64::from(blocks_per_sm) + f64::from(last_wave_blocks);
         Self { waves: full_waves as f64 + 1.0, blocks }
     }
 }
@@ -180,8 +195,8 @@ pub struct LaunchWork {
     pub(in crate::plan) keys_per_sm: f64,
     /// The total number of items, divided by the number of SMs.
     pub(in crate::plan) items_per_sm: f64,
-    /// Whether the call is assumed to output keys. The planner does not know the outputs, but most calls want
-    /// keys, except those whose sizes are in device memory.
+    /// Whether the call is assumed to output the keys as well as their indices. The planner does not know the
+    /// outputs. It assumes that a call wants the keys unless its sizes are in device memory.
     pub(in crate::plan) writes_keys: bool,
 }
 
@@ -207,7 +222,8 @@ impl LaunchWork {
         }
     }
 
-    /// Returns the work of a launch whose time is only the `Launch` term of `model`.
+    /// Returns the work of a launch whose time is only the `Launch` term of `model`. `self` provides the
+    /// remaining fields, such as the key width.
     pub(in crate::plan) fn fixed_cost_launch(self, model: Model) -> Self {
         let block = BlockWork { threads: 1.0, ..BlockWork::default() };
         Self {

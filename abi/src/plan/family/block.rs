@@ -1,7 +1,10 @@
 //! Plans the block kernel, which gives each segment of up to 16,384 keys one thread block.
 //!
-//! With few threads per block, many segments share an SM, so that some load while others select. With more
-//! threads, each segment finishes sooner.
+//! It has two families. `Family::Block` has few threads per block, so many segments share an SM, and some
+//! load while others select. `Family::BlockOfMoreThreads` has two to four times as many threads for the same
+//! segment length, so each segment finishes sooner.
+//!
+//! The keys that a block holds in registers are its [*tile*](super::tiles).
 
 use super::tiles::{FittingTile, TileSpec};
 use crate::params::LaunchParams;
@@ -21,8 +24,10 @@ pub(super) fn launch(family: Family, problem: &Problem) -> Option<SelectionLaunc
     Some(SelectionLaunch::new(family, kernel.name, shape, LaunchParams::NONE, tile.capacity()))
 }
 
-const fn block_memory(problem: &Problem, threads: u32, capacity: u32) -> BlockMemory {
-    BlockMemory::new(word_bytes(problem.key_width), threads, capacity / threads)
+/// Returns the shared memory layout of a block of `threads` threads that holds up to `tile_keys` keys.
+const fn block_memory(problem: &Problem, threads: u32, tile_keys: u32) -> BlockMemory {
+    let ordered_key_bytes = word_bytes(problem.key_width);
+    BlockMemory::new(ordered_key_bytes, threads, tile_keys / threads)
 }
 
 pub(super) fn work(
@@ -31,8 +36,8 @@ pub(super) fn work(
     problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    // The bound usually leaves so few candidates that they are ranked without a radix pass. The kernel ranks
-    // up to 256 candidates for up to 128 items, and up to 512 candidates for more items.
+    // Usually so few keys pass the bound that the kernel compares each candidate with all others, and needs
+    // no radix pass. It does so for up to 256 candidates if k is at most 128, and for up to 512 otherwise.
     let model = match rows.items {
         ..=128 => Model::BlockSmallK,
         129..=350 => Model::BlockMediumK,
@@ -52,8 +57,8 @@ pub(super) fn work(
 fn uses_bitonic_sort(launch: &SelectionLaunch, rows: UniformRows, problem: &Problem) -> bool {
     let bucket_sort_capacity =
         block_memory(problem, launch.shape.threads, launch.key_capacity).sorted_capacity();
-    // If half of a row is selected, the items include keys of both signs. Many such 16-bit keys overfill a
-    // few buckets.
+    // If at least half of a row is selected, the items are expected to include keys of both signs. With many
+    // such items of 16 bits, a few buckets of the bucket sort overflow.
     let overfills_buckets = problem.key_width.bytes() == 2 && rows.items > 1024 && 2 * rows.items >= rows.len;
     problem.is_sorted && problem.max_len() > 1024 && (rows.items > bucket_sort_capacity || overfills_buckets)
 }

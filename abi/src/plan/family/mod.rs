@@ -1,17 +1,23 @@
-//! Dispatches to the planning code of each kernel family. A family's module provides these functions:
+//! Dispatches to the planning code of each kernel [`Family`]. A family's module provides these functions:
 //!
 //! | function | result |
 //! | --- | --- |
 //! | `launch` | the launch for a problem, or `None` if the variant does not support the problem |
-//! | `work` | the quantities that the launch's time depends on, and the [`Model`] that applies |
-//! | `cost_bound` (optional) | limits on that work, from which a lower bound on the time is computed |
+//! | `work` | the quantities that the launch's time depends on, and the cost [`Model`] that applies |
+//! | `cost_bound` (optional) | lower bounds on that work, which give a lower bound on the time |
+//!
+//! A [`Problem`] describes a call, and a [`Variant`] is one way to launch a family. A *width* is the number
+//! of blocks per cluster. The [parent module](super) defines the planner's other terms.
+//!
+//! The gather algorithm has two families: `SampledCluster` is planned in [`gather_cluster`], and
+//! `SampledCooperative`, the *grid kernel*, in [`gather_grid`]. [`Family`] explains their names.
 
 mod block;
 mod cluster_radix;
+mod gather_cluster;
+mod gather_grid;
 mod network;
 mod prefill;
-mod sampled_cluster;
-mod sampled_grid;
 mod segment_sort;
 mod serving;
 mod subwarp;
@@ -22,7 +28,7 @@ pub use cluster_radix::plan_cluster_radix;
 pub(super) use serving::split_off_short_rows;
 pub use tiles::{TILES, TileSpec};
 
-use crate::params::{LaunchParams, RowAssignment};
+use crate::params::RowAssignment;
 use crate::plan::cost::{BlockWork, CostBound, Costs, LaunchWork, Model, UniformRows};
 use crate::plan::device::DeviceLimits;
 use crate::plan::launch::SelectionLaunch;
@@ -32,8 +38,9 @@ use crate::plan::variant::{Family, Variant};
 use crate::selector::Backend;
 
 impl Family {
-    /// Returns the family's fastest launch for full rows, among the variants that are eligible when the
-    /// family is forced. Returns `None` if none of them supports the problem.
+    /// Returns the launch to use if a test or a measurement forces this family: its fastest variant, assuming
+    /// that every row has the typical length. Divided launches and late loads are not considered. Returns
+    /// `None` if none of the remaining variants supports the problem.
     pub fn launch_if_forced(self, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
         let rows = UniformRows::new(problem, problem.num_segments, problem.typical_len());
         let launches = Variant::for_family(self)
@@ -44,7 +51,8 @@ impl Family {
 }
 
 impl Variant {
-    /// A quick test that returns false only if the variant has no [launch](Self::launch) for the call.
+    /// Returns false if a quick check shows that the variant has no [launch](Self::launch) for the call. If
+    /// it returns true, planning the launch may still fail.
     pub(super) fn may_support(self, planner: &Planner, call: &Problem) -> bool {
         match self.family {
             family if family.backend() == Backend::Cluster && !planner.capability.cluster_capable() => false,
@@ -52,7 +60,9 @@ impl Variant {
                 call.max_len() <= tiles::MAX_TILE_KEYS
             }
             Family::ClusterRadix => cluster_radix::may_have_width(self.width, &planner.policy, call),
-            Family::Serving(_) | Family::ServingCluster(_) | Family::Prefill(_) => call.supports_item_list(),
+            Family::Serving(_) | Family::ServingCluster(_) | Family::Prefill(_) => {
+                call.is_within_serving_limits()
+            }
             Family::Sort | Family::SampledCluster | Family::SampledCooperative => true,
         }
     }
@@ -66,8 +76,11 @@ impl Variant {
             Family::Warp => warp::launch(problem),
             Family::Block | Family::BlockOfMoreThreads => block::launch(self.family, problem),
             Family::Sort => segment_sort::launch(planner, problem),
-            Family::SampledCluster => sampled_cluster::launch(self.width, planner, problem),
-            Family::SampledCooperative => Some(sampled_grid::launch(self.style, problem, &planner.limits)),
+            Family::SampledCluster => gather_cluster::launch(self.width, planner, problem),
+            Family::SampledCooperative => {
+                // The style says whether the grid kernel first filters the keys, or partitions them at once.
+                Some(gather_grid::launch(self.style, problem, &planner.limits))
+            }
             Family::ClusterRadix => cluster_radix::launch(self, planner, problem),
             Family::Serving(size) | Family::ServingCluster(size) => {
                 serving::launch(self, size, planner, problem)
@@ -88,23 +101,25 @@ pub(super) fn work(
     let mut work = match (launch.family, &launch.serving_plan, &launch.radix_plan) {
         (_, Some(plan), _) => serving::work(launch.shape, plan, rows, problem, limits),
         (_, _, Some(plan)) => cluster_radix::work(plan, &planner.policy, rows, problem, limits),
+        // These three families return early, because `Model::Copy` never applies to them.
         (Family::Network, ..) => return network::work(launch, rows, problem, limits),
         (Family::Sort, ..) => return segment_sort::work(launch, rows, problem, limits),
         (Family::Subwarp, ..) => return subwarp::work(launch, rows, problem, limits),
         (Family::Warp, ..) => warp::work(launch, rows, problem, limits),
-        (Family::SampledCluster, ..) => sampled_cluster::work(launch, rows, problem, limits),
-        (Family::SampledCooperative, ..) => sampled_grid::work(launch, rows, problem, limits),
+        (Family::SampledCluster, ..) => gather_cluster::work(launch, rows, problem, limits),
+        (Family::SampledCooperative, ..) => gather_grid::work(launch, rows, problem, limits),
         (Family::Prefill(size), ..) => prefill::work(size, launch, rows, problem, limits),
         _ => block::work(launch, rows, problem, limits),
     };
     if is_copy_only(launch.family, rows, problem) {
-        let LaunchParams { members, .. } = launch.params;
+        let blocks_per_row = launch.params.members;
         let BlockWork { threads, cluster_neighbors, keys, .. } = work.block;
         work.model = Model::Copy;
         work.block = BlockWork {
             threads,
             cluster_neighbors,
-            row_peers: (members - 1).into(),
+            row_peers: (blocks_per_row - 1).into(),
+            // Every key that the block reads is an item.
             items: keys,
             ..BlockWork::default()
         };
@@ -112,8 +127,9 @@ pub(super) fn work(
     work
 }
 
-/// Returns limits on a variant's [`work`] without planning its launch. Returns `None` if no limits are known,
-/// as for the families that support only short rows. Such a variant's selection time has a lower bound of 0.
+/// Returns lower bounds on a variant's [`work`] without planning its launch. Returns `None` if none are
+/// known, as for the families that support only short rows. The caller then uses 0 as the lower bound on the
+/// selection kernel's time.
 pub(super) fn cost_bound(
     variant: Variant,
     rows: UniformRows,
@@ -122,9 +138,9 @@ pub(super) fn cost_bound(
 ) -> Option<CostBound> {
     match variant.family {
         family if is_copy_only(family, rows, problem) => None,
-        Family::SampledCluster => Some(sampled_cluster::cost_bound(variant.width, rows)),
+        Family::SampledCluster => Some(gather_cluster::cost_bound(variant.width, rows)),
         Family::SampledCooperative => {
-            Some(sampled_grid::cost_bound(variant.style, rows, problem, &planner.limits))
+            Some(gather_grid::cost_bound(variant.style, rows, problem, &planner.limits))
         }
         Family::ClusterRadix => {
             Some(cluster_radix::cost_bound(variant.width, &planner.policy, rows, problem))
@@ -136,8 +152,9 @@ pub(super) fn cost_bound(
     }
 }
 
-/// Returns whether the family's kernel only copies `rows`, because all keys are selected. The gather kernels
-/// have no such shortcut: they run all of their steps, with every key as a candidate.
+/// Returns whether the family's kernel only copies `rows`, because all keys are selected, and no key is
+/// excluded by an option. The two gather families have no such shortcut: they run all of their steps, with
+/// every key as a candidate.
 const fn is_copy_only(family: Family, rows: UniformRows, problem: &Problem) -> bool {
     let has_shortcut = !matches!(family, Family::SampledCluster | Family::SampledCooperative);
     has_shortcut && rows.items == rows.len && !problem.is_sorted && !problem.has_absent_keys
@@ -157,11 +174,14 @@ pub(super) fn optional_step_work(
     if launch.family != Family::SampledCooperative || !problem.has_options {
         return None;
     }
-    // The grid kernel's form with options lacks the shortcut that selects from the candidates in a single
-    // pass, and it may have to find the k-th key. A partition never takes that shortcut, so selecting by
-    // magnitude costs it no more than finding the k-th key does.
-    let work = sampled_grid::work(launch, rows, problem, limits);
-    let loses_single_pass = problem.has_only_order_options && work.model != Model::GridPartition;
+    // The grid kernel supports two kinds of options: selection by magnitude, and outputs about the k-th key.
+    // Its form with options lacks the shortcut that selects from the candidates in a single pass, and
+    // `GridMagnitudes` is the cost of that loss. A partition never takes the shortcut, so it is charged
+    // `GridKthKey` for either option.
+    let work = gather_grid::work(launch, rows, problem, limits);
+    // Selection by magnitude is the only option that both the grid kernel and the network kernel support.
+    let has_only_magnitude_option = problem.has_only_network_options;
+    let loses_single_pass = has_only_magnitude_option && work.model != Model::GridPartition;
     Some(LaunchWork {
         model: if loses_single_pass { Model::GridMagnitudes } else { Model::GridKthKey },
         ..work

@@ -1,4 +1,6 @@
 //! Plans the network kernel, which fully sorts rows of up to 256 keys and so supports any k.
+//!
+//! A *slot* is a position for one key in the sorting network. Each row takes a power-of-two number of slots.
 
 use crate::key_order::KeyWidth;
 use crate::params::LaunchParams;
@@ -42,10 +44,13 @@ pub(super) fn work(
     let position_bits = row_slots.ilog2();
     let block_rows = rows.count.min(rows_per_block(row_slots).into()) as u32;
     let block_slots = NetworkPolicy::WARPS_PER_BLOCK * NetworkPolicy::SLOTS_PER_WARP;
-    // Output in index order takes one more sort.
+    // A call that selects all keys without ordering them by key needs no sort. Otherwise there is one sort,
+    // and another if the output is in index order.
     let sorts = if problem.is_copy_only() { 0 } else { 1 + u32::from(problem.is_sorted_by_index) };
-    let row_probability = if sorts > 0 { second_sort_probability(rows, position_bits, problem) } else { 0.0 };
-    let probability_for_any = |row_count: u64| (row_probability * row_count as f64).min(1.0);
+    let second_sort_chance =
+        if sorts > 0 { second_sort_probability(rows, position_bits, problem) } else { 0.0 };
+    // Approximates the probability that at least one of `row_count` rows needs the second sort.
+    let probability_for_any = |row_count: u64| (second_sort_chance * row_count as f64).min(1.0);
     let rows_per_warp = NetworkPolicy::SLOTS_PER_WARP / row_slots;
     let expected_sorts = f64::from(sorts) + probability_for_any(rows_per_warp.into());
     let block = BlockWork {
@@ -54,12 +59,12 @@ pub(super) fn work(
         keys: (block_rows * rows.len).into(),
         items: (block_rows * rows.items).into(),
         comparisons: expected_sorts * f64::from(bitonic_comparisons(block_slots, position_bits)),
-        // This kernel has no candidates. The field stands for the delay to the whole launch if any one warp
-        // has to sort a second time.
+        // This kernel has no candidates, so its model reuses the field for another quantity: the expected
+        // delay to the whole launch if any warp has to sort a second time.
         candidates: probability_for_any(rows.count) * f64::from(block_slots * position_bits),
         ..BlockWork::default()
     };
-    let load = SmLoad::new(launch.shape.blocks.into(), 1, MAX_BLOCKS_PER_SM, limits);
+    let load = SmLoad::without_clusters(launch.shape.blocks.into(), MAX_BLOCKS_PER_SM, limits);
     LaunchWork::new(Model::Network, block, load, rows, problem, limits)
 }
 
@@ -67,7 +72,7 @@ pub(super) fn work(
 /// bits of a 32-bit key with the key's position, and must sort again if that makes different keys equal.
 /// Integers are usually small and differ only in their low bits, so they nearly always need the second sort.
 ///
-/// The result may exceed 1.
+/// The result approximates the expected number of such collisions, so it may exceed 1.
 fn second_sort_probability(rows: UniformRows, position_bits: u32, problem: &Problem) -> f64 {
     /// The approximate number of distinct floats in the range of a typical row's keys.
     const FLOATS_IN_KEY_RANGE: f64 = (1 << 24) as f64;

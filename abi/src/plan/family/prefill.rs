@@ -24,20 +24,20 @@ impl PrefillBlockSize {
     /// All block sizes, in ascending order.
     pub const ALL: [Self; 4] = [Self::T32, Self::T64, Self::T128, Self::T256];
 
-    const fn block_shape(self, width: KeyWidth) -> PrefillBlockShape {
+    const fn block_shape(self, key_width: KeyWidth) -> PrefillBlockShape {
         // Unpacking a vector of 16-bit keys takes more registers.
-        let is_narrow = matches!(width, KeyWidth::W16);
+        let has_16_bit_keys = matches!(key_width, KeyWidth::W16);
         match self {
             Self::T32 => PrefillBlockShape { threads: 32, vectors_in_flight: 8, max_blocks_per_sm: 32 },
             Self::T64 => PrefillBlockShape {
                 threads: 64,
                 vectors_in_flight: 4,
-                max_blocks_per_sm: if is_narrow { 18 } else { 20 },
+                max_blocks_per_sm: if has_16_bit_keys { 18 } else { 20 },
             },
             Self::T128 => PrefillBlockShape {
                 threads: 128,
                 vectors_in_flight: 4,
-                max_blocks_per_sm: if is_narrow { 9 } else { 10 },
+                max_blocks_per_sm: if has_16_bit_keys { 9 } else { 10 },
             },
             Self::T256 => PrefillBlockShape { threads: 256, vectors_in_flight: 8, max_blocks_per_sm: 4 },
         }
@@ -58,7 +58,8 @@ pub(super) fn launch(
     planner: &Planner,
     problem: &Problem,
 ) -> Option<SelectionLaunch> {
-    let is_supported = problem.supports_prefill && !problem.is_sorted && problem.supports_item_list();
+    // The kernel cannot sort by key, and has the same limits on the key width and k as the serving kernel.
+    let is_supported = problem.supports_prefill && !problem.is_sorted && problem.is_within_serving_limits();
     if !is_supported || problem.max_len() > PrefillMemory::MAX_LEN {
         return None;
     }
@@ -67,7 +68,7 @@ pub(super) fn launch(
     if memory.bytes > planner.limits.smem_per_block_optin_bytes {
         return None;
     }
-    let shape = LaunchShape::new(problem.grid_blocks(1)?, block.threads, memory.bytes);
+    let shape = LaunchShape::new(problem.blocks_at_cluster_width(1)?, block.threads, memory.bytes);
     let launch = SelectionLaunch::new(
         Family::Prefill(size),
         size.kernel(problem),
@@ -91,8 +92,8 @@ pub(super) fn work(
         threads: threads.into(),
         key_slots: rows.len.into(),
         keys: rows.len.into(),
-        // To output the selected keys, the kernel reads them a second time. As in `LaunchWork::writes_keys`,
-        // a call is assumed to output keys if its sizes are known.
+        // To output the selected keys, the kernel reads them a second time. The planner does not know whether
+        // a call outputs keys, and assumes that it does if the host knows its sizes.
         reread_keys: if problem.are_sizes_known { rows.items.into() } else { 0.0 },
         bytes_in_flight: (VECTOR_BYTES * vectors_in_flight * threads).into(),
         items: rows.items.into(),
@@ -105,5 +106,6 @@ pub(super) fn work(
         PrefillBlockSize::T256 => Model::Prefill256,
     };
     let blocks_per_sm = limits.resident_blocks(max_blocks_per_sm, launch.shape.shared_bytes);
-    LaunchWork::new(model, block, SmLoad::new(rows.count, 1, blocks_per_sm, limits), rows, problem, limits)
+    let load = SmLoad::without_clusters(rows.count, blocks_per_sm, limits);
+    LaunchWork::new(model, block, load, rows, problem, limits)
 }

@@ -10,7 +10,7 @@ use crate::plan::variant::Family;
 
 pub(super) fn launch(planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
     // Reject calls with more segments than a grid has blocks.
-    problem.grid_blocks(1)?;
+    problem.blocks_at_cluster_width(1)?;
     let BlockSortShape { shape, capacity } =
         BlockSortShape::new(problem, &planner.limits, problem.max_len())?;
     let kernel = kernel_for!(problem.key_width, "sort_block", "_segment");

@@ -1,5 +1,5 @@
-//! Plans the subwarp kernel, which gives each warp several segments. It selects up to 8 of up to 256 adjacent
-//! keys.
+//! Plans the subwarp kernel, which gives each warp several segments. It supports contiguous segments of up to
+//! 256 keys, and k up to 8. The keys of one segment are held in registers as a [*tile*](super::tiles).
 
 use super::tiles::{FittingTile, TileSpec};
 use crate::params::LaunchParams;
@@ -14,8 +14,8 @@ pub(super) fn launch(problem: &Problem) -> Option<SelectionLaunch> {
     if problem.load_method != LoadMethod::Bulk || problem.max_items() > SubwarpPolicy::MAX_K {
         return None;
     }
-    // There is no tile for 64-bit keys, because their sorting network would take three times as many
-    // instructions.
+    // This returns `None` for 64-bit keys. The kernel is not compiled for them, because sorting them would
+    // take three times as many instructions.
     let FittingTile { tile, kernel } =
         TileSpec::smallest_fitting(Family::Subwarp, problem, problem.max_segment_size)?;
     let segments_per_block = SubwarpPolicy::THREADS / tile.threads;

@@ -1,5 +1,6 @@
-//! The planner's view of the table of tiles in `with_tiles!`. A *tile* is the keys of a segment that a
-//! subwarp, a warp or a block holds in registers. Each tile size has its own kernels.
+//! The tile sizes that the planner can choose from. A *tile* is the keys of a segment that a subwarp, a warp
+//! or a block holds in registers. Each tile size has its own kernels, which the macro `with_tiles!` in
+//! `abi/src/tiles.rs` lists.
 
 use crate::plan::cost::{BlockWork, LaunchWork, Model, SmLoad, UniformRows};
 use crate::plan::device::DeviceLimits;
@@ -24,6 +25,7 @@ pub struct TileSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TileKernel {
     key_bits: u32,
+    /// Whether this is the form of the kernel that supports options.
     has_options: bool,
     pub(super) name: KernelName,
     /// The number of blocks that fit in the registers of an SM.
@@ -48,7 +50,7 @@ macro_rules! tile_kernel {
     };
 }
 
-/// Defines [`TILES`] from the table that `with_tiles!` passes in.
+/// Defines [`TILES`] from the table that `with_tiles!` passes in. That macro documents the table's format.
 macro_rules! tiles {
     ([$(
         $family:ident $target:ident $module:literal $suffix:literal,
@@ -74,14 +76,14 @@ macro_rules! tiles {
 
 crate::with_tiles!(tiles! {});
 
-// The device build has no planner, so the selector states the size of the largest block tile itself. This
-// assertion keeps the two in step.
+// `BASELINE_MAX_SEGMENT_SIZE` must equal the capacity of the largest block tile. It cannot be derived from
+// `TILES`, because the device build has no planner.
 const _: () = {
-    let mut last = TILES.len() - 1;
-    while !matches!(TILES[last].family, Family::Block) {
-        last -= 1;
+    let mut largest_block_tile = TILES.len() - 1;
+    while !matches!(TILES[largest_block_tile].family, Family::Block) {
+        largest_block_tile -= 1;
     }
-    assert!(TILES[last].capacity() as u64 == crate::selector::BASELINE_MAX_SEGMENT_SIZE);
+    assert!(TILES[largest_block_tile].capacity() as u64 == crate::selector::BASELINE_MAX_SEGMENT_SIZE);
 };
 
 /// The capacity of the largest tile, which is the last one in the table.
@@ -129,10 +131,12 @@ impl TileSpec {
             ..BlockWork::default()
         };
         let blocks_per_sm = limits.resident_blocks(kernel.max_blocks_per_sm, shape.shared_bytes);
-        let load = SmLoad::new(rows.count.div_ceil(rows_per_block.into()), 1, blocks_per_sm, limits);
+        let blocks = rows.count.div_ceil(rows_per_block.into());
+        let load = SmLoad::without_clusters(blocks, blocks_per_sm, limits);
         LaunchWork::new(model, block, load, rows, problem, limits)
     }
 
+    /// Returns this tile's kernel for the problem's key width and options, if it has one.
     fn kernel(&self, problem: &Problem) -> Option<TileKernel> {
         let key_bits = problem.key_width.bits();
         let mut kernels = self.kernels.iter().copied();

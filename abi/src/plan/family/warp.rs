@@ -1,4 +1,5 @@
-//! Plans the warp kernel, which gives each segment of up to 1,024 keys one warp.
+//! Plans the warp kernel, which gives each segment of up to 1,024 keys one warp. The keys that a warp holds
+//! in registers are its [*tile*](super::tiles).
 
 use super::tiles::{FittingTile, TileSpec};
 use crate::key_order::KeyWidth;
@@ -39,14 +40,15 @@ pub(super) fn work(
     problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    // For 64-bit keys, the kernel finds its bound by bisection. If a row is shorter than a warp, the lanes
-    // without a key stretch the bisection's range to all integers, and the bound is useless. The exception is
-    // a row that is so close to k keys that the bisection stops at once.
-    let has_wide_integers = problem.key_width == KeyWidth::W64 && !problem.has_float_keys;
+    // For 64-bit keys, the kernel finds its bound by bisecting the range of the keys. If a row of integers
+    // has fewer keys than the warp has lanes, the lanes without a key widen that range to all integers, and
+    // the bound is useless. That does not matter if the row has at most k + `bisection_slack` keys, because
+    // the bisection then stops at once.
+    let has_64_bit_integers = problem.key_width == KeyWidth::W64 && !problem.has_float_keys;
     let bisection_slack = rows.items / 8 + 2;
-    let lacks_bound = has_wide_integers && (rows.items + bisection_slack + 1..LANES).contains(&rows.len);
-    // The kernel has different methods to find a bound for up to 16, 32 and 128 items, and uses no bound for
-    // more.
+    let lacks_bound = has_64_bit_integers && (rows.items + bisection_slack + 1..LANES).contains(&rows.len);
+    // The kernel finds its bound in different ways for up to 16, 32 and 128 items. For more than 128 items,
+    // it uses no bound.
     let model = match rows.items {
         129.. => Model::WarpLargeK,
         2.. if lacks_bound => Model::WarpLargeK,
@@ -58,20 +60,23 @@ pub(super) fn work(
     };
     let mut work = TileSpec::work(model, launch, rows, problem, limits);
     let block = &mut work.block;
-    // Each candidate is compared with all others.
+    // Each row has about k candidates, and each of them is compared with all others.
     block.comparisons = block.items * f64::from(rows.items);
-    // Keys of up to 16 bits often tie with the bound, and all of these ties become candidates.
+    // Keys of up to 16 bits often tie with the bound, and all of these ties become candidates. The model
+    // assumes that their cost is proportional to the comparisons.
     block.candidates = if problem.key_width.bytes() <= 2 { block.comparisons } else { 0.0 };
-    // If some keys are excluded, the kernel examines the selected items a second time.
+    // If an option excludes some keys, the kernel examines the selected items a second time.
     block.reread_keys = if problem.has_absent_keys { block.items } else { 0.0 };
     work
 }
 
 /// Returns the bytes of shared memory that one warp needs.
 fn shared_bytes(problem: &Problem, tile: TileSpec) -> u32 {
-    let memory = WarpMemory::new(word_bytes(problem.key_width), tile.keys_per_thread);
+    let ordered_key_bytes = word_bytes(problem.key_width);
+    let memory = WarpMemory::new(ordered_key_bytes, tile.keys_per_thread);
     let items = problem.max_items().min(tile.capacity());
     if problem.has_options {
+        // The form with options also needs a list of the selected indices, which take 4 bytes each.
         memory.list_offset() + (4 * items).next_multiple_of(16)
     } else {
         memory.bytes(items, problem.is_sorted)

@@ -48,11 +48,21 @@ pub struct FamilyDescription {
     pub name: &'static str,
     /// The backend that a plan reports.
     pub backend: Backend,
-    /// Which threads work on a segment, in the words that a plan prints.
+    /// Which threads work on a segment, as a phrase for the printed plan, such as "a warp per row".
     pub worker: &'static str,
 }
 
 /// A set of selection kernels that differ only in their key width, or in how many keys they hold.
+///
+/// Most families are named after their algorithm in `docs/design.md`. The others match the names in saved
+/// tuning tables, which cannot change:
+///
+/// | family | algorithm |
+/// | --- | --- |
+/// | `SampledCluster` | gather, with a cluster. "Sampled" refers to the key sample that gives the bound |
+/// | `SampledCooperative` | gather, with a grid. Its blocks cooperate, but it is not a CUDA cooperative launch |
+/// | `BlockOfMoreThreads` | block, with more threads than `Block` |
+/// | `Sort` | the interpolation sort, used to select |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Family {
     /// Each warp fully sorts several short rows with a sorting network.
@@ -63,7 +73,7 @@ pub enum Family {
     Warp,
     /// One block with few threads holds each segment in registers.
     Block,
-    /// Like `Block`, but with more threads per block, which is faster if there are few segments.
+    /// Like `Block`, but with two to four times as many threads, which is faster if there are few segments.
     BlockOfMoreThreads,
     /// One block sorts all keys of each segment.
     Sort,
@@ -77,7 +87,7 @@ pub enum Family {
     ClusterRadix,
     /// The serving kernel, with blocks of this size and no clusters.
     Serving(ServingBlockSize),
-    /// The serving kernel, with a cluster of such blocks for each segment.
+    /// The serving kernel, with blocks of this size and a cluster for each segment.
     ServingCluster(ServingBlockSize),
     /// The prefill kernel, with a block of this size for each segment.
     Prefill(PrefillBlockSize),
@@ -117,7 +127,8 @@ impl Family {
         matches!(self, Self::Prefill(_))
     }
 
-    /// Returns whether the family has kernels that apply general options, such as masks or index translation.
+    /// Returns whether the family has kernels that apply options such as masks or index translation. The
+    /// network and grid kernels do not count, because they support only a few other options.
     pub const fn has_options_form(self) -> bool {
         matches!(self, Self::Warp) || self.is_serving() || self.is_prefill()
     }
@@ -131,7 +142,7 @@ impl Family {
         }
     }
 
-    /// Returns the cluster widths of the family's variants.
+    /// Returns the cluster widths of the family's variants. A family without clusters has the width 1.
     pub(super) const fn widths(self) -> &'static [u32] {
         match self {
             Self::SampledCluster => &[1, 2, 4, 8],

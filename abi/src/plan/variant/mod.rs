@@ -25,12 +25,12 @@ pub struct Variant {
 /// Distinguishes the launches of a family that have the same cluster width.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LaunchStyle {
-    /// The style that every family has.
+    /// The family's ordinary launch. Every family has this style.
     Default,
     /// Each cluster radix block uses at most half of an SM's shared memory, so that two blocks fit on an SM.
     HalfSharedMemory,
-    /// The serving kernel loads no key before it knows the length of the row. The estimate is the same as for
-    /// the default style, so only a tuner chooses this style.
+    /// The serving kernel loads no key before it knows the length of the row. The cost model cannot tell this
+    /// style from the default, so only the tuner, which times both, chooses it.
     LateLoads,
     /// The serving kernel runs one wave of blocks, which divide the rows among themselves by length. It needs
     /// a workspace.
@@ -105,8 +105,9 @@ impl Variant {
         Self::all().take(PLAIN_VARIANT_COUNT).filter(move |variant| variant.family == family)
     }
 
-    /// Returns whether this variant may be chosen when `family` is forced. Divided launches and late loads
-    /// are excluded, so that a test always gets an undivided launch in the `ServingMode` that it has set.
+    /// Returns whether this variant may be chosen when a test forces `family`. Divided launches and late
+    /// loads are excluded. The test expects an undivided launch in the [`ServingMode`](super::ServingMode)
+    /// that it has set, and late loads would override that mode.
     pub(super) fn is_eligible_when_forcing(self, family: Family) -> bool {
         self.family == family && !matches!(self.style, LaunchStyle::Divided | LaunchStyle::LateLoads)
     }
@@ -140,7 +141,7 @@ mod tests {
     use std::string::ToString;
 
     #[test]
-    fn only_a_whole_name_finds_a_variant() {
+    fn from_name_accepts_only_exact_names() {
         assert!(Variant::all().all(|variant| Variant::from_name(&variant.to_string()) == Some(variant)));
         for name in
             ["", "cluster-radix", "cluster-radix-w", "warp-", "warp-around-around", "serving-t256-divided"]

@@ -4,10 +4,10 @@ use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::policy::SampledClusterPolicy;
 
 /// The byte offsets of the candidate lists in shared memory. The leader, which is the cluster's first block,
-/// has one *row* of candidates for each block of the cluster.
+/// has one list for each block of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterLists {
-    /// Offset of the rows' headers; a multiple of 16.
+    /// Offset of the lists' headers; a multiple of 16. A header holds its list's length and bound.
     pub headers: u32,
     /// Offset of the candidates; a multiple of 16.
     pub candidates: u32,
@@ -18,26 +18,36 @@ pub struct ClusterLists {
 }
 
 impl ClusterLists {
-    /// Number of 8-byte words in the header of a row.
+    /// Number of 8-byte words in the header of a list.
     pub const HEADER_WORDS: u32 = 2;
 
-    /// Returns the layout for `rows` rows of `row_len` candidates. The lists follow the memory that a block
-    /// needs to select up to `selected` items.
+    /// Returns the layout for `list_count` lists of up to `list_capacity` candidates each. The lists follow
+    /// the memory that a block needs to select up to `selected` items.
     #[must_use]
     #[inline(always)]
-    pub const fn for_policy(policy: SampledClusterPolicy, rows: u32, row_len: u32, selected: u32) -> Self {
-        let SampledClusterPolicy { threads, word_bytes } = policy;
-        let selection = SampledClusterPolicy::selection_memory(threads, word_bytes, selected);
-        Self::at_offset(selection.bytes.next_multiple_of(16), word_bytes, rows, row_len)
+    pub const fn for_policy(
+        policy: SampledClusterPolicy,
+        list_count: u32,
+        list_capacity: u32,
+        selected: u32,
+    ) -> Self {
+        let SampledClusterPolicy { threads, ordered_key_bytes } = policy;
+        let selection = SampledClusterPolicy::selection_memory(threads, ordered_key_bytes, selected);
+        Self::at_offset(selection.bytes.next_multiple_of(16), ordered_key_bytes, list_count, list_capacity)
     }
 
-    /// Returns the layout for `rows` rows of `row_len` candidates, starting at the byte offset `headers`,
-    /// which must be a multiple of 16.
+    /// Returns the layout for `list_count` lists of up to `list_capacity` candidates each, starting at the
+    /// byte offset `headers`, which must be a multiple of 16.
     #[inline(always)]
-    pub const fn at_offset(headers: u32, word_bytes: u32, rows: u32, row_len: u32) -> Self {
+    pub const fn at_offset(
+        headers: u32,
+        ordered_key_bytes: u32,
+        list_count: u32,
+        list_capacity: u32,
+    ) -> Self {
         let candidates = headers + 8 * Self::HEADER_WORDS * MAX_CLUSTER_WIDTH;
-        let indices = candidates + 8 * rows * row_len;
-        let bytes = indices + if word_bytes > 4 { 4 * rows * row_len } else { 0 };
+        let indices = candidates + 8 * list_count * list_capacity;
+        let bytes = indices + if ordered_key_bytes > 4 { 4 * list_count * list_capacity } else { 0 };
         Self { headers, candidates, indices, bytes }
     }
 }
@@ -48,17 +58,17 @@ mod tests {
     use crate::key_order::KeyWidth;
 
     #[test]
-    fn areas_are_aligned_and_apart() {
-        for width in KeyWidth::ALL {
-            let filter = SampledClusterPolicy::for_key_width(width);
-            for (rows, selected) in [(1, 1), (8, 64), (16, 2048)] {
-                let row_len = 2 * selected;
+    fn regions_are_aligned_and_disjoint() {
+        for key_width in KeyWidth::ALL {
+            let policy = SampledClusterPolicy::for_key_width(key_width);
+            for (list_count, selected) in [(1, 1), (8, 64), (16, 2048)] {
+                let list_capacity = 2 * selected;
                 let ClusterLists { headers, candidates, indices, bytes } =
-                    ClusterLists::for_policy(filter, rows, row_len, selected);
+                    ClusterLists::for_policy(policy, list_count, list_capacity, selected);
                 assert!(headers.is_multiple_of(16) && candidates.is_multiple_of(16));
                 assert!(headers >= 8192);
                 assert!(candidates >= headers + 8 * ClusterLists::HEADER_WORDS * 16);
-                assert!(indices >= candidates + 8 * rows * row_len && bytes >= indices);
+                assert!(indices >= candidates + 8 * list_count * list_capacity && bytes >= indices);
             }
         }
     }

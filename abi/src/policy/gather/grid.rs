@@ -1,5 +1,6 @@
-//! The policy of the grid kernel, `sampled_cooperative`: the layouts of its shared memory and its workspace,
-//! and the statistics of the bound that it estimates from a sample of the keys.
+//! The policy of the grid kernel, which is the gather algorithm without clusters. This file has the layouts
+//! of its shared memory and its workspace, and the statistics of the bound that it estimates from a key
+//! sample.
 
 use crate::arith;
 use crate::policy::tunables::GRID_THREADS;
@@ -21,11 +22,11 @@ impl GridPolicy {
     /// Maximum number of selected items that a block lists in shared memory before it writes them.
     pub const MAX_LIST_ITEMS: u32 = 4096;
 
-    /// Maximum length of a run of adjacent keys in a block's sample.
+    /// Maximum number of keys in a *run*. A block's sample consists of runs of adjacent keys.
     pub const MAX_SAMPLE_RUN: u32 = 32;
 
-    /// Returns the number of 16-byte vectors that each thread samples, for keys of `key_bytes` bytes. It is
-    /// the number that holds 16 keys, but at most four.
+    /// Returns the number of 16-byte vectors that each thread samples, for keys of `key_bytes` bytes. A
+    /// thread samples 16 keys, or 8 if the keys have 8 bytes.
     #[must_use]
     pub const fn sample_vectors_per_thread(key_bytes: u32) -> u32 {
         if key_bytes < 4 { key_bytes } else { 4 }
@@ -43,8 +44,8 @@ impl GridPolicy {
             return MIN_CAPACITY;
         }
         let max_sampled = self.threads * Self::sample_vectors_per_thread(key_bytes) * (16 / key_bytes);
-        // The sample is a power-of-two number of whole vectors. For a short segment, it has at least a
-        // quarter of the keys.
+        // The sample consists of whole vectors, and their number is a power of two. For a short segment, the
+        // sample has at least a quarter of the keys.
         let sampled = if len / 2 >= max_sampled { max_sampled } else { len.next_power_of_two() / 4 };
         let max_candidates = max_keys_within_rank(sample_rank(k, len, sampled), len, sampled);
         arith::max(arith::min(max_candidates, len as u64), MIN_CAPACITY as u64) as u32
@@ -85,12 +86,12 @@ impl GridMemory {
     pub const BROADCAST_WORDS: u32 = 4;
 
     /// Returns the layout for a block that buffers up to `candidate_capacity` candidates, and lists or sorts
-    /// up to `list_capacity` selected items. The ordered keys have `word_bytes` bytes (4 or 8).
+    /// up to `list_capacity` selected items. The ordered keys have `ordered_key_bytes` bytes (4 or 8).
     #[must_use]
     #[inline(always)]
     pub const fn new(
         policy: GridPolicy,
-        word_bytes: u32,
+        ordered_key_bytes: u32,
         candidate_capacity: u32,
         list_capacity: u32,
     ) -> Self {
@@ -98,13 +99,14 @@ impl GridMemory {
         let scratch = 4 * Self::BROADCAST_WORDS;
         // The scratch memory holds either the minimum and maximum of each warp, or one sum per warp plus
         // three words.
-        let histogram = (scratch + 2 * warps * word_bytes + 16).next_multiple_of(16);
+        let histogram = (scratch + 2 * warps * ordered_key_bytes + 16).next_multiple_of(16);
         let candidates = (histogram + 4 * policy.buckets).next_multiple_of(16);
         let indices = candidates + 8 * candidate_capacity;
-        let end = indices + if word_bytes > 4 { 4 * candidate_capacity } else { 0 };
+        let end = indices + if ordered_key_bytes > 4 { 4 * candidate_capacity } else { 0 };
         let list_or_sort = end.next_multiple_of(16);
-        let sort_bytes = BucketSortLayout::new(policy.sort_policy(), word_bytes, list_capacity).bytes;
-        let list_bytes = SelectMemory::list_bytes(word_bytes, 4, list_capacity);
+        let sort_bytes = BucketSortLayout::new(policy.sort_policy(), ordered_key_bytes, list_capacity).bytes;
+        // An index takes 4 bytes.
+        let list_bytes = SelectMemory::list_bytes(ordered_key_bytes, 4, list_capacity);
         let bytes = if list_capacity > 0 {
             list_or_sort + if sort_bytes > list_bytes { sort_bytes } else { list_bytes }
         } else {
@@ -125,8 +127,8 @@ impl GridMemory {
 /// group of a single block needs no workspace.
 ///
 /// The workspace starts with one *exchange region* per group, which must be zero when the kernel starts. An
-/// exchange region holds the roll call's word, the barrier's arrival counter, and three *areas*, each with a
-/// few counters and a histogram. The group moves on to the next area at every barrier.
+/// exchange region holds the state of the roll call, the barrier's arrival counter, and three *areas*, each
+/// with a few counters and a histogram. The group moves on to the next area at every barrier.
 ///
 /// After the exchange regions, each group has two candidate buffers, and switches between them at every
 /// barrier.
@@ -162,22 +164,23 @@ impl GridWorkspace {
         Self::COUNTER_WORDS + Self::AREA_COUNT * Self::area_words(buckets)
     }
 
-    /// Returns the layout for `groups` groups of `members` blocks each. Each buffer holds `candidates`
-    /// candidates, which consist of an ordered key of `word_bytes` bytes and a 4-byte index.
+    /// Returns the layout for `groups` groups of `blocks_per_group` blocks. Each buffer holds
+    /// `candidate_capacity` candidates, which consist of an ordered key and a 4-byte index.
     #[must_use]
     pub const fn new(
         policy: GridPolicy,
-        word_bytes: u32,
+        ordered_key_bytes: u32,
         groups: u32,
-        members: u32,
-        candidates: u32,
+        blocks_per_group: u32,
+        candidate_capacity: u32,
     ) -> Self {
-        if members <= 1 {
+        if blocks_per_group <= 1 {
             return Self { exchange_bytes: 0, buffer_bytes: 0, groups };
         }
         Self {
             exchange_bytes: 4 * Self::exchange_words(policy.buckets) as u64,
-            buffer_bytes: 2 * crate::policy::SortWorkspace::half_bytes(word_bytes, candidates),
+            // A candidate buffer has the same format as one half of a sort's double buffer.
+            buffer_bytes: 2 * crate::policy::SortWorkspace::half_bytes(ordered_key_bytes, candidate_capacity),
             groups,
         }
     }
@@ -213,10 +216,11 @@ pub const fn sample_rank(k: u32, len: u32, sampled: u32) -> u32 {
 /// when `sampled` out of `len` keys are sampled. For keys in random order, it is exceeded in about one in a
 /// million segments.
 const fn max_keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
-    // If the keys are sorted or equal, all keys up to the next run of sampled keys pass the bound.
+    // `random_margin` covers five standard deviations. `run_margin` is for sorted or equal keys, for which
+    // all keys up to the next run of sampled keys pass the bound.
     let (random_margin, run_margin) =
         (5.0 * approx_sqrt(rank as f32) + 8.0, GridPolicy::MAX_SAMPLE_RUN as f32);
-    // The search for the sampled key may stop at a rank that is up to a quarter larger.
+    // The kernel's search for the sampled key may stop at a rank that is up to a quarter larger.
     let max_rank = 1.25 * rank as f32 + if random_margin > run_margin { random_margin } else { run_margin };
     (max_rank * (len as f32 / sampled as f32)) as u64
 }
@@ -233,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roots_are_a_little_too_large() {
+    fn approx_sqrt_errs_only_slightly_upwards() {
         for bits in (0x2000_0000u32..0x5f00_0000).step_by(9_999_991) {
             let value = f32::from_bits(bits);
             let root = approx_sqrt(value);
@@ -241,10 +245,10 @@ mod tests {
         }
     }
 
-    /// The ranks were worked out by hand. If the sample is expected to contain 16, 4, 1 or 0.25 of the best
-    /// keys, the rank is 41, 19, 11 or 7.75.
+    /// In the four cases, the sample is expected to contain 16, 4, 1 and 0.25 of the best keys. The formula
+    /// then gives the ranks 41, 19, 11 and 7.75.
     #[test]
-    fn ranks_of_the_sample() {
+    fn sample_rank_matches_hand_computed_values() {
         for (k, len, sampled, rank) in [
             (1024, 1 << 20, 1 << 14, 41),
             (1024, 1 << 22, 1 << 14, 19),
@@ -260,49 +264,53 @@ mod tests {
     /// The search for rank 100 may stop at rank 125, and the margin adds 50 + 8 ranks. Each rank stands for
     /// 32 keys. The approximate square root can make the 50 up to 6.1 % larger.
     #[test]
-    fn a_rank_leaves_its_part_of_the_keys() {
-        let kept = max_keys_within_rank(100, 1 << 17, 1 << 12);
-        assert!((32 * 183..=32 * 187).contains(&kept), "{kept}");
+    fn max_keys_within_rank_includes_the_margins() {
+        let max_keys = max_keys_within_rank(100, 1 << 17, 1 << 12);
+        assert!((32 * 183..=32 * 187).contains(&max_keys), "{max_keys}");
         assert_eq!(max_keys_within_rank(0, 100, 100), 32);
     }
 
-    /// The kernels and the host would both adapt to a changed layout. The sizes are pinned anyway, because
-    /// any extra memory reduces the capacity for candidates.
+    /// A changed layout would still be correct, because the kernels and the host share it. The offsets are
+    /// recorded because any extra memory reduces the capacity for candidates.
     #[test]
-    fn layouts_are_as_small_as_they_were() {
+    fn layouts_match_recorded_offsets() {
         let policy = GridPolicy::DEFAULT;
-        for (word, sorted, expected) in [
+        for (ordered_key_bytes, list_capacity, expected) in [
             (4, 0, [16, 288, 8480, 9280, 9280, 9280]),
             (8, 0, [16, 544, 8736, 9536, 9936, 9936]),
             (4, 1, [16, 288, 8480, 9280, 9280, 9280 + 8 * (1 + 128)]),
         ] {
             let GridMemory { scratch, histogram, candidates, indices, list_or_sort, bytes } =
-                GridMemory::new(policy, word, 100, sorted);
+                GridMemory::new(policy, ordered_key_bytes, 100, list_capacity);
             assert_eq!(
                 [scratch, histogram, candidates, indices, list_or_sort, bytes],
                 expected,
-                "{word} {sorted}"
+                "{ordered_key_bytes} {list_capacity}"
             );
         }
     }
 
     #[test]
-    fn parts_are_aligned_and_apart() {
+    fn regions_are_aligned_and_disjoint() {
         for policy in [
             GridPolicy::DEFAULT,
             GridPolicy { threads: 32, buckets: 16 },
             GridPolicy { threads: 64, buckets: 256 },
         ] {
             let warps = policy.threads / 32;
-            for word in [4, 8] {
+            for ordered_key_bytes in [4, 8] {
                 for candidates in [1, 7, 4096] {
-                    for sorted in [0, 1, 100] {
-                        let memory = GridMemory::new(policy, word, candidates, sorted);
-                        assert!(memory.histogram >= memory.scratch + (2 * warps * word).max(4 * (warps + 3)));
+                    for list_capacity in [0, 1, 100] {
+                        let memory = GridMemory::new(policy, ordered_key_bytes, candidates, list_capacity);
+                        assert!(
+                            memory.histogram
+                                >= memory.scratch + (2 * warps * ordered_key_bytes).max(4 * (warps + 3))
+                        );
                         assert!(memory.candidates >= memory.histogram + 4 * policy.buckets);
                         assert!(memory.indices >= memory.candidates + 8 * candidates);
                         assert!(
-                            memory.list_or_sort >= memory.indices + if word > 4 { 4 * candidates } else { 0 }
+                            memory.list_or_sort
+                                >= memory.indices + if ordered_key_bytes > 4 { 4 * candidates } else { 0 }
                         );
                         assert_eq!((memory.scratch % 16, memory.histogram % 16), (0, 0));
                         assert_eq!(
@@ -311,7 +319,7 @@ mod tests {
                         );
                         assert!(
                             memory.bytes >= memory.indices
-                                && (sorted == 0 || memory.bytes > memory.list_or_sort)
+                                && (list_capacity == 0 || memory.bytes > memory.list_or_sort)
                         );
                     }
                 }
@@ -320,14 +328,16 @@ mod tests {
     }
 
     #[test]
-    fn the_workspace_is_small() {
-        let of = |groups, members| GridWorkspace::new(GridPolicy::DEFAULT, 4, groups, members, 16_384);
-        assert_eq!(of(132, 1).bytes(), 0);
-        let one = of(1, 132);
-        assert_eq!(one.zeroed_bytes(), 4 * (32 + 3 * (32 + 2048)));
-        assert_eq!(one.bytes(), one.zeroed_bytes() + 2 * 8 * 16_384);
-        assert_eq!(of(3, 44).bytes(), 3 * one.bytes());
-        assert_eq!(of(3, 44).zeroed_bytes(), 3 * one.zeroed_bytes());
-        assert_eq!(one.exchange_bytes % 16, 0);
+    fn workspace_is_per_group_and_empty_for_single_blocks() {
+        let workspace = |groups, blocks_per_group| {
+            GridWorkspace::new(GridPolicy::DEFAULT, 4, groups, blocks_per_group, 16_384)
+        };
+        assert_eq!(workspace(132, 1).bytes(), 0);
+        let one_group = workspace(1, 132);
+        assert_eq!(one_group.zeroed_bytes(), 4 * (32 + 3 * (32 + 2048)));
+        assert_eq!(one_group.bytes(), one_group.zeroed_bytes() + 2 * 8 * 16_384);
+        assert_eq!(workspace(3, 44).bytes(), 3 * one_group.bytes());
+        assert_eq!(workspace(3, 44).zeroed_bytes(), 3 * one_group.zeroed_bytes());
+        assert_eq!(one_group.exchange_bytes % 16, 0);
     }
 }

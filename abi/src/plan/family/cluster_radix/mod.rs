@@ -1,7 +1,8 @@
 //! Plans the cluster radix kernels: the width of the clusters, and the shared memory of their blocks.
 //!
-//! A segment is divided into *chunks*, and each block of the cluster owns some of them. A *stage* is a buffer
-//! for one chunk in a block's shared memory.
+//! A segment is divided into *chunks* of a fixed size, and each block of the cluster owns some of them. A
+//! *stage* is a buffer for one chunk in a block's shared memory. The *width* is the number of blocks per
+//! cluster.
 //!
 //! A wide cluster puts more SMs to work on one segment. Narrow clusters let more segments run at once, and
 //! fewer blocks wait for each other. [`plan_cluster_radix`] tries each width in [`CLUSTER_WIDTHS`] with two
@@ -11,8 +12,9 @@
 //!
 //! # The variants
 //!
-//! Widths are powers of two. The slowest block determines the time, and it owns ceil(chunks / width) chunks.
-//! The length of most segments is a power of two, so they gain nothing from 9 to 15 blocks compared with 8.
+//! Widths are powers of two, because the number of chunks usually is one too. The slowest block determines
+//! the time, and it owns ceil(chunks / width) chunks. So a segment of 16 chunks, for example, is no faster
+//! with 9 to 15 blocks than with 8.
 //!
 //! The width is limited to the number of blocks that the longest segment can keep busy, rounded up to a power
 //! of two. For example, five chunks get up to eight blocks, of which three are idle. That is faster than four
@@ -21,13 +23,14 @@
 //! A block gets as much shared memory as its chunks of the longest segment need, up to either all or half of
 //! an SM's shared memory. With half, two blocks share an SM, so that one can load while the other computes.
 //!
-//! A width is dropped if the driver's occupancy query returns 0 for it. Whether a non-portable width can run
-//! depends on which SMs are enabled in a particular GPU.
+//! A width is dropped if the driver's occupancy query returns 0 for it. Whether clusters of more than 8
+//! blocks can run depends on which SMs are enabled in a particular GPU.
 //!
 //! # Without a search
 //!
 //! [`ClusterSizing::Portable`] always uses 8 blocks, each with up to 48 KiB of shared memory. Every GPU with
-//! clusters can launch that, except for a small MIG slice. No widths are compared, and the plan has no waves.
+//! clusters can launch that, except for a small MIG slice. No widths are compared, and the plan does not
+//! report its number of waves.
 //!
 //! [`CLUSTER_WIDTHS`]: crate::plan::CLUSTER_WIDTHS
 
@@ -68,7 +71,7 @@ pub fn plan_cluster_radix(
     search_plan(policy, problem, limits, None, max_active_clusters)
 }
 
-/// Searches all widths and styles, or only those of `only_variant` if it is given.
+/// Searches all widths and both sizes of shared memory, or only those of `only_variant` if it is given.
 fn search_plan(
     policy: &ClusterPolicy,
     problem: &Problem,
@@ -87,7 +90,13 @@ fn search_plan(
     }
 }
 
-/// A quick test that returns false only if the search would skip `width`. The search never uses more blocks
+/// Returns the sizes of a block's chunks and of its other shared memory.
+const fn chunk_geometry(policy: &ClusterPolicy, problem: &Problem) -> TileGeometry {
+    let extra_scratch_bytes = 0;
+    TileGeometry::of(policy, problem.key_width, extra_scratch_bytes)
+}
+
+/// Returns false if a quick check shows that the search would skip `width`. The search never uses more blocks
 /// than the longest segment has chunks, rounded up to a power of two.
 pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, problem: &Problem) -> bool {
     // Two chunks are added because the division rounds down, and a segment may start inside a chunk.
@@ -102,8 +111,9 @@ pub(super) fn launch(variant: Variant, planner: &Planner, problem: &Problem) -> 
         return None;
     }
     let launch = planner.radix_launch(problem, Some(variant)).ok()?;
-    // The plan for short segments and the portable plan have a fixed width, which may not be the variant's.
-    if launch.params.members != variant.width {
+    // The single-block plan and the portable plan ignore the requested width, so the result may not match.
+    let planned_width = launch.params.members;
+    if planned_width != variant.width {
         return None;
     }
     Some(launch)
@@ -157,8 +167,7 @@ impl Planner {
             min_chunks_per_block: policy.min_chunks_per_block,
             ..LaunchParams::NONE
         };
-        let key_capacity =
-            u64::from(plan.stages) * TileGeometry::of(policy, problem.key_width, 0).chunk_keys();
+        let key_capacity = u64::from(plan.stages) * chunk_geometry(policy, problem).chunk_keys();
         let launch = SelectionLaunch::new(Family::ClusterRadix, kernel, shape, params, key_capacity as u32);
         Ok(SelectionLaunch { radix_plan: Some(plan), ..launch })
     }

@@ -1,5 +1,6 @@
 //! The steps of the search for a cluster radix launch.
 
+use super::chunk_geometry;
 use super::work::{ReadPattern, work};
 use crate::MAX_GRID_BLOCKS;
 use crate::arith;
@@ -17,10 +18,11 @@ use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
 pub(super) struct RadixPlanSearch<'a> {
     policy: &'a ClusterPolicy,
     problem: &'a Problem,
+    /// The sizes of a block's chunks and of its other shared memory.
     geometry: TileGeometry,
     /// The maximum dynamic shared memory of a block, in bytes.
     max_smem_bytes: u32,
-    /// The bytes of that shared memory that are needed for sorting. They follow the stages.
+    /// The part of `max_smem_bytes` that is needed for sorting. This memory follows the stages.
     sort_smem_bytes: u32,
     /// The number of stages that fit in the remaining shared memory. It is at least 1.
     max_stages: u32,
@@ -36,10 +38,11 @@ impl<'a> RadixPlanSearch<'a> {
         problem: &'a Problem,
         max_smem_bytes: u32,
     ) -> Result<Self, PlanError> {
-        let geometry = TileGeometry::of(policy, problem.key_width, 0);
+        let geometry = chunk_geometry(policy, problem);
         let sort_smem_bytes = problem.sort_smem_bytes(policy);
-        let stage_bytes = max_smem_bytes.saturating_sub(sort_smem_bytes);
-        let max_stages = smem_block_tile_layout(stage_bytes.into(), geometry)
+        let bytes_without_sort = max_smem_bytes.saturating_sub(sort_smem_bytes);
+        // Count the stages that fit, up to the caller's limit.
+        let max_stages = smem_block_tile_layout(bytes_without_sort.into(), geometry)
             .capped(policy.max_resident_chunks)
             .stages as u32;
         if max_stages == 0 {
@@ -78,15 +81,15 @@ impl<'a> RadixPlanSearch<'a> {
     }
 
     /// Returns the plan with the lowest estimated time. It tries each width twice: with up to all of an SM's
-    /// shared memory per block, and with up to half. If `only_variant` is given, only that width and style
-    /// are tried.
+    /// shared memory per block, and with up to half. If `only_variant` is given, only its width and its size
+    /// of shared memory are tried.
     pub(super) fn fastest_plan(
         &self,
         limits: &DeviceLimits,
         only_variant: Option<Variant>,
         max_active_clusters: &mut impl FnMut(ClusterShape) -> u32,
     ) -> Result<RadixPlan, PlanError> {
-        let sizes = [
+        let stage_limits = [
             (LaunchStyle::Default, self.max_stages),
             (LaunchStyle::HalfSharedMemory, self.stages_for_two_blocks()),
         ];
@@ -95,19 +98,19 @@ impl<'a> RadixPlanSearch<'a> {
             if !self.policy.tries_width(width) || !self.is_worth_trying(width, limits) {
                 continue;
             }
-            let mut previous = None;
-            for (style, stages) in sizes {
+            let mut previous_plan = None;
+            for (style, max_stages) in stage_limits {
                 if only_variant
                     .is_some_and(|only_variant| only_variant.width != width || only_variant.style != style)
                 {
                     continue;
                 }
-                let plan = self.plan_for_width(width, stages, WidthReason::LeastTime);
-                // The two styles give the same plan if it needs at most half of the shared memory.
-                if previous == Some(plan) {
+                let plan = self.plan_for_width(width, max_stages, WidthReason::LeastTime);
+                // Both stage limits give the same plan if it needs at most half of the shared memory.
+                if previous_plan == Some(plan) {
                     continue;
                 }
-                previous = Some(plan);
+                previous_plan = Some(plan);
                 let Some(plan) = self.with_occupancy(plan, limits, max_active_clusters) else { continue };
                 if only_variant.is_some() {
                     return Ok(plan);
@@ -135,10 +138,11 @@ impl<'a> RadixPlanSearch<'a> {
         self.problem.num_segments <= MAX_GRID_BLOCKS / u64::from(width)
     }
 
-    /// Returns whether the cluster caps, the device and the grid allow `width` blocks per cluster, and the
-    /// longest segment has work for more than half of them.
+    /// Returns whether the caller, the device and the size limit of a grid allow `width` blocks per cluster,
+    /// and the longest segment has work for more than half of them.
     fn is_worth_trying(&self, width: u32, limits: &DeviceLimits) -> bool {
         let max_width = limits.max_cluster_width.min(self.policy.max_allowed_width());
+        // The number of blocks that would have work in a cluster of unlimited width.
         let busy_blocks = effective_width(self.max_chunks, u32::MAX, self.policy.min_chunks_per_block);
         // A chunk holds at least two keys, so `busy_blocks` is below 2^31 and rounding it up cannot overflow.
         width <= max_width && width <= busy_blocks.next_power_of_two() && self.fits_in_grid(width)
@@ -146,15 +150,17 @@ impl<'a> RadixPlanSearch<'a> {
 
     /// Returns the maximum number of stages with which two blocks fit on an SM, but at least 1.
     fn stages_for_two_blocks(&self) -> u32 {
-        let half = (self.max_smem_bytes.saturating_add(SMEM_RESERVED_PER_BLOCK) / 2)
+        let bytes_per_block = (self.max_smem_bytes.saturating_add(SMEM_RESERVED_PER_BLOCK) / 2)
             .saturating_sub(SMEM_RESERVED_PER_BLOCK)
             .saturating_sub(self.sort_smem_bytes);
-        (smem_block_tile_layout(half.into(), self.geometry).stages as u32).clamp(1, self.max_stages)
+        (smem_block_tile_layout(bytes_per_block.into(), self.geometry).stages as u32)
+            .clamp(1, self.max_stages)
     }
 
-    /// Returns the plan for `width` blocks with up to `max_stages` stages each. The plan has no waves yet,
-    /// and [`with_occupancy`](Self::with_occupancy) may still turn its streaming off.
+    /// Returns the plan for `width` blocks with up to `max_stages` stages each. The plan is preliminary:
+    /// [`with_occupancy`](Self::with_occupancy) fills in its waves, and may turn its streaming off.
     fn plan_for_width(&self, width: u32, max_stages: u32, reason: WidthReason) -> RadixPlan {
+        // A *rank* is a block of the cluster.
         let chunks_per_rank = max_chunks_per_rank(self.max_chunks, width, self.policy.min_chunks_per_block);
         let stages = chunks_per_rank.clamp(1, max_stages);
         let uses_large_k_kernel = self.uses_large_k_kernel(width, stages, reason);
@@ -174,8 +180,8 @@ impl<'a> RadixPlanSearch<'a> {
         }
     }
 
-    /// Returns whether the keys are loaded by bulk copies. That needs adjacent keys, and a launch that is not
-    /// portable.
+    /// Returns whether the keys are loaded by bulk copies. That needs contiguous keys, and a launch that is
+    /// not portable.
     const fn loads_in_bulk(&self) -> bool {
         matches!(self.problem.load_method, LoadMethod::Bulk)
             && matches!(self.policy.sizing, ClusterSizing::Searched)
@@ -188,7 +194,8 @@ impl<'a> RadixPlanSearch<'a> {
             && self.read_pattern(width, stages) == ReadPattern::LargeK
     }
 
-    /// Returns whether a block with more chunks than stages may stream them. The final decision is made by
+    /// Returns whether a block with more chunks than stages may *stream* them, which means that every pass
+    /// copies all chunks through the stages. The final decision is made by
     /// [`with_occupancy`](Self::with_occupancy), which knows how many blocks run at once.
     fn may_stream(&self, width: u32, stages: u32) -> bool {
         self.loads_in_bulk()
@@ -218,6 +225,7 @@ impl<'a> RadixPlanSearch<'a> {
         }
         let segments = self.problem.num_segments;
         let blocks_share_sms = segments.min(clusters.into()) > (limits.sm_count / cluster_width).into();
+        // Unless streaming is required, it pays off only if blocks share an SM or every pass reads the keys.
         let is_streaming = plan.is_streaming
             && (plan.uses_large_k_kernel
                 || blocks_share_sms

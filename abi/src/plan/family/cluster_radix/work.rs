@@ -1,5 +1,6 @@
 //! The work of a cluster radix launch, which depends mostly on how often the keys are read.
 
+use super::chunk_geometry;
 use crate::layout::TileGeometry;
 use crate::partition::{
     BoundSource, ClusterPartition, DelegateGroups, ScanOrder, SegmentSplit, max_chunks_per_rank,
@@ -20,7 +21,7 @@ pub(super) enum ReadPattern {
     /// Twice. The first read finds a bound from the delegates of all keys, and the second collects the
     /// candidates.
     Twice,
-    /// In several radix passes, because there is no bound before the first pass. The selected items fit in
+    /// In several radix passes, because there are too few delegates for a bound. The selected items fit in
     /// the candidate buffers.
     SeveralPasses,
     /// In every radix pass, and once more to write the selected items. The delegates give a bound, but the
@@ -40,13 +41,15 @@ impl ReadPattern {
         width: u32,
         stages: u32,
     ) -> Self {
+        // The keys before and after a segment's aligned chunks are too few to matter here, and the scan order
+        // does not affect the number of chunks per block.
         let split = SegmentSplit::without_edges(geometry, problem.max_len());
         let partition =
             ClusterPartition::new(&split, width, policy.min_chunks_per_block, ScanOrder::Ascending);
-        let key_groups =
+        let delegate_groups =
             DelegateGroups::new(&split, &partition, problem.key_width, stages, policy.list_capacity);
         let k = problem.max_items();
-        match (key_groups.bound_source(k), key_groups.can_buffer(k)) {
+        match (delegate_groups.bound_source(k), delegate_groups.can_buffer(k)) {
             (BoundSource::ResidentDelegates, _) => Self::Once,
             (BoundSource::AllDelegates, true) => Self::Twice,
             (BoundSource::AllDelegates, false) => Self::EveryPass,
@@ -64,12 +67,14 @@ pub(in crate::plan::family) fn work(
     problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    let (width, geometry) = (plan.shape.cluster_width, TileGeometry::of(policy, problem.key_width, 0));
+    let (width, geometry) = (plan.shape.cluster_width, chunk_geometry(policy, problem));
     let row_problem = Problem { max_segment_size: rows.len.into(), ..*problem };
     let chunks =
         max_chunks_per_rank(row_problem.worst_case_chunks(&geometry), width, policy.min_chunks_per_block);
     let keys = (u64::from(chunks) * geometry.chunk_keys()).min(rows.len.into()) as f64;
     let resident_keys = keys.min((u64::from(plan.stages) * geometry.chunk_keys()) as f64);
+    // `rereads` is 1 for the pattern that reads the keys once more than the other pattern of the same model.
+    // All other repeated reads are included in the model's coefficients.
     let (model, rereads) = match ReadPattern::for_launch(policy, &row_problem, &geometry, width, plan.stages)
     {
         _ if plan.uses_large_k_kernel => (Model::RadixLargeK, 0.0),
@@ -89,6 +94,8 @@ pub(in crate::plan::family) fn work(
         sorted_items: problem.max_sorted_items().min(rows.items).into(),
         ..BlockWork::default()
     };
+    // The kernels may use so many registers that only `min_blocks_per_sm` blocks fit, so it is also the
+    // maximum.
     let blocks_per_sm = limits.resident_blocks(policy.min_blocks_per_sm, plan.shape.dynamic_smem_bytes);
     LaunchWork::new(
         model,
@@ -106,11 +113,12 @@ pub(in crate::plan::family) fn cost_bound(
     rows: UniformRows,
     problem: &Problem,
 ) -> CostBound {
-    let geometry = TileGeometry::of(policy, problem.key_width, 0);
+    let geometry = chunk_geometry(policy, problem);
     let row_problem = Problem { max_segment_size: rows.len.into(), ..*problem };
-    // More stages can only change the pattern to `Once`, so 0 stages give the worst case.
+    // More stages can only change the pattern to `Once`, so having none is the worst case.
+    let stages = 0;
     let may_read_every_pass = !matches!(
-        ReadPattern::for_launch(policy, &row_problem, &geometry, cluster_width, 0),
+        ReadPattern::for_launch(policy, &row_problem, &geometry, cluster_width, stages),
         ReadPattern::Once | ReadPattern::Twice
     );
     CostBound {
@@ -119,11 +127,12 @@ pub(in crate::plan::family) fn cost_bound(
             .with_if(may_read_every_pass, Model::RadixLargeK),
         threads: policy.threads_per_block,
         cluster_width,
+        // As in `work`, no more blocks are assumed to fit than the kernels are compiled for.
         max_blocks_per_sm: policy.min_blocks_per_sm,
-        min_peers: cluster_width - 1,
+        min_row_peers: cluster_width - 1,
         // The unaligned keys at both ends of a segment belong to no chunk.
         min_keys: rows.len.saturating_sub(2 * policy.load_align_bytes) / cluster_width,
         min_items: rows.items / cluster_width,
-        max_bytes_in_flight: VECTOR_BYTES,
+        max_bytes_in_flight_per_thread: VECTOR_BYTES,
     }
 }

@@ -3,7 +3,8 @@
 //! Most of that memory consists of 8-byte *slots*. If a block's part of a row does not fit in registers, the
 //! block uses the slots in one of two ways. Either the keys are *resident*, which means that the slots hold
 //! all of them. Or the block *streams* the row, and keeps only the candidates that pass a bound from a key
-//! sample. Each streaming warp reads through a *ring* buffer, which also takes up slots.
+//! sample. Each streaming warp reads one *chunk* of keys at a time into its *ring*, a double buffer that also
+//! takes up slots.
 
 use super::resident_blocks;
 use super::sample::SamplePlans;
@@ -24,16 +25,16 @@ const MAX_SORTED_ITEMS_PER_THREAD: u32 = 4;
 const SAMPLE_STEP_FOR_SIZING: u32 = 12;
 /// The number of histogram buckets of a block that streams.
 const STREAMING_BUCKETS: u32 = 1024;
-/// The number of blocks per SM is reduced until at least this many of the SM's warps can stream. Each
-/// streaming warp has 4 KiB in flight.
+/// The planner reduces the number of blocks per SM until shared memory has rings for at least this many of
+/// the SM's warps. Each streaming warp has 4 KiB in flight.
 const MIN_STREAMING_WARPS_PER_SM: u32 = 24;
 /// For sorted output, the fast path also stores the keys of the selected items. If that leaves space for
 /// fewer streaming warps than this, the launch uses the general path instead.
 const MIN_STREAMING_WARPS_IF_SORTED: u32 = 4;
-/// If a block of a split row has more candidates than fit in its part of the slab, it must read its keys
-/// again. That part is therefore large enough for all candidates of the row to be in one run of up to this
-/// many keys.
-const MAX_CANDIDATE_RUN: u32 = 2048;
+/// A block of a split row must read its keys again if its candidates do not fit in its part of the slab. In
+/// the worst case, all candidates of the row are adjacent and belong to one block. Each block's part of the
+/// slab is sized for that case, up to this many candidates.
+const MAX_ADJACENT_CANDIDATES: u32 = 2048;
 const SLOT_BYTES: u32 = 8;
 /// The number of slots that the ring of one streaming warp takes up.
 const SLOTS_PER_RING: u32 = ServingPlan::RING_BYTES / SLOT_BYTES;
@@ -48,6 +49,7 @@ pub(super) struct ServingLayoutPlanner<'a> {
     pub(super) threads: u32,
     /// The number of blocks per cluster.
     pub(super) cluster_width: u32,
+    /// Whether the launch is divided, so that the blocks share out the rows by length.
     pub(super) is_divided: bool,
     pub(super) mode: ServingMode,
     pub(super) problem: &'a Problem,
@@ -75,8 +77,8 @@ impl SlotAllocation {
 }
 
 impl ServingLayoutPlanner<'_> {
-    /// Plans the launch. Returns `None` if a block cannot list or sort that many items, if it would need too
-    /// much shared memory, or if the grid would have too many blocks.
+    /// Plans the launch. Returns `None` if k is too large for a block to collect or sort the items, if a
+    /// block would need too much shared memory, or if the grid would have too many blocks.
     pub(super) fn plan(&self) -> Option<ServingLayout> {
         let layout = self.plan_in_mode();
         if !self.problem.is_sorted || !self.tries_fast_path() {
@@ -96,10 +98,10 @@ impl ServingLayoutPlanner<'_> {
     fn plan_in_mode(&self) -> Option<ServingLayout> {
         let Self { threads, cluster_width, is_divided, problem, limits, .. } = *self;
         let sorts_too_many = problem.is_sorted && problem.max_items() > MAX_SORTED_ITEMS_PER_THREAD * threads;
-        if !problem.supports_item_list() || sorts_too_many {
+        if !problem.is_within_serving_limits() || sorts_too_many {
             return None;
         }
-        let blocks = problem.grid_blocks(cluster_width)?;
+        let blocks = problem.blocks_at_cluster_width(cluster_width)?;
 
         let slots = self.allocate_slots(blocks);
         let SlotAllocation { buckets, slot_capacity, streaming_warps } = slots;
@@ -107,8 +109,10 @@ impl ServingLayoutPlanner<'_> {
         if memory.bytes > limits.smem_per_block_optin_bytes {
             return None;
         }
+        // A slot holds two resident keys. `PADDING_SLOTS` counts 4-byte words, which are half a slot each.
         let max_resident_keys =
             self.max_resident_keys().min(2 * slot_capacity - ServingMemory::PADDING_SLOTS);
+        // A key that has to store its index takes a whole slot, like a candidate.
         let max_single_block_len = if self.are_indices_implicit() {
             max_resident_keys
         } else {
@@ -121,6 +125,8 @@ impl ServingLayoutPlanner<'_> {
         let mut plan = ServingPlan {
             assignment: RowAssignment::ByBlockIndex,
             start_mode: self.start_mode(shape, max_single_block_len),
+            // In a divided launch, each thread inspects this many rows. `blocks` then equals the number of
+            // rows.
             rows_per_scan: blocks.div_ceil(threads),
             min_len: 0,
             max_single_block_len,
@@ -140,7 +146,7 @@ impl ServingLayoutPlanner<'_> {
             plan.assignment = RowAssignment::Divided;
             let candidates = self.candidates_for_step(multi_block_sample.step);
             plan.slab_capacity = (2 * candidates).next_multiple_of(4).min(slot_capacity);
-            plan.slab_capacity_per_part = candidates.min(MAX_CANDIDATE_RUN).max(problem.max_items());
+            plan.slab_capacity_per_part = candidates.min(MAX_ADJACENT_CANDIDATES).max(problem.max_items());
         }
         Some(ServingLayout { shape, plan })
     }
@@ -153,7 +159,7 @@ impl ServingLayoutPlanner<'_> {
             .allocate_for_resident_keys(blocks_per_sm)
             .unwrap_or_else(|| self.allocate_for_streaming(blocks_per_sm));
         // The slots have two other uses. For a row in registers, they hold one 4-byte page table entry per
-        // thread. Before that, if rows are assigned by length, each of the block's rows takes one slot.
+        // thread. And while the kernel assigns rows by length, each of a block's rows takes one slot.
         let min_slots = (self.threads / 2).max(ServingMemory::MAX_ROWS);
         let slot_capacity = slots.slot_capacity.max(min_slots).next_multiple_of(CAPACITY_ALIGN);
         SlotAllocation { slot_capacity, ..slots }
@@ -181,6 +187,7 @@ impl ServingLayoutPlanner<'_> {
         let max_buckets = (8 * self.threads).min(4096);
         let buckets = (self.problem.typical_len() / 4).next_power_of_two().clamp(1024, max_buckets);
         let min_slots = slots_for_resident_keys(self.keys_per_block());
+        // The keys must fit if the block has an SM to itself.
         if min_slots > self.max_slots(buckets, 1) {
             return None;
         }
@@ -198,7 +205,7 @@ impl ServingLayoutPlanner<'_> {
             LoadMethod::Strided => 0,
         };
         let min_slots =
-            self.candidates_per_member(self.candidates_for_step(SAMPLE_STEP_FOR_SIZING), self.cluster_width);
+            self.candidates_per_block(self.candidates_for_step(SAMPLE_STEP_FOR_SIZING), self.cluster_width);
         let streaming_warps_for =
             |slots: u32| max_warps.min(slots.saturating_sub(min_slots) / SLOTS_PER_RING);
 
@@ -211,6 +218,7 @@ impl ServingLayoutPlanner<'_> {
             }
         }
         let streaming_warps = streaming_warps_for(available_slots);
+        // The block asks for space for this many candidates, as far as shared memory allows.
         let useful_candidates = (4096 + 6 * self.problem.max_items()).min(len);
         let useful_slots =
             (useful_candidates + streaming_warps * SLOTS_PER_RING).max(self.slots_for_single_block_row());
@@ -239,14 +247,15 @@ impl ServingLayoutPlanner<'_> {
         ServingMemory::new(buckets, self.problem.max_items(), slot_capacity, order)
     }
 
-    /// Decides whether the kernel tries the fast path, and if so, whether it loads keys before it knows the
-    /// length.
+    /// Decides whether the kernel tries the fast path, and if so, whether it loads a row's keys before it
+    /// knows the row's length.
     fn start_mode(&self, shape: LaunchShape, max_single_block_len: u32) -> StartMode {
         // On the fast path, if a row fits in one block's registers, the other blocks of the cluster exit
-        // immediately. The general path must therefore be able to handle such a row with one block, too.
-        let peers_may_exit = self.cluster_width == 1
+        // immediately. If the fast path then gives up, the general path must handle the row with that one
+        // block.
+        let other_blocks_may_exit = self.cluster_width == 1
             || max_single_block_len >= self.keys_in_registers().min(self.problem.max_len());
-        if !self.tries_fast_path() || !peers_may_exit {
+        if !self.tries_fast_path() || !other_blocks_may_exit {
             StartMode::GeneralPath
         } else if self.mode == ServingMode::Default && self.are_early_loads_worthwhile(shape) {
             StartMode::LoadEarly
@@ -288,7 +297,8 @@ impl ServingLayoutPlanner<'_> {
         }
     }
 
-    /// Returns the number of slots that holds the longest row that one block should process alone.
+    /// Returns the number of slots needed to keep the longest row resident, or as many keys as a block should
+    /// keep resident if that is fewer.
     fn slots_for_single_block_row(&self) -> u32 {
         slots_for_resident_keys(self.problem.max_len().min(self.max_resident_keys()))
     }
@@ -299,16 +309,16 @@ impl ServingLayoutPlanner<'_> {
     }
 
     /// Returns whether a resident key's position implies its index, so that no index needs to be stored. This
-    /// requires that the keys have no stride, and that none is excluded. The fast path excludes only keys of
-    /// −∞, and stores them like any other key.
+    /// requires contiguous keys, of which no option excludes any. The fast path is an exception: it excludes
+    /// only keys of −∞, and stores them like any other key.
     fn are_indices_implicit(&self) -> bool {
         self.problem.load_method == LoadMethod::Bulk
             && (!self.problem.has_absent_keys || self.tries_fast_path())
     }
 }
 
-/// Returns the number of slots for `keys` resident keys. A resident key needs no index, so it takes half a
-/// slot.
+/// Returns the number of slots for `keys` resident keys and their padding. A resident key needs no index, so
+/// it takes half a slot, as does each of the `PADDING_SLOTS` words.
 const fn slots_for_resident_keys(keys: u32) -> u32 {
     (keys + ServingMemory::PADDING_SLOTS).div_ceil(2)
 }

@@ -4,6 +4,10 @@
 //! Each row gets a block or a cluster, except in a *divided* launch. There, one wave of blocks divides the
 //! rows by length, and *splits* each long row into *parts*, one per block. The blocks of a split row pass
 //! their candidates through a *slab* of the workspace, and the last block to finish selects from them.
+//!
+//! A block either keeps all of its keys in registers or shared memory, where they are *resident*, or
+//! *streams* them and keeps only the candidates. The shared memory for keys and candidates consists of 8-byte
+//! *slots* (see [`layout`]).
 
 mod layout;
 mod sample;
@@ -26,13 +30,15 @@ use layout::{ServingLayout, ServingLayoutPlanner};
 const MAX_MEAN_LEN_FOR_WARPS: u64 = ServingPlan::MAX_WARP_ROW_LEN as u64 / 2;
 /// With fewer rows per SM, running the warp kernel first is not worth the additional launch.
 const MIN_ROWS_PER_SM_FOR_WARPS: u64 = 8;
-/// The maximum number of rows in a divided launch, in which every block adds up the lengths of all rows.
+/// The maximum number of rows in a divided launch. It is limited because every block adds up the lengths of
+/// all rows.
 const MAX_DIVIDED_ROWS: u64 = 8192;
 /// The limit on the total number of keys in a divided launch. The kernel adds up the row lengths in 32 bits,
 /// in units of 1,024 keys.
 const DIVIDED_KEYS_LIMIT: u64 = 1 << 41;
 /// The size of a candidate in a slab.
 const SLAB_ENTRY_BYTES: u64 = 8;
+
 pub(super) fn launch(
     variant: Variant,
     size: ServingBlockSize,
@@ -67,16 +73,19 @@ pub(super) fn launch(
     if is_divided {
         // Each split row needs one slab and at least two blocks.
         let slabs = problem.num_segments.min((shape.blocks / 2).into());
-        let parts_per_row = problem.max_len() / (ServingPlan::MIN_KEYS_PER_THREAD * shape.threads);
-        let parts = problem.num_segments * u64::from(parts_per_row.min(ServingPlan::MAX_PARTS_PER_ROW));
-        let entries = slabs * u64::from(plan.slab_capacity)
-            + parts.min(shape.blocks.into()) * u64::from(plan.slab_capacity_per_part);
+        // Each part adds to its row's slab. There are at most as many parts as blocks.
+        let max_parts_per_row = problem.max_len() / (ServingPlan::MIN_KEYS_PER_THREAD * shape.threads);
+        let max_parts =
+            problem.num_segments * u64::from(max_parts_per_row.min(ServingPlan::MAX_PARTS_PER_ROW));
+        let slab_entries = slabs * u64::from(plan.slab_capacity)
+            + max_parts.min(shape.blocks.into()) * u64::from(plan.slab_capacity_per_part);
         launch.zeroed_bytes = ServingPlan::counter_bytes(slabs);
-        launch.workspace_bytes = launch.zeroed_bytes + SLAB_ENTRY_BYTES * entries;
+        launch.workspace_bytes = launch.zeroed_bytes + SLAB_ENTRY_BYTES * slab_entries;
     }
     Some(launch)
 }
 
+/// Returns the kernel for a variant. The `ascending` forms write the items in index order.
 const fn kernel(problem: &Problem, size: ServingBlockSize, variant: Variant) -> KernelName {
     macro_rules! kernel_for_size {
         ($family:literal) => {
@@ -97,8 +106,9 @@ const fn kernel(problem: &Problem, size: ServingBlockSize, variant: Variant) -> 
     }
 }
 
-/// Returns whether the serving kernel may use clusters of `width` blocks. It may use clusters whenever the
-/// gather kernel may. Unlike that kernel, it can exceed the portable width if the caller allows it.
+/// Returns whether the serving kernel may use clusters of `width` blocks. It may use clusters under the same
+/// conditions as the gather kernel. Unlike that kernel, it can have more than 8 blocks per cluster if the
+/// caller allows it.
 fn is_width_available(width: u32, planner: &Planner, problem: &Problem) -> bool {
     if width == 1 {
         return true;
@@ -109,12 +119,12 @@ fn is_width_available(width: u32, planner: &Planner, problem: &Problem) -> bool 
 /// Returns whether a divided launch supports the rows, and whether any row could be long enough to be split.
 fn can_divide(shape: LaunchShape, plan: &ServingPlan, problem: &Problem) -> bool {
     let rows = problem.num_segments;
-    // Each block keeps a list of the rows that are assigned to it.
+    // Each block keeps a list of the rows that are assigned to it, which has `MAX_ROWS` entries.
     let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
     let has_few_enough_rows = rows <= MAX_DIVIDED_ROWS.min(max_listed_rows)
         && rows * u64::from(problem.max_len()) < DIVIDED_KEYS_LIMIT;
-    // While a block assigns the rows, it keeps each row's extent in a slot. If it has to recover from a
-    // failure, it needs slots for more than k items.
+    // While a block assigns the rows, it keeps each row's start and length in a slot. A block that finds a
+    // NaN or too many candidates selects from its own part, for which it needs slots for more than k items.
     let has_enough_slots = rows <= plan.slot_capacity.into() && problem.max_items() < plan.slot_capacity;
     let may_split_a_row = problem.max_len() > plan.max_single_block_len && shape.blocks > 1;
     has_few_enough_rows && has_enough_slots && may_split_a_row
@@ -135,7 +145,7 @@ pub(in crate::plan) fn split_off_short_rows(
     let warp_launch = warp::short_row_launch(problem)?;
     plan.min_len = ServingPlan::MAX_WARP_ROW_LEN + 1;
     if plan.assignment == RowAssignment::ByBlockIndex {
-        // Few rows remain for this launch, so each block scans several rows for long ones.
+        // Few rows remain for this launch, so each block inspects several rows, and handles the long ones.
         let rows = launch.shape.blocks;
         let rows_per_scan = (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS);
         plan.assignment = RowAssignment::ByLength;
@@ -145,6 +155,7 @@ pub(in crate::plan) fn split_off_short_rows(
     Some(warp_launch)
 }
 
+/// Returns whether the rows are so short and so many that the warp kernel should handle the short ones first.
 fn is_warp_launch_worthwhile(problem: &Problem, limits: &DeviceLimits) -> bool {
     let are_short = problem.mean_length.is_some_and(|mean| mean <= MAX_MEAN_LEN_FOR_WARPS);
     let are_many = problem.num_segments >= MIN_ROWS_PER_SM_FOR_WARPS * u64::from(limits.sm_count);

@@ -1,8 +1,9 @@
 //! Plans the key sample of a streamed row: how sparse the sample may be, and how many candidates pass its
 //! bound.
 //!
-//! A sample takes one in every *step* keys. A larger step makes the sample cheaper but its bound looser, so
-//! that the block needs more slots for candidates.
+//! A sample takes one in every *step* keys, and the sampled key of a chosen *rank* becomes the bound. A
+//! larger step makes the sample cheaper but its bound looser, so that the block needs more slots for
+//! candidates.
 
 use super::layout::{ServingLayoutPlanner, SlotAllocation};
 use crate::params::KeySamplePlan;
@@ -24,15 +25,16 @@ pub(super) struct SamplePlans {
 }
 
 impl ServingLayoutPlanner<'_> {
-    /// Returns the sparsest worthwhile samples whose candidates fit in `slots`. If the candidates of no
-    /// sample fit, the densest sample is used.
+    /// Returns the sparsest worthwhile samples whose candidates fit in `slots`. If even the densest sample
+    /// has too many candidates, it is used anyway.
     pub(super) fn sparsest_samples(&self, slots: &SlotAllocation) -> SamplePlans {
         let k = self.problem.max_items();
         let (mut single_block, mut multi_block) = (None, None);
         let mut step = self.max_useful_step();
         loop {
             let safe_sample = KeySamplePlan { step, rank: safe_rank(k, step) };
-            // Without a safety margin, fewer than k keys pass the bound about half of the time.
+            // This test mode omits the safety margin, so fewer than k keys pass the bound about half of the
+            // time.
             let rank =
                 if self.mode == ServingMode::UnreliableSample { k / step + 1 } else { safe_sample.rank };
             let candidates = self.candidates_for_sample(safe_sample);
@@ -52,8 +54,8 @@ impl ServingLayoutPlanner<'_> {
 
     /// Returns the step at which the search for a sample starts. A sparser sample would not be worthwhile.
     fn max_useful_step(&self) -> u32 {
-        // A partial round takes as long as a full one, so the sample should fill at least one round. The
-        // rounds that are in flight together add little time, but further rounds are avoided.
+        // A partial round takes as long as a full one, so the sample should fill at least one round. Up to
+        // `ROUNDS_IN_FLIGHT` rounds take little more time than one, so that is the most that it should fill.
         let one_round_step = self.problem.typical_len().div_ceil(SAMPLED_KEYS_PER_ROUND * self.threads);
         let all_in_flight_step = one_round_step / ROUNDS_IN_FLIGHT;
         // The last block of a split row processes all candidates alone, so a tighter bound pays off there.
@@ -63,8 +65,9 @@ impl ServingLayoutPlanner<'_> {
 
     /// Returns whether the `candidates` of a row fit in `slots` if several blocks stream the row.
     fn fits_in_several_blocks(&self, candidates: u32, slots: &SlotAllocation) -> bool {
-        let per_block = self.candidates_per_member(candidates, self.cluster_width.max(2));
-        // The last block of a split row takes the candidates of all blocks, and no longer needs its rings.
+        let per_block = self.candidates_per_block(candidates, self.cluster_width.max(2));
+        // The last block of a split row takes the candidates of all blocks. By then its rings are free, so it
+        // can use all slots.
         per_block <= slots.candidate_capacity() && (!self.is_divided || candidates <= slots.slot_capacity)
     }
 
@@ -77,26 +80,28 @@ impl ServingLayoutPlanner<'_> {
     /// Returns the number of keys of a row that are expected to pass the sample's bound, plus a safety
     /// margin.
     fn candidates_for_sample(&self, KeySamplePlan { step, rank }: KeySamplePlan) -> u32 {
-        // Two things loosen the bound. The search for the rank has some slack. And a thread keeps only the
-        // best of the keys that it loads into the same register in successive rounds, which hides some good
-        // keys.
+        // Two things loosen the bound. The kernel's search may stop a few ranks after the planned one. And a
+        // thread keeps only the best of the keys that it loads into the same register in successive rounds,
+        // which hides some good keys from the search.
         let hidden_keys = rank * rank / (6 * self.threads);
         let expected = (rank + KeySamplePlan::rank_slack(rank) + hidden_keys) * step;
-        // The margin covers either four standard deviations, or a whole chunk of ties.
+        // The margin covers either four standard deviations, or one chunk (what a warp reads at a time) of
+        // keys that tie with the bound.
         let random_margin = (4 * rank.isqrt() + 6) * step;
         let tie_margin = self.keys_per_chunk() + step;
         (expected + random_margin.max(tie_margin)).min(self.problem.max_len())
     }
 
-    /// Returns the number of slots that each of `members` blocks needs if their row has `total` candidates.
+    /// Returns the number of slots that each of `blocks` blocks needs if their row has `total` candidates.
     /// It includes a margin, because the candidates are not spread evenly.
-    pub(super) fn candidates_per_member(&self, total: u32, members: u32) -> u32 {
-        if members == 1 { total } else { total * 4 / 3 / members + self.keys_per_chunk() }
+    pub(super) fn candidates_per_block(&self, total: u32, blocks: u32) -> u32 {
+        if blocks == 1 { total } else { total * 4 / 3 / blocks + self.keys_per_chunk() }
     }
 }
 
-/// Returns the rank of the sampled key that serves as the bound for the `k` best keys. The number of these
-/// keys in the sample has a Poisson distribution, and the rank exceeds its mean by four standard deviations.
+/// Returns the rank of the sampled key that serves as the bound for the `k` best keys. The number of best
+/// keys in the sample has a Poisson distribution with a mean of `k / step`. The rank exceeds that mean by
+/// four standard deviations, plus 4.
 fn safe_rank(k: u32, step: u32) -> u32 {
     (k + 4 * (k * step).isqrt()) / step + 4
 }

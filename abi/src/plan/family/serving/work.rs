@@ -19,25 +19,27 @@ pub(in crate::plan::family) fn work(
 ) -> LaunchWork {
     let LaunchShape { threads, cluster_width: width, .. } = shape;
     let is_divided = plan.assignment == RowAssignment::Divided;
-    let register_keys = threads * FastPathParams::KEYS_PER_THREAD;
-    let fits_registers = rows.len <= width * register_keys;
-    let is_fast = plan.start_mode != StartMode::GeneralPath && (fits_registers || plan.streaming_warps > 0);
+    let keys_in_registers = threads * FastPathParams::KEYS_PER_THREAD;
+    let fits_registers = rows.len <= width * keys_in_registers;
+    let takes_fast_path =
+        plan.start_mode != StartMode::GeneralPath && (fits_registers || plan.streaming_warps > 0);
 
     // On the fast path, a row that does not fit in one block's registers is shared by the whole cluster.
-    let max_single_block_len = if is_fast && !is_divided { register_keys } else { plan.max_single_block_len };
-    let parts = match rows.len > max_single_block_len {
+    let max_single_block_len =
+        if takes_fast_path && !is_divided { keys_in_registers } else { plan.max_single_block_len };
+    let blocks_per_row = match rows.len > max_single_block_len {
         true if is_divided => parts_per_split_row(shape, rows, problem),
         true => width,
         false => 1,
     };
-    let is_split = is_divided && parts > 1;
-    let keys_per_part = rows.len.div_ceil(parts);
-    let is_resident = if is_fast {
+    let is_split = is_divided && blocks_per_row > 1;
+    let keys_per_block = rows.len.div_ceil(blocks_per_row);
+    let is_resident = if takes_fast_path {
         fits_registers
     } else {
-        keys_per_part <= plan.max_resident_keys && !problem.has_absent_keys
+        keys_per_block <= plan.max_resident_keys && !problem.has_absent_keys
     };
-    let model = match (is_fast, is_split, is_resident) {
+    let model = match (takes_fast_path, is_split, is_resident) {
         (true, true, _) => Model::FastSplit,
         (true, false, true) => Model::FastResident,
         (true, false, false) => Model::FastStreamed,
@@ -49,24 +51,27 @@ pub(in crate::plan::family) fn work(
 
     // The blocks of a cluster share a row's candidates and items. In a split row, the last block gets all of
     // them.
-    let selecting_blocks = if is_split { 1.0 } else { f64::from(parts) };
+    let selecting_blocks = if is_split { 1.0 } else { f64::from(blocks_per_row) };
     let sorted_items = f64::from(problem.max_sorted_items().min(rows.items));
     let mut block = BlockWork {
         threads: threads.into(),
         cluster_neighbors: (width - 1).into(),
-        row_peers: (parts - 1).into(),
-        keys: keys_per_part.into(),
+        row_peers: (blocks_per_row - 1).into(),
+        keys: keys_per_block.into(),
         items: f64::from(rows.items) / selecting_blocks,
         sorted_items,
-        // The more items each thread sorts, the more of them fall into the same bucket.
+        // The bucket sort compares the items that share a bucket. The more items there are per thread, the
+        // fuller the buckets get.
         comparisons: sorted_items * sorted_items / f64::from(threads),
         ..BlockWork::default()
     };
     if is_resident && !is_split {
-        // On the fast path, the first blocks of a cluster fill their registers completely.
-        block.key_slots = if is_fast { rows.len.min(register_keys) } else { keys_per_part }.into();
+        // On the fast path, the keys are not spread evenly: the first blocks of a cluster fill their
+        // registers.
+        block.key_slots =
+            if takes_fast_path { rows.len.min(keys_in_registers) } else { keys_per_block }.into();
     } else {
-        let sample = if parts > 1 { plan.multi_block_sample } else { plan.sample };
+        let sample = if blocks_per_row > 1 { plan.multi_block_sample } else { plan.sample };
         block.sampled_keys = f64::from(rows.len) / f64::from(sample.step);
         block.candidates = f64::from(rows.len.min(sample.step * sample.rank)) / selecting_blocks;
         block.bytes_in_flight = (plan.streaming_warps * ServingPlan::RING_BYTES).into();
@@ -74,15 +79,15 @@ pub(in crate::plan::family) fn work(
 
     let blocks_per_sm = resident_blocks(shape, limits);
     let load = if is_divided {
-        SmLoad::new(rows.count * u64::from(parts), 1, blocks_per_sm, limits)
+        SmLoad::without_clusters(rows.count * u64::from(blocks_per_row), blocks_per_sm, limits)
     } else {
         SmLoad::new(rows.count, width, blocks_per_sm, limits)
     };
     LaunchWork::new(model, block, load, rows, problem, limits)
 }
 
-/// Returns limits on the work that hold for any path and key sample that the layout may choose. Returns
-/// `None` if the warp kernel may take some of the rows, or if the [`ServingMode`] is not the default.
+/// Returns lower bounds on the work that hold for any path and key sample that the planner may choose.
+/// Returns `None` if the warp kernel may take some of the rows, or if the [`ServingMode`] is not the default.
 pub(in crate::plan::family) fn cost_bound(
     Variant { width: cluster_width, style, .. }: Variant,
     size: ServingBlockSize,
@@ -110,10 +115,11 @@ pub(in crate::plan::family) fn cost_bound(
         threads,
         cluster_width,
         max_blocks_per_sm: DeviceLimits::RESIDENT_THREADS_PER_SM / threads,
-        min_peers: if rows.len > max_resident_keys { cluster_width - 1 } else { 0 },
+        min_row_peers: if rows.len > max_resident_keys { cluster_width - 1 } else { 0 },
         min_keys: rows.len / max_parts,
         min_items: rows.items / cluster_width,
-        max_bytes_in_flight: ServingPlan::RING_BYTES / 32,
+        // The 32 threads of a streaming warp share one ring buffer.
+        max_bytes_in_flight_per_thread: ServingPlan::RING_BYTES / 32,
     })
 }
 
@@ -122,8 +128,8 @@ fn max_useful_parts(threads: u32, rows: UniformRows) -> u32 {
     (rows.len / (threads * ServingPlan::MIN_KEYS_PER_THREAD)).max(1)
 }
 
-/// Returns the number of blocks of a divided launch that work on each of `rows`. The launch reserves up to
-/// half of its blocks for the problem's other rows.
+/// Returns the number of blocks of a divided launch that work on each of `rows`. If `rows` are only some of
+/// the problem's rows, the launch reserves up to half of its blocks for the others.
 fn parts_per_split_row(shape: LaunchShape, rows: UniformRows, problem: &Problem) -> u32 {
     let blocks = u64::from(shape.blocks);
     let reserved_blocks = problem.num_segments.saturating_sub(rows.count).min(blocks / 2);
@@ -138,7 +144,10 @@ pub(in crate::plan::family) fn row_assignment_work(
     limits: &DeviceLimits,
 ) -> LaunchWork {
     let threads = launch.shape.threads.into();
+    // The model counts each row's length as one key slot.
     let block = BlockWork { threads, key_slots: problem.num_segments as f64, ..BlockWork::default() };
     let load = SmLoad { waves: 1.0, blocks: 1.0 };
-    LaunchWork::new(Model::RowAssignment, block, load, UniformRows::new(problem, 1, 0), problem, limits)
+    // This step reads no keys and writes no items.
+    let empty_row = UniformRows::new(problem, 1, 0);
+    LaunchWork::new(Model::RowAssignment, block, load, empty_row, problem, limits)
 }

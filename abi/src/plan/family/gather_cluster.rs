@@ -1,5 +1,6 @@
-//! Plans the gather kernel with one cluster per segment. Its blocks read the keys once, and keep those that
-//! pass a bound estimated from a key sample.
+//! Plans the gather algorithm with one cluster per segment, which is [`Family::SampledCluster`] and the
+//! kernel `sampled_cluster`. Its blocks read the keys once, and keep those that pass a bound estimated from a
+//! key sample.
 
 use crate::params::LaunchParams;
 use crate::plan::cost::{
@@ -39,7 +40,7 @@ pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option
 
     let kernel = kernel_for!(problem.key_width, "sampled_cluster");
     let shape = LaunchShape {
-        blocks: problem.grid_blocks(width)?,
+        blocks: problem.blocks_at_cluster_width(width)?,
         threads: SampledClusterPolicy::THREADS,
         shared_bytes: lists.bytes,
         cluster_width: width,
@@ -48,6 +49,7 @@ pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option
         members: width,
         candidate_capacity,
         list_capacity: k,
+        // The memory for the selection ends where the candidate lists start, with their headers.
         selection_smem_bytes: lists.headers,
         ..LaunchParams::NONE
     };
@@ -67,6 +69,7 @@ pub(super) fn work(
         cluster_neighbors: (width - 1).into(),
         row_peers: (width - 1).into(),
         keys: rows.len.div_ceil(width).into(),
+        // The leader receives all candidates, as if it were the only block.
         candidates: SampledClusterPolicy::candidates_per_block(problem.key_width, rows.items, rows.len, 1)
             .min(rows.len)
             .into(),
@@ -85,22 +88,24 @@ pub(super) const fn cost_bound(cluster_width: u32, rows: UniformRows) -> CostBou
         threads: SampledClusterPolicy::THREADS,
         cluster_width,
         max_blocks_per_sm: MAX_BLOCKS_PER_SM,
-        min_peers: cluster_width - 1,
+        min_row_peers: cluster_width - 1,
         min_keys: rows.len / cluster_width,
         min_items: rows.items,
-        max_bytes_in_flight: VECTOR_BYTES,
+        max_bytes_in_flight_per_thread: VECTOR_BYTES,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::family::sampled_grid::tests::problem;
+    use crate::plan::family::gather_grid::tests::problem;
 
     #[test]
-    fn k_is_limited_by_the_policy_and_by_the_sort() {
-        let is_planned = |k, sorts| {
-            Family::SampledCluster.launch_if_forced(&Planner::H200, &problem(64, 1 << 17, k, sorts)).is_some()
+    fn k_is_limited_to_4096_or_to_2048_if_sorted() {
+        let is_planned = |k, is_sorted| {
+            Family::SampledCluster
+                .launch_if_forced(&Planner::H200, &problem(64, 1 << 17, k, is_sorted))
+                .is_some()
         };
         assert_eq!([4096, 4097].map(|k| is_planned(k, false)), [true, false]);
         assert_eq!([2048, 2049].map(|k| is_planned(k, true)), [true, false]);
