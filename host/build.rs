@@ -74,7 +74,9 @@ fn cubin_table_lines(root: &Path, arch: &str, folder: &Path) -> String {
         cubin_index::read_entries(folder).into_iter().partition(|entry| entry.is_up_to_date(root, folder));
     if !stale.is_empty() {
         let count = stale.len();
-        println!("cargo::warning=built without {count} cubins for {arch}, which are of other PTX; {REBUILD_HINT}");
+        println!(
+            "cargo::warning=built without {count} cubins for {arch}, which are of other PTX; {REBUILD_HINT}"
+        );
     }
     let line = |cubin_index::CubinEntry { module, .. }| {
         let path = cubin_index::cubin_path(folder, &module);

@@ -5,13 +5,13 @@ mod fill;
 
 pub(crate) use fill::{Fill, FillMode};
 
-use crate::args::{IntView, LIMIT, LoweredArg, ArgSource};
+use crate::args::{ArgSource, IntView, LIMIT, LoweredArg};
 use crate::error::BufferName;
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::{HostMemory, Memory};
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, OutputOrdering};
-use crate::table::{Mask, PageTable, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask, PageTable};
 use cluster_topk_abi::key_order::{KeyKind, Magnitude};
 use cluster_topk_abi::params::{RouterConfig, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
@@ -112,7 +112,8 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     pub(crate) fn reinterpret_keys<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
         // The worst key depends on the type.
-        let fill_mode = FillMode::from(self.effective_fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
+        let fill_mode =
+            FillMode::from(self.effective_fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
         Call {
             keys: bytemuck::cast_slice(self.keys),
             layout: self.layout,
@@ -305,7 +306,9 @@ impl<'a> SegmentLayout<'a, HostMemory> {
             Self::Axis { outer, length, inner, element_stride, max_length } => {
                 SegmentLayout::Axis { outer, length, inner, element_stride, max_length }
             }
-            Self::Ragged { offsets, max_length } => SegmentLayout::Ragged { offsets: offsets.shortened(), max_length },
+            Self::Ragged { offsets, max_length } => {
+                SegmentLayout::Ragged { offsets: offsets.shortened(), max_length }
+            }
             Self::Windows { begins, ends, max_length } => {
                 SegmentLayout::Windows { begins: begins.shortened(), ends: ends.shortened(), max_length }
             }

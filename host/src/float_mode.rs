@@ -14,10 +14,11 @@ use core::mem::DropGuard;
 #[inline]
 pub fn in_default_float_mode<T>(work: impl FnOnce() -> T) -> T {
     let of_caller = control_register::read();
-    let _restore = (of_caller & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
-        control_register::write(control_register::DEFAULT_MODE);
-        DropGuard::new(of_caller, control_register::write)
-    });
+    let _restore =
+        (of_caller & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
+            control_register::write(control_register::DEFAULT_MODE);
+            DropGuard::new(of_caller, control_register::write)
+        });
     // The compiler does not know that arithmetic depends on the mode. Hiding the inputs and the result from it
     // keeps the arithmetic between the two writes.
     black_box(black_box(work)())

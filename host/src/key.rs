@@ -42,7 +42,8 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
         let shift = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
-        let place = |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
+        let place =
+            |key: Self| key.to_ordered_bits().to_u64().wrapping_add(shift) & Self::TYPE.width().mask();
         place(self).cmp(&place(other))
     }
 }

@@ -1,7 +1,7 @@
 //! The request type, which describes one top-k call, and the marker types for its outputs.
 
 use crate::args::Argument;
-use crate::call::{Call, Fill, FillMode, EnvSpec};
+use crate::call::{Call, EnvSpec, Fill, FillMode};
 use crate::env::{BackendChoice, Engine, Env, Strictness, TargetArchitectures};
 use crate::error::Error;
 use crate::key::Key;
@@ -12,10 +12,10 @@ use crate::requirement::Requirements;
 use core::marker::PhantomData;
 
 mod eligibility;
-mod row_grid;
 mod indices;
 mod kth;
 mod pitch;
+mod row_grid;
 mod selection;
 
 pub use indices::WithIndices;

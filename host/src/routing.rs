@@ -272,7 +272,10 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     /// Sets how the score of a group is computed.
     pub fn group_score(self, score: GroupScore) -> Self {
-        Self { config: RouterConfig { scores_groups_by_max: score == GroupScore::Best, ..self.config }, ..self }
+        Self {
+            config: RouterConfig { scores_groups_by_max: score == GroupScore::Best, ..self.config },
+            ..self
+        }
     }
 
     /// Selects groups and experts by their logits, and applies the activation only to the selected experts.
@@ -420,7 +423,18 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
 
     fn into_call(self) -> Result<RouteCall<'i, 'o, M>, Error> {
         let (shape, tokens, pitch) = (self.validate()?, self.tokens as u32, self.effective_pitch());
-        let Self { scores, score_type, bias, experts, weights, config, unpadded_tokens, padding_flags, softmax_out: softmax, .. } = self;
+        let Self {
+            scores,
+            score_type,
+            bias,
+            experts,
+            weights,
+            config,
+            unpadded_tokens,
+            padding_flags,
+            softmax_out: softmax,
+            ..
+        } = self;
         Ok(RouteCall {
             shape,
             tokens,

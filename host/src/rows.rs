@@ -1,15 +1,16 @@
 //! Rows of one length and their `k`, for the calls that size buffers of their own before a selection has
 //! checked anything.
 
-use crate::args::{LIMIT, LoweredArg, ArgSource};
+use crate::args::{ArgSource, LIMIT, LoweredArg};
 use crate::call::{SegmentLayout, SizeRule};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::Memory;
 use crate::segments::{Segments, WholeBuffer};
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::{
-    checked_k, checked_segment_size, check_buffer_len, checked_mask_width, elements_spanned_by_rows, checked_segment_count, check_bounds,
+    check_bounds, check_buffer_len, checked_k, checked_mask_width, checked_segment_count,
+    checked_segment_size, elements_spanned_by_rows,
 };
 
 /// The number of rows and their length, which the key buffer holds.
@@ -17,12 +18,19 @@ pub(crate) fn checked_dimensions<K: Key, M: Memory>(
     segments: Segments<'_, K, M, WholeBuffer>,
 ) -> Result<[usize; 2], Error> {
     let (keys, form, stride) = segments.lower();
-    let SegmentLayout::Rows { count, size, pitch, size_rule: SizeRule { are_ends: false, next_n: 1, .. }, .. } = form
+    let SegmentLayout::Rows {
+        count,
+        size,
+        pitch,
+        size_rule: SizeRule { are_ends: false, next_n: 1, .. },
+        ..
+    } = form
     else {
         return Err(Error::NotRows);
     };
     let ArgSource::Immediate(length) = size.source else { return Err(Error::NotRows) };
-    let (rows, length) = (checked_segment_count(count, 1)?, checked_segment_size(None, length, size.lo, size.hi)?);
+    let (rows, length) =
+        (checked_segment_count(count, 1)?, checked_segment_size(None, length, size.lo, size.hi)?);
     let reached = elements_spanned_by_rows(rows, pitch.unwrap_or(length) as u64, length as u64, stride);
     check_buffer_len(BufferName::Keys, reached, M::view_len::<K>(&keys))?;
     Ok([rows as usize, length])

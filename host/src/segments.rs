@@ -1,6 +1,6 @@
 //! Input layouts: how a buffer of keys is divided into dense, padded or ragged rows.
 
-use crate::args::{Argument, Constant, Integer, LIMIT, LoweredArg, SegmentCount, SizeArg, ArgSource};
+use crate::args::{ArgSource, Argument, Constant, Integer, LIMIT, LoweredArg, SegmentCount, SizeArg};
 use crate::call::{SegmentLayout, SizeRule};
 use crate::key::Key;
 use crate::memory::{HostMemory, Input, Memory};
@@ -201,7 +201,9 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
         match &mut self.layout {
             DeclaredLayout::Single { max_length }
             | DeclaredLayout::Axis { max_length, .. }
-            | DeclaredLayout::Lowered(SegmentLayout::Ragged { max_length, .. } | SegmentLayout::Windows { max_length, .. }) => {
+            | DeclaredLayout::Lowered(
+                SegmentLayout::Ragged { max_length, .. } | SegmentLayout::Windows { max_length, .. },
+            ) => {
                 *max_length = Some(keys.widen());
             }
             DeclaredLayout::Lowered(SegmentLayout::Rows { .. } | SegmentLayout::Axis { .. }) => {}
@@ -325,7 +327,8 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     /// a workspace in the same cases. This method only affects segments that were created with `rows`.
     #[must_use]
     pub fn ends<T: Integer>(mut self, ends: impl Input<'a, Elem = T, Memory = M>) -> Self {
-        if let DeclaredLayout::Lowered(SegmentLayout::Rows { size, pitch, size_rule, .. }) = &mut self.layout {
+        if let DeclaredLayout::Lowered(SegmentLayout::Rows { size, pitch, size_rule, .. }) = &mut self.layout
+        {
             let mut hi = size.hi;
             if let ArgSource::Immediate(length) = size.source {
                 hi = length.max(0);
@@ -406,7 +409,13 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                     let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo, hi };
                     return (
                         keys,
-                        SegmentLayout::Rows { count: outer as i128, size, pitch, starts: None, size_rule: SizeRule::PLAIN },
+                        SegmentLayout::Rows {
+                            count: outer as i128,
+                            size,
+                            pitch,
+                            starts: None,
+                            size_rule: SizeRule::PLAIN,
+                        },
                         element_stride,
                     );
                 }
@@ -438,12 +447,16 @@ impl<K: Key, M: Memory, S> core::fmt::Debug for Segments<'_, K, M, S> {
         let mut out = f.debug_struct("Segments");
         out.field("key_type", &K::TYPE).field("keys", &M::view_len::<K>(&self.keys));
         match &self.layout {
-            DeclaredLayout::Single { max_length } => out.field("form", &"single").field("max_length", max_length),
+            DeclaredLayout::Single { max_length } => {
+                out.field("form", &"single").field("max_length", max_length)
+            }
             DeclaredLayout::Lowered(SegmentLayout::Rows { count, size, pitch, starts, size_rule }) => {
                 out.field("rows", count).field("size", &size.source).field("pitch", pitch);
                 out.field("starts", &starts.map(|starts| starts.len())).field("rule", size_rule)
             }
-            DeclaredLayout::Axis { shape, max_length } => out.field("shape", shape).field("max_length", max_length),
+            DeclaredLayout::Axis { shape, max_length } => {
+                out.field("shape", shape).field("max_length", max_length)
+            }
             DeclaredLayout::Lowered(SegmentLayout::Axis { outer, length, inner, .. }) => {
                 out.field("shape", &[outer, length, inner])
             }

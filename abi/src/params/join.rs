@@ -31,7 +31,7 @@ pub struct JoinParams {
     /// Distance between consecutive rows of the lookup table, in elements.
     pub table_pitch: u64,
     /// One offset per list, which is added to that list's ids. It is used only if there is no lookup table.
-    pub offsets: ScalarSource,
+    pub id_offsets: ScalarSource,
     /// Device address of the output keys. Each query has a row of `prior_len + list_count * list_len` keys.
     /// That length must not exceed 2^31 − 1.
     pub row_keys: u64,

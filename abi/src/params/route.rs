@@ -170,7 +170,7 @@ pub struct RouteParams {
     /// The numbers of experts and groups.
     pub shape: RouterShape,
     /// How scores and weights are computed.
-    pub rule: RouterConfig,
+    pub config: RouterConfig,
     /// Number of tokens that are not padding. All tokens from this index on are padding.
     pub unpadded_tokens: ScalarSource,
     /// Device address of one byte per token, or 0. A nonzero byte marks its token as padding, in addition to

@@ -264,7 +264,7 @@ impl Problem {
         // Rounding up lets calls that differ only in k share a few launch shapes. Each new shape costs a
         // driver query.
         let items = self.max_items().next_power_of_two();
-        let sort_policy = policy.order();
+        let sort_policy = policy.sort_policy();
         let items = arith::min(items as u64, sort_policy.capacity() as u64) as u32;
         let ordered_key_bytes = word_bytes(self.key_width);
         BucketSortLayout::new(sort_policy, ordered_key_bytes, items).bytes.next_multiple_of(16)

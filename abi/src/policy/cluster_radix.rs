@@ -111,7 +111,7 @@ impl ClusterPolicy {
     /// Returns the sort policy: the configuration of the bucket sort with which a cluster's leader puts the
     /// selected items in order.
     #[must_use]
-    pub const fn order(&self) -> BucketSortPolicy {
+    pub const fn sort_policy(&self) -> BucketSortPolicy {
         BucketSortPolicy { threads: self.threads_per_block, items_per_thread: 4 }
     }
 

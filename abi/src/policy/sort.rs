@@ -13,7 +13,7 @@ pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 // chooses the other kernels only if their blocks can sort all items. `order()` and `sort_policy()` both
 // return the kernel's `BucketSortPolicy`.
 const _: () = {
-    assert!(ClusterPolicy::DEFAULT.order().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
+    assert!(ClusterPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
     assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
 };
 
@@ -218,7 +218,7 @@ mod tests {
             (POLICIES[0], 8, 4096, [512, 656, 17_056, 49_824, 66_208]),
             (POLICIES[0], 4, 5000, [256, 400, 16_800, 49_568, 49_568]),
             // The sort policy of cluster radix.
-            (ClusterPolicy::DEFAULT.order(), 8, 2048, [256, 336, 8544, 24_928, 33_120]),
+            (ClusterPolicy::DEFAULT.sort_policy(), 8, 2048, [256, 336, 8544, 24_928, 33_120]),
             (POLICIES[1], 4, 32, [8, 16, 160, 416, 416]),
             (POLICIES[1], 4, 33, [8, 16, 160, 416, 416]),
         ] {

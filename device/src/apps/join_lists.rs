@@ -201,7 +201,7 @@ unsafe fn load_list_ids<const SLOTS: usize>(
 ) -> [i64; SLOTS] {
     let raw_ids = load_integers(params.ids, params.id_type, elements);
     let ids: [i64; SLOTS] = if params.table == 0 {
-        let source = &params.offsets;
+        let source = &params.id_offsets;
         let offsets = if source.form == ScalarForm::Immediate {
             [source.immediate; SLOTS]
         } else {

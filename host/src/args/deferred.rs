@@ -2,7 +2,7 @@
 
 use super::bounds::{self, Bounds, RuntimeBounds, StaticBounds, Unbounded};
 use super::{
-    Argument, Integer, KArg, LIMIT, LoweredArg, NarrowInteger, Number, OffsetArg, SizeArg, ArgSource, sealed,
+    ArgSource, Argument, Integer, KArg, LIMIT, LoweredArg, NarrowInteger, Number, OffsetArg, SizeArg, sealed,
 };
 use crate::memory::{Input, Memory};
 use core::ops::RangeInclusive;

@@ -1,6 +1,6 @@
 //! The integer types that an argument may be made of.
 
-use super::{Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, ArgSource, sealed};
+use super::{ArgSource, Argument, Immediate, KArg, LoweredArg, OffsetArg, SegmentCount, SizeArg, sealed};
 use crate::args::lowered::IntView;
 use crate::memory::Memory;
 

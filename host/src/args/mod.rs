@@ -48,7 +48,7 @@ pub use deferred::{Deferred, DeferredSequence};
 pub use integer::{Integer, NarrowInteger, Number};
 #[doc(hidden)]
 pub use lowered::LoweredArg;
-pub(crate) use lowered::{IntView, ArgSource};
+pub(crate) use lowered::{ArgSource, IntView};
 
 use crate::memory::Memory;
 use bounds::Bounds;

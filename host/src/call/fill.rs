@@ -1,7 +1,7 @@
 //! What stands in an output row behind its last item.
 
-use super::{Call, SegmentLayout, PayloadOut};
-use crate::args::{LoweredArg, ArgSource};
+use super::{Call, PayloadOut, SegmentLayout};
+use crate::args::{ArgSource, LoweredArg};
 use crate::key::{Direction, Key};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
@@ -57,7 +57,8 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
     #[inline]
     fn has_full_rows(&self) -> bool {
         let (SegmentLayout::Axis { length, .. }
-        | SegmentLayout::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. }) = self.layout
+        | SegmentLayout::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. }) =
+            self.layout
         else {
             return false;
         };

@@ -17,7 +17,6 @@
 //! | [`runtime`] | threads, scratch memory, vector instructions, prefetching |
 
 mod batch;
-mod sampling;
 mod engine;
 mod io;
 mod plan;
@@ -26,10 +25,10 @@ mod route;
 mod rows;
 mod rules;
 mod runtime;
+mod sampling;
 mod segment;
 pub(crate) mod threshold;
 
-pub(crate) use sampling::{RowSampler, RowRace, SamplingScratch, HostCutoffSearch, SortedCandidates, HostLogitRow, RaceWinner, keep_survivors};
 pub use engine::Cpu;
 pub(crate) use io::eligible::replace_masked;
 pub(crate) use plan::plan;
@@ -41,6 +40,10 @@ pub(crate) use runtime::scratch::{try_collect_vec, try_reserve};
 pub use runtime::simd::FORCED_LEVEL;
 pub(crate) use runtime::simd::{Simd, SimdOp, dispatch};
 pub(crate) use runtime::strided::read_strided;
+pub(crate) use sampling::{
+    HostCutoffSearch, HostLogitRow, RaceWinner, RowRace, RowSampler, SamplingScratch, SortedCandidates,
+    keep_survivors,
+};
 
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;

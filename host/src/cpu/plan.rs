@@ -25,8 +25,11 @@ pub(crate) fn plan<K: Key>(
     let ScratchEstimate { strategy, used_bytes, .. } = ScratchEstimate::new::<K>(&shape, path, &eligibility);
     let engine = EnginePlan::Cpu(CpuPlan {
         threads: cpu.threads(),
-        splits_segments: SegmentWorkers::for_segment(shape.max_segment_size as usize, shape.total_keys, cpu.threads())
-            == SegmentWorkers::Pool,
+        splits_segments: SegmentWorkers::for_segment(
+            shape.max_segment_size as usize,
+            shape.total_keys,
+            cpu.threads(),
+        ) == SegmentWorkers::Pool,
         strategy,
         scratch_bytes_per_worker: used_bytes,
     });

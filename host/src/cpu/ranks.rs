@@ -1,7 +1,7 @@
 //! Keys as ranks: unsigned bits of the key's width, larger meaning preferred.
 
-use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
-use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd};
+use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, CacheLevel, prefetch};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdRank};
 use crate::key::{Direction, Key, KeyType, NanOrder, RankBits};
 use cluster_topk_abi::key_order::{KeyBits, KeyKind, Ranking};
 use core::hint::select_unpredictable;
@@ -172,7 +172,10 @@ impl<'a, K: Key> SegmentRanks<'a, K> {
         let first = start + PREFETCH_DISTANCE_BYTES / size_of::<K>();
         if first + count <= self.last_buffer_index + 1 {
             for line in 0..(count * size_of::<K>()).div_ceil(CACHE_LINE_BYTES) {
-                prefetch(self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * CACHE_LINE_BYTES), CacheLevel::L1);
+                prefetch(
+                    self.keys.as_ptr().wrapping_add(first).wrapping_byte_add(line * CACHE_LINE_BYTES),
+                    CacheLevel::L1,
+                );
             }
         }
     }

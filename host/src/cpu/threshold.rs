@@ -6,8 +6,8 @@
 
 use crate::cpu::engine::Cpu;
 use crate::cpu::ranks;
-use crate::cpu::rules::{SelectionRules, PreferredTies};
-use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
+use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, CacheLevel, prefetch};
 use crate::cpu::runtime::scratch::try_filled_vec;
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::cpu::runtime::strided::read_strided;
@@ -95,14 +95,23 @@ impl<K: Key> ThresholdRow<'_, K> {
 
     /// The ranks of a tile, which are computed in `room`. Those behind the row may be anything.
     #[inline(always)]
-    fn load_tile_ranks<'r>(&self, number: usize, room: &'r mut [K::Ordered; KEYS_PER_TILE]) -> &'r [[K::Ordered; KEYS_PER_BLOCK]] {
+    fn load_tile_ranks<'r>(
+        &self,
+        number: usize,
+        room: &'r mut [K::Ordered; KEYS_PER_TILE],
+    ) -> &'r [[K::Ordered; KEYS_PER_BLOCK]] {
         let first = number * KEYS_PER_TILE;
         let count = KEYS_PER_TILE.min(self.len - first);
         let ranks = &mut room[..count];
         if self.stride == 1 {
             // The processor does not load ahead while the ranks are being counted.
-            let ahead = self.keys[..self.len].get(first + 2 * KEYS_PER_TILE..first + 3 * KEYS_PER_TILE).unwrap_or_default();
-            ahead.iter().step_by(CACHE_LINE_BYTES / size_of::<K>()).for_each(|key| prefetch(key, CacheLevel::L1));
+            let ahead = self.keys[..self.len]
+                .get(first + 2 * KEYS_PER_TILE..first + 3 * KEYS_PER_TILE)
+                .unwrap_or_default();
+            ahead
+                .iter()
+                .step_by(CACHE_LINE_BYTES / size_of::<K>())
+                .for_each(|key| prefetch(key, CacheLevel::L1));
             for (rank, &key) in ranks.iter_mut().zip(&self.keys[first..]) {
                 *rank = self.order.rank(key);
             }
@@ -125,7 +134,8 @@ impl<K: Key> ThresholdRow<'_, K> {
         let tiles = self.len.div_ceil(KEYS_PER_TILE);
         // A thread must count more keys than it has to clear and add up counts.
         let per_thread = tiles.div_ceil(cpu.threads()).max((1 << 17) / KEYS_PER_TILE);
-        let histograms = (0..tiles.div_ceil(per_thread)).map(|_| try_filled_vec(0u32, 1 << digit_bits::<K>()));
+        let histograms =
+            (0..tiles.div_ceil(per_thread)).map(|_| try_filled_vec(0u32, 1 << digit_bits::<K>()));
         let mut histograms = histograms.collect::<Result<Vec<_>, _>>()?;
         let mut kth = ThresholdKey { rank: K::Ordered::ZERO, better_count: 0, tie_count: 0 };
         let mut known = 0u64;
@@ -165,7 +175,10 @@ impl<K: Key> ThresholdRow<'_, K> {
         if wanted >= kth.tie_count as usize {
             return all;
         }
-        match (dispatch(FindNthTieOp { row: self, rank: kth.rank, tie_number: wanted as u32 }), self.order.ties) {
+        match (
+            dispatch(FindNthTieOp { row: self, rank: kth.rank, tie_number: wanted as u32 }),
+            self.order.ties,
+        ) {
             (Some(last), PreferredTies::First) => RowCutoff { ties_end: last + 1, ..all },
             (Some(last), PreferredTies::Last) => RowCutoff { ties_begin: last, ..all },
             (None, _) => all,
@@ -191,10 +204,13 @@ impl<K: Key> SimdOp for CountDigitsOp<'_, K> {
         let Self { row, tiles, prefix_mask, prefix, shift, counts } = self;
         let counts = &mut counts[..1 << digit_bits::<K>()];
         let digit = |rank: K::Ordered| (rank.to_u64() >> shift) as usize % (1 << digit_bits::<K>());
-        let has_prefix = |rank: K::Ordered| K::Ordered::from_u64(rank.to_u64() & prefix_mask.to_u64()) == prefix;
+        let has_prefix =
+            |rank: K::Ordered| K::Ordered::from_u64(rank.to_u64() & prefix_mask.to_u64()) == prefix;
         let mut room = [K::Ordered::ZERO; KEYS_PER_TILE];
         for tile in tiles {
-            for (block, ranks) in (tile * KEYS_PER_TILE / KEYS_PER_BLOCK..).zip(row.load_tile_ranks(tile, &mut room)) {
+            for (block, ranks) in
+                (tile * KEYS_PER_TILE / KEYS_PER_BLOCK..).zip(row.load_tile_ranks(tile, &mut room))
+            {
                 let mut counted = row.allowed_mask(block);
                 if prefix_mask != K::Ordered::ZERO {
                     counted &= bitmask_where(ranks, has_prefix);
@@ -232,8 +248,9 @@ impl<K: Key> SimdOp for FindNthTieOp<'_, K> {
             let blocks = row.load_tile_ranks(tile, &mut room);
             for within in (0..blocks.len()).map(|step| from_end.position_at_step(step, blocks.len())) {
                 let block = tile * KEYS_PER_TILE / KEYS_PER_BLOCK + within;
-                let mut ties =
-                    u64::from(row.allowed_mask(block) & bitmask_where(&blocks[within], |other| other == rank));
+                let mut ties = u64::from(
+                    row.allowed_mask(block) & bitmask_where(&blocks[within], |other| other == rank),
+                );
                 if tie_number <= ties.count_ones() {
                     let bit = (0..tie_number).map(|_| from_end.pop_preferred_bit(&mut ties)).last()?;
                     return Some((block * KEYS_PER_BLOCK + bit) as u32);

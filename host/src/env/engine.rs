@@ -1,6 +1,6 @@
 //! What an engine is, and the CPU engine as one.
 
-use crate::call::{Call, RouteCall, EnvSpec};
+use crate::call::{Call, EnvSpec, RouteCall};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::key::Key;

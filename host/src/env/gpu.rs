@@ -3,7 +3,7 @@
 
 use super::Env;
 use super::engine::{Engine, Sealed};
-use crate::call::{Call, RouteCall, EnvSpec};
+use crate::call::{Call, EnvSpec, RouteCall};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::gpu::{DeviceMemory, Gpu, LaunchMode, PlannedCall, run_staged};

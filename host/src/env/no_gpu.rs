@@ -1,7 +1,7 @@
 //! The best available engine of a build without the feature `gpu`: the CPU.
 
 use super::engine::{Engine, Sealed};
-use crate::call::{Call, RouteCall, EnvSpec};
+use crate::call::{Call, EnvSpec, RouteCall};
 use crate::cpu::{self, Cpu};
 use crate::error::Error;
 use crate::key::Key;

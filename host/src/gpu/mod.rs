@@ -16,10 +16,10 @@
 
 mod caps;
 mod driver;
-mod planner_override;
 mod interop;
 mod launch;
 pub(crate) mod lower;
+mod planner_override;
 pub mod tuning;
 
 pub use caps::ClusterCaps;
@@ -27,8 +27,6 @@ pub use cluster_topk_abi::policy::{ClusterSizing, PolicyError, Streaming};
 pub use driver::counters::Counters;
 pub use driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
 pub(crate) use driver::stream_order::LaunchMode;
-#[doc(hidden)]
-pub use planner_override::PlannerOverride;
 #[cfg(feature = "cust")]
 pub use interop::cust;
 pub(crate) use interop::staged::run as run_staged;
@@ -36,8 +34,10 @@ pub(crate) use launch::kernel_launch::{KernelLaunch, RawBuffer, WorkspaceAllocat
 #[doc(hidden)]
 pub use launch::pack_mask::BooleanRows;
 pub(crate) use launch::planned::PlannedCall;
-pub(crate) use launch::whole_rows::{BisectedFilters, WholeRowLaunch, WholeRowKernels};
 pub(crate) use launch::shard_candidates::ShardSamples;
+pub(crate) use launch::whole_rows::{BisectedFilters, WholeRowKernels, WholeRowLaunch};
+#[doc(hidden)]
+pub use planner_override::PlannerOverride;
 
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
@@ -47,12 +47,12 @@ use cluster_topk_abi::plan::{Planner, Variant};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
+use driver::modules::{KernelCache, PtxEdit};
 use driver::work_tracker::WorkTracker;
-use driver::modules::{PtxEdit, KernelCache};
 use driver::{default_stream, probe};
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
-use tuning::{Table, ResolvedTable};
+use tuning::{ResolvedTable, Table};
 
 /// What to do where the device code is missing.
 pub(crate) const MISSING_CODE_REMEDY: &str = "its sources were changed, and the modules not renewed: \
@@ -113,7 +113,8 @@ impl Gpu {
             return Err(Error::NoDriver);
         }
         probe::check_driver_version(None)?;
-        let count = interpret_device_count(CudaContext::device_count()).map_err(driver::driver_error("cuInit"))?;
+        let count =
+            interpret_device_count(CudaContext::device_count()).map_err(driver::driver_error("cuInit"))?;
         if ordinal >= count {
             return Err(Error::NoDevice { ordinal, count });
         }

@@ -1,9 +1,9 @@
 //! The kernel that writes marks into the workspace.
 #![allow(unsafe_code, reason = "a launch is unsafe")]
 
-use super::{IdRows, IdMask};
+use super::{IdMask, IdRows};
 use crate::error::{BufferName, Error};
-use crate::gpu::{KernelLaunch, DeviceMemory, RawBuffer};
+use crate::gpu::{DeviceMemory, KernelLaunch, RawBuffer};
 use crate::key::Key;
 use crate::table::Mask;
 use cluster_topk_abi::kernel_for;
@@ -35,7 +35,8 @@ impl IdRows<'_, DeviceMemory> {
         launch: &mut KernelLaunch<'s>,
         dimensions: [usize; 2],
     ) -> Result<DeviceIdTable, Error> {
-        let address = launch.bind_input(BufferName::Ids, &self.ids, self.required_elements(dimensions) as usize)?;
+        let address =
+            launch.bind_input(BufferName::Ids, &self.ids, self.required_elements(dimensions) as usize)?;
         Ok(DeviceIdTable { address, pitch: self.pitch as u64 })
     }
 }

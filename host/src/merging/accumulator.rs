@@ -2,16 +2,16 @@
 
 use super::lists::{IdMap, Lists};
 use super::{MergeOutputs, MergeParams, checked_id};
-use crate::args::{LoweredArg, ArgSource};
+use crate::args::{ArgSource, LoweredArg};
 use crate::call::Call;
 use crate::error::{ArgumentName, Error};
 use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::{Input, Memory, Output};
 use crate::request::select;
-use crate::rows::{checked_dimensions, check_mask_size};
+use crate::rows::{check_mask_size, checked_dimensions};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 
 /// A running top-k, which keeps the best `k` keys of each query and their ids as you add chunks of keys.
 ///
@@ -55,7 +55,13 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         ids_out: impl Output<'o, Elem = i64, Memory = M>,
     ) -> Self {
         let outputs = MergeOutputs { keys: keys_out.into_view_mut(), ids: ids_out.into_view_mut() };
-        Self { params: MergeParams::new(direction, [queries, k]), outputs, has_results: false, next_id: 0, has_ids: None }
+        Self {
+            params: MergeParams::new(direction, [queries, k]),
+            outputs,
+            has_results: false,
+            next_id: 0,
+            has_ids: None,
+        }
     }
 
     /// Continues from the results that are already in the output buffers. The next key gets the id `next_id`.
@@ -97,8 +103,12 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         &'a mut self,
         chunk: impl IntoSegments<'i, Key = K, Memory = M>,
     ) -> Adding<'a, 'i, 'o, K, M> {
-        let chunk =
-            AccumulatorChunk { keys: chunk.into_segments().erase_static_bound(), mask: None, ids: None, first_id: self.next_id };
+        let chunk = AccumulatorChunk {
+            keys: chunk.into_segments().erase_static_bound(),
+            mask: None,
+            ids: None,
+            first_id: self.next_id,
+        };
         Adding { accumulator: self, chunk, workspace: None }
     }
 
@@ -179,7 +189,8 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         }
         params.validate(outputs, params.k as u128 + params.k.min(length) as u128)?;
         if rows != params.queries {
-            let (argument, queries, value) = (ArgumentName::SegmentCount, params.queries as i128, rows as i128);
+            let (argument, queries, value) =
+                (ArgumentName::SegmentCount, params.queries as i128, rows as i128);
             return Err(Error::OutOfBounds { argument, segment: None, lo: queries, hi: queries, value });
         }
         check_mask_size(self.chunk.mask, rows, DeclaredLengths::Exactly(length))?;

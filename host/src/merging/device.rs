@@ -6,7 +6,7 @@
 
 use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
-use super::{Adding, MergeOutputs, MergeParams, Lists, Merging, selection_spec};
+use super::{Adding, Lists, MergeOutputs, MergeParams, Merging, selection_spec};
 use crate::args::DeferredSequence;
 use crate::call::{Call, EnvSpec};
 use crate::composite::{JobPlan, impl_composite_job};
@@ -65,7 +65,11 @@ struct MergeSteps<'i, K: Key> {
 impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
     const JOIN_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "join_lists");
 
-    fn plan_steps(self, scratch: &mut WorkspaceAllocator, out: (RawBuffer<K>, RawBuffer<i64>)) -> Result<MergeSteps<'i, K>, Error> {
+    fn plan_steps(
+        self,
+        scratch: &mut WorkspaceAllocator,
+        out: (RawBuffer<K>, RawBuffer<i64>),
+    ) -> Result<MergeSteps<'i, K>, Error> {
         let Self { gpu, spec, params: goal, prior_len, input } = self;
         let mut id_mask = None;
         let (first, lists) = match input {
@@ -78,16 +82,23 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
                     })
                 });
                 chunk.mask = id_mask.map(|marks| marks.as_mask()).or(chunk.mask);
-                let (keys, columns) = (scratch.allocate(goal.queries * k), scratch.allocate(goal.queries * k));
+                let (keys, columns) =
+                    (scratch.allocate(goal.queries * k), scratch.allocate(goal.queries * k));
                 let first = chunk.selection_call(goal, k, keys.view_mut(), columns.view_mut());
-                let lists =
-                    lists_from_chunk(chunk.ids, chunk.first_id, [goal.queries, k], keys.view(), columns.view());
+                let lists = lists_from_chunk(
+                    chunk.ids,
+                    chunk.first_id,
+                    [goal.queries, k],
+                    keys.view(),
+                    columns.view(),
+                );
                 (Some(first), lists)
             }
         };
         let places = prior_len + lists.slots_per_query() as usize;
         let all = goal.queries.saturating_mul(places);
-        let (keys, ids, lengths) = (scratch.allocate(all), scratch.allocate(all), scratch.allocate::<u32>(goal.queries));
+        let (keys, ids, lengths) =
+            (scratch.allocate(all), scratch.allocate(all), scratch.allocate::<u32>(goal.queries));
         let rows = Segments::rows(
             keys.view(),
             goal.queries,
@@ -190,7 +201,7 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
             table: table.address,
             table_len: columns as u64,
             table_pitch: table.pitch,
-            offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
+            id_offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
             row_keys: joined_rows.keys,
             row_ids: joined_rows.ids,
             row_lengths: joined_rows.lengths,
@@ -239,7 +250,13 @@ impl_composite_job!(['i, K: Key] Merging<'i, '_, K, DeviceMemory>; ['o, K: Key] 
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
     fn device_merge<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<DeviceMerge<'g, 'i, K>, Error> {
         self.validate()?;
-        Ok(DeviceMerge { gpu, spec: selection_spec(contract), params: self.params, prior_len: 0, input: MergeInput::Lists(self.lists) })
+        Ok(DeviceMerge {
+            gpu,
+            spec: selection_spec(contract),
+            params: self.params,
+            prior_len: 0,
+            input: MergeInput::Lists(self.lists),
+        })
     }
 
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
@@ -266,7 +283,16 @@ impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
         prior_len: usize,
     ) -> Result<(DeviceMerge<'g, 'i, K>, usize), Error> {
         let (length, goal) = (self.checked_row_len()?, self.accumulator.params);
-        Ok((DeviceMerge { gpu, spec: selection_spec(contract), params: goal, prior_len, input: MergeInput::Chunk(self.chunk, length) }, length))
+        Ok((
+            DeviceMerge {
+                gpu,
+                spec: selection_spec(contract),
+                params: goal,
+                prior_len,
+                input: MergeInput::Chunk(self.chunk, length),
+            },
+            length,
+        ))
     }
 
     /// It covers a first chunk and a later one.

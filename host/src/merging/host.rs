@@ -3,7 +3,7 @@
 use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
 use super::two_way_merge::try_merge_sorted;
-use super::{Adding, MergeOutputs, MergeParams, Lists, Merging, NO_ID, checked_id, selection_spec};
+use super::{Adding, Lists, MergeOutputs, MergeParams, Merging, NO_ID, checked_id, selection_spec};
 use crate::call::{Call, EnvSpec};
 use crate::cpu::{try_collect_vec, try_filled_vec};
 use crate::env::{Engine, Env};
@@ -33,7 +33,8 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         self.validate()?;
         let (MergeParams { queries, k, .. }, places) = (self.params, self.lists.slots_per_query() as usize);
-        let (mut keys, mut ids) = (try_filled_vec(K::zeroed(), queries * k)?, try_filled_vec(0, queries * k)?);
+        let (mut keys, mut ids) =
+            (try_filled_vec(K::zeroed(), queries * k)?, try_filled_vec(0, queries * k)?);
         env.engine.plan(
             &joined_selection_call(self.params, (self.lists.keys, places), None, &mut keys, &mut ids),
             &selection_spec(env.contract),
@@ -48,7 +49,14 @@ impl<K: Key> Merging<'_, '_, K, HostMemory> {
     /// [`Request::run`](crate::Request::run). No output is written in that case.
     pub fn run<E: Engine<HostMemory>, R, A, D, B>(mut self, env: &Env<E, R, A, D, B>) -> Result<(), Error> {
         self.validate()?;
-        join_and_select(&env.engine, &selection_spec(env.contract), self.params, &mut self.outputs, 0, (self.lists, false))
+        join_and_select(
+            &env.engine,
+            &selection_spec(env.contract),
+            self.params,
+            &mut self.outputs,
+            0,
+            (self.lists, false),
+        )
     }
 }
 
@@ -62,7 +70,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let goal = self.accumulator.params;
         let length = self.checked_row_len()?;
         let k = goal.k.min(length);
-        let (mut keys, mut columns) = (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
+        let (mut keys, mut columns) =
+            (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
         self.chunk.with_selection_call(goal, length, &mut keys, &mut columns, |call| {
             env.engine.plan(&call, &selection_spec(env.contract))
         })
@@ -79,15 +88,21 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let Self { accumulator, chunk, .. } = self;
         let (goal, held, spec) = (accumulator.params, accumulator.prior_len(), selection_spec(env.contract));
         let k = goal.k.min(length);
-        let (mut keys, mut columns) = (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
-        chunk.with_selection_call(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
+        let (mut keys, mut columns) =
+            (try_filled_vec(K::zeroed(), goal.queries * k)?, try_filled_vec(0, goal.queries * k)?);
+        chunk
+            .with_selection_call(goal, length, &mut keys, &mut columns, |call| env.engine.run(call, &spec))?;
         let best = &mut accumulator.outputs;
         let has_two_lists =
             held > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !goal.by_magnitude;
         let ids = chunk.ids.map(IdRows::shorten_lifetime);
         let lists = lists_from_chunk(ids, chunk.first_id, [goal.queries, k], &keys, &columns);
         let is_merged = has_two_lists
-            && try_merge_sorted(goal, (best.keys, best.ids), (&keys, &columns_to_ids(&lists.id_map, &columns, k)?))?;
+            && try_merge_sorted(
+                goal,
+                (best.keys, best.ids),
+                (&keys, &columns_to_ids(&lists.id_map, &columns, k)?),
+            )?;
         if !is_merged {
             join_and_select(&env.engine, &spec, goal, best, held, (lists, true))?;
         }
@@ -132,7 +147,12 @@ impl<K: Key> AccumulatorChunk<'_, K, HostMemory> {
         // The rows of the given mask must be checked before they are read.
         HostShape::resolve(&call)?;
         let marks = ids.build_id_mask(self.mask, dimensions)?;
-        let masked = AccumulatorChunk { keys: self.keys.shorten_lifetime(), mask: Some(marks.as_mask()), ids: None, first_id: 0 };
+        let masked = AccumulatorChunk {
+            keys: self.keys.shorten_lifetime(),
+            mask: Some(marks.as_mask()),
+            ids: None,
+            first_id: 0,
+        };
         then(masked.selection_call(goal, k, keys_out, columns_out))
     }
 }
@@ -207,13 +227,17 @@ fn join_and_select<K: Key>(
         return Ok(());
     }
     // For each place of the lists, where the first query has its id, and the offset of that.
-    let (mut keys, mut origins) = (try_filled_vec(K::zeroed(), queries * places)?, try_filled_vec((0, 0), places - held)?);
+    let (mut keys, mut origins) =
+        (try_filled_vec(K::zeroed(), queries * places)?, try_filled_vec((0, 0), places - held)?);
     for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
         let offset = map.offset(part) as i64;
         (part * queries * length..).zip(origins).for_each(|(at, origin)| *origin = (at, offset));
     }
     join_keys(best.keys, lists.keys, [parts, queries, length], (&mut keys, held));
-    engine.run(joined_selection_call(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids), spec)?;
+    engine.run(
+        joined_selection_call(goal, (&keys, places), has_gaps.then_some(&items), best.keys, best.ids),
+        spec,
+    )?;
     for (query, row) in best.ids.chunks_mut(goal.k).take(queries).enumerate() {
         let held_ids = &held_ids[query * held..][..held];
         for place in row.iter_mut().take_while(|place| **place != NO_ID) {

@@ -1,7 +1,7 @@
 //! The results of several searches, and the call that merges them.
 
 use super::{MergeOutputs, MergeParams, checked_id};
-use crate::args::{IntView, Integer, LoweredArg, OffsetArg, ArgSource};
+use crate::args::{ArgSource, IntView, Integer, LoweredArg, OffsetArg};
 use crate::error::{BufferName, Error};
 use crate::ids::IdRows;
 use crate::key::{Direction, Key, NanOrder};
@@ -158,7 +158,9 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
         let IdMap::Offsets(offsets) = id_map else { return Ok(()) };
         match offsets.source {
             ArgSource::Immediate(offset) => checked_id(offset.max(0)).map(drop),
-            ArgSource::Deferred(one) => check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), one.len()),
+            ArgSource::Deferred(one) => {
+                check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), one.len())
+            }
             ArgSource::Sequence(each) => check_buffer_len(BufferName::IdOffsets, *parts as u128, each.len()),
         }
     }

@@ -69,7 +69,7 @@ use crate::ids::NO_ID;
 use crate::key::{Direction, Key, NanOrder};
 use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
-use crate::validate::{checked_k, checked_segment_size, check_buffer_len, checked_segment_count};
+use crate::validate::{check_buffer_len, checked_k, checked_segment_count, checked_segment_size};
 
 /// A contract that serves the one asked for, and writes equal keys in the order in which they came. The next
 /// merge breaks its ties by that order.

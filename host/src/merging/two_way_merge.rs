@@ -18,7 +18,8 @@ pub(super) fn try_merge_sorted<K: Key>(
     (keys, ids): (&mut [K], &mut [i64]),
     (listed, listed_ids): (&[K], &[i64]),
 ) -> Result<bool, Error> {
-    let (order, MergeParams { queries, k, .. }) = (RankOrder::new::<K>(K::TYPE, goal.direction, goal.nan_order), goal);
+    let (order, MergeParams { queries, k, .. }) =
+        (RankOrder::new::<K>(K::TYPE, goal.direction, goal.nan_order), goal);
     // A choice between two floats would be a branch.
     let (keys, listed): (&mut [K::Ordered], &[K::Ordered]) =
         (cast_slice_mut(&mut keys[..queries * k]), cast_slice(listed));

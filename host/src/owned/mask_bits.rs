@@ -65,7 +65,8 @@ impl MaskBits {
     /// Returns [`Error::OutOfBounds`] if an index is outside `0..length` or `length` exceeds 2^31 − 1, and
     /// [`Error::OutOfMemory`] if the mask cannot be allocated.
     pub fn only(length: usize, indices: impl IntoIterator<Item: Integer>) -> Result<Self, Error> {
-        let mut words = try_filled_vec(0, checked_segment_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
+        let mut words =
+            try_filled_vec(0, checked_segment_size(None, length as i128, 0, LIMIT.into())?.div_ceil(32))?;
         for index in indices {
             let (argument, value, hi) = (ArgumentName::MaskedIndex, index.widen(), length as i128 - 1);
             if !(0..=hi).contains(&value) {

@@ -36,18 +36,27 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         let shape = self.validate()?;
         let mut scratch = WorkspaceAllocator::NONE;
         let counts = allocate_item_counts(&self.whole_call, shape, &mut scratch);
-        let auxiliary_kernels = [counts.map(|_| Self::COUNT_KERNEL), Some(Self::LIST_KERNEL), Some(Self::PACK_KERNEL)];
+        let auxiliary_kernels =
+            [counts.map(|_| Self::COUNT_KERNEL), Some(Self::LIST_KERNEL), Some(Self::PACK_KERNEL)];
         let classes = plan_length_classes(gpu, contract, &self.whole_call, shape, &mut scratch)?;
         let mut later_selections = Vec::from_iter(classes.into_iter().map(|(call, _)| call));
         let (first_selection, spec) = (later_selections.remove(0), selection_spec(contract));
-        Ok(JobPlan { spec, first_selection, later_selections, auxiliary_kernels, log_softmax: None, workspace_bytes: scratch.used_bytes })
+        Ok(JobPlan {
+            spec,
+            first_selection,
+            later_selections,
+            auxiliary_kernels,
+            log_softmax: None,
+            workspace_bytes: scratch.used_bytes,
+        })
     }
 
     /// # Safety
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
     unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
-        let (shape, spec, mut workspace) = (self.validate()?, selection_spec(contract), self.whole_call.workspace.take());
+        let (shape, spec, mut workspace) =
+            (self.validate()?, selection_spec(contract), self.whole_call.workspace.take());
         let capacity =
             DeviceMemory::view_mut_len(&self.keys_out).min(DeviceMemory::view_mut_len(&self.indices_out));
         let (whole, elements) = (&self.whole_call, DeviceMemory::view_len(&self.whole_call.keys));
@@ -70,12 +79,14 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             segment_form: SegmentForm::Offsets,
             ..KernelParams::empty(K::TYPE, whole.direction, contract)
         };
-        call.options.eligibility = launch.bind_mask(&whole.eligibility.mask, [shape.segment_count, shape.max_len])?;
+        call.options.eligibility =
+            launch.bind_mask(&whole.eligibility.mask, [shape.segment_count, shape.max_len])?;
         if self.has_global_indices {
             call.options.index_map.offset = call.offsets;
         }
-        let offsets_out =
-            launch.bind_output(BufferName::OffsetsOut, &mut self.offsets_out, shape.segment_count + 1)?.address;
+        let offsets_out = launch
+            .bind_output(BufferName::OffsetsOut, &mut self.offsets_out, shape.segment_count + 1)?
+            .address;
         let counts = allocate_item_counts(whole, shape, &mut scratch);
         let classes = plan_length_classes(gpu, contract, whole, shape, &mut scratch)?;
         // Whatever can fail comes before the first step.
@@ -87,8 +98,12 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             // SAFETY: a block for each segment, as the kernel asks. `validate` has found the offsets and the
             // mask long enough, and a count was taken for each.
             unsafe { launch.launch(call.num_segments, block, &CountItemsParams { call, counts }) }?;
-            call.k =
-                ScalarSource::deferred_sequence(counts, shape.segment_count as u64, ScalarType::U32, i64::MAX);
+            call.k = ScalarSource::deferred_sequence(
+                counts,
+                shape.segment_count as u64,
+                ScalarType::U32,
+                i64::MAX,
+            );
         }
         for (selection, class) in classes {
             let params = PackParams { call, offsets_out, capacity: capacity as u64, ..class };
@@ -134,7 +149,8 @@ fn plan_length_classes<'i, K: Key>(
         let (slots, pitch, mut scratch) =
             (shape.segment_count.min(shape.total_keys / shortest), shape.max_k.min(longest), unused);
         let [begins, ends] = [(); 2].map(|()| scratch.allocate::<u64>(slots));
-        let [ks, numbers, selected] = [slots, slots, slots * pitch].map(|count| scratch.allocate::<u32>(count));
+        let [ks, numbers, selected] =
+            [slots, slots, slots * pitch].map(|count| scratch.allocate::<u32>(count));
         let windows = Segments::windows(whole.keys, begins.view(), ends.view()).max_length(longest);
         let k = DeferredSequence::new(ks.view()).bounds(0..=pitch).lower();
         let mask_rows = whole.eligibility.mask.map(|_| scratch.allocate::<i64>(slots));

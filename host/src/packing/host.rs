@@ -40,13 +40,16 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
             let is_listed = |one: &HostSegment| one.k > 0 && lengths.contains(&one.len);
             let class = || segments.iter().zip(&offsets).filter(|(one, _)| is_listed(one));
             let count = class().count();
-            let (mut begins, mut ends, mut ks) = (try_filled_vec(0, count)?, try_filled_vec(0, count)?, try_filled_vec(0, count)?);
+            let (mut begins, mut ends, mut ks) =
+                (try_filled_vec(0, count)?, try_filled_vec(0, count)?, try_filled_vec(0, count)?);
             for (at, (one, _)) in class().enumerate() {
                 (begins[at], ends[at], ks[at]) = (one.start / stride, one.start / stride + one.len, one.k);
             }
             let Some(&pitch) = ks.iter().max() else { continue };
-            let (windows, mut rows) =
-                (Segments::windows(self.whole_call.keys, &begins, &ends), try_filled_vec(0, ks.len() * pitch)?);
+            let (windows, mut rows) = (
+                Segments::windows(self.whole_call.keys, &begins, &ends),
+                try_filled_vec(0, ks.len() * pitch)?,
+            );
             let ks = DeferredSequence::new(&ks).bounds(0..=pitch).lower();
             let mut mask_rows = Vec::new();
             if let Some(mask) = &self.whole_call.eligibility.mask {
@@ -54,8 +57,12 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
                 try_reserve(&mut mask_rows, count)?;
                 mask_rows.extend(numbers.map(|number| table_row_index(&mask.row_map, number) as i64));
             }
-            let mask = self.whole_call.eligibility.mask.map(|mask| mask.shorten_lifetime().remap_rows(&mask_rows));
-            env.engine.run(class_selection_call(&self.whole_call, windows, ks, mask, &mut rows), &selection_spec(env.contract))?;
+            let mask =
+                self.whole_call.eligibility.mask.map(|mask| mask.shorten_lifetime().remap_rows(&mask_rows));
+            env.engine.run(
+                class_selection_call(&self.whole_call, windows, ks, mask, &mut rows),
+                &selection_spec(env.contract),
+            )?;
             for ((segment, &first), row) in class().zip(rows.chunks(pitch)) {
                 indices[first..][..segment.k].copy_from_slice(&row[..segment.k]);
             }
@@ -88,7 +95,11 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
             offsets[number + 1] = offsets[number] + segment.k;
         }
         check_buffer_len(BufferName::KeysOut, offsets[shape.segment_count] as u128, self.keys_out.len())?;
-        check_buffer_len(BufferName::IndicesOut, offsets[shape.segment_count] as u128, self.indices_out.len())?;
+        check_buffer_len(
+            BufferName::IndicesOut,
+            offsets[shape.segment_count] as u128,
+            self.indices_out.len(),
+        )?;
         Ok((PackingShape { max_len: resolved.max_segment_size as usize, ..shape }, segments, offsets))
     }
 }

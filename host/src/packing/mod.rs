@@ -34,7 +34,7 @@ mod device;
 mod host;
 
 use crate::args::LoweredArg;
-use crate::call::{Call, EligibilityOptions, SegmentLayout, PayloadOut, EnvSpec};
+use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut, SegmentLayout};
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
 use crate::key::{Key, NanOrder};
@@ -44,7 +44,7 @@ use crate::requirement::Contract;
 use crate::rows::{check_mask_size, checked_max_k};
 use crate::segments::{Segments, WholeBuffer};
 use crate::table::Mask;
-use crate::validate::{checked_max_length, check_buffer_len, checked_segment_count};
+use crate::validate::{check_buffer_len, checked_max_length, checked_segment_count};
 use core::ops::RangeInclusive;
 
 impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
@@ -140,17 +140,32 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
 
     /// Checks what the host knows in any memory.
     fn validate(&self) -> Result<PackingShape, Error> {
-        let SegmentLayout::Ragged { offsets, max_length } = &self.whole_call.layout else { return Err(Error::NotRagged) };
+        let SegmentLayout::Ragged { offsets, max_length } = &self.whole_call.layout else {
+            return Err(Error::NotRagged);
+        };
         if self.whole_call.element_stride == 0 {
             return Err(Error::ZeroStride);
         }
         let segments = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
         let total_keys = M::view_len::<K>(&self.whole_call.keys).div_ceil(self.whole_call.element_stride);
-        check_buffer_len(BufferName::OffsetsOut, segments as u128 + 1, M::view_mut_len::<i64>(&self.offsets_out))?;
+        check_buffer_len(
+            BufferName::OffsetsOut,
+            segments as u128 + 1,
+            M::view_mut_len::<i64>(&self.offsets_out),
+        )?;
         let max_len = total_keys.min(checked_max_length(*max_length)? as usize);
         // In host memory the selection checks the mask against the lengths.
-        check_mask_size(self.whole_call.eligibility.mask, segments, self.whole_call.layout.declared_lengths())?;
-        Ok(PackingShape { segment_count: segments, total_keys, max_len, max_k: checked_max_k(self.whole_call.k, segments)? })
+        check_mask_size(
+            self.whole_call.eligibility.mask,
+            segments,
+            self.whole_call.layout.declared_lengths(),
+        )?;
+        Ok(PackingShape {
+            segment_count: segments,
+            total_keys,
+            max_len,
+            max_k: checked_max_k(self.whole_call.k, segments)?,
+        })
     }
 }
 
@@ -176,7 +191,12 @@ fn class_selection_call<'i, 'o, K: Key, M: Memory>(
     let (EligibilityOptions { nan_order: nans, by_magnitude, .. }, class) =
         (whole.eligibility, class.element_stride(whole.element_stride));
     Call {
-        eligibility: EligibilityOptions { mask, nan_order: nans, by_magnitude, ..EligibilityOptions::ALL_KEYS },
+        eligibility: EligibilityOptions {
+            mask,
+            nan_order: nans,
+            by_magnitude,
+            ..EligibilityOptions::ALL_KEYS
+        },
         ..select(whole.direction, class, ks).indices(indices).without_fill().call
     }
 }

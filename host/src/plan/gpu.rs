@@ -219,7 +219,11 @@ impl fmt::Display for GpuPlan {
             write!(f, "\nfurther   kernels {}", self.further_kernels.join(", "))?;
         }
         if self.widest_cluster > 1 {
-            write!(f, "\nclusters  the widest of all launches has {}", format_block_count(self.widest_cluster))?;
+            write!(
+                f,
+                "\nclusters  the widest of all launches has {}",
+                format_block_count(self.widest_cluster)
+            )?;
         }
         match self.max_cooperative_blocks {
             None => {}

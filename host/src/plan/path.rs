@@ -51,7 +51,9 @@ impl KernelPath {
 #[cfg(feature = "gpu")]
 impl Obstacle {
     /// That of the first condition which does not hold. Each comes with its argument, and what it needs.
-    pub(crate) fn first_unmet<const N: usize>(conditions: [(bool, &'static str, &'static str); N]) -> Option<Self> {
+    pub(crate) fn first_unmet<const N: usize>(
+        conditions: [(bool, &'static str, &'static str); N],
+    ) -> Option<Self> {
         conditions
             .into_iter()
             .find(|&(holds, ..)| !holds)

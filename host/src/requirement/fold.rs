@@ -122,7 +122,8 @@ pub trait PairsWith<T: Sealed>: Sealed {
 pub trait Selection: Sealed {
     // With a default, a foreign type is told that the trait is sealed, and not to write a hidden item.
     #[doc(hidden)]
-    const OVERRIDES: ContractOverrides = ContractOverrides { determinism_and_tie_break: None, ordering: None };
+    const OVERRIDES: ContractOverrides =
+        ContractOverrides { determinism_and_tie_break: None, ordering: None };
 }
 
 #[doc(hidden)]
@@ -184,7 +185,8 @@ impl PairsWith<NoTieBreak> for NoDeterminism {
 }
 
 impl<D: PairsWith<T>, T: Sealed, O: OrderingSlot> Selection for Given<D, T, O> {
-    const OVERRIDES: ContractOverrides = ContractOverrides { determinism_and_tie_break: D::PAIR, ordering: O::ORDERING };
+    const OVERRIDES: ContractOverrides =
+        ContractOverrides { determinism_and_tie_break: D::PAIR, ordering: O::ORDERING };
 }
 
 impl Requirements for () {

@@ -4,14 +4,18 @@
 
 use super::log_softmax::log_softmax_launch;
 use super::parameter::ParameterSource;
-use super::{MaskedLogits, MAX_SORTED_CANDIDATES, Parameter, FilterSettings, SELECTION_SPEC, Sampling, SamplingShape, SurvivorOutputs};
+use super::{
+    FilterSettings, MAX_SORTED_CANDIDATES, MaskedLogits, Parameter, SELECTION_SPEC, Sampling, SamplingShape,
+    SurvivorOutputs,
+};
 use crate::args::ArgSource;
 use crate::call::{Call, SegmentLayout};
 use crate::composite::JobPlan;
 use crate::env::Env;
 use crate::error::{BufferName, Error};
 use crate::gpu::{
-    KernelLaunch, BisectedFilters, DeviceMemory, DeviceView, Gpu, LaunchMode, RawBuffer, WorkspaceAllocator, WholeRowLaunch, WholeRowKernels,
+    BisectedFilters, DeviceMemory, DeviceView, Gpu, KernelLaunch, LaunchMode, RawBuffer, WholeRowKernels,
+    WholeRowLaunch, WorkspaceAllocator,
 };
 use crate::ids::{DeviceIdTable, IdMask, id_mask_kernel};
 use crate::job::impl_job;
@@ -93,7 +97,11 @@ pub(super) fn cutoff_search_plan<K: Logit>(
 
 /// Whether a search takes less time than it takes to sort `max_k` candidates and give them a block. The limits
 /// come from timings of both ways on an H200.
-fn is_search_faster_than_sort(gpu: &Gpu, SamplingShape { rows, length, max_k }: SamplingShape, bisects: BisectedFilters) -> bool {
+fn is_search_faster_than_sort(
+    gpu: &Gpu,
+    SamplingShape { rows, length, max_k }: SamplingShape,
+    bisects: BisectedFilters,
+) -> bool {
     /// Sorting more candidates of a row takes longer than a bisection, however few the rows are.
     const MAX_K_FOR_FAST_SORT: usize = 768;
     // The steps of a bisection wait for each other, so it takes several microseconds even on an idle GPU. In that
@@ -104,8 +112,8 @@ fn is_search_faster_than_sort(gpu: &Gpu, SamplingShape { rows, length, max_k }: 
         BisectedFilters { has_top_p: true, .. } => 320,
         _ => 0,
     };
-    let is_quickly_sorted = max_k <= MAX_K_FOR_FAST_SORT
-        && rows.max(1) * max_k.max(32) <= as_long * gpu.sm_count() as usize;
+    let is_quickly_sorted =
+        max_k <= MAX_K_FOR_FAST_SORT && rows.max(1) * max_k.max(32) <= as_long * gpu.sm_count() as usize;
     (length <= 64 || length <= (5 * max_k).min(MAX_SORTED_CANDIDATES)) && !is_quickly_sorted
 }
 
@@ -118,11 +126,17 @@ impl_job!(
 impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     const SORTED_KERNEL: KernelName = kernel_for!(K::TYPE.width(), "draw", "_sorted");
 
-    fn sorted_path_steps(&self, gpu: &Gpu, shape: SamplingShape, scratch: &mut WorkspaceAllocator) -> Result<SortedPathSteps<'i, K>, Error> {
+    fn sorted_path_steps(
+        &self,
+        gpu: &Gpu,
+        shape: SamplingShape,
+        scratch: &mut WorkspaceAllocator,
+    ) -> Result<SortedPathSteps<'i, K>, Error> {
         let SamplingShape { rows, length, max_k } = shape;
         let has_mask = self.input.mask.is_some();
         let ids = self.ids.column_ids.filter(|_| rows > 0 && length > 0);
-        let id_mask = ids.map(|ids| ids.allocate_id_mask(has_mask, [rows, length], |count| scratch.allocate(count)));
+        let id_mask =
+            ids.map(|ids| ids.allocate_id_mask(has_mask, [rows, length], |count| scratch.allocate(count)));
         let mask = id_mask.map(|marks| marks.as_mask()).or(self.input.mask);
         let all = rows.saturating_mul(max_k);
         let (logits, columns) = (scratch.allocate::<K>(all), scratch.allocate::<i32>(all));
@@ -135,7 +149,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     /// The parts of a call that sorts its candidates.
     fn job_plan(&self, gpu: &Gpu, shape: SamplingShape) -> Result<JobPlan<'i, K>, Error> {
         let mut scratch = WorkspaceAllocator::NONE;
-        let SortedPathSteps { id_mask, selection: first_selection, .. } = self.sorted_path_steps(gpu, shape, &mut scratch)?;
+        let SortedPathSteps { id_mask, selection: first_selection, .. } =
+            self.sorted_path_steps(gpu, shape, &mut scratch)?;
         let log_softmax = self.optional_log_softmax_launch(gpu, shape);
         let auxiliary_kernels = [id_mask.map(|_| id_mask_kernel::<K>()), Some(Self::SORTED_KERNEL), None];
         Ok(JobPlan {
@@ -213,7 +228,11 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         unsafe { self.enqueue(&env.engine, LaunchMode::Captured) }
     }
 
-    fn optional_log_softmax_launch(&self, gpu: &Gpu, SamplingShape { rows, length, .. }: SamplingShape) -> Option<WholeRowLaunch> {
+    fn optional_log_softmax_launch(
+        &self,
+        gpu: &Gpu,
+        SamplingShape { rows, length, .. }: SamplingShape,
+    ) -> Option<WholeRowLaunch> {
         self.needs_log_softmax().then(|| log_softmax_launch::<K>(gpu, [rows, length]))
     }
 
@@ -223,10 +242,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 
     /// The search of whole rows, unless a call with enough workspace sorts its candidates.
-    fn preferred_search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<Option<WholeRowLaunch>, Error> {
+    fn preferred_search_launch(
+        &self,
+        gpu: &Gpu,
+        shape: SamplingShape,
+    ) -> Result<Option<WholeRowLaunch>, Error> {
         // The units of the vocabulary take a pass with a weight for each logit, which is most of a search.
-        let prefers_search =
-            self.filters.needs_vocabulary_weight() || is_search_faster_than_sort(gpu, shape, self.bisected_filters(shape));
+        let prefers_search = self.filters.needs_vocabulary_weight()
+            || is_search_faster_than_sort(gpu, shape, self.bisected_filters(shape));
         let sorts = self.must_sort() || shape.max_k <= MAX_SORTED_CANDIDATES && !prefers_search;
         (!sorts).then(|| self.search_launch(gpu, shape)).transpose()
     }
@@ -290,14 +313,20 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let log_softmax = self.optional_log_softmax_launch(gpu, shape);
         let mut search = self.chosen_search_launch(gpu, shape)?;
         // After any first call on short rows, a graph can capture a batch of any size.
-        let substitute = self.may_sort_or_search(shape).then(|| self.search_launch(gpu, shape)).transpose()?;
+        let substitute =
+            self.may_sort_or_search(shape).then(|| self.search_launch(gpu, shape)).transpose()?;
         let (mut workspace, passed_logit) = (self.workspace.take(), self.passed_logit());
-        let mut launch = gpu.begin_launch(search.map_or(Self::SORTED_KERNEL, |search| search.kernel), lifetimes)?;
+        let mut launch =
+            gpu.begin_launch(search.map_or(Self::SORTED_KERNEL, |search| search.kernel), lifetimes)?;
         // A kernel that cannot be loaded must fail the call before anything is written.
-        [search.or(substitute), log_softmax].into_iter().flatten().try_for_each(|step| step.load_kernels(gpu))?;
+        [search.or(substitute), log_softmax]
+            .into_iter()
+            .flatten()
+            .try_for_each(|step| step.load_kernels(gpu))?;
         gpu.prepare_kernel(Self::SORTED_KERNEL)?;
         let mut scratch = launch.bind_workspace(&mut workspace)?;
-        let sorting = search.is_none().then(|| self.sorted_path_steps(gpu, shape, &mut scratch)).transpose()?;
+        let sorting =
+            search.is_none().then(|| self.sorted_path_steps(gpu, shape, &mut scratch)).transpose()?;
         let (marks, [candidate_logits, candidate_columns]) =
             sorting.as_ref().map_or((None, [0; 2]), |sorting| (sorting.id_mask, sorting.output_addresses));
         let ids = match &self.ids.column_ids {

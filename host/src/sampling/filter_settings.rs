@@ -2,13 +2,13 @@
 
 use super::Among;
 use super::parameter::{IntoParameter, Parameter};
-use crate::args::{LoweredArg, ArgSource};
+use crate::args::{ArgSource, LoweredArg};
 use crate::cpu::try_collect_vec;
 use crate::error::{BufferName, Error};
 use crate::memory::{HostMemory, Memory};
 use crate::rows::checked_max_k;
-use crate::validate::filters::{FILTER_RANGES, ParameterRange};
 use crate::validate::checked_k;
+use crate::validate::filters::{FILTER_RANGES, ParameterRange};
 use cluster_topk_abi::sampling::SamplingRule;
 
 #[derive(Clone, Copy)]
@@ -59,7 +59,8 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
     pub(super) fn checked_max_k(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
         let bound = match self.k.source {
             ArgSource::Immediate(k) => k,
-            _ => checked_max_k(self.k, rows).map(|most| if self.may_disable_top_k() { 0 } else { most })? as i128,
+            _ => checked_max_k(self.k, rows).map(|most| if self.may_disable_top_k() { 0 } else { most })?
+                as i128,
         };
         let max_k = effective_top_k(bound, length);
         for (parameter, buffer, range) in self.float_parameters() {
@@ -100,17 +101,25 @@ impl FilterSettings<'_, HostMemory> {
     }
 
     /// Checks them, and returns the filters of each row.
-    pub(super) fn per_row_settings(&self, rows: usize, max_k: usize) -> Result<Vec<RowFilterSettings>, Error> {
+    pub(super) fn per_row_settings(
+        &self,
+        rows: usize,
+        max_k: usize,
+    ) -> Result<Vec<RowFilterSettings>, Error> {
         self.check_buffer_values(rows)?;
         // Rows mostly share their numbers, and a min-p takes as long as the draw from a short row.
         let mut before = None;
         try_collect_vec((0..rows).map(|row| {
-            let floats = [self.temperature, self.min_p, self.top_p].map(|parameter| parameter.value_for_row(row));
+            let floats =
+                [self.temperature, self.min_p, self.top_p].map(|parameter| parameter.value_for_row(row));
             let sampling_rule = match before {
                 Some((same, draw)) if same == floats => draw,
                 _ => before.insert((floats, SamplingRule::new(floats))).1,
             };
-            RowFilterSettings { sampling_rule, k: effective_top_k(self.k.source.get(row).unwrap_or(0), max_k) as u32 }
+            RowFilterSettings {
+                sampling_rule,
+                k: effective_top_k(self.k.source.get(row).unwrap_or(0), max_k) as u32,
+            }
         }))
     }
 }

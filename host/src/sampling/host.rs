@@ -1,9 +1,9 @@
 //! Sampling from logits in host memory.
 
-use super::top_tokens::TopTokens;
 use super::filter_settings::RowFilterSettings;
+use super::top_tokens::TopTokens;
 use super::{Among, MaskedLogits, Sampling, SamplingShape, SurvivorOutputs};
-use crate::cpu::{RowSampler, RowRace, SamplingScratch, SortedCandidates, RaceWinner, try_filled_vec};
+use crate::cpu::{RaceWinner, RowRace, RowSampler, SamplingScratch, SortedCandidates, try_filled_vec};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
@@ -25,8 +25,11 @@ struct SampledToken {
 }
 
 impl SampledToken {
-    const NONE: Self =
-        Self { token: -1, log_probability: f32::NEG_INFINITY, survivor_count_and_weight: (0, WideSum::from_u64(0)) };
+    const NONE: Self = Self {
+        token: -1,
+        log_probability: f32::NEG_INFINITY,
+        survivor_count_and_weight: (0, WideSum::from_u64(0)),
+    };
 }
 
 /// The marks of a draw whose ids leave some places empty.
@@ -49,7 +52,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     /// Returns the same errors as `run`.
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let shape = self.validate()?;
-        let best = in_default_float_mode(|| self.allocate_top_tokens(shape, &self.filters.per_row_settings(shape.rows, shape.max_k)?))?;
+        let best = in_default_float_mode(|| {
+            self.allocate_top_tokens(shape, &self.filters.per_row_settings(shape.rows, shape.max_k)?)
+        })?;
         best.plan(&env.engine, self.inputs_with_id_masks(self.build_id_masks(shape)?.as_ref())[0])
     }
 
@@ -78,7 +83,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
 
         let reads_all = self.needs_log_softmax() || self.filters.needs_vocabulary_weight();
         let work = if reads_all { (rows * length) as u64 } else { best.estimate_logits_read(&rules, length) };
-        let (cpu, mut drawn, refused) = (engine.cpu_engine(), try_filled_vec(SampledToken::NONE, rows)?, OnceLock::new());
+        let (cpu, mut drawn, refused) =
+            (engine.cpu_engine(), try_filled_vec(SampledToken::NONE, rows)?, OnceLock::new());
         cpu.for_each_part(&mut drawn, work, rows.div_ceil(4 * cpu.threads()), |first, drawn| {
             let mut scratch = SamplingScratch::default();
             for (row, drawn) in (first..).zip(drawn) {
@@ -90,7 +96,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         });
         refused.into_inner().map_or(Ok(()), Err)?;
 
-        for (row, &SampledToken { token, log_probability, survivor_count_and_weight: (count, total) }) in drawn.iter().enumerate() {
+        for (row, &SampledToken { token, log_probability, survivor_count_and_weight: (count, total) }) in
+            drawn.iter().enumerate()
+        {
             self.tokens[row] = token;
             if let Some((_, out)) = &mut self.log_probabilities {
                 out[row] = log_probability;
@@ -113,12 +121,19 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Ok(())
     }
 
-    fn allocate_top_tokens(&self, SamplingShape { length, .. }: SamplingShape, rules: &[RowFilterSettings]) -> Result<TopTokens<K>, Error> {
+    fn allocate_top_tokens(
+        &self,
+        SamplingShape { length, .. }: SamplingShape,
+        rules: &[RowFilterSettings],
+    ) -> Result<TopTokens<K>, Error> {
         TopTokens::new(rules, length, self.must_sort())
     }
 
     /// Checks the ids, and gives their marks if some places are empty.
-    fn build_id_masks(&self, SamplingShape { rows, length, .. }: SamplingShape) -> Result<Option<SamplingIdMasks>, Error> {
+    fn build_id_masks(
+        &self,
+        SamplingShape { rows, length, .. }: SamplingShape,
+    ) -> Result<Option<SamplingIdMasks>, Error> {
         let dimensions = [rows, length];
         let has_empty_places = self.ids.check_ids_and_detect_empty(dimensions)?;
         let Some(ids) = self.ids.column_ids.filter(|_| has_empty_places) else {
@@ -133,13 +148,17 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
     }
 
     /// The rows that are drawn from, and those of a log-softmax.
-    fn inputs_with_id_masks<'s>(&self, marks: Option<&'s SamplingIdMasks>) -> [MaskedLogits<'s, K, HostMemory>; 2]
+    fn inputs_with_id_masks<'s>(
+        &self,
+        marks: Option<&'s SamplingIdMasks>,
+    ) -> [MaskedLogits<'s, K, HostMemory>; 2]
     where
         'i: 's,
     {
         let MaskedLogits { logits, mask } = self.input.shorten_lifetime();
         let allowed = marks.map(|marks| marks.with_caller_mask.as_mask()).or(mask);
-        let all = marks.map(|marks| marks.without_caller_mask.as_ref().unwrap_or(&marks.with_caller_mask).as_mask());
+        let all = marks
+            .map(|marks| marks.without_caller_mask.as_ref().unwrap_or(&marks.with_caller_mask).as_mask());
         [allowed, all].map(|mask| MaskedLogits { logits, mask })
     }
 
@@ -166,26 +185,46 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             all.row(number, length).log_softmax(best, 1.0, &mut log_probability);
             log_probability[0]
         };
-        let RaceWinner { token, logit, survivor_count_and_weight } = match (k, best.sorted_candidates(number, k)) {
-            // A row without a token can still have NaNs, which its log-probability must show.
-            (0, _) if among == Some(Among::Vocabulary) => {
-                return Ok(SampledToken { log_probability: in_vocabulary(f32::NEG_INFINITY), ..SampledToken::NONE });
-            }
-            (0, _) => return Ok(SampledToken::NONE),
-            (1, _) => RaceWinner::from_only_survivor(best.best_sort_key(number)),
-            (_, Some(sorted)) if !needs_vocabulary_weight => RaceWinner::sample_from_sorted(sorted, (rule, None), race(), scratch)?,
-            (_, sorted) => {
-                let needs_survivor_weight = self.must_sort() || among == Some(Among::Survivors);
-                let (whole, best_sort_key, race) = (allowed.row(number, length), best.best_sort_key(number), race());
-                RowSampler { logits: whole, sorted, best_sort_key, rule, k, needs_vocabulary_weight, needs_survivor_weight, race }
+        let RaceWinner { token, logit, survivor_count_and_weight } =
+            match (k, best.sorted_candidates(number, k)) {
+                // A row without a token can still have NaNs, which its log-probability must show.
+                (0, _) if among == Some(Among::Vocabulary) => {
+                    return Ok(SampledToken {
+                        log_probability: in_vocabulary(f32::NEG_INFINITY),
+                        ..SampledToken::NONE
+                    });
+                }
+                (0, _) => return Ok(SampledToken::NONE),
+                (1, _) => RaceWinner::from_only_survivor(best.best_sort_key(number)),
+                (_, Some(sorted)) if !needs_vocabulary_weight => {
+                    RaceWinner::sample_from_sorted(sorted, (rule, None), race(), scratch)?
+                }
+                (_, sorted) => {
+                    let needs_survivor_weight = self.must_sort() || among == Some(Among::Survivors);
+                    let (whole, best_sort_key, race) =
+                        (allowed.row(number, length), best.best_sort_key(number), race());
+                    RowSampler {
+                        logits: whole,
+                        sorted,
+                        best_sort_key,
+                        rule,
+                        k,
+                        needs_vocabulary_weight,
+                        needs_survivor_weight,
+                        race,
+                    }
                     .sample(scratch)?
-            }
-        };
+                }
+            };
         let log_probability = match among {
             Some(Among::Survivors) => rule.log_probability(logit, survivor_count_and_weight.1),
             Some(Among::Vocabulary) => in_vocabulary(logit),
             None => 0.0,
         };
-        Ok(SampledToken { token: self.ids.token_id(number, token), log_probability, survivor_count_and_weight })
+        Ok(SampledToken {
+            token: self.ids.token_id(number, token),
+            log_probability,
+            survivor_count_and_weight,
+        })
     }
 }

@@ -16,8 +16,13 @@ pub(super) struct TokenIds<'i, M: Memory> {
 }
 
 fn check_token_id(id: i128) -> Result<(), Error> {
-    let refused =
-        Error::OutOfBounds { argument: ArgumentName::Id, segment: None, lo: 0, hi: MAX_TOKEN_ID.into(), value: id };
+    let refused = Error::OutOfBounds {
+        argument: ArgumentName::Id,
+        segment: None,
+        lo: 0,
+        hi: MAX_TOKEN_ID.into(),
+        value: id,
+    };
     (0..=MAX_TOKEN_ID.into()).contains(&id).then_some(()).ok_or(refused)
 }
 

@@ -68,15 +68,15 @@
 //! missing or too small. The exception is a call with [`survivors`](Sampling::survivors), which always sorts
 //! and so requires a workspace.
 
-mod top_tokens;
 #[cfg(feature = "gpu")]
 mod device;
+mod filter_settings;
 mod filtering;
 mod host;
 mod ids;
 mod log_softmax;
 mod parameter;
-mod filter_settings;
+mod top_tokens;
 
 pub use filtering::{Filtering, filter_logits, filter_logits_in_place};
 pub use log_softmax::{LogSoftmaxTopK, log_softmax_topk};
@@ -93,12 +93,12 @@ use crate::logit::Logit;
 use crate::memory::{Input, Memory, Output};
 use crate::request::Request;
 use crate::requirement::Contract;
-use crate::rows::{checked_dimensions, check_mask_size};
+use crate::rows::{check_mask_size, checked_dimensions};
 use crate::segments::{IntoSegments, Segments, WholeBuffer};
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::check_buffer_len;
-use ids::TokenIds;
 use filter_settings::FilterSettings;
+use ids::TokenIds;
 
 /// Under a weaker contract the order of equal logits, and so the token, would depend on the engine and the
 /// batch.

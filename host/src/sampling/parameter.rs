@@ -4,8 +4,8 @@ use crate::args::{Deferred, DeferredSequence, Number};
 use crate::error::{BufferName, Error};
 use crate::float_mode::in_default_float_mode;
 use crate::memory::{HostMemory, Memory};
-use crate::validate::filters::{ParameterRange, check_parameter_range};
 use crate::validate::check_buffer_len;
+use crate::validate::filters::{ParameterRange, check_parameter_range};
 
 /// A sampling parameter in any of its [forms](IntoParameter). Use it to choose the form at run time.
 #[derive(Clone, Copy)]
@@ -31,7 +31,9 @@ impl<'a, T: Copy + 'a, M: Memory> Parameter<'a, T, M> {
     pub(super) fn check_buffer_len(&self, buffer: BufferName, rows: usize) -> Result<(), Error> {
         match &self.0 {
             ParameterSource::Immediate(_) => Ok(()),
-            ParameterSource::Shared(view) => check_buffer_len(buffer, rows.min(1) as u128, M::view_len::<T>(view)),
+            ParameterSource::Shared(view) => {
+                check_buffer_len(buffer, rows.min(1) as u128, M::view_len::<T>(view))
+            }
             ParameterSource::PerRow(view) => check_buffer_len(buffer, rows as u128, M::view_len::<T>(view)),
         }
     }
@@ -50,9 +52,15 @@ impl<T: Copy> Parameter<'_, T, HostMemory> {
 
 impl<M: Memory> Parameter<'_, f32, M> {
     /// Checks what the host knows in any memory: that it covers the rows, and the range of an immediate.
-    pub(super) fn validate(&self, buffer: BufferName, range: ParameterRange, rows: usize) -> Result<(), Error> {
+    pub(super) fn validate(
+        &self,
+        buffer: BufferName,
+        range: ParameterRange,
+        rows: usize,
+    ) -> Result<(), Error> {
         self.check_buffer_len(buffer, rows)?;
-        self.immediate().map_or(Ok(()), |value| in_default_float_mode(|| check_parameter_range(range, None, value)))
+        self.immediate()
+            .map_or(Ok(()), |value| in_default_float_mode(|| check_parameter_range(range, None, value)))
     }
 }
 
@@ -61,7 +69,8 @@ impl Parameter<'_, f32, HostMemory> {
     pub(super) fn check_buffer_values(&self, range: ParameterRange, rows: usize) -> Result<(), Error> {
         let is_each = self.is_per_row();
         let count = if is_each { rows } else { rows.min(1) };
-        (0..count).try_for_each(|row| check_parameter_range(range, is_each.then_some(row), self.value_for_row(row)))
+        (0..count)
+            .try_for_each(|row| check_parameter_range(range, is_each.then_some(row), self.value_for_row(row)))
     }
 }
 

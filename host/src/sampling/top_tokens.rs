@@ -1,10 +1,10 @@
 //! The best tokens of rows in host memory. Each row gets as many as its own filters need.
 
 use super::filter_settings::RowFilterSettings;
-use super::{MaskedLogits, MAX_SORTED_CANDIDATES, SELECTION_SPEC};
+use super::{MAX_SORTED_CANDIDATES, MaskedLogits, SELECTION_SPEC};
 use crate::args::{Argument, DeferredSequence};
 use crate::call::{Call, SegmentLayout};
-use crate::cpu::{SortedCandidates, HostLogitRow, try_collect_vec, try_filled_vec};
+use crate::cpu::{HostLogitRow, SortedCandidates, try_collect_vec, try_filled_vec};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::logit::Logit;
@@ -41,12 +41,17 @@ impl<K: Logit> TopTokens<K> {
         };
         let counts = try_collect_vec(rules.iter().map(count))?;
         let pitch = counts.iter().copied().max().unwrap_or(0) as usize;
-        let (logits, tokens) =
-            (try_filled_vec(K::NEG_INFINITY_LOGIT, rules.len() * pitch)?, try_filled_vec(-1, rules.len() * pitch)?);
+        let (logits, tokens) = (
+            try_filled_vec(K::NEG_INFINITY_LOGIT, rules.len() * pitch)?,
+            try_filled_vec(-1, rules.len() * pitch)?,
+        );
         Ok(Self { counts, pitch, logits, tokens })
     }
 
-    fn selection_call<'s>(&'s mut self, from: MaskedLogits<'s, K, HostMemory>) -> Call<'s, 's, K, HostMemory> {
+    fn selection_call<'s>(
+        &'s mut self,
+        from: MaskedLogits<'s, K, HostMemory>,
+    ) -> Call<'s, 's, K, HostMemory> {
         let call = from.selection_call(self.pitch, &mut self.logits[..], &mut self.tokens[..]);
         if self.counts.iter().all(|&count| count as usize == self.pitch) {
             return call;
@@ -124,14 +129,19 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
     where
         'i: 's,
     {
-        MaskedLogits { logits: self.logits.shorten_lifetime(), mask: self.mask.map(|mask| mask.shorten_lifetime()) }
+        MaskedLogits {
+            logits: self.logits.shorten_lifetime(),
+            mask: self.mask.map(|mask| mask.shorten_lifetime()),
+        }
     }
 
     /// Checks all `rows` and their rows of the mask. A selection skips the rows from which it selects nothing, so
     /// a job that reads those must call this.
     pub(super) fn check_every_row(self, rows: usize) -> Result<(), Error> {
-        let (mut logits, mut tokens) = (try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?, try_filled_vec(-1, rows)?);
-        HostShape::resolve(&self.shorten_lifetime().selection_call(1, &mut logits[..], &mut tokens[..])).map(drop)
+        let (mut logits, mut tokens) =
+            (try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?, try_filled_vec(-1, rows)?);
+        HostShape::resolve(&self.shorten_lifetime().selection_call(1, &mut logits[..], &mut tokens[..]))
+            .map(drop)
     }
 
     /// A row of this `length`. The selection has checked it, and its row of the mask.
@@ -141,9 +151,16 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
         if length == 0 {
             return HostLogitRow { elements: &[], stride, length, mask: None };
         }
-        let SegmentLayout::Rows { pitch, starts, .. } = form else { unreachable!("other forms have been refused") };
+        let SegmentLayout::Rows { pitch, starts, .. } = form else {
+            unreachable!("other forms have been refused")
+        };
         let start = starts.and_then(|starts| starts.get(row)).unwrap_or(0) as usize;
         let elements = &logits[row * pitch.unwrap_or(length) + start * stride..];
-        HostLogitRow { elements, stride, length, mask: self.mask.and_then(|mask| mask.words_for_segment(row)) }
+        HostLogitRow {
+            elements,
+            stride,
+            length,
+            mask: self.mask.and_then(|mask| mask.words_for_segment(row)),
+        }
     }
 }

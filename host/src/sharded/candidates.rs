@@ -9,8 +9,8 @@
 //! If the ranks exchange samples first, they are fewer, and how many depends on the keys.
 
 use super::terms::{PayloadCode, ShardTerms};
-use crate::args::{IntView, LIMIT, LoweredArg, ArgSource};
-use crate::call::{Call, EligibilityOptions, Fill, SegmentLayout, IndexMap, PayloadOut};
+use crate::args::{ArgSource, IntView, LIMIT, LoweredArg};
+use crate::call::{Call, EligibilityOptions, Fill, IndexMap, PayloadOut, SegmentLayout};
 use crate::cpu::try_filled_vec;
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
@@ -73,7 +73,8 @@ impl CandidateLayout {
         // So that no later sum or product overflows.
         check_buffer_len(BufferName::Workspace, required, isize::MAX as usize)?;
         let key_bytes = size_of::<K>();
-        let all = Self { rank, segment_count, k, column_offsets, shard_offsets, key_bytes, payload, samples: None };
+        let all =
+            Self { rank, segment_count, k, column_offsets, shard_offsets, key_bytes, payload, samples: None };
         let samples = all.samples_if_worthwhile(terms.contract().tie_break, worth);
         Ok(Self { samples, ..all })
     }
@@ -186,7 +187,10 @@ impl CandidateLayout {
     }
 
     /// Checks that the call's outputs hold what is selected of the whole segments.
-    pub(super) fn check_output_lengths<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>) -> Result<(), Error> {
+    pub(super) fn check_output_lengths<K: Key, M: Memory>(
+        &self,
+        call: &Call<'_, '_, K, M>,
+    ) -> Result<(), Error> {
         let (segments, k, length) = (self.segment_count as u64, self.k as u64, self.segment_length() as u64);
         let is_filled = call.effective_fill().is_some();
         let rows = |name, pitch| checked_output_rows(segments, k, length, name, pitch, is_filled);
@@ -197,10 +201,14 @@ impl CandidateLayout {
         }
         match &call.payload {
             PayloadOut::None => Ok(()),
-            PayloadOut::Index(out) => check_buffer_len(BufferName::IndicesOut, output.required_elements, out.len()),
-            PayloadOut::Values { width, output: out, .. } => {
-                check_buffer_len(BufferName::ValuesOut, output.required_elements, M::view_mut_len::<u8>(out) / width)
+            PayloadOut::Index(out) => {
+                check_buffer_len(BufferName::IndicesOut, output.required_elements, out.len())
             }
+            PayloadOut::Values { width, output: out, .. } => check_buffer_len(
+                BufferName::ValuesOut,
+                output.required_elements,
+                M::view_mut_len::<u8>(out) / width,
+            ),
         }
     }
 
@@ -223,7 +231,11 @@ impl CandidateLayout {
                 }
                 _ => IndexMap::NONE,
             },
-            output_pitch: Some(if self.samples.is_some() { self.list_len(self.rank) } else { self.row_len() }),
+            output_pitch: Some(if self.samples.is_some() {
+                self.list_len(self.rank)
+            } else {
+                self.row_len()
+            }),
             eligibility: EligibilityOptions::with_nan_order(call.eligibility.nan_order),
             ..Call::new(call.keys, call.layout, call.direction, call.k)
         }
@@ -252,7 +264,8 @@ impl CandidateLayout {
         let (width, input) = (self.payload.bytes(), payload);
         let values = |output| PayloadOut::Values { width, input, output };
         let is_index = self.payload.is_index();
-        let fill = call.effective_fill().map(|fill| if is_index { index_fill_as_value(fill, width) } else { fill });
+        let fill =
+            call.effective_fill().map(|fill| if is_index { index_fill_as_value(fill, width) } else { fill });
         let form = SegmentLayout::Rows {
             count: self.segment_count as i128,
             size,

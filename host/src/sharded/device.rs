@@ -2,8 +2,8 @@
 #![allow(unsafe_code, reason = "addresses that callers vouch for")]
 
 use super::candidates::CandidateLayout;
-use super::memory::{ShardState, ShardMemory, ShardSpecs};
 use super::device_steps::{enqueue, load_kernels, selection_scratch_bytes};
+use super::memory::{ShardMemory, ShardSpecs, ShardState};
 use super::workspace::ShardWorkspaceLayout;
 use super::{Communicator, Place};
 use crate::call::Call;
@@ -110,7 +110,11 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         candidates: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<usize, Error> {
-        Ok(ShardWorkspaceLayout::new(candidates, selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?).total_bytes())
+        Ok(ShardWorkspaceLayout::new(
+            candidates,
+            selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?,
+        )
+        .total_bytes())
     }
 
     /// Loads the kernels, so that calls can be captured, and puts the table on the device.
@@ -124,8 +128,11 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         let scratch = selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
         // Calls may come with less workspace than they ask for.
         load_kernels(gpu, call, candidates, specs, scratch, Gpu::prepare_with_fallback)?;
-        let table =
-            if candidates.samples().is_some() { Some(candidates.list_lengths()) } else { candidates.shard_offset_words()? };
+        let table = if candidates.samples().is_some() {
+            Some(candidates.list_lengths())
+        } else {
+            candidates.shard_offset_words()?
+        };
         Ok(ShardState::for_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }
 

@@ -3,10 +3,10 @@
 
 use super::candidates::CandidateLayout;
 use super::device::DeviceCommunicator;
-use super::memory::{ShardState, ShardSpecs};
-use super::workspace::{WorkspaceRegion, DeviceItemBuffer, ShardWorkspaceLayout};
-use crate::args::{LIMIT, LoweredArg, ArgSource};
-use crate::call::{Call, EligibilityOptions, SegmentLayout, PayloadOut, EnvSpec};
+use super::memory::{ShardSpecs, ShardState};
+use super::workspace::{DeviceItemBuffer, ShardWorkspaceLayout, WorkspaceRegion};
+use crate::args::{ArgSource, LIMIT, LoweredArg};
+use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut, SegmentLayout};
 use crate::error::{Error, ShardError, ShardTerm};
 use crate::gpu::{DeviceMemory, DeviceView, DeviceViewMut, Gpu, LaunchMode, ShardSamples};
 use crate::key::{Direction, Key, NanOrder};
@@ -30,7 +30,8 @@ fn for_each_planned_selection<K: Key>(
     mut each: impl FnMut(&Call<'_, '_, K, DeviceMemory>, &EnvSpec) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let with_scratch = |call| Call { workspace: Some(placeholder_buffer(scratch)), ..call };
-    let own = candidates.local_selection_call(call, placeholder_buffer(candidates.total_slots()), PayloadOut::None);
+    let own =
+        candidates.local_selection_call(call, placeholder_buffer(candidates.total_slots()), PayloadOut::None);
     each(&with_scratch(own), &specs.local)?;
     let longest = isize::MAX as usize;
     // SAFETY: as for `placeholder_buffer`.
@@ -117,7 +118,8 @@ pub(super) unsafe fn enqueue<K: Key>(
     load_kernels(gpu, &call, layout, specs, parts.scratch_bytes, Gpu::prepare)?;
 
     // Without one there are no candidates, and at most rows to fill.
-    let mut workspace = call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| placeholder_buffer(0));
+    let mut workspace =
+        call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| placeholder_buffer(0));
     gpu.with_workspace(&mut workspace, prepared.device_table.as_ref(), lifetimes, |address, table| {
         // SAFETY: the workspace belongs to this call, and is as long and aligned; `with_workspace` orders
         // what follows with all else that is done to it.
@@ -199,7 +201,9 @@ unsafe fn select_from_shard<K: Key>(
     };
     let own = candidates.local_selection_call(call, to.keys.view_mut(), output);
     // SAFETY: the caller's promise.
-    unsafe { gpu.enqueue_selection(Call { workspace: Some(scratch.view_mut()), ..own }, &specs.local, lifetimes) }
+    unsafe {
+        gpu.enqueue_selection(Call { workspace: Some(scratch.view_mut()), ..own }, &specs.local, lifetimes)
+    }
 }
 
 /// The copies out of this rank's sorted lists.
@@ -224,7 +228,8 @@ impl LocalListCopier<'_> {
         pitch: usize,
     ) -> Call<'a, 'a, K, DeviceMemory> {
         let own = self.layout.list_len(self.layout.rank());
-        let items = LoweredArg { source: ArgSource::Immediate((own / step) as i128), lo: 0, hi: LIMIT.into() };
+        let items =
+            LoweredArg { source: ArgSource::Immediate((own / step) as i128), lo: 0, hi: LIMIT.into() };
         let form = SegmentLayout::Rows {
             count: self.layout.segment_count() as i128,
             size: items,
@@ -279,7 +284,8 @@ impl LocalListCopier<'_> {
             0 => PayloadOut::None,
             width => PayloadOut::Values { width, input: lists.payload.view(), output: to.payload.view_mut() },
         };
-        let call = self.copy_call::<K>(lists.keys.view(), 1, to.keys.view_mut(), payload, self.layout.row_len());
+        let call =
+            self.copy_call::<K>(lists.keys.view(), 1, to.keys.view_mut(), payload, self.layout.row_len());
         let sampled = ShardSamples {
             samples: self.samples,
             rank: self.layout.rank(),

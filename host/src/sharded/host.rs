@@ -2,8 +2,8 @@
 
 use super::Communicator;
 use super::candidates::{BUFFER_ALIGN, CandidateLayout, aligned_array_bytes};
-use super::memory::{ShardState, ShardMemory, ShardSpecs};
-use crate::call::{Call, PayloadOut, EnvSpec};
+use super::memory::{ShardMemory, ShardSpecs, ShardState};
+use crate::call::{Call, EnvSpec, PayloadOut};
 use crate::cpu::{try_collect_vec, try_filled_vec, try_reserve};
 use crate::env::Engine;
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! What a communicator does for the engines of one kind of memory.
 
 use super::Communicator;
-use super::candidates::{CandidateLayout, merge_contract, local_contract};
+use super::candidates::{CandidateLayout, local_contract, merge_contract};
 use crate::call::{Call, EnvSpec};
 use crate::env::{BackendOverride, Engine};
 use crate::error::{Error, ShardError};

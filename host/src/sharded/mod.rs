@@ -96,12 +96,12 @@
 mod candidates;
 #[cfg(feature = "gpu")]
 mod device;
+#[cfg(feature = "gpu")]
+mod device_steps;
 mod host;
 mod memory;
 #[cfg(feature = "nccl")]
 mod nccl;
-#[cfg(feature = "gpu")]
-mod device_steps;
 mod terms;
 mod threads;
 #[cfg(feature = "gpu")]
@@ -123,7 +123,7 @@ use crate::memory::Memory;
 use crate::request::Request;
 use crate::requirement::Requirements;
 use candidates::CandidateLayout;
-use memory::{ShardState, ShardSpecs};
+use memory::{ShardSpecs, ShardState};
 use terms::ShardTerms;
 
 /// The position of a rank in its group.
@@ -289,8 +289,9 @@ impl<C: Communicator> Sharded<C> {
         self.check_call(&call, &spec)?;
         let Self { communicator, layout, prepared, .. } = self;
         let specs = ShardSpecs::new(&spec, layout);
-        prepared
-            .run_if_in_step(communicator, || M::run(communicator, &env.engine, call, layout, prepared, &specs))
+        prepared.run_if_in_step(communicator, || {
+            M::run(communicator, &env.engine, call, layout, prepared, &specs)
+        })
     }
 
     /// Returns the size in bytes of the workspace that [`run`](Self::run) needs.

@@ -1,14 +1,14 @@
 //! What a rank asks for, in numbers that other ranks can read.
 
 use super::{Communicator, Place};
-use crate::args::{LoweredArg, ArgSource};
-use crate::call::{Call, EligibilityOptions, SegmentLayout, PayloadOut, EnvSpec};
+use crate::args::{ArgSource, LoweredArg};
+use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut, SegmentLayout};
 use crate::error::{ArgumentName, Error, ShardError, ShardTerm};
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
-use crate::validate::{checked_k, checked_segment_size, checked_segment_count};
+use crate::validate::{checked_k, checked_segment_count, checked_segment_size};
 
 /// How many numbers describe a request.
 const TERM_COUNT: usize = 8;
@@ -102,14 +102,24 @@ fn checked_immediate<M: Memory>(
 
 impl ShardTerms {
     /// Those of a call that the engine has found valid.
-    pub(super) fn from_call<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<Self, Error> {
+    pub(super) fn from_call<K: Key, M: Memory>(
+        call: &Call<'_, '_, K, M>,
+        spec: &EnvSpec,
+    ) -> Result<Self, Error> {
         if let SegmentLayout::Axis { .. } = &call.layout {
             return Err(ShardError::Unsupported { method: "Segments::axis" }.into());
         }
         let SegmentLayout::Rows { count, size, starts, size_rule, .. } = &call.layout else {
             return Err(ShardError::NotOneNumber { argument: ArgumentName::SegmentSize }.into());
         };
-        let EligibilityOptions { mask, always_first, always_last, nan_order: nans, skips_negative_infinity, by_magnitude } = &call.eligibility;
+        let EligibilityOptions {
+            mask,
+            always_first,
+            always_last,
+            nan_order: nans,
+            skips_negative_infinity,
+            by_magnitude,
+        } = &call.eligibility;
         for (is_used, method) in [
             (call.index_map.offset.is_some(), "index_offsets"),
             (call.index_map.pages.is_some(), "page_table"),

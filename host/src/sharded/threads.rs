@@ -99,7 +99,8 @@ impl Communicator for Threads {
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
         let meeting = &*self.rendezvous;
         // Slower ranks may still read the sum before. Without all ranks there is no other.
-        let mut state = meeting.wait_until(meeting.lock(), |state| state.pending_readers == 0 && !state.has_rank_left)?;
+        let mut state =
+            meeting.wait_until(meeting.lock(), |state| state.pending_readers == 0 && !state.has_rank_left)?;
         if state.arrived_ranks == 0 {
             state.sums.clear();
             try_reserve(&mut state.sums, words.len())?;

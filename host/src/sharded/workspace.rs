@@ -22,14 +22,21 @@ pub(super) struct ShardWorkspaceLayout {
 
 impl ShardWorkspaceLayout {
     pub(super) fn new(candidates: &CandidateLayout, scratch_bytes: usize) -> Self {
-        let all = Self { candidate_bytes: candidates.buffer_bytes(), count_bytes: 0, list_bytes: 0, sample_bytes: 0, scratch_bytes };
+        let all = Self {
+            candidate_bytes: candidates.buffer_bytes(),
+            count_bytes: 0,
+            list_bytes: 0,
+            sample_bytes: 0,
+            scratch_bytes,
+        };
         let Some(samples) = candidates.samples() else { return all };
         let (segments, key_bytes) = (candidates.segment_count(), candidates.key_bytes());
         let lists = segments * candidates.list_len(candidates.rank());
         let sampled = segments * samples.lists as usize * samples.max_per_list as usize;
         Self {
             count_bytes: aligned_array_bytes(segments, 4),
-            list_bytes: aligned_array_bytes(lists, key_bytes) + aligned_array_bytes(lists, candidates.payload().bytes()),
+            list_bytes: aligned_array_bytes(lists, key_bytes)
+                + aligned_array_bytes(lists, candidates.payload().bytes()),
             sample_bytes: aligned_array_bytes(sampled, key_bytes),
             ..all
         }
@@ -100,7 +107,10 @@ impl DeviceItemBuffer {
 
     /// Without the first `count` items.
     pub(super) fn skip_items<K: Key>(self, count: usize, width: usize) -> Self {
-        Self { keys: self.keys.skip_bytes(count * size_of::<K>()), payload: self.payload.skip_bytes(count * width) }
+        Self {
+            keys: self.keys.skip_bytes(count * size_of::<K>()),
+            payload: self.payload.skip_bytes(count * width),
+        }
     }
 }
 

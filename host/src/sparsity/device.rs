@@ -2,7 +2,7 @@
 //! kernel clear the rows and put them back.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::{SparsifyParams, SparseOutput, InputRows, SparsifyShape, Sparsifying, selection_spec};
+use super::{InputRows, SparseOutput, SparsifyParams, SparsifyShape, Sparsifying, selection_spec};
 use crate::args::LoweredArg;
 use crate::call::{Call, EnvSpec};
 use crate::composite::{JobPlan, impl_composite_job};
@@ -30,10 +30,15 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
     }
 
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
-        let (shape, mut scratch, mut outputs) = (self.validate()?, WorkspaceAllocator::NONE, WorkspaceAllocator::NONE);
-        let (out, spec, auxiliary_kernels) =
-            (outputs.allocate(shape.output_len), selection_spec(contract), [Some(self.scatter_kernel()), None, None]);
-        let (first_selection, _) = plan_selection((gpu, &spec), self.params, self.inputs(), shape, out, &mut scratch)?;
+        let (shape, mut scratch, mut outputs) =
+            (self.validate()?, WorkspaceAllocator::NONE, WorkspaceAllocator::NONE);
+        let (out, spec, auxiliary_kernels) = (
+            outputs.allocate(shape.output_len),
+            selection_spec(contract),
+            [Some(self.scatter_kernel()), None, None],
+        );
+        let (first_selection, _) =
+            plan_selection((gpu, &spec), self.params, self.inputs(), shape, out, &mut scratch)?;
         Ok(JobPlan {
             spec,
             first_selection,
@@ -48,7 +53,8 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
     ///
     /// That of [`Self::capture`], where the lifetimes say so.
     unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, lifetimes: LaunchMode) -> Result<(), Error> {
-        let (shape @ SparsifyShape { rows, length, max_items, pitch, output_len }, spec) = (self.validate()?, selection_spec(contract));
+        let (shape @ SparsifyShape { rows, length, max_items, pitch, output_len }, spec) =
+            (self.validate()?, selection_spec(contract));
         if output_len == 0 {
             return gpu.check_capture_state(lifetimes);
         }
@@ -122,10 +128,17 @@ fn plan_selection<'i, K: Key>(
     let keys = scratch.allocate(if goal.writes_keys { rows * max_items } else { 0 });
     let indices = scratch.allocate(rows * max_items);
     let counts = mask.map(|_| scratch.allocate::<u32>(rows));
-    let mut call =
-        goal.with_item_outputs(goal.selection_call(segments, k, mask), max_items, keys.view_mut(), indices.view_mut());
+    let mut call = goal.with_item_outputs(
+        goal.selection_call(segments, k, mask),
+        max_items,
+        keys.view_mut(),
+        indices.view_mut(),
+    );
     call.item_counts = counts.map(RawBuffer::view_mut);
-    let items =
-        SelectedItemAddresses { keys: keys.address, indices: indices.address, counts: counts.map(|counts| counts.address) };
+    let items = SelectedItemAddresses {
+        keys: keys.address,
+        indices: indices.address,
+        counts: counts.map(|counts| counts.address),
+    };
     Ok((scratch.attach_workspace(gpu, call, spec)?, items))
 }

@@ -1,6 +1,6 @@
 //! Sparse rows in host memory.
 
-use super::{SparseOutput, InputRows, SparsifyShape, Sparsifying, selection_spec};
+use super::{InputRows, SparseOutput, SparsifyShape, Sparsifying, selection_spec};
 use crate::call::Call;
 use crate::cpu::{Cpu, try_collect_vec, try_filled_vec};
 use crate::env::{Engine, Env};
@@ -59,9 +59,15 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         then: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
     ) -> Result<(T, SparsifyItems<K>), Error> {
         let SparsifyShape { rows, max_items, .. } = shape;
-        let mut keys = try_filled_vec(K::zeroed(), if self.params.writes_keys { rows * max_items } else { 0 })?;
+        let mut keys =
+            try_filled_vec(K::zeroed(), if self.params.writes_keys { rows * max_items } else { 0 })?;
         let mut indices = try_filled_vec(ABSENT_INDEX, rows * max_items)?;
-        let done = then(self.params.with_item_outputs(self.selection_call(shape), max_items, &mut keys, &mut indices))?;
+        let done = then(self.params.with_item_outputs(
+            self.selection_call(shape),
+            max_items,
+            &mut keys,
+            &mut indices,
+        ))?;
         Ok((done, (keys, indices)))
     }
 
@@ -77,7 +83,11 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             }
             (InputRows::InPlace(_), SparseOutput::Flags(_)) => unreachable!("flags are no keys"),
         };
-        self.params.selection_call(rows, self.k.shorten_lifetime(), self.mask.map(|mask| mask.shorten_lifetime()))
+        self.params.selection_call(
+            rows,
+            self.k.shorten_lifetime(),
+            self.mask.map(|mask| mask.shorten_lifetime()),
+        )
     }
 }
 
@@ -94,7 +104,8 @@ fn scatter<T: Key>(
     cpu.for_each_part(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
         for (row, out) in (first..).zip(outs) {
             out[..length].fill(T::zeroed());
-            let places = (row * max_items..(row + 1) * max_items).take_while(|&at| indices[at] != ABSENT_INDEX);
+            let places =
+                (row * max_items..(row + 1) * max_items).take_while(|&at| indices[at] != ABSENT_INDEX);
             places.for_each(|at| out[indices[at] as usize] = item(at));
         }
     });

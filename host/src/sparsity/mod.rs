@@ -31,7 +31,7 @@ mod host;
 mod thresholds;
 
 use crate::args::{KArg, LoweredArg};
-use crate::call::{Call, EligibilityOptions, PayloadOut, EnvSpec};
+use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut};
 use crate::env::BackendOverride;
 use crate::error::{BufferName, Error};
 use crate::key::{Direction, Key, NanOrder};
@@ -41,7 +41,7 @@ use crate::request::select;
 use crate::requirement::{Contract, OutputOrdering};
 use crate::rows::{InputRows, check_mask_size, checked_max_k};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::{check_buffer_len, required_output_len};
 
 /// Copies `rows` to `sparse_out`, keeping the best `k` keys of each row and setting the rest to zero.
@@ -64,7 +64,12 @@ pub fn sparsify_in_place<'i, 'o, K: Key, M: Memory>(
     shape: [usize; 2],
     k: impl KArg<'i, M>,
 ) -> Sparsifying<'i, 'o, K, M> {
-    Sparsifying::new(direction, InputRows::InPlace(shape), k.lower(), SparseOutput::Keys(keys.into_view_mut()))
+    Sparsifying::new(
+        direction,
+        InputRows::InPlace(shape),
+        k.lower(),
+        SparseOutput::Keys(keys.into_view_mut()),
+    )
 }
 
 /// Writes a dense mask with 1 for each key that [`sparsify`] would keep, and 0 for all other keys.
@@ -117,9 +122,15 @@ struct SparsifyShape {
 }
 
 impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
-    fn new(direction: Direction, keys: InputRows<'i, K, M>, k: LoweredArg<'i, M>, out: SparseOutput<'o, K, M>) -> Self {
+    fn new(
+        direction: Direction,
+        keys: InputRows<'i, K, M>,
+        k: LoweredArg<'i, M>,
+        out: SparseOutput<'o, K, M>,
+    ) -> Self {
         let writes_keys = matches!(out, SparseOutput::Keys(_));
-        let params = SparsifyParams { direction, nan_order: NanOrder::default(), by_magnitude: false, writes_keys };
+        let params =
+            SparsifyParams { direction, nan_order: NanOrder::default(), by_magnitude: false, writes_keys };
         Self { params, keys, k, mask: None, out, pitch: None, workspace: None }
     }
 
@@ -187,7 +198,12 @@ impl SparsifyParams {
         mask: Option<Mask<'i, G::Memory>>,
     ) -> Call<'i, 'o, G::Key, G::Memory> {
         let call = select(self.direction, rows, k).into_request::<()>(None, PayloadOut::None).call;
-        let eligibility = EligibilityOptions { mask, nan_order: self.nan_order, by_magnitude: self.by_magnitude, ..EligibilityOptions::ALL_KEYS };
+        let eligibility = EligibilityOptions {
+            mask,
+            nan_order: self.nan_order,
+            by_magnitude: self.by_magnitude,
+            ..EligibilityOptions::ALL_KEYS
+        };
         Call { eligibility, ..call }
     }
 

@@ -1,10 +1,12 @@
 //! Sparse rows in host memory that keep many of their keys. A list of the items would take more memory than
 //! the rows, so each key is compared with the k-th of its row instead.
 
-use super::{SparseOutput, InputRows, SparsifyShape, Sparsifying};
-use crate::call::{Call, KthOut, EnvSpec};
-use crate::cpu::threshold::{RowCutoff, ThresholdKey, KeyPreference, ThresholdRow, KEYS_PER_TILE, histogram_bytes};
-use crate::cpu::{self, Cpu, try_filled_vec, replace_masked, try_reserve};
+use super::{InputRows, SparseOutput, SparsifyShape, Sparsifying};
+use crate::call::{Call, EnvSpec, KthOut};
+use crate::cpu::threshold::{
+    KEYS_PER_TILE, KeyPreference, RowCutoff, ThresholdKey, ThresholdRow, histogram_bytes,
+};
+use crate::cpu::{self, Cpu, replace_masked, try_filled_vec, try_reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::key::Key;
@@ -38,7 +40,11 @@ struct KthKeyBuffers<K> {
 impl<K: Key> KthKeyBuffers<K> {
     /// A row without items keeps its 0 ties.
     fn new(rows: usize) -> Result<Self, Error> {
-        Ok(Self { keys: try_filled_vec(K::zeroed(), rows)?, better_counts: try_filled_vec(0, rows)?, tie_counts: try_filled_vec(0, rows)? })
+        Ok(Self {
+            keys: try_filled_vec(K::zeroed(), rows)?,
+            better_counts: try_filled_vec(0, rows)?,
+            tie_counts: try_filled_vec(0, rows)?,
+        })
     }
 
     fn attach_to_call<'i, 'o>(
@@ -90,10 +96,17 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         shape: SparsifyShape,
     ) -> Result<(), Error> {
         let cpu = engine.cpu_engine();
-        let order = KeyPreference::new(self.params.direction, self.params.nan_order, self.params.by_magnitude, spec.contract);
+        let order = KeyPreference::new(
+            self.params.direction,
+            self.params.nan_order,
+            self.params.by_magnitude,
+            spec.contract,
+        );
         let cuts = self.find_cutoffs(engine, spec, shape, order)?;
         // Only rows with items have had their row of the mask checked, and only they read it.
-        let mask_of = |row: usize| self.mask.filter(|_| !cuts[row].rejects_all()).and_then(|mask| mask.words_for_segment(row));
+        let mask_of = |row: usize| {
+            self.mask.filter(|_| !cuts[row].rejects_all()).and_then(|mask| mask.words_for_segment(row))
+        };
         let selection = match self.keys {
             InputRows::OutOfPlace(rows) => Some(self.params.selection_call(rows, self.k, None)),
             InputRows::InPlace(_) => None,
@@ -141,7 +154,13 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         let Call { keys, element_stride: stride, eligibility, .. } = selection;
         let row_of = |row: usize| {
             let mask = eligibility.mask.and_then(|mask| mask.words_for_segment(row));
-            ThresholdRow { keys: &keys[resolved.segment(row).start..], stride, len: shape.length, mask, order }
+            ThresholdRow {
+                keys: &keys[resolved.segment(row).start..],
+                stride,
+                len: shape.length,
+                mask,
+                order,
+            }
         };
         let mut cuts = try_filled_vec(RowCutoff::REJECT_ALL, shape.rows)?;
         if shape.length >= MIN_LEN_FOR_HISTOGRAMS {
@@ -159,7 +178,11 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         cpu.for_each_part(&mut cuts, all, shape.rows.div_ceil(4 * cpu.threads()), |first, cuts| {
             for (row, cut) in (first..).zip(cuts).filter(|&(row, _)| found.tie_counts[row] > 0) {
                 let rank = order.rank(found.keys[row]);
-                let kth = ThresholdKey { rank, better_count: found.better_counts[row], tie_count: found.tie_counts[row] };
+                let kth = ThresholdKey {
+                    rank,
+                    better_count: found.better_counts[row],
+                    tie_count: found.tie_counts[row],
+                };
                 *cut = row_of(row).cutoff(resolved.segment(row).k, kth);
             }
         });

@@ -85,7 +85,9 @@ impl<'a> Mask<'a, HostMemory> {
 
     /// Refuses a mask whose row for a `segment` was made for fewer than its `keys`.
     pub(crate) fn check_covers_segment(&self, segment: usize, keys: usize) -> Result<(), Error> {
-        let (Some(lengths), Ok(row)) = (self.length_range, usize::try_from(table_row_index(&self.row_map, segment))) else {
+        let (Some(lengths), Ok(row)) =
+            (self.length_range, usize::try_from(table_row_index(&self.row_map, segment)))
+        else {
             return Ok(());
         };
         let mask = *self.row_lengths.get(row).unwrap_or(&lengths.max_len);
@@ -117,10 +119,16 @@ impl<'a, M: Memory> Mask<'a, M> {
     pub(crate) fn check_declared_lengths(&self, stated: DeclaredLengths) -> Result<(), MaskLengthMismatch> {
         let Some(MaskLengthRange { min_len, max_len }) = self.length_range else { return Ok(()) };
         match stated {
-            DeclaredLengths::Exactly(segment_len) if min_len != segment_len => Err(MaskLengthMismatch { mask_len: min_len, segment_len }),
-            DeclaredLengths::Exactly(segment_len) if max_len != segment_len => Err(MaskLengthMismatch { mask_len: max_len, segment_len }),
+            DeclaredLengths::Exactly(segment_len) if min_len != segment_len => {
+                Err(MaskLengthMismatch { mask_len: min_len, segment_len })
+            }
+            DeclaredLengths::Exactly(segment_len) if max_len != segment_len => {
+                Err(MaskLengthMismatch { mask_len: max_len, segment_len })
+            }
             // A shared row may meet a segment of any length up to the bound.
-            DeclaredLengths::AtMost(segment_len) if max_len > segment_len || (max_len < segment_len && self.rows == TableLayout::Shared) => {
+            DeclaredLengths::AtMost(segment_len)
+                if max_len > segment_len || (max_len < segment_len && self.rows == TableLayout::Shared) =>
+            {
                 Err(MaskLengthMismatch { mask_len: max_len, segment_len })
             }
             _ => Ok(()),

@@ -5,8 +5,8 @@ mod pages;
 
 use crate::args::IntView;
 use crate::memory::HostMemory;
+pub(crate) use mask::{DeclaredLengths, MaskLengthMismatch, MaskLengthRange};
 pub use mask::{Mask, MaskWord};
-pub(crate) use mask::{MaskLengthRange, MaskLengthMismatch, DeclaredLengths};
 pub use pages::PageTable;
 
 /// How the buffer of a table is cut into rows.

@@ -6,11 +6,15 @@ use crate::float_mode::in_default_float_mode;
 /// The range of a parameter: its name, its largest value, and the range in words. The smallest value is 0.
 pub(crate) type ParameterRange = (ArgumentName, f32, &'static str);
 
-pub(crate) const TEMPERATURE_RANGE: ParameterRange = (ArgumentName::Temperature, f32::INFINITY, "be 0 or more");
+pub(crate) const TEMPERATURE_RANGE: ParameterRange =
+    (ArgumentName::Temperature, f32::INFINITY, "be 0 or more");
 
 /// Those of temperature, min-p and top-p.
-pub(crate) const FILTER_RANGES: [ParameterRange; 3] =
-    [TEMPERATURE_RANGE, (ArgumentName::MinP, 1.0, "be from 0 to 1"), (ArgumentName::TopP, 1.0, "be from 0 to 1")];
+pub(crate) const FILTER_RANGES: [ParameterRange; 3] = [
+    TEMPERATURE_RANGE,
+    (ArgumentName::MinP, 1.0, "be from 0 to 1"),
+    (ArgumentName::TopP, 1.0, "be from 0 to 1"),
+];
 
 /// Checks the temperatures, min-ps and top-ps of the rows.
 ///
@@ -20,7 +24,9 @@ pub(crate) const FILTER_RANGES: [ParameterRange; 3] =
 pub fn check_filters(parameters: [&[f32]; 3]) -> Result<(), Error> {
     in_default_float_mode(|| {
         parameters.into_iter().zip(FILTER_RANGES).try_for_each(|(each, range)| {
-            each.iter().enumerate().try_for_each(|(row, &value)| check_parameter_range(range, Some(row), value))
+            each.iter()
+                .enumerate()
+                .try_for_each(|(row, &value)| check_parameter_range(range, Some(row), value))
         })
     })
 }

@@ -27,7 +27,10 @@ fn list_segments(shape: Result<HostShape<'_>, Error>) -> (Vec<(usize, usize, usi
 #[test]
 fn segments_lie_where_they_were_said_to() {
     assert_eq!(list_segments(resolve_shape!(&KEYS, 2)), (vec![(0, 12, 2)], 12));
-    assert_eq!(list_segments(resolve_shape!(Segments::single(&KEYS).element_stride(5), 2)), (vec![(0, 3, 2)], 3));
+    assert_eq!(
+        list_segments(resolve_shape!(Segments::single(&KEYS).element_stride(5), 2)),
+        (vec![(0, 3, 2)], 3)
+    );
     let rows = Segments::rows(&KEYS, 3, 3);
     assert_eq!(list_segments(resolve_shape!(rows, 2)), (vec![(0, 3, 2), (3, 3, 2), (6, 3, 2)], 9));
     assert_eq!(list_segments(resolve_shape!(rows.pitch(4), 2)), (vec![(0, 3, 2), (4, 3, 2), (8, 3, 2)], 9));
@@ -35,10 +38,16 @@ fn segments_lie_where_they_were_said_to() {
     let padded = Segments::rows(&KEYS, 4, DeferredSequence::new(&sizes).bounds(0..=4)).pitch(3);
     let ks = [1u8, 2, 3, 4];
     let expected = vec![(0, 4, 1), (3, 0, 2), (6, 0, 3), (9, 2, 4)];
-    assert_eq!(list_segments(resolve_shape!(padded, DeferredSequence::new(&ks).bounds(0..=4))), (expected, 6));
+    assert_eq!(
+        list_segments(resolve_shape!(padded, DeferredSequence::new(&ks).bounds(0..=4))),
+        (expected, 6)
+    );
     // One number for all, and by default the pitch is its bound.
     let deferred = Segments::rows(&KEYS, 2, Deferred::new(&[3u8, 9]).bounds(0..=5)).pitch(5);
-    assert_eq!(list_segments(resolve_shape!(deferred, Deferred::new(&[1u8]))), (vec![(0, 3, 1), (5, 3, 1)], 6));
+    assert_eq!(
+        list_segments(resolve_shape!(deferred, Deferred::new(&[1u8]))),
+        (vec![(0, 3, 1), (5, 3, 1)], 6)
+    );
     let ragged = Segments::ragged(&KEYS, &[1u8, 3, 3, 6]);
     assert_eq!(list_segments(resolve_shape!(ragged, 2)), (vec![(1, 2, 2), (3, 0, 2), (3, 3, 2)], 5));
     let strided = Segments::ragged(&KEYS, &[1u8, 3, 3, 6]).element_stride(2);
@@ -67,12 +76,14 @@ fn segments_by_begin_and_end_lie_within_the_keys() {
         assert_eq!(of(begin, end), Err(outside));
     }
     // Every third key: there are four.
-    let strided = |end: &[u8]| resolve_shape!(Segments::windows(&KEYS, &[0u8], end).element_stride(3), 1).err();
+    let strided =
+        |end: &[u8]| resolve_shape!(Segments::windows(&KEYS, &[0u8], end).element_stride(3), 1).err();
     let outside = Error::WindowOutOfRange { segment: 0, begin: 0, end: 5, limit: 4 };
     assert_eq!((strided(&[4]), strided(&[5])), (None, Some(outside)));
     let too_few = Error::BufferTooShort { buffer: BufferName::Ends, required: 2, given: 1 };
     assert_eq!(resolve_shape!(Segments::windows(&KEYS, &[0, 1], &[2]), 1).err(), Some(too_few));
-    let bounded = |most: i32| resolve_shape!(Segments::windows(&KEYS, &[0, 5], &[5, 11]).max_length(most), 1).err();
+    let bounded =
+        |most: i32| resolve_shape!(Segments::windows(&KEYS, &[0, 5], &[5, 11]).max_length(most), 1).err();
     let argument = ArgumentName::SegmentSize;
     let too_long = Error::OutOfBounds { argument, segment: Some(1), lo: 0, hi: 5, value: 6 };
     assert_eq!((bounded(6), bounded(5)), (None, Some(too_long)));
@@ -87,7 +98,10 @@ fn the_longest_segment_is_found() {
     let sizes = [2i8, -1, 0, 4];
     let padded = Segments::rows(&KEYS, 4, DeferredSequence::new(&sizes).bounds(0..=9)).pitch(2);
     assert_eq!(longest(resolve_shape!(padded, 1)), Ok(4));
-    assert_eq!(longest(resolve_shape!(Segments::rows(&KEYS, 2, Deferred::new(&[3u8]).bounds(0..=6)), 1)), Ok(3));
+    assert_eq!(
+        longest(resolve_shape!(Segments::rows(&KEYS, 2, Deferred::new(&[3u8]).bounds(0..=6)), 1)),
+        Ok(3)
+    );
     assert_eq!(longest(resolve_shape!(&KEYS, 2)), Ok(12));
 }
 
@@ -137,8 +151,9 @@ fn buffers_end_with_the_last_element_used() {
     let ks = [1u8; 3];
     let each = |len: usize| resolve_shape!(rows(12), DeferredSequence::new(&ks[..len])).map(|_| ());
     assert_eq!((each(2), each(1)), (Ok(()), too_short(BufferName::Ks, 2, 1)));
-    let one =
-        |rows: i32, len: usize| resolve_shape!(Segments::rows(&KEYS, rows, 3), Deferred::new(&ks[..len])).map(|_| ());
+    let one = |rows: i32, len: usize| {
+        resolve_shape!(Segments::rows(&KEYS, rows, 3), Deferred::new(&ks[..len])).map(|_| ())
+    };
     assert_eq!((one(1, 1), one(0, 0), one(1, 0)), (Ok(()), Ok(()), too_short(BufferName::Ks, 1, 0)));
 }
 

@@ -72,7 +72,12 @@ pub(crate) fn checked_segment_count(count: i128, cluster_width: u32) -> Result<u
 }
 
 /// A size the host knows: at most its bound; a negative one is an empty segment.
-pub(crate) fn checked_segment_size(segment: Option<usize>, value: i128, lo: i128, hi: i128) -> Result<usize, Error> {
+pub(crate) fn checked_segment_size(
+    segment: Option<usize>,
+    value: i128,
+    lo: i128,
+    hi: i128,
+) -> Result<usize, Error> {
     if value > hi {
         return Err(Error::OutOfBounds { argument: ArgumentName::SegmentSize, segment, lo, hi, value });
     }
@@ -241,7 +246,8 @@ mod tests {
     /// A grid has 2^31 − 1 blocks at most.
     #[test]
     fn segments_share_the_blocks_of_a_grid() {
-        for (cluster_width, limit) in [(0, MAX_COUNT), (1, MAX_COUNT), (2, (1 << 30) - 1), (8, (1 << 28) - 1)] {
+        for (cluster_width, limit) in [(0, MAX_COUNT), (1, MAX_COUNT), (2, (1 << 30) - 1), (8, (1 << 28) - 1)]
+        {
             for count in [0, 1, limit] {
                 assert_eq!(checked_segment_count(count, cluster_width), Ok(count as u64));
             }
@@ -338,7 +344,8 @@ mod tests {
     fn output_rows_hold_what_is_selected_or_filled() {
         let argument = ArgumentName::KeysPitch;
         let rows = |segments, pitch, filled| checked_output_rows(segments, 7, 4, argument, pitch, filled);
-        let expected = |len, pitch, required_elements| Ok(OutputRows { row_len: len, pitch, required_elements });
+        let expected =
+            |len, pitch, required_elements| Ok(OutputRows { row_len: len, pitch, required_elements });
         // Three rows: at most 4 of 7 items each, or all 7 where the rest is filled.
         assert_eq!(rows(3, None, false), expected(4, 7, 18));
         assert_eq!(rows(3, None, true), expected(7, 7, 21));

@@ -22,7 +22,9 @@ fn checked_table_width(
         {
             return Err(Error::PitchTooSmall { argument, required: needed, given: width as u64 });
         }
-        TableLayout::Pitched(Spacing { width, pitch }) => elements_spanned_by_rows(segments, pitch as u64, width as u64, 1),
+        TableLayout::Pitched(Spacing { width, pitch }) => {
+            elements_spanned_by_rows(segments, pitch as u64, width as u64, 1)
+        }
         // The row map says which rows are needed.
         TableLayout::Mapped(_) => 0,
     };
@@ -45,7 +47,11 @@ pub(crate) fn checked_page_table_width(
 }
 
 /// The words of a row of a mask. The longest segment has `length` keys as far as the host knows.
-pub(crate) fn checked_mask_width(mask: (usize, TableLayout), segments: u64, length: u64) -> Result<u64, Error> {
+pub(crate) fn checked_mask_width(
+    mask: (usize, TableLayout),
+    segments: u64,
+    length: u64,
+) -> Result<u64, Error> {
     checked_table_width(BufferName::Mask, ArgumentName::MaskPitch, mask, segments, length.div_ceil(32))
 }
 

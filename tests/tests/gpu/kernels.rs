@@ -262,7 +262,12 @@ fn calls_of_kernel(gpu: Gpu, Reached { launch, row, k }: Reached, form: KernelFo
                 call(gpu.clone(), 1, row, Kind::Options),
                 call(gpu.clone().with_variant(ServingMode::UnreliableSample), 1, 36_000, Kind::Options),
                 call(gpu.clone().with_variant(PlannerOverride::Width(2)), 3, in_registers, Kind::Indexer),
-                call(gpu.clone().with_variant(PlannerOverride::Width(2)), 1, in_registers + 2000, Kind::LongRow),
+                call(
+                    gpu.clone().with_variant(PlannerOverride::Width(2)),
+                    1,
+                    in_registers + 2000,
+                    Kind::LongRow,
+                ),
             ];
             if width == 1 {
                 calls.push(call(with_multiprocessors(2), 100, 40_000, Kind::Ragged));

@@ -144,8 +144,9 @@ fn in_every_launch(device: &Device, gpu: &Gpu, seeds: Range<u64>) {
     let widest = device.widest_cluster();
     for (size, row) in [(T256, 70_000), (T512, 140_000), (T1024, 300_000)] {
         let blocks = gpu.clone().with_variant(Family::Serving(size));
-        let clusters =
-            |width| Some(forcing(gpu, Family::ServingCluster(size))?.with_variant(PlannerOverride::Width(width)));
+        let clusters = |width| {
+            Some(forcing(gpu, Family::ServingCluster(size))?.with_variant(PlannerOverride::Width(width)))
+        };
         let dividing =
             divided_if_any(Family::Serving(size)).map(|divided| blocks.clone().with_variant(divided));
         let launches = [Some(blocks), clusters(2), clusters(widest), dividing].into_iter().flatten();

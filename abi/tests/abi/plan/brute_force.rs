@@ -182,9 +182,9 @@ pub(crate) fn sort_smem_bytes(policy: &ClusterPolicy, problem: &Problem) -> u32 
         return 0;
     }
     let items = (0..32).map(|bit| 1 << bit).find(|&power| power >= items).expect("the items fit in 31 bits");
-    let items = items.min(policy.order().capacity());
+    let items = items.min(policy.sort_policy().capacity());
     let word = if problem.key_width == KeyWidth::W64 { 8 } else { 4 };
-    let bytes = BucketSortLayout::new(policy.order(), word, items).bytes;
-    assert!(bytes >= (8 + if word == 8 { 4 } else { 0 }) * items + 4 * policy.order().buckets(items));
+    let bytes = BucketSortLayout::new(policy.sort_policy(), word, items).bytes;
+    assert!(bytes >= (8 + if word == 8 { 4 } else { 0 }) * items + 4 * policy.sort_policy().buckets(items));
     bytes.next_multiple_of(16)
 }

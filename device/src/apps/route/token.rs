@@ -93,14 +93,14 @@ impl<'p> RouterToken<'p> {
     /// * Nothing else may be using the first 33 words of `scratch`.
     #[inline(always)]
     pub(super) unsafe fn write(self, selected: ScoredExpert, has_infinite_logit: bool, scratch: Shared<u32>) {
-        let rule = self.params.rule;
+        let config = self.params.config;
         let score = self.final_score(selected, has_infinite_logit, scratch);
-        let sum = if rule.scaling == Scaling::Normalize {
+        let sum = if config.scaling == Scaling::Normalize {
             sum_first_k_lanes(self.params.shape.k, score)
         } else {
             0.0
         };
-        self.store_output(selected.expert, rule.weight(score, sum));
+        self.store_output(selected.expert, config.weight(score, sum));
     }
 
     /// Returns the score from which the weight of `selected` is computed.
@@ -119,20 +119,21 @@ impl<'p> RouterToken<'p> {
         has_infinite_logit: bool,
         scratch: Shared<u32>,
     ) -> f32 {
-        let (rule, k, lane) = (self.params.rule, self.params.shape.k, thread::lane());
+        let (config, k, lane) = (self.params.config, self.params.shape.k, thread::lane());
         let ScoredExpert { expert, mut score } = selected;
         // For most tokens, this one vote shows that no score has to be computed.
-        if warp::all(FULL_MASK, rule.selects_by_logits || score < RouterConfig::TINY_SCORE) {
-            let must_recompute = !rule.selects_by_logits && rule.recomputes_tiny_scores(has_infinite_logit);
+        if warp::all(FULL_MASK, config.selects_by_logits || score < RouterConfig::TINY_SCORE) {
+            let must_recompute =
+                !config.selects_by_logits && config.recomputes_tiny_scores(has_infinite_logit);
             if must_recompute {
                 score = self.logit(expert);
             }
-            if rule.selects_by_logits || must_recompute {
+            if config.selects_by_logits || must_recompute {
                 // `score` now holds a logit. Score the k selected experts, one per lane. The logits may be
                 // shifted only if the weights are normalised, which cancels the resulting common factor.
                 let experts = LaneExpertRange { first: lane, count: u32::from(lane < k), total: k };
-                ([score], _) = compute_scores(rule.scoring, [score], experts, scratch, || {
-                    rule.scaling == Scaling::Normalize
+                ([score], _) = compute_scores(config.scoring, [score], experts, scratch, || {
+                    config.scaling == Scaling::Normalize
                 });
             }
         }

@@ -37,7 +37,7 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
         // `order()` is the policy of the sort, and `list_capacity` is the number of items for which the
         // launch provides sort memory.
         let sort_capacity = if sorts {
-            k.min(params.launch.list_capacity).min(const { T::POLICY.order().capacity() })
+            k.min(params.launch.list_capacity).min(const { T::POLICY.sort_policy().capacity() })
         } else {
             0
         };
@@ -58,7 +58,7 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
 
     #[inline(always)]
     fn sort_layout(item_count: u32) -> BucketSortLayout {
-        BucketSortLayout::new(const { T::POLICY.order() }, <K::Ordered as Scalar>::BYTES, item_count)
+        BucketSortLayout::new(const { T::POLICY.sort_policy() }, <K::Ordered as Scalar>::BYTES, item_count)
     }
 
     /// Stores a selected item at `offset` in the leader's sort buffer if the output is sorted, and in the
@@ -116,7 +116,7 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
     pub(super) unsafe fn write_sorted(&self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         let (layout, start, count) =
             (Self::sort_layout(self.sort_capacity), self.buffer_offset, self.sort_capacity);
-        let sort_policy = const { T::POLICY.order() };
+        let sort_policy = const { T::POLICY.sort_policy() };
         // SAFETY: the launch provides shared memory for `count` items, and all stores to it have finished.
         let items = unsafe {
             SharedItems::<K::Ordered, u32>::carve(start + layout.items, start + layout.indices, count)

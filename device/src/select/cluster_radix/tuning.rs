@@ -21,7 +21,7 @@ pub trait RadixTuning: Copy + core::fmt::Debug {
 
     /// Sorts `count` items in place with [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()),
     /// using all threads of the block. `count` may be up to the capacity of the sort policy, which
-    /// [`ClusterPolicy::order`] returns. Indices above `last_index` are clamped to `last_index`.
+    /// [`ClusterPolicy::sort_policy`] returns. Indices above `last_index` are clamped to `last_index`.
     ///
     /// # Safety
     ///
@@ -47,7 +47,7 @@ macro_rules! impl_tuning_sort {
             last_index: u32,
         ) -> $crate::primitives::bucket_sort::BucketSortResult<W, u32> {
             const {
-                let sort_policy = Self::POLICY.order();
+                let sort_policy = Self::POLICY.sort_policy();
                 assert!(sort_policy.threads == $threads && sort_policy.items_per_thread == 4);
             }
             $crate::primitives::bucket_sort::bucket_sort::<W, u32, $threads, 4, _>(

@@ -1,7 +1,7 @@
 //! Writes the selected items of a batch to their output rows.
 
-use super::segments::{Batch, BatchIndices, SEGMENTS_PER_BATCH, MAX_K, PerSegment};
-use crate::cpu::io::output::{OutputPitches, RowPayload, OutputBuffers, StridedValues};
+use super::segments::{Batch, BatchIndices, MAX_K, PerSegment, SEGMENTS_PER_BATCH};
+use crate::cpu::io::output::{OutputBuffers, OutputPitches, RowPayload, StridedValues};
 use crate::key::Key;
 use crate::validate::HostSegment;
 use core::array::from_fn;
@@ -87,7 +87,8 @@ impl<K: Key> OutputBuffers<'_, K> {
         if let Some(padding) = padding {
             let indices = &mut indices[..padding.padded_len];
             mark_absent(counts, indices);
-            let (counts, is_full) = ([padding.padded_len as u8; SEGMENTS_PER_BATCH], segments.len() == SEGMENTS_PER_BATCH);
+            let (counts, is_full) =
+                ([padding.padded_len as u8; SEGMENTS_PER_BATCH], segments.len() == SEGMENTS_PER_BATCH);
             let items = BatchItems { segments, stride, indices, counts, is_full };
             items.write_padded(self, pitches, keys, padding);
             return true;
@@ -134,7 +135,12 @@ impl BatchItems<'_> {
                 )
             });
         }
-        self.write_padded_indices(&mut out.payload, out.current_row.payload_offset, pitches.payload, padding.index);
+        self.write_padded_indices(
+            &mut out.payload,
+            out.current_row.payload_offset,
+            pitches.payload,
+            padding.index,
+        );
     }
 
     fn write_padded_indices(&self, out: &mut RowPayload<'_>, first: usize, pitch: usize, padding: i64) {
@@ -162,7 +168,8 @@ impl BatchItems<'_> {
             RowPayload::I32(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::I64(out) => self.write(out, first, pitch, |_, index| index.into()),
             RowPayload::Values { width, bytes } => self.for_each_item(first, pitch, |to, start, index| {
-                bytes[to * *width..][..*width].copy_from_slice(values.offset_by(start).get(index.into(), *width));
+                bytes[to * *width..][..*width]
+                    .copy_from_slice(values.offset_by(start).get(index.into(), *width));
             }),
         }
     }
@@ -188,7 +195,8 @@ impl BatchItems<'_> {
     /// Writes [`SEGMENTS_PER_BATCH`] rows of `K` items, without gaps.
     #[inline(always)]
     fn write_dense<T, const K: usize>(self, out: &mut [T], item: impl Fn(usize, u16) -> T) {
-        let (rows, segments) = (&mut out.as_chunks_mut::<K>().0[..SEGMENTS_PER_BATCH], &self.segments[..SEGMENTS_PER_BATCH]);
+        let (rows, segments) =
+            (&mut out.as_chunks_mut::<K>().0[..SEGMENTS_PER_BATCH], &self.segments[..SEGMENTS_PER_BATCH]);
         let indices = &self.indices[..K];
         for lane in 0..SEGMENTS_PER_BATCH {
             let start = segments[lane].start;

@@ -16,7 +16,7 @@ use crate::validate::HostShape;
 pub(super) use items::{RowPadding, sort_by_index};
 pub(super) use options::{BatchOptions, SearchedSegments, batch_copy_len};
 use packed::PackedSelector;
-pub(super) use segments::{Batch, BatchShape, BatchIndices, SEGMENTS_PER_BATCH};
+pub(super) use segments::{Batch, BatchIndices, BatchShape, SEGMENTS_PER_BATCH};
 use segments::{MAX_K, MAX_TRANSPOSED_LEN, PerSegment};
 use transposed::TransposedSelector;
 

@@ -1,14 +1,14 @@
 //! The steps around the selection from a batch that serve the options of a call. Before it, the keys are
 //! changed. After it, the items that stand for absent keys are taken out, and those at the ends are put in.
 
-use super::segments::{Batch, BatchShape, BatchIndices, SEGMENTS_PER_BATCH, MAX_TRANSPOSED_LEN, PerSegment};
+use super::segments::{Batch, BatchIndices, BatchShape, MAX_TRANSPOSED_LEN, PerSegment, SEGMENTS_PER_BATCH};
 use crate::call::KthOut;
 use crate::cpu::io::eligible::HostEligibility;
 use crate::cpu::io::eligible::allowed::{AllowedKeys, vector_magnitudes, zero_padded};
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
 use crate::cpu::rules::SelectionRules;
 use crate::cpu::runtime::scratch::{RankWithScratch, cache_aligned_slice};
-use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, SimdRank, dispatch};
 use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostSegment;
@@ -21,7 +21,8 @@ const KEYS_PER_CHUNK: usize = 16;
 
 /// The elements of the copy of a batch of segments of `len` keys. A transposed batch reads a whole square.
 pub(crate) const fn batch_copy_len(len: usize) -> usize {
-    SEGMENTS_PER_BATCH * if len > MAX_TRANSPOSED_LEN { len.next_multiple_of(KEYS_PER_CHUNK) } else { MAX_TRANSPOSED_LEN }
+    SEGMENTS_PER_BATCH
+        * if len > MAX_TRANSPOSED_LEN { len.next_multiple_of(KEYS_PER_CHUNK) } else { MAX_TRANSPOSED_LEN }
         + MAX_TRANSPOSED_LEN
 }
 
@@ -44,7 +45,10 @@ pub(crate) struct SearchedSegments {
 
 impl SearchedSegments {
     pub(crate) fn new() -> Self {
-        Self { segments: [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH], extremes: BatchShape::default() }
+        Self {
+            segments: [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH],
+            extremes: BatchShape::default(),
+        }
     }
 }
 
@@ -59,7 +63,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
         memory: &'s mut Vec<K::Ordered>,
     ) -> Batch<'s, K> {
         let Self { input, eligibility, .. } = *self;
-        let (is_copied, pitch) = (eligibility.changes_keys(), input.shape.max_len.next_multiple_of(KEYS_PER_CHUNK));
+        let (is_copied, pitch) =
+            (eligibility.changes_keys(), input.shape.max_len.next_multiple_of(KEYS_PER_CHUNK));
         if !is_copied && !eligibility.has_always_selected() {
             return *input;
         }
@@ -107,7 +112,11 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
         if !rules.sorts_by_index && !rules.selects_in_output_order() {
             searched.reverse_ties(counts, indices);
         }
-        if self.eligibility.has_always_selected() { self.insert_always_selected(counts, indices) } else { counts }
+        if self.eligibility.has_always_selected() {
+            self.insert_always_selected(counts, indices)
+        } else {
+            counts
+        }
     }
 
     /// Copies the segments to rows that lie a `pitch` apart.
@@ -116,9 +125,11 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
         type Vector<K, S> = <<K as Key>::Ordered as SimdRank>::Vector<S>;
         let Self { input, first_segment, eligibility, worst_key_bits } = *self;
         let (worst, lanes) = (Vector::<K, S>::splat(simd, worst_key_bits), Vector::<K, S>::LEN);
-        let (skipped, magnitude) = (eligibility.skipped_key_bits.map(K::Ordered::from_u64), eligibility.magnitude);
+        let (skipped, magnitude) =
+            (eligibility.skipped_key_bits.map(K::Ordered::from_u64), eligibility.magnitude);
         let shared = eligibility.shared_mask_words();
-        for ((number, segment), row) in (first_segment..).zip(input.segments).zip(copy.chunks_exact_mut(pitch.max(1)))
+        for ((number, segment), row) in
+            (first_segment..).zip(input.segments).zip(copy.chunks_exact_mut(pitch.max(1)))
         {
             // Only a segment with items has had its row of the mask checked.
             if segment.len == 0 || segment.k == 0 {
@@ -126,8 +137,9 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
             }
             let keys = SegmentRanks::new(input.keys_from(segment), input.order);
             let words = shared.unwrap_or_else(|| eligibility.mask_words(number));
-            for (nth, to) in
-                row.as_chunks_mut::<KEYS_PER_CHUNK>().0[..segment.len.div_ceil(KEYS_PER_CHUNK)].iter_mut().enumerate()
+            for (nth, to) in row.as_chunks_mut::<KEYS_PER_CHUNK>().0[..segment.len.div_ceil(KEYS_PER_CHUNK)]
+                .iter_mut()
+                .enumerate()
             {
                 keys.prefetch_ahead(nth * KEYS_PER_CHUNK, KEYS_PER_CHUNK);
                 let rest: &[K::Ordered] = cast_slice(&keys.keys[nth * KEYS_PER_CHUNK..]);
@@ -169,8 +181,10 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
             offset
         };
         if let Some(out) = keys {
-            let (first, has_magnitudes) = (self.eligibility.always_selected_counts()[0], self.eligibility.magnitude.is_some());
-            for ((lane, given), out) in (0..SEGMENTS_PER_BATCH).zip(self.input.segments).zip(&mut out[row..]) {
+            let (first, has_magnitudes) =
+                (self.eligibility.always_selected_counts()[0], self.eligibility.magnitude.is_some());
+            for ((lane, given), out) in (0..SEGMENTS_PER_BATCH).zip(self.input.segments).zip(&mut out[row..])
+            {
                 let Some(position) = last(lane) else { continue };
                 let key = |position: u16| self.input.keys[given.start + first + usize::from(position)];
                 *out = key(position);
@@ -192,9 +206,11 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
                 let rank = searched.rank(segment, position.into());
                 ties[row + lane] = match rank == searched.order.rank::<K>(cast(self.worst_key_bits)) {
                     true => self.allowed_keys(lane).count_equal(rank),
-                    false => {
-                        searched.ranks(segment).iter_range(0..segment.len).map(|own| u32::from(own == rank)).sum()
-                    }
+                    false => searched
+                        .ranks(segment)
+                        .iter_range(0..segment.len)
+                        .map(|own| u32::from(own == rank))
+                        .sum(),
                 };
             }
         }
@@ -211,7 +227,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     /// many items are left.
     #[inline(never)]
     fn remove_excluded_items(&self, searched: &Batch<'_, K>, lane: usize, indices: &mut BatchIndices) -> u8 {
-        let (segment, worst) = (&searched.segments[lane], searched.order.rank::<K>(cast(self.worst_key_bits)));
+        let (segment, worst) =
+            (&searched.segments[lane], searched.order.rank::<K>(cast(self.worst_key_bits)));
         let places = &mut indices[..searched.shape.item_counts[lane].into()];
         let better =
             places.iter().take_while(|place| searched.rank(segment, place[lane].into()) != worst).count();
@@ -232,7 +249,11 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     /// Puts the items that are always selected in front of the others, which so far count from behind the
     /// first of them. Returns the counts of all.
     #[inline(never)]
-    fn insert_always_selected(&self, mut counts: PerSegment<u8>, indices: &mut BatchIndices) -> PerSegment<u8> {
+    fn insert_always_selected(
+        &self,
+        mut counts: PerSegment<u8>,
+        indices: &mut BatchIndices,
+    ) -> PerSegment<u8> {
         let [first, last] = self.eligibility.always_selected_counts();
         // A segment has other items only if it has all of those at its ends.
         let (always, most) = (first.saturating_add(last), self.input.shape.max_items);
@@ -265,10 +286,12 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for FindTiesOp<'_, '_, K> {
     fn call<S: Simd>(self, simd: S) -> usize {
         let Self { allowed, rank, batch: &Batch { ties, .. }, lane, slots } = self;
         let mut found = 0;
-        for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count())) {
+        for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count()))
+        {
             let mut bits = allowed.bitmask_where(simd, block, RankPredicate::Equal(rank));
             while bits != 0 && found < slots.len() {
-                slots[found][lane] = (block * KEYS_PER_BLOCK + ties.pop_preferred_bit(&mut bits) - allowed.first_index) as u16;
+                slots[found][lane] =
+                    (block * KEYS_PER_BLOCK + ties.pop_preferred_bit(&mut bits) - allowed.first_index) as u16;
                 found += 1;
             }
         }

@@ -92,7 +92,8 @@ impl<'b, K: Key<Ordered: RankWithScratch>> Batch<'b, K> {
     /// There are none if the batch's first two segments are far apart, since mostly padding would follow.
     #[inline(always)]
     pub(super) fn upcoming_keys(self, part: &[HostSegment]) -> &'b [K] {
-        let (true, [first, second, ..], Some(last)) = (self.uses_prefetcher, self.segments, part.last()) else {
+        let (true, [first, second, ..], Some(last)) = (self.uses_prefetcher, self.segments, part.last())
+        else {
             return &[];
         };
         if second.start.wrapping_sub(first.start) > first.len + first.len / 4 {
@@ -140,7 +141,14 @@ impl<'b, K: Key<Ordered: RankWithScratch>> Batch<'b, K> {
                 offset += 1;
             };
             if self.stride == 1 {
-                for_each_equal(self.ranks(segment), 0..segment.len, K::Ordered::ZERO, missing, self.ties, store);
+                for_each_equal(
+                    self.ranks(segment),
+                    0..segment.len,
+                    K::Ordered::ZERO,
+                    missing,
+                    self.ties,
+                    store,
+                );
             } else {
                 let preferred = (0..segment.len).map(|step| self.ties.position_at_step(step, segment.len));
                 let zeros = preferred.filter(|&index| self.rank(segment, index) == K::Ordered::ZERO);

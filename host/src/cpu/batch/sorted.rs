@@ -1,6 +1,6 @@
 //! Batches of sorted segments, whose best keys lie at one end.
 
-use super::segments::{Batch, SEGMENTS_PER_BATCH, PerSegment};
+use super::segments::{Batch, PerSegment, SEGMENTS_PER_BATCH};
 use crate::cpu::rules::PreferredTies;
 use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::segment::monotone::SortDirection;
@@ -52,8 +52,9 @@ impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
     /// the smaller index.
     #[inline(always)]
     fn try_select_descending(self, indices: &mut [PerSegment<u16>]) -> bool {
-        let is_descending =
-            |segment: &HostSegment| segment.len == 0 || SortDirection::Descending.matches(self.ranks(segment));
+        let is_descending = |segment: &HostSegment| {
+            segment.len == 0 || SortDirection::Descending.matches(self.ranks(segment))
+        };
         let applies = self.ties == PreferredTies::First && self.segments.iter().all(is_descending);
         if applies {
             select_first_keys(indices);

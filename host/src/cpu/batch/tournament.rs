@@ -8,12 +8,12 @@
 //! Each step needs the result of the one before. It is therefore taken for several segments in a row, which
 //! the processor overlaps.
 
-use super::segments::{Batch, SEGMENTS_PER_BATCH, PerSegment};
+use super::segments::{Batch, PerSegment, SEGMENTS_PER_BATCH};
 use crate::cpu::ranks::{PREFETCH_DISTANCE_BYTES, SegmentRanks};
 use crate::cpu::rules::PreferredTies;
 use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, Prefetcher};
 use crate::cpu::runtime::scratch::{RankWithScratch, cache_aligned_slice};
-use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch, max_rank};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, SimdRank, dispatch, max_rank};
 use crate::key::Key;
 
 /// The longest segment.
@@ -72,8 +72,12 @@ impl<K: Key<Ordered: RankWithScratch>, const ROOT: usize, const LEAF: usize> Sim
                 forest.build_tree(simd, tree, batch.ranks(segment));
             }
             // Building has already prefetched `PREFETCH_DISTANCE_BYTES` beyond the last segment.
-            let upcoming = batch.upcoming_keys(segments).get(PREFETCH_DISTANCE_BYTES / size_of::<K>()..).unwrap_or_default();
-            let bytes_per_step = (size_of_val(upcoming) / (2 * rounds).max(1)).min(MAX_PREFETCH_BYTES_PER_STEP);
+            let upcoming = batch
+                .upcoming_keys(segments)
+                .get(PREFETCH_DISTANCE_BYTES / size_of::<K>()..)
+                .unwrap_or_default();
+            let bytes_per_step =
+                (size_of_val(upcoming) / (2 * rounds).max(1)).min(MAX_PREFETCH_BYTES_PER_STEP);
             let mut prefetcher = Prefetcher::new(upcoming, bytes_per_step);
             for (round, indices) in indices.iter_mut().enumerate() {
                 let (indices, found) = (&mut indices[lanes.clone()], &mut found[lanes.clone()]);
@@ -105,24 +109,24 @@ impl<'m, R: SimdRank, const ROOT: usize, const LEAF: usize> TournamentTrees<'m, 
     /// Places the trees in `memory`, from the start of a cache line on. They still have to be built.
     #[inline(always)]
     fn new(memory: &'m mut Vec<R>, trees: usize, leaves_per_tree: usize) -> Self {
-        let (leaves, roots) =
-            cache_aligned_slice(memory, trees * (leaves_per_tree * LEAF + ROOT)).split_at_mut(trees * leaves_per_tree * LEAF);
+        let (leaves, roots) = cache_aligned_slice(memory, trees * (leaves_per_tree * LEAF + ROOT))
+            .split_at_mut(trees * leaves_per_tree * LEAF);
         Self { roots: roots.as_chunks_mut().0, leaves: leaves.as_chunks_mut().0, leaves_per_tree }
     }
 
     /// Builds the tree of a segment. Leaves beyond its end keep old ranks, but the root has zeros for them.
     #[inline(always)]
     fn build_tree<K: Key<Ordered = R>>(&mut self, simd: impl Simd, tree: usize, ranks: SegmentRanks<'_, K>) {
-        let (root, leaves) = (&mut self.roots[tree], &mut self.leaves[tree * self.leaves_per_tree..][..self.leaves_per_tree]);
+        let (root, leaves) =
+            (&mut self.roots[tree], &mut self.leaves[tree * self.leaves_per_tree..][..self.leaves_per_tree]);
         let (len, whole) = (ranks.len(), ranks.len() / LEAF);
         *root = [R::ZERO; ROOT];
         // A partial leaf comes first, so that its unaligned stores have completed when it is loaded.
         if len % LEAF != 0 {
             leaves[whole] = [R::ZERO; LEAF];
             match len.checked_sub(LEAF) {
-                Some(start) => {
-                    leaves.as_flattened_mut()[start..][..LEAF].copy_from_slice(&ranks.load_block::<LEAF>(start))
-                }
+                Some(start) => leaves.as_flattened_mut()[start..][..LEAF]
+                    .copy_from_slice(&ranks.load_block::<LEAF>(start)),
                 None => (0..len).for_each(|index| leaves[0][index] = ranks.rank(index)),
             }
         }
@@ -147,8 +151,9 @@ impl<'m, R: SimdRank, const ROOT: usize, const LEAF: usize> TournamentTrees<'m, 
         for (tree, ((index, found), &best)) in indices.iter_mut().zip(found).zip(&best).enumerate() {
             // If the best rank is zero, the position may be in the root's padding.
             let number = usize::from(*index).min(self.leaves_per_tree - 1);
-            *index =
-                (number * LEAF + position_in_node(simd, &self.leaves[tree * self.leaves_per_tree + number], best, ties)) as u16;
+            *index = (number * LEAF
+                + position_in_node(simd, &self.leaves[tree * self.leaves_per_tree + number], best, ties))
+                as u16;
             *found += u16::from(best != R::ZERO);
         }
     }
@@ -164,7 +169,8 @@ impl<'m, R: SimdRank, const ROOT: usize, const LEAF: usize> TournamentTrees<'m, 
         for (tree, (root, &index)) in self.roots.iter_mut().zip(indices).enumerate() {
             let number = usize::from(index) / LEAF;
             // In an exhausted tree this may be a leaf with old ranks. Its zero in the root must stay.
-            root[number] = root[number].min(max_rank(simd, &self.leaves[tree * self.leaves_per_tree + number]));
+            root[number] =
+                root[number].min(max_rank(simd, &self.leaves[tree * self.leaves_per_tree + number]));
         }
     }
 }
@@ -172,7 +178,12 @@ impl<'m, R: SimdRank, const ROOT: usize, const LEAF: usize> TournamentTrees<'m, 
 /// The preferred position of `rank` in a node; any position if it is not there. `N` is a power of two, at
 /// most 64.
 #[inline(always)]
-fn position_in_node<S: Simd, R: SimdRank, const N: usize>(simd: S, node: &[R; N], rank: R, ties: PreferredTies) -> usize {
+fn position_in_node<S: Simd, R: SimdRank, const N: usize>(
+    simd: S,
+    node: &[R; N],
+    rank: R,
+    ties: PreferredTies,
+) -> usize {
     let equal = RankPredicate::Equal(rank).bitmask(simd, node);
     let position = match ties {
         PreferredTies::First => equal.trailing_zeros(),

@@ -9,13 +9,13 @@
 //! [Adjacent](crate::cpu::io::load_strided) segments lie in this order already.
 
 use super::packed::PackedSelector;
-use super::segments::{Batch, BatchShape, SEGMENTS_PER_BATCH, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
+use super::segments::{Batch, BatchShape, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment, SEGMENTS_PER_BATCH};
 use super::sorted::select_first_keys;
 use crate::cpu::ranks::SegmentRanks;
 use crate::cpu::rules::PreferredTies;
-use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
+use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, CacheLevel, prefetch};
 use crate::cpu::runtime::scratch::RankWithScratch;
-use crate::cpu::runtime::simd::{Vector128, SimdRank, Simd, transpose};
+use crate::cpu::runtime::simd::{Simd, SimdRank, Vector128, transpose};
 use crate::key::Key;
 use fearless_simd::{Select, SimdBase, SimdInt, SimdMask};
 
@@ -111,10 +111,12 @@ impl<R: RankWithScratch> TransposedSelector<R> {
     fn load_contiguous<S: Simd, K: Key<Ordered = R>>(&mut self, simd: S, batch: Batch<'_, K>) {
         let Batch { keys, segments, order, shape: &BatchShape { max_len, .. }, .. } = batch;
         let bits: &[R] = bytemuck::cast_slice(keys);
-        let in_tail = |keys_left| self.padded_tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
+        let in_tail =
+            |keys_left| self.padded_tail[MAX_LEN - keys_left..].first_chunk().expect("the tail is padded");
         let mut rows: PerSegment<&[R; MAX_LEN]> = [in_tail(0); SEGMENTS_PER_BATCH];
         // Evenly spaced rows need one bounds check for all.
-        let window = bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ SEGMENTS_PER_BATCH * MAX_LEN }>);
+        let window =
+            bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ SEGMENTS_PER_BATCH * MAX_LEN }>);
         if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.shape.pitch) {
             for (lane, row) in rows.iter_mut().enumerate() {
                 *row = window[lane * pitch..].first_chunk().expect("the window holds all rows");
@@ -160,7 +162,8 @@ impl<R: RankWithScratch> TransposedSelector<R> {
                 to.copy_from_slice(from);
             }
         } else {
-            for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(segments).filter(|(_, segment)| segment.k > 0) {
+            for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(segments).filter(|(_, segment)| segment.k > 0)
+            {
                 for (index, to) in ranks[..segment.len].iter_mut().enumerate() {
                     to[lane] = bits[segment.start + index * stride];
                 }
@@ -198,7 +201,11 @@ impl<R: RankWithScratch> TransposedSelector<R> {
 ///
 /// Each block of the vectors holds a square tile, so one shuffle works on several tiles.
 #[inline(always)]
-fn transpose_tiles<S: Simd, R: SimdRank>(simd: S, rows: &[&[R; MAX_LEN]], start: usize) -> [R::Vector<S>; SEGMENTS_PER_BATCH] {
+fn transpose_tiles<S: Simd, R: SimdRank>(
+    simd: S,
+    rows: &[&[R; MAX_LEN]],
+    start: usize,
+) -> [R::Vector<S>; SEGMENTS_PER_BATCH] {
     let (side, lanes) = (Vector128::<S, R>::LEN, R::Vector::<S>::LEN);
     let mut tiles = [R::Vector::<S>::splat(simd, R::ZERO); SEGMENTS_PER_BATCH];
     for row in 0..side {
@@ -228,7 +235,11 @@ fn is_descending<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>]) -> bool
 
 /// The largest rank of each lane, and its index. There is at least one rank.
 #[inline(always)]
-fn find_best_per_lane<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>], ties: PreferredTies) -> (PerSegment<R>, PerSegment<R>) {
+fn find_best_per_lane<S: Simd, R: SimdRank>(
+    simd: S,
+    ranks: &[PerSegment<R>],
+    ties: PreferredTies,
+) -> (PerSegment<R>, PerSegment<R>) {
     let lanes = R::Vector::<S>::LEN;
     let mut out = ([R::ZERO; SEGMENTS_PER_BATCH], [R::ZERO; SEGMENTS_PER_BATCH]);
     for first in (0..SEGMENTS_PER_BATCH / lanes).map(|number| number * lanes) {

@@ -4,7 +4,7 @@
 //! A thread writes the items of its segments as ordinary rows, and copies them to their places while they are
 //! in its cache.
 
-use super::output::{AuxiliaryOutputs, OutputPitches, RowPosition, RowPayload, OutputBuffers};
+use super::output::{AuxiliaryOutputs, OutputBuffers, OutputPitches, RowPayload, RowPosition};
 use crate::call::KthOut;
 use crate::cpu::runtime::scratch::cache_aligned_slice;
 use crate::key::Key;
@@ -26,19 +26,33 @@ pub(crate) struct AxisOutputs<'o> {
 impl<'o> AxisOutputs<'o> {
     /// The lengths of ordinary rows, if the outputs of a call are not ordinary rows already.
     pub(crate) fn staging_pitches(shape: &HostShape<'_>) -> Option<OutputPitches> {
-        let rows = OutputPitches { keys: shape.key_output_rows.row_len as usize, payload: shape.output_rows.row_len as usize };
-        let is_one_item = rows.payload == 1 && shape.output_rows.pitch == 1 && shape.key_output_rows.pitch == 1;
+        let rows = OutputPitches {
+            keys: shape.key_output_rows.row_len as usize,
+            payload: shape.output_rows.row_len as usize,
+        };
+        let is_one_item =
+            rows.payload == 1 && shape.output_rows.pitch == 1 && shape.key_output_rows.pitch == 1;
         (shape.axis.inner_size > 1 && !is_one_item).then_some(rows)
     }
 
     /// Takes the keys, the payloads and the raw indices from `out`.
-    pub(crate) fn take_from<K: Key>(out: &mut OutputBuffers<'o, K>, shape: &HostShape<'_>, writes_all_slots: bool) -> Self {
+    pub(crate) fn take_from<K: Key>(
+        out: &mut OutputBuffers<'o, K>,
+        shape: &HostShape<'_>,
+        writes_all_slots: bool,
+    ) -> Self {
         let columns = |bytes, element_bytes, output: OutputRows| {
             let (inner_size, row_len) = (shape.axis.inner_size as usize, output.row_len as usize);
             // With one outer index the pitch has no effect, and may be any number.
             let pitch = if shape.num_segments == inner_size { row_len } else { output.pitch as usize };
             let layout = AxisLayout { pitch, inner_size, row_len, element_bytes };
-            OutputColumns { layout, segment_count: shape.num_segments, head: Vec::new(), body: bytes, tail: Vec::new() }
+            OutputColumns {
+                layout,
+                segment_count: shape.num_segments,
+                head: Vec::new(),
+                body: bytes,
+                tail: Vec::new(),
+            }
         };
         let (payload, payload_from_bytes): (_, fn(&mut [u8], usize) -> RowPayload<'_>) =
             match mem::replace(&mut out.payload, RowPayload::None) {
@@ -88,18 +102,24 @@ impl<'o> AxisOutputs<'o> {
         select: impl FnOnce(OutputBuffers<'_, K>),
     ) {
         let mut keys = self.keys.as_mut().map(|out| (out.staging_rows(keys, self.writes_all_slots), out));
-        let mut payload = self.payload.as_mut().map(|out| (out.staging_rows(payload, self.writes_all_slots), out));
-        let mut raw = self.raw_indices.as_mut().map(|out| (out.staging_rows(raw, self.writes_all_slots), out));
+        let mut payload =
+            self.payload.as_mut().map(|out| (out.staging_rows(payload, self.writes_all_slots), out));
+        let mut raw =
+            self.raw_indices.as_mut().map(|out| (out.staging_rows(raw, self.writes_all_slots), out));
         select(OutputBuffers {
             keys: keys.as_mut().map(|(rows, _)| cast_slice_mut(rows)),
-            payload: payload
-                .as_mut()
-                .map_or(RowPayload::None, |(rows, out)| (self.payload_from_bytes)(rows, out.layout.element_bytes)),
+            payload: payload.as_mut().map_or(RowPayload::None, |(rows, out)| {
+                (self.payload_from_bytes)(rows, out.layout.element_bytes)
+            }),
             auxiliary: AuxiliaryOutputs {
                 raw_indices: raw.as_mut().map_or(&mut [], |(rows, _)| rows),
                 item_counts: out.auxiliary.item_counts,
             },
-            kth: KthOut { keys: out.kth.keys, better_counts: out.kth.better_counts, tie_counts: out.kth.tie_counts },
+            kth: KthOut {
+                keys: out.kth.keys,
+                better_counts: out.kth.better_counts,
+                tie_counts: out.kth.tie_counts,
+            },
             current_row: RowPosition::FIRST,
         });
         for (rows, out) in [keys, payload, raw].into_iter().flatten() {
@@ -157,7 +177,8 @@ impl<'o> OutputColumns<'o> {
         let body = self.split_off_matrices((segment_count - in_head) / inner_size);
         let in_tail = (segment_count - in_head) % inner_size;
         if in_tail > 0 {
-            self.head = self.split_off_matrices(1).chunks_mut(inner_size * element_bytes).take(row_len).collect();
+            self.head =
+                self.split_off_matrices(1).chunks_mut(inner_size * element_bytes).take(row_len).collect();
         }
         self.segment_count -= segment_count;
         Self { layout, segment_count, head, body, tail: self.split_off_head(in_tail) }
@@ -181,7 +202,8 @@ impl<'o> OutputColumns<'o> {
     /// Ordinary rows in `memory`. They hold the items of the output, unless the call overwrites all of them.
     fn staging_rows<'m>(&mut self, memory: &'m mut Vec<u64>, writes_all: bool) -> &'m mut [u8] {
         let bytes = self.segment_count * self.layout.row_len * self.layout.element_bytes;
-        let rows = &mut cast_slice_mut(cache_aligned_slice(memory, bytes.div_ceil(size_of::<u64>())))[..bytes];
+        let rows =
+            &mut cast_slice_mut(cache_aligned_slice(memory, bytes.div_ceil(size_of::<u64>())))[..bytes];
         if !writes_all {
             self.copy(rows, CopyDirection::ToStaging);
         }
@@ -230,7 +252,11 @@ impl<'o> OutputColumns<'o> {
         let (body, mut matrix) = (self.body.as_chunks_mut().0, 0);
         for first in (body_start..tail_start).step_by(inner_size) {
             (0..row_len).for_each(|offset| {
-                copy(first, offset, &mut body[(matrix + offset * inner_size) * pieces..][..inner_size * pieces])
+                copy(
+                    first,
+                    offset,
+                    &mut body[(matrix + offset * inner_size) * pieces..][..inner_size * pieces],
+                )
             });
             matrix += pitch * inner_size;
         }

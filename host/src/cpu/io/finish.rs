@@ -2,7 +2,7 @@
 //!
 //! Only the fill of the keys depends on their type, so the rest is compiled once.
 
-use super::output::{AuxiliaryOutputs, OutputPitches, RowPosition, RowPayload, OutputBuffers};
+use super::output::{AuxiliaryOutputs, OutputBuffers, OutputPitches, RowPayload, RowPosition};
 use crate::args::ArgSource;
 use crate::call::{Call, Fill, IndexMap, PageMapping};
 use crate::key::Key;
@@ -102,7 +102,12 @@ impl<'a, K: Key> RowFinisher<'a, K> {
     #[inline(never)]
     fn run_steps(&self, segment: usize, items: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
         self.fill_row(items, k, out);
-        self.steps.write_counts_and_map_indices((segment, &out.current_row, 0), &[items as u32], &mut out.payload, &mut out.auxiliary);
+        self.steps.write_counts_and_map_indices(
+            (segment, &out.current_row, 0),
+            &[items as u32],
+            &mut out.payload,
+            &mut out.auxiliary,
+        );
     }
 
     /// Fills the current row behind its `items`, and copies its raw indices.
@@ -113,7 +118,8 @@ impl<'a, K: Key> RowFinisher<'a, K> {
         if let (Some(keys), true) = (&mut out.keys, items < ends.keys) {
             keys[out.current_row.key_offset..][items..ends.keys].fill(self.fill_key);
         }
-        let [first, behind_items, end] = [0, items, ends.payload].map(|offset| out.current_row.payload_offset + offset);
+        let [first, behind_items, end] =
+            [0, items, ends.payload].map(|offset| out.current_row.payload_offset + offset);
         if let (Some(fill), true) = (&self.steps.fill, behind_items < end) {
             fill_payload(&mut out.payload, behind_items..end, fill);
         }

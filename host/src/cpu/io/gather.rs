@@ -4,9 +4,11 @@
 //! Segments along an axis of an array are *adjacent*: each starts one element after the previous one. They
 //! share cache lines, so they are copied together, by a transposition.
 
-use crate::cpu::runtime::prefetch::{CacheLevel, CACHE_LINE_BYTES, prefetch};
+use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, CacheLevel, prefetch};
 use crate::cpu::runtime::scratch::cache_aligned_slice;
-use crate::cpu::runtime::simd::{Vector128, SimdRank, Simd, SquareTile, SimdOp, dispatch, tile_side, transpose};
+use crate::cpu::runtime::simd::{
+    Simd, SimdOp, SimdRank, SquareTile, Vector128, dispatch, tile_side, transpose,
+};
 use crate::cpu::runtime::strided::read_strided;
 use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
 use crate::validate::{HostSegment, HostShape};
@@ -48,7 +50,8 @@ pub(crate) fn segments_per_gather<K>(shape: &HostShape<'_>) -> usize {
 
 /// An upper bound of the bytes that the copies of `count` segments of `len` keys take.
 pub(crate) const fn scratch_bytes<K>(count: usize, len: usize) -> u64 {
-    (count as u64 * copy_pitch::<K>(len) as u64 + TAIL_PADDING_KEYS as u64) * size_of::<K>() as u64 + CACHE_LINE_BYTES as u64
+    (count as u64 * copy_pitch::<K>(len) as u64 + TAIL_PADDING_KEYS as u64) * size_of::<K>() as u64
+        + CACHE_LINE_BYTES as u64
 }
 
 #[inline(always)]

@@ -135,7 +135,13 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
     /// A single row of indices.
     pub(crate) const fn from_indices(indices: &'o mut [u32]) -> Self {
         let auxiliary = AuxiliaryOutputs { raw_indices: &mut [], item_counts: &mut [] };
-        Self { keys: None, payload: RowPayload::U32(indices), auxiliary, kth: KthOut::NONE, current_row: RowPosition::FIRST }
+        Self {
+            keys: None,
+            payload: RowPayload::U32(indices),
+            auxiliary,
+            kth: KthOut::NONE,
+            current_row: RowPosition::FIRST,
+        }
     }
 
     /// Splits every buffer after `rows` rows; the last row may be shorter than the pitch.
@@ -227,7 +233,10 @@ impl<'o, K: Key> OutputBuffers<'o, K> {
         values: StridedValues<'_>,
     ) {
         if let Some(out) = &mut self.keys {
-            indices.clone().zip(&mut out[self.current_row.key_offset + offset..]).for_each(|(index, to)| *to = key(index));
+            indices
+                .clone()
+                .zip(&mut out[self.current_row.key_offset + offset..])
+                .for_each(|(index, to)| *to = key(index));
         }
         self.payload.write(self.current_row.payload_offset + offset, indices, values);
     }
@@ -271,7 +280,9 @@ impl<K: Key> RowWriter<'_, '_, K> {
     /// Writes neighbouring keys from the last to the first, from offset 0 on. Only where ranks suffice.
     pub(crate) fn write_range_reversed(&mut self, indices: Range<usize>) {
         if let Some(keys) = &mut self.out.keys {
-            for (out, key) in keys[self.out.current_row.key_offset..].iter_mut().zip(self.keys[indices].iter().rev()) {
+            for (out, key) in
+                keys[self.out.current_row.key_offset..].iter_mut().zip(self.keys[indices].iter().rev())
+            {
                 *out = *key;
             }
         }

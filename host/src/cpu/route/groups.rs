@@ -36,7 +36,8 @@ impl RouterGroupScratch {
         rule: RouterConfig,
         keys: &mut RouterTile,
     ) -> Result<(), Error> {
-        let (tokens, groups, size) = (keys.view().row_count, shape.groups as usize, shape.group_size() as usize);
+        let (tokens, groups, size) =
+            (keys.view().row_count, shape.groups as usize, shape.group_size() as usize);
         let others = groups - shape.selected_groups as usize;
         if others == 0 {
             return Ok(());
@@ -50,13 +51,23 @@ impl RouterGroupScratch {
         } else {
             self.group_scores.clear();
             self.group_scores.extend(
-                self.best_keys.as_chunks().0.iter().map(|&[first, second]| RouterShape::add_scores(first, second)),
+                self.best_keys
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|&[first, second]| RouterShape::add_scores(first, second)),
             );
             &self.group_scores
         };
         self.excluded_groups.resize(tokens * others, 0);
         let scores = Segments::rows(scores, tokens, groups);
-        selector.select_indices(Direction::Smallest, scores, others, EXCLUSION_CONTRACT, &mut self.excluded_groups)?;
+        selector.select_indices(
+            Direction::Smallest,
+            scores,
+            others,
+            EXCLUSION_CONTRACT,
+            &mut self.excluded_groups,
+        )?;
         for (keys, left_out) in keys.iter_rows_mut().zip(self.excluded_groups.chunks_exact(others)) {
             left_out.iter().for_each(|&group| keys[group as usize * size..][..size].fill(EXCLUDED_KEY));
         }

@@ -27,7 +27,7 @@ use groups::RouterGroupScratch;
 use scores::RouterScores;
 use selector::RouterSelector;
 use std::sync::OnceLock;
-use tile::{LANES, TileView, RouterTile};
+use tile::{LANES, RouterTile, TileView};
 use weights::RouterWeightScratch;
 
 /// About the scores of a tile. Smaller tiles would fit a faster cache, but the calls of the selection take
@@ -55,8 +55,21 @@ const fn tokens_per_tile(shape: RouterShape) -> usize {
     (SCORES_PER_TILE / shape.experts as usize).next_multiple_of(LANES)
 }
 
-fn route_with_selector(selector: RouterSelector, cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
-    let RouteCall { shape, tokens, scores: input_bytes, score_type, config, unpadded_token_count, padding_flags, .. } = call;
+fn route_with_selector(
+    selector: RouterSelector,
+    cpu: &Cpu,
+    call: RouteCall<'_, '_, HostMemory>,
+) -> Result<(), Error> {
+    let RouteCall {
+        shape,
+        tokens,
+        scores: input_bytes,
+        score_type,
+        config,
+        unpadded_token_count,
+        padding_flags,
+        ..
+    } = call;
     let (tokens, row, k) = (tokens as usize, shape.experts as usize, shape.k as usize);
     if tokens == 0 || k == 0 {
         call.softmax_out.unwrap_or_default().fill(0.0);
@@ -75,7 +88,16 @@ fn route_with_selector(selector: RouterSelector, cpu: &Cpu, call: RouteCall<'_, 
     let has_bias = bias.iter().any(|&bias| bias != 0.0);
     let mut bias = bias.repeat(LANES.min(tokens));
     bias.resize(bias.len().next_multiple_of(LANES), 0.0);
-    let router = RouterContext { selector, shape, config, input_bytes, score_type, bias: &bias, has_bias, output_pitch };
+    let router = RouterContext {
+        selector,
+        shape,
+        config,
+        input_bytes,
+        score_type,
+        bias: &bias,
+        has_bias,
+        output_pitch,
+    };
 
     let tokens_of_a_part = match cpu.threads() {
         1 => tokens,
@@ -85,7 +107,8 @@ fn route_with_selector(selector: RouterSelector, cpu: &Cpu, call: RouteCall<'_, 
             .next_multiple_of(tokens_per_tile(shape)),
     };
     let written = routed.checked_sub(1).map_or(0, |others| others * output_pitch + k);
-    let (experts, weights, of_part) = (call.experts, call.weights, output_pitch.saturating_mul(tokens_of_a_part));
+    let (experts, weights, of_part) =
+        (call.experts, call.weights, output_pitch.saturating_mul(tokens_of_a_part));
     let parts = experts[..written].chunks_mut(of_part).zip(weights[..written].chunks_mut(of_part));
     let (softmax, of_routed) = (call.softmax_out.unwrap_or_default(), routed * row);
     let (softmax, behind) = softmax.split_at_mut(of_routed.min(softmax.len()));
@@ -99,7 +122,8 @@ fn route_with_selector(selector: RouterSelector, cpu: &Cpu, call: RouteCall<'_, 
             }
         }
     });
-    let flagged = padding_flags.into_iter().flat_map(|flags| (0..routed).filter(move |&token| flags[token] != 0));
+    let flagged =
+        padding_flags.into_iter().flat_map(|flags| (0..routed).filter(move |&token| flags[token] != 0));
     for token in flagged.chain(routed..tokens) {
         experts[token * output_pitch..][..k].fill(RouteParams::NO_EXPERT);
         weights[token * output_pitch..][..k].fill(0.0);
@@ -133,7 +157,8 @@ impl RouterContext<'_> {
         let &Self { selector, shape, config, output_pitch, .. } = self;
         let (k, step) = (shape.k as usize, tokens_per_tile(shape));
         let is_activated = !config.selects_by_logits && config.scoring != Scoring::Precomputed;
-        let (mut copy, mut scores, mut selected) = (RouterTile::default(), RouterScores::default(), Vec::new());
+        let (mut copy, mut scores, mut selected) =
+            (RouterTile::default(), RouterScores::default(), Vec::new());
         let (mut groups, mut weighing) = (RouterGroupScratch::default(), RouterWeightScratch::default());
         let of_tile = output_pitch.saturating_mul(step);
         let outputs = experts.chunks_mut(of_tile).zip(weights.chunks_mut(of_tile));
@@ -158,7 +183,12 @@ impl RouterContext<'_> {
             let rows = Segments::rows(keys.as_slice(), keys.row_count, keys.row_len);
             selector.select_indices(Direction::Largest, rows, k, Contract::DEFAULT, &mut selected)?;
             copy_rows(&selected, k, experts, output_pitch);
-            copy_rows(weighing.compute(config, given, unbiased, &selected).as_slice(), k, weights, output_pitch);
+            copy_rows(
+                weighing.compute(config, given, unbiased, &selected).as_slice(),
+                k,
+                weights,
+                output_pitch,
+            );
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! From logits to scores, with the bits that a GPU gives.
 
-use super::tile::{TileView, RouterTile};
+use super::tile::{RouterTile, TileView};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::logit::find_max_logit;
 use cluster_topk_abi::logits::{EXPONENTIAL_TAIL_LOGIT, sigmoid, softmax_term, sqrt_softplus};
@@ -79,7 +79,9 @@ impl ComputeScoresOp<'_> {
 
     #[inline(always)]
     fn apply_softmax<S: Simd>(self, simd: S) {
-        let Self { logits, scores: RouterScores { tile, spare_tile: terms, max_logits, softmax_sums }, .. } = self;
+        let Self {
+            logits, scores: RouterScores { tile, spare_tile: terms, max_logits, softmax_sums }, ..
+        } = self;
         logits.reduce_rows(simd, f32::NEG_INFINITY, max_ignoring_nan, max_logits);
         terms.map_with_row_values(simd, logits, max_logits, softmax_term);
         terms.view().reduce_rows(simd, 0.0, f32x16::add, softmax_sums);

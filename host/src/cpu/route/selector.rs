@@ -1,7 +1,7 @@
 //! The engine's own selection, as the router calls it.
 
 use crate::args::Argument;
-use crate::call::{Call, EligibilityOptions, PayloadOut, EnvSpec};
+use crate::call::{Call, EligibilityOptions, EnvSpec, PayloadOut};
 use crate::cpu::engine::Cpu;
 use crate::cpu::runtime::parallel::Pool;
 use crate::error::Error;
@@ -25,7 +25,10 @@ impl RouterSelector {
         k: usize,
         out: &mut [f32],
     ) -> Result<(), Error> {
-        self.run(Call { keys_out: Some(out), ..selection_call(Direction::Largest, rows, k) }, Contract::DEFAULT)
+        self.run(
+            Call { keys_out: Some(out), ..selection_call(Direction::Largest, rows, k) },
+            Contract::DEFAULT,
+        )
     }
 
     pub(super) fn select_indices<S>(
@@ -43,7 +46,11 @@ impl RouterSelector {
     }
 
     fn run(self, call: SelectionCall<'_, '_>, contract: Contract) -> Result<(), Error> {
-        self.0(&Cpu { pool: Pool::SINGLE_THREADED }, call, &EnvSpec { contract, backend: BackendOverride::Automatic })
+        self.0(
+            &Cpu { pool: Pool::SINGLE_THREADED },
+            call,
+            &EnvSpec { contract, backend: BackendOverride::Automatic },
+        )
     }
 }
 

@@ -112,7 +112,11 @@ impl RouterTile {
 
     #[inline(always)]
     pub(super) fn view(&self) -> TileView<'_> {
-        TileView { floats: bytemuck::must_cast_slice(&self.lines), row_count: self.row_count, row_len: self.row_len }
+        TileView {
+            floats: bytemuck::must_cast_slice(&self.lines),
+            row_count: self.row_count,
+            row_len: self.row_len,
+        }
     }
 
     #[inline(always)]
@@ -124,7 +128,9 @@ impl RouterTile {
     /// Takes the `function` of each float of `from`.
     #[inline(always)]
     pub(super) fn map_from(&mut self, from: TileView<'_>, mut function: impl FnMut(f32) -> f32) {
-        for (to, &float) in self.reshape_padded(from.row_count, from.row_len).iter_mut().zip(from.as_padded_slice()) {
+        for (to, &float) in
+            self.reshape_padded(from.row_count, from.row_len).iter_mut().zip(from.as_padded_slice())
+        {
             *to = function(float);
         }
     }
@@ -132,7 +138,12 @@ impl RouterTile {
     /// Takes the `function` of each float of `from`, and of that in `period`, which repeats. It has whole
     /// vectors.
     #[inline(always)]
-    pub(super) fn map_with_pattern(&mut self, from: TileView<'_>, period: &[f32], function: impl Fn(f32, f32) -> f32) {
+    pub(super) fn map_with_pattern(
+        &mut self,
+        from: TileView<'_>,
+        period: &[f32],
+        function: impl Fn(f32, f32) -> f32,
+    ) {
         let parts = self.reshape_padded(from.row_count, from.row_len).chunks_mut(period.len());
         for (to, from) in parts.zip(from.as_padded_slice().chunks(period.len())) {
             for (to, (&float, &other)) in to.iter_mut().zip(from.iter().zip(period)) {
@@ -150,7 +161,8 @@ impl RouterTile {
         of_rows: &[f32],
         function: impl Fn(f32, f32) -> f32,
     ) {
-        let (floats, covered) = (self.reshape_padded(from.row_count, from.row_len), from.row_len.next_multiple_of(LANES));
+        let (floats, covered) =
+            (self.reshape_padded(from.row_count, from.row_len), from.row_len.next_multiple_of(LANES));
         // What a row writes beyond its end, the next overwrites.
         for (row, &number) in of_rows[..from.row_count].iter().enumerate() {
             for vector in floats[row * from.row_len..][..covered].as_chunks_mut::<LANES>().0 {

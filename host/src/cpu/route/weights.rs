@@ -1,7 +1,7 @@
 //! The weights of the selected experts.
 
 use super::scores::RouterScores;
-use super::tile::{TileView, RouterTile};
+use super::tile::{RouterTile, TileView};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use cluster_topk_abi::params::{RouterConfig, Scaling};
 
@@ -45,8 +45,12 @@ impl RouterWeightScratch {
                 let mut remade = RouterScores::default();
                 gather(given, &mut self.logits);
                 remade.compute(config.scoring, may_lift, self.logits.view());
-                for ((scores, remade), given) in
-                    self.scores.tile.iter_rows_mut().zip(remade.tile.view().iter_rows()).zip(given.iter_rows())
+                for ((scores, remade), given) in self
+                    .scores
+                    .tile
+                    .iter_rows_mut()
+                    .zip(remade.tile.view().iter_rows())
+                    .zip(given.iter_rows())
                 {
                     if are_all_tiny(scores) && config.recomputes_tiny_scores(given.contains(&f32::INFINITY)) {
                         scores.copy_from_slice(remade);

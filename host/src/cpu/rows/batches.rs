@@ -2,9 +2,10 @@
 
 use super::context::SelectionContext;
 use crate::cpu::batch::{
-    Batch, BatchSelector, BatchShape, SEGMENTS_PER_BATCH, BatchMethod, BatchOptions, RowPadding, SearchedSegments, sort_by_index,
+    Batch, BatchMethod, BatchOptions, BatchSelector, BatchShape, RowPadding, SEGMENTS_PER_BATCH,
+    SearchedSegments, sort_by_index,
 };
-use crate::cpu::io::output::{RowPosition, OutputBuffers, StridedValues};
+use crate::cpu::io::output::{OutputBuffers, RowPosition, StridedValues};
 use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, Prefetcher};
 use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
@@ -35,7 +36,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     fn prefetch_rows(&self, segments: Range<usize>) {
         // More of each was no faster.
         const BYTES_PER_SEGMENT: usize = 4 * CACHE_LINE_BYTES;
-        let lanes = &mut [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH][..segments.iter().len()];
+        let lanes =
+            &mut [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH][..segments.iter().len()];
         self.shape.look_up_segments(segments.start, lanes);
         for &mut HostSegment { start, len, .. } in lanes {
             Prefetcher::new(&self.keys[start..][..len], BYTES_PER_SEGMENT).step();
@@ -48,13 +50,26 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         &self,
         simd: impl Simd,
         (given, place): (Batch<'_, K>, BatchLocation<'_>),
-        BatchScratch { selector, searched_segments, key_copy, worst_key_bits }: &mut BatchScratch<'_, K::Ordered>,
+        BatchScratch { selector, searched_segments, key_copy, worst_key_bits }: &mut BatchScratch<
+            '_,
+            K::Ordered,
+        >,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let (&SelectionContext { rules, pitches, eligibility, .. }, BatchLocation { first_segment, first_row, .. }) = (self, place);
-        let options = HAS_OPTIONS.then_some(BatchOptions { input: &given, first_segment, eligibility, worst_key_bits: *worst_key_bits });
+        let (
+            &SelectionContext { rules, pitches, eligibility, .. },
+            BatchLocation { first_segment, first_row, .. },
+        ) = (self, place);
+        let options = HAS_OPTIONS.then_some(BatchOptions {
+            input: &given,
+            first_segment,
+            eligibility,
+            worst_key_bits: *worst_key_bits,
+        });
         let batch = match &options {
-            Some(options) => options.prepare_batch(simd, (searched_segments, place.has_new_segments), key_copy),
+            Some(options) => {
+                options.prepare_batch(simd, (searched_segments, place.has_new_segments), key_copy)
+            }
             None => given,
         };
         let (indices, mut counts) = (selector.select(simd, batch), given.shape.item_counts);
@@ -107,7 +122,12 @@ impl<'m, R: RankWithScratch> BatchScratch<'m, R> {
         key_copy: &'m mut Vec<R>,
     ) -> Self {
         let (keys, worst_key_bits) = (context.keys, bytemuck::cast(context.order.worst_key::<K>()));
-        Self { selector: BatchSelector::new(method, keys), searched_segments: SearchedSegments::new(), key_copy, worst_key_bits }
+        Self {
+            selector: BatchSelector::new(method, keys),
+            searched_segments: SearchedSegments::new(),
+            key_copy,
+            worst_key_bits,
+        }
     }
 }
 
@@ -132,7 +152,14 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { context, method, segments, mut out, key_copy } = self;
-        let SelectionContext { values: StridedValues { stride, .. }, order, rules, shape, uses_prefetcher, .. } = *context;
+        let SelectionContext {
+            values: StridedValues { stride, .. },
+            order,
+            rules,
+            shape,
+            uses_prefetcher,
+            ..
+        } = *context;
         let mut memory = BatchScratch::new(method, context, key_copy);
         let mut lanes = [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH];
         let (mut extremes, mut holds_first_segments) = (BatchShape::default(), false);
@@ -143,7 +170,8 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
             // segments of the call if it can. Their starts then count from element `base` of the
             // keys and values.
             let base = shape.offset_if_layout_repeats(first_segment, lanes.len());
-            let has_new_segments = !(base.is_some() && holds_first_segments && lanes.len() == SEGMENTS_PER_BATCH);
+            let has_new_segments =
+                !(base.is_some() && holds_first_segments && lanes.len() == SEGMENTS_PER_BATCH);
             if has_new_segments {
                 let lookup = if base.is_some() { 0 } else { first_segment };
                 shape.look_up_segments(lookup, lanes);
@@ -151,7 +179,11 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
             }
             let base = base.unwrap_or(0);
             if is_scattered {
-                context.prefetch_rows((first_segment + SEGMENTS_PER_BATCH..segments.end.min(first_segment + 2 * SEGMENTS_PER_BATCH)).into());
+                context.prefetch_rows(
+                    (first_segment + SEGMENTS_PER_BATCH
+                        ..segments.end.min(first_segment + 2 * SEGMENTS_PER_BATCH))
+                        .into(),
+                );
             }
             // Empty segments may start beyond the buffer.
             let keys = context.keys.get(base..).unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::path::SelectionPath;
 use crate::cpu::io::eligible::HostEligibility;
 use crate::cpu::io::finish::RowFinisher;
-use crate::cpu::io::output::{OutputPitches, RowPosition, RowWriter, OutputBuffers, StridedValues};
+use crate::cpu::io::output::{OutputBuffers, OutputPitches, RowPosition, RowWriter, StridedValues};
 use crate::cpu::ranks::{RankOrder, SegmentRanks};
 use crate::cpu::rules::SelectionRules;
 use crate::cpu::runtime::parallel::Pool;
@@ -68,9 +68,14 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         if len > 0 && k > 0 {
             let keys = &self.keys[start..start + len];
             let Self { order, rules, values, .. } = *self;
-            let (ranks, workers) = (SegmentRanks::new(&self.keys[start..], order).truncated(len), self.workers_for_len(len));
-            let mut sink =
-                RowWriter { out, keys, values: StridedValues { stride: 1, ..values.offset_by(start) }, order };
+            let (ranks, workers) =
+                (SegmentRanks::new(&self.keys[start..], order).truncated(len), self.workers_for_len(len));
+            let mut sink = RowWriter {
+                out,
+                keys,
+                values: StridedValues { stride: 1, ..values.offset_by(start) },
+                order,
+            };
             if !select_without_scratch(ranks, k, rules, &mut sink) {
                 let ranks = ranks.with_upcoming_keys(self.upcoming_keys(len, following));
                 self.run_on(workers, || select_with_scratch(ranks, k, rules, workers, sink));
@@ -82,7 +87,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     /// The keys to prefetch while this thread selects from a segment of `len` keys: those of the first of the
     /// segments `following`.
     pub(super) fn upcoming_keys(&self, len: usize, following: Range<usize>) -> &[K] {
-        let is_prefetched = self.uses_prefetcher && self.workers_for_len(len) == SegmentWorkers::CallingThread;
+        let is_prefetched =
+            self.uses_prefetcher && self.workers_for_len(len) == SegmentWorkers::CallingThread;
         let Some(next) = following.iter().next().filter(|_| is_prefetched) else { return &[] };
         let HostSegment { start, len, .. } = self.shape.segment(next);
         // An empty segment may start beyond the buffer.

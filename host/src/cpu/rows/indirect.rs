@@ -5,7 +5,7 @@
 //! always selected, the k-th key, or an order by index. The last two steps take a batch of short segments at
 //! a time, or one long segment.
 
-use super::batches::{BatchScratch, BatchLocation};
+use super::batches::{BatchLocation, BatchScratch};
 use super::context::SelectionContext;
 use super::path::IndirectPath;
 use super::scratch::IndirectScratch;
@@ -14,7 +14,7 @@ use crate::cpu::io::eligible::SegmentRegions;
 use crate::cpu::io::eligible::allowed::AllowedKeys;
 use crate::cpu::io::eligible::copy::RankCopy;
 use crate::cpu::io::eligible::searched::{KthPosition, SearchedKeys};
-use crate::cpu::io::output::{RowPosition, RowPayload, OutputBuffers};
+use crate::cpu::io::output::{OutputBuffers, RowPayload, RowPosition};
 use crate::cpu::ranks::SegmentRanks;
 use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
@@ -84,13 +84,26 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
                         ties: rules.ties,
                         uses_prefetcher,
                     };
-                    let location = BatchLocation { first_segment, first_row, input_segments, values, has_new_segments: true };
-                    dispatch(SelectBatchOp { context: self, batch, location, scratch: memory, out: &mut out });
+                    let location = BatchLocation {
+                        first_segment,
+                        first_row,
+                        input_segments,
+                        values,
+                        has_new_segments: true,
+                    };
+                    dispatch(SelectBatchOp {
+                        context: self,
+                        batch,
+                        location,
+                        scratch: memory,
+                        out: &mut out,
+                    });
                     continue;
                 }
                 // An empty segment may start beyond the buffer.
                 let keys = SegmentRanks::new(keys.get(placed[0].start..).unwrap_or_default(), self.order);
-                let (input, following_segments) = (input_segments[0], Range { start: first_segment + 1, ..segments });
+                let (input, following_segments) =
+                    (input_segments[0], Range { start: first_segment + 1, ..segments });
                 let part = LongSegment {
                     index: first_segment,
                     following_segments,
@@ -149,12 +162,22 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         } else {
             let between = eligibility.interior_segment(HostSegment { start: 0, ..input });
             let ranks = SegmentRanks::new(&keys.keys[between.start..], self.order).truncated(between.len);
-            self.select_from_searched(part, (SearchedKeys { ranks, words: &[] }, regions.interior_k), indices, out);
+            self.select_from_searched(
+                part,
+                (SearchedKeys { ranks, words: &[] }, regions.interior_k),
+                indices,
+                out,
+            );
         }
     }
 
     /// [`select_interior`](Self::select_interior) from the keys that are allowed, where they lie.
-    fn select_streamed(&self, part: &LongSegment<'_, K>, indices: &mut Vec<u32>, out: &mut OutputBuffers<'_, K>) {
+    fn select_streamed(
+        &self,
+        part: &LongSegment<'_, K>,
+        indices: &mut Vec<u32>,
+        out: &mut OutputBuffers<'_, K>,
+    ) {
         let allowed = self.eligibility.allowed_keys(part.index, part.keys, &part.regions);
         let workers = self.workers_for_len(part.input.len);
         indices.resize(part.regions.interior_k, 0);
@@ -164,7 +187,12 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
             && let Some(kth) = KthPosition::from_selected(allowed, indices)
         {
             let index = kth.position as usize;
-            write_kth(part.keys.keys[index], kth.better_count, || allowed.count_equal(allowed.rank(index)), out);
+            write_kth(
+                part.keys.keys[index],
+                kth.better_count,
+                || allowed.count_equal(allowed.rank(index)),
+                out,
+            );
         }
     }
 
@@ -179,7 +207,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         positions.resize(k, 0);
         if k > 0 {
             let (ranks, workers) = (searched.ranks, self.workers_for_len(searched.ranks.len()));
-            let ranks = ranks.with_upcoming_keys(cast_slice(self.upcoming_keys(ranks.len(), part.following_segments)));
+            let ranks = ranks
+                .with_upcoming_keys(cast_slice(self.upcoming_keys(ranks.len(), part.following_segments)));
             self.run_on(workers, || select_indices(ranks, self.rules, workers, positions));
         }
         if self.eligibility.changes_keys() {
@@ -208,7 +237,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         if self.rules.sorts_by_index {
             selected.sort_unstable();
         }
-        let (key, values) = (|index| part.keys.keys[index * part.stride], self.values.offset_by(part.input.start));
+        let (key, values) =
+            (|index| part.keys.keys[index * part.stride], self.values.offset_by(part.input.start));
         let [at_start, at_end] = part.regions.always_selected.clone();
         let items = at_start.len() + at_end.len() + selected.len();
         // A row by index holds the start, the selected items and the end. Other rows hold the start, the end

@@ -3,15 +3,17 @@
 mod batches;
 mod context;
 mod indirect;
-mod scratch_estimate;
 mod path;
 mod scratch;
+mod scratch_estimate;
 
 use crate::call::Call;
 use crate::cpu::io::axis::AxisOutputs;
 use crate::cpu::io::eligible::HostEligibility;
 use crate::cpu::io::finish::RowFinisher;
-use crate::cpu::io::output::{AuxiliaryOutputs, OutputPitches, RowPosition, RowPayload, OutputBuffers, StridedValues};
+use crate::cpu::io::output::{
+    AuxiliaryOutputs, OutputBuffers, OutputPitches, RowPayload, RowPosition, StridedValues,
+};
 use crate::cpu::ranks::RankOrder;
 use crate::cpu::rules::SelectionRules;
 use crate::cpu::runtime::parallel::Pool;
@@ -25,9 +27,9 @@ use crate::validate::HostShape;
 use context::SelectionContext;
 use core::iter;
 use core::range::Range;
-pub(super) use scratch_estimate::ScratchEstimate;
 pub(super) use path::SelectionPath;
 use scratch::RankWithIndirectScratch;
+pub(super) use scratch_estimate::ScratchEstimate;
 use std::sync::{Mutex, PoisonError};
 
 /// Calls with fewer bytes of keys use no [`Prefetcher`](crate::cpu::runtime::prefetch::Prefetcher). Their
@@ -62,7 +64,10 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
         None if shape.num_segments == 1 && !call.fills_to_pitch => {
             OutputPitches { keys: usize::MAX, payload: usize::MAX }
         }
-        None => OutputPitches { keys: shape.key_output_rows.pitch as usize, payload: shape.output_rows.pitch as usize },
+        None => OutputPitches {
+            keys: shape.key_output_rows.pitch as usize,
+            payload: shape.output_rows.pitch as usize,
+        },
     };
     let (finish, is_filled) = (RowFinisher::for_call(&call, pitches), call.effective_fill().is_some());
     let (values, payload) = RowPayload::from_payload_out(call.payload);
@@ -71,12 +76,23 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
     let uses_prefetcher = bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.changes_keys();
     let grain = (MIN_KEYS_PER_TASK / mean).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.task_alignment()) } else { grain };
-    scratch_estimate::check_available::<K>(shape, (path, &eligibility), axis_rows.map(|rows| (rows, grain)), thread_count)?;
+    scratch_estimate::check_available::<K>(
+        shape,
+        (path, &eligibility),
+        axis_rows.map(|rows| (rows, grain)),
+        thread_count,
+    )?;
     let auxiliary = AuxiliaryOutputs {
         raw_indices: call.raw_indices.map_or(&mut [], IndexOut::into_bytes),
         item_counts: call.item_counts.unwrap_or_default(),
     };
-    let mut out = OutputBuffers { keys: call.keys_out, payload, auxiliary, kth: call.kth_out, current_row: RowPosition::FIRST };
+    let mut out = OutputBuffers {
+        keys: call.keys_out,
+        payload,
+        auxiliary,
+        kth: call.kth_out,
+        current_row: RowPosition::FIRST,
+    };
     let axis = axis_rows.map(|rows| {
         // A deferred `k` may be below its bound.
         let has_full_rows = shape.has_uniform_k() && shape.segment(0).k >= rows.payload;
@@ -132,7 +148,8 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
 /// must be few. The bounds are estimates.
 fn should_split_segments(shape: &HostShape<'_>, threads: usize) -> bool {
     const MIN_KEYS_PER_ITEM: u64 = 256;
-    SegmentWorkers::for_segment(shape.max_segment_size as usize, shape.total_keys, threads) == SegmentWorkers::Pool
+    SegmentWorkers::for_segment(shape.max_segment_size as usize, shape.total_keys, threads)
+        == SegmentWorkers::Pool
         && 2 * shape.num_segments <= threads
         && shape.max_k <= shape.max_segment_size / MIN_KEYS_PER_ITEM
 }
@@ -158,7 +175,10 @@ impl<K: Key<Ordered: RankWithIndirectScratch>> SelectionContext<'_, '_, K> {
     /// This is guided self-scheduling (Polychronopoulos and Kuck, 1987). The first tasks are long, because a
     /// thread does not prefetch for its next task. The last ones are short, so that the threads finish
     /// together.
-    fn take_next_task<'o>(&self, untaken: &Mutex<Option<SelectionTask<'o, K>>>) -> Option<SelectionTask<'o, K>> {
+    fn take_next_task<'o>(
+        &self,
+        untaken: &Mutex<Option<SelectionTask<'o, K>>>,
+    ) -> Option<SelectionTask<'o, K>> {
         let mut untaken = untaken.lock().unwrap_or_else(PoisonError::into_inner);
         let SelectionTask { segments: Range { start, end }, out, mut axis } = untaken.take()?;
         let grains = ((end - start) / self.task_size_divisor / self.grain_size).max(1);
@@ -185,7 +205,9 @@ impl<K: Key<Ordered: RankWithIndirectScratch>> SelectionContext<'_, '_, K> {
                     self.select_in_batches(method, segments, out, &mut scratch.batch_copy)
                 });
             }),
-            SelectionPath::RowByRow => for_each_task(tasks, |segments, out| self.select_row_by_row(segments, out)),
+            SelectionPath::RowByRow => {
+                for_each_task(tasks, |segments, out| self.select_row_by_row(segments, out))
+            }
             SelectionPath::Indirect(path) => K::Ordered::with_indirect_scratch(|scratch| {
                 for_each_task(tasks, |segments, out| self.select_indirect(path, segments, out, scratch));
             }),

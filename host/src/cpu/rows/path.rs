@@ -1,7 +1,7 @@
 //! The choice of the loop that serves a call. A plan makes the same choice, to state the scratch memory.
 
 use crate::call::Call;
-use crate::cpu::batch::{SEGMENTS_PER_BATCH, BatchMethod, batch_copy_len};
+use crate::cpu::batch::{BatchMethod, SEGMENTS_PER_BATCH, batch_copy_len};
 use crate::cpu::io::eligible::{HostEligibility, copy};
 use crate::cpu::io::gather;
 use crate::cpu::rules::SelectionRules;
@@ -101,7 +101,9 @@ impl SelectionPath {
     /// An upper bound of the bytes of one thread's copies, for segments of `len` keys.
     pub(super) fn copied_bytes<K>(self, eligibility: &HostEligibility<'_>, len: usize) -> u64 {
         let gathered = match self {
-            Self::Indirect(IndirectPath { segments_per_gather: Some(count), .. }) => gather::scratch_bytes::<K>(count, len),
+            Self::Indirect(IndirectPath { segments_per_gather: Some(count), .. }) => {
+                gather::scratch_bytes::<K>(count, len)
+            }
             _ => 0,
         };
         gathered

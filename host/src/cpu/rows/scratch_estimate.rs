@@ -27,7 +27,11 @@ pub(crate) struct ScratchEstimate {
 }
 
 impl ScratchEstimate {
-    pub(crate) fn new<K: Key>(shape: &HostShape<'_>, path: SelectionPath, eligibility: &HostEligibility<'_>) -> Self {
+    pub(crate) fn new<K: Key>(
+        shape: &HostShape<'_>,
+        path: SelectionPath,
+        eligibility: &HostEligibility<'_>,
+    ) -> Self {
         let (size, k) = (shape.max_segment_size as usize, shape.max_k as usize);
         let is_streamed = path.uses_streaming(eligibility, size);
         let strategy = match delegates::group_size::<K>(size, k) {
@@ -40,13 +44,16 @@ impl ScratchEstimate {
         let packed =
             |count: usize| count.min(size) as u64 * size_of::<<K::Ordered as RankBits>::Packed>() as u64;
         let sorted = candidate::max_sorted_candidates(k.min(size)).min(size);
-        let copy = if sort::uses_radix_sort::<IndexedCandidate<K::Ordered>>(sorted) { packed(sorted) } else { 0 };
+        let copy =
+            if sort::uses_radix_sort::<IndexedCandidate<K::Ordered>>(sorted) { packed(sorted) } else { 0 };
         let (fixed, growable_bytes) = match strategy {
             // No selection has the second.
             CpuStrategy::Nothing | CpuStrategy::Histograms => (0, 0),
             _ if is_streamed => (streamed::scratch_bytes::<K::Ordered>(size, k) + copy, 0),
             CpuStrategy::SelectAll => (packed(size) + copy, 0),
-            CpuStrategy::Direct => (ranks(key_sample::max_size(size)) + copy, packed(select::max_candidates(k))),
+            CpuStrategy::Direct => {
+                (ranks(key_sample::max_size(size)) + copy, packed(select::max_candidates(k)))
+            }
             // Fewer than k groups have a delegate above the k-th delegate, and at most k more are equal to
             // it.
             CpuStrategy::Delegates { group } => (
@@ -80,8 +87,13 @@ pub(super) fn check_available<K: Key>(
     if shape.total_keys.max(rows.into()) < 1 << 10 {
         return Ok(());
     }
-    let ScratchEstimate { used_bytes, growable_bytes, .. } = ScratchEstimate::new::<K>(shape, path, eligibility);
-    let positions = if matches!(path, SelectionPath::Indirect(_)) { 4 * shape.max_k.min(shape.max_segment_size) } else { 0 };
+    let ScratchEstimate { used_bytes, growable_bytes, .. } =
+        ScratchEstimate::new::<K>(shape, path, eligibility);
+    let positions = if matches!(path, SelectionPath::Indirect(_)) {
+        4 * shape.max_k.min(shape.max_segment_size)
+    } else {
+        0
+    };
     // A vector may have twice the capacity that it fills, and the threads that share a segment have such
     // vectors of their own.
     let of_thread = (used_bytes + 2 * growable_bytes + positions).saturating_add(rows);

@@ -1,7 +1,7 @@
 //! The search among the unsorted tokens of a row. One histogram of their weights serves top-k and top-p;
 //! each then selects among the tokens of one bucket.
 
-use super::{LOGITS_PER_BLOCK, HostLogitRow, compute_weights};
+use super::{HostLogitRow, LOGITS_PER_BLOCK, compute_weights};
 use crate::cpu::runtime::scratch::{try_filled_vec, try_reserve};
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
 use crate::error::Error;
@@ -53,11 +53,21 @@ impl HostCutoffSearch {
     fn new(length: usize) -> Result<Self, Error> {
         // A short row would take less time than a fine histogram.
         let subdivision_bits = (length / 1024).max(1).ilog2().min(MAX_SUBDIVISION_BITS);
-        let count = if length < MIN_LEN_FOR_HISTOGRAM { 0 } else { (MAX_OCTAVES << subdivision_bits) as usize + 1 };
-        let (packed_counters, histogram) =
-            (try_filled_vec([0; COUNTERS_PER_BUCKET], count)?, try_filled_vec(TokenSums::default(), count.max(1))?);
+        let count =
+            if length < MIN_LEN_FOR_HISTOGRAM { 0 } else { (MAX_OCTAVES << subdivision_bits) as usize + 1 };
+        let (packed_counters, histogram) = (
+            try_filled_vec([0; COUNTERS_PER_BUCKET], count)?,
+            try_filled_vec(TokenSums::default(), count.max(1))?,
+        );
         let token_buckets = try_filled_vec(0, length.next_multiple_of(64))?;
-        Ok(Self { token_buckets, subdivision_bits, packed_counters, histogram, bucket_tokens: Vec::new(), allocation_error: None })
+        Ok(Self {
+            token_buckets,
+            subdivision_bits,
+            packed_counters,
+            histogram,
+            bucket_tokens: Vec::new(),
+            allocation_error: None,
+        })
     }
 
     /// [`SamplingRule::survivors`]. The best token has the logit that `rule` says.
@@ -78,7 +88,8 @@ impl HostCutoffSearch {
         rule: FilterRule,
         vocabulary: Option<WideSum>,
     ) -> Result<u64, Error> {
-        let (all, find) = self.begin_search(SearchedTokens { row, rule: rule.sampling, needs_nonzero_weight: false });
+        let (all, find) =
+            self.begin_search(SearchedTokens { row, rule: rule.sampling, needs_nonzero_weight: false });
         let last = rule.find_cutoff((all, vocabulary), find, |place| {
             let Some(place) = place else { return 0 };
             let behind = place as u32 as usize + 1..row.length;
@@ -182,12 +193,18 @@ impl<K: Logit> SimdOp for BuildHistogramOp<'_, '_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) {
-        let Self { search: HostCutoffSearch { token_buckets, subdivision_bits, packed_counters, histogram, .. }, tokens } = self;
+        let Self {
+            search: HostCutoffSearch { token_buckets, subdivision_bits, packed_counters, histogram, .. },
+            tokens,
+        } = self;
         let (SearchedTokens { row, rule, .. }, fineness) = (tokens, *subdivision_bits);
-        let (mut room, mut weights, mut terms) = ([0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK], [0u32; LOGITS_PER_BLOCK]);
+        let (mut room, mut weights, mut terms) =
+            ([0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK], [0u32; LOGITS_PER_BLOCK]);
         let tallies = packed_counters.as_flattened_mut();
         histogram.fill(TokenSums::default());
-        for (first, buckets) in (0..row.length).step_by(LOGITS_PER_BLOCK).zip(token_buckets.chunks_mut(LOGITS_PER_BLOCK)) {
+        for (first, buckets) in
+            (0..row.length).step_by(LOGITS_PER_BLOCK).zip(token_buckets.chunks_mut(LOGITS_PER_BLOCK))
+        {
             let logits = row.load_block(first, &mut room);
             let weights = compute_weights(rule, logits, &mut weights);
             for (((term, bucket), &weight), &logit) in
@@ -199,13 +216,15 @@ impl<K: Logit> SimdOp for BuildHistogramOp<'_, '_, K> {
             }
             terms[logits.len()..].fill(0);
             for (terms, buckets) in terms.as_chunks::<16>().0.iter().zip(buckets.as_chunks::<16>().0) {
-                let terms =
-                    terms.map(|term| u64::from(term % (1 << 31)) | u64::from(term >> 31) << COUNTER_WEIGHT_BITS);
+                let terms = terms
+                    .map(|term| u64::from(term % (1 << 31)) | u64::from(term >> 31) << COUNTER_WEIGHT_BITS);
                 for (nth, (term, &bucket)) in terms.into_iter().zip(buckets).enumerate() {
                     tallies[usize::from(bucket) * COUNTERS_PER_BUCKET + nth % COUNTERS_PER_BUCKET] += term;
                 }
             }
-            if (first + LOGITS_PER_BLOCK).is_multiple_of(MAX_TOKENS_PER_COUNTER) || first + LOGITS_PER_BLOCK >= row.length {
+            if (first + LOGITS_PER_BLOCK).is_multiple_of(MAX_TOKENS_PER_COUNTER)
+                || first + LOGITS_PER_BLOCK >= row.length
+            {
                 flush_counters(tallies, fineness, histogram);
             }
         }
@@ -214,11 +233,13 @@ impl<K: Logit> SimdOp for BuildHistogramOp<'_, '_, K> {
 
 /// Leaves the tallies at 0.
 fn flush_counters(tallies: &mut [u64], fineness: u32, histogram: &mut [TokenSums]) {
-    for (bucket, (tallies, sums)) in (0..).zip(tallies.as_chunks_mut::<COUNTERS_PER_BUCKET>().0.iter_mut().zip(histogram))
+    for (bucket, (tallies, sums)) in
+        (0..).zip(tallies.as_chunks_mut::<COUNTERS_PER_BUCKET>().0.iter_mut().zip(histogram))
     {
         let tally: u64 = core::mem::take(tallies).iter().sum();
         if tally > 0 {
-            let units = u128::from(tally % (1 << COUNTER_WEIGHT_BITS)) << trailing_zero_bits(bucket, fineness);
+            let units =
+                u128::from(tally % (1 << COUNTER_WEIGHT_BITS)) << trailing_zero_bits(bucket, fineness);
             let fixed_weight = WideSum([(units >> 32) as u64, (units as u32).into()]);
             *sums = sums.plus(TokenSums { token_count: (tally >> COUNTER_WEIGHT_BITS) as u32, fixed_weight });
         }
@@ -237,7 +258,11 @@ impl<K: Logit> SimdOp for GatherBucketOp<'_, '_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
-        let Self { search: HostCutoffSearch { token_buckets, bucket_tokens, allocation_error, .. }, tokens, bucket } = self;
+        let Self {
+            search: HostCutoffSearch { token_buckets, bucket_tokens, allocation_error, .. },
+            tokens,
+            bucket,
+        } = self;
         bucket_tokens.clear();
         for (first, buckets) in (0..).step_by(64).zip(token_buckets.as_chunks::<64>().0) {
             let behind_row = (first + 64usize).saturating_sub(tokens.row.length);
@@ -293,8 +318,8 @@ mod tests {
     fn a_tally_loses_no_unit() {
         for weight in (0..=1f32.to_bits()).rev().step_by(4099).map(f32::from_bits).chain([0.0, 0.5]) {
             for fineness in [0, MAX_SUBDIVISION_BITS] {
-                let units =
-                    u64::from(significant_bits(weight)) << trailing_zero_bits(bucket_of(weight, fineness), fineness);
+                let units = u64::from(significant_bits(weight))
+                    << trailing_zero_bits(bucket_of(weight, fineness), fineness);
                 assert_eq!(units, SamplingRule::weight_to_fixed(weight), "{weight}");
             }
         }

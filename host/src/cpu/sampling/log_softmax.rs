@@ -1,6 +1,6 @@
 //! The [log-softmax](Softmax) of a row, by one pass over it.
 
-use super::{LOGITS_PER_BLOCK, MaxLogitOp, HostLogitRow};
+use super::{HostLogitRow, LOGITS_PER_BLOCK, MaxLogitOp};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch, has_fused_multiply_add};
 use crate::logit::Logit;
 use cluster_topk_abi::sampling::{MAX_SOFTMAX_TERMS, Softmax, WideSum};

@@ -1,21 +1,21 @@
 //! The steps of a draw or a filter that follow the selection. None of them sorts or copies a row of logits.
 
-mod verify;
+mod cutoff_search;
 mod log_softmax;
 mod race;
 mod row;
-mod cutoff_search;
 mod sorted;
+mod verify;
 
-pub(crate) use race::RowRace;
-pub(crate) use row::{RowSampler, SamplingScratch, RaceWinner};
 pub(crate) use cutoff_search::HostCutoffSearch;
+pub(crate) use race::RowRace;
+pub(crate) use row::{RaceWinner, RowSampler, SamplingScratch};
 pub(crate) use sorted::SortedCandidates;
 
 use crate::cpu::io::eligible::replace_masked;
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::cpu::runtime::strided::read_strided;
-use crate::logit::{Logit, find_max_logit, convert_logits_to_f32};
+use crate::logit::{Logit, convert_logits_to_f32, find_max_logit};
 use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 
@@ -117,7 +117,8 @@ impl<K: Logit> SimdOp for TotalWeightOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> WideSum {
-        let (mut high, mut whole, mut room, mut weights) = (0u64, 0u64, [0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK]);
+        let (mut high, mut whole, mut room, mut weights) =
+            (0u64, 0u64, [0.0; LOGITS_PER_BLOCK], [0.0; LOGITS_PER_BLOCK]);
         for first in (0..self.row.length).step_by(LOGITS_PER_BLOCK) {
             for &weight in compute_weights(self.rule, self.row.load_block(first, &mut room), &mut weights) {
                 let units = SamplingRule::weight_to_fixed(weight);
@@ -132,7 +133,11 @@ impl<K: Logit> SimdOp for TotalWeightOp<'_, K> {
 /// The [admitted weights](SamplingRule::weight_after_min_p) of a block. In a loop with integers of 64 bits the
 /// floats would get half of each vector.
 #[inline(always)]
-fn compute_weights<'w>(rule: SamplingRule, logits: &[f32], weights: &'w mut [f32; LOGITS_PER_BLOCK]) -> &'w [f32] {
+fn compute_weights<'w>(
+    rule: SamplingRule,
+    logits: &[f32],
+    weights: &'w mut [f32; LOGITS_PER_BLOCK],
+) -> &'w [f32] {
     let weights = &mut weights[..logits.len()];
     // The steps of a weight wait for each other, so those of several vectors are interleaved.
     let ((chunks, rest), (of_chunks, of_rest)) = (logits.as_chunks::<64>(), weights.as_chunks_mut::<64>());
@@ -167,7 +172,8 @@ impl<K: Logit> SimdOp for KeepSurvivorsOp<'_, K> {
         for (first, chunk) in (0u32..).step_by(LOGITS_PER_BLOCK).zip(logits.chunks_mut(LOGITS_PER_BLOCK)) {
             convert_logits_to_f32(bytemuck::cast_slice(chunk), K::TYPE, &mut wide[..chunk.len()]);
             for (at, (given, &logit)) in chunk.iter_mut().zip(&wide).enumerate() {
-                *given = if rule.keeps(logit, first + at as u32, cutoff) { *given } else { K::NEG_INFINITY_LOGIT };
+                *given =
+                    if rule.keeps(logit, first + at as u32, cutoff) { *given } else { K::NEG_INFINITY_LOGIT };
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The [race](ScoreBounds) among the unsorted survivors of a row, in one pass. Few of them get a score.
 
-use super::{LOGITS_PER_BLOCK, HostLogitRow};
+use super::{HostLogitRow, LOGITS_PER_BLOCK};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::logit::{Logit, find_max_logit};
 use cluster_topk_abi::sampling::{ExponentialRace, SamplingRule, ScoreBounds};
@@ -27,10 +27,23 @@ impl RowRace<'_> {
 impl<K: Logit> HostLogitRow<'_, K> {
     /// The place of the token that wins, if the survivors end at the place `last`. The best token has the logit
     /// that `rule` says.
-    pub(super) fn find_winner(self, rule: SamplingRule, RowRace { race, ids }: RowRace<'_>, cutoff: u64) -> u64 {
+    pub(super) fn find_winner(
+        self,
+        rule: SamplingRule,
+        RowRace { race, ids }: RowRace<'_>,
+        cutoff: u64,
+    ) -> u64 {
         let (bounds, min_winning_logit) = (ScoreBounds::new(race, rule), rule.min_winning_logit(cutoff));
         let best_contender = (ExponentialRace::NO_ENTRY, u64::MAX);
-        let state = RaceState { rule, race, cutoff, bounds, min_winning_logit, score_threshold: f32::NEG_INFINITY, best_contender };
+        let state = RaceState {
+            rule,
+            race,
+            cutoff,
+            bounds,
+            min_winning_logit,
+            score_threshold: f32::NEG_INFINITY,
+            best_contender,
+        };
         dispatch(RaceOp { row: self, ids, state })
     }
 }
@@ -130,7 +143,13 @@ impl RaceState {
 
     /// Gives the contenders among these tokens their entries.
     #[inline(always)]
-    fn score_contenders<S: Simd>(&mut self, simd: S, logits: &[f32; TOKENS_PER_CHUNK], first: u32, id_of: impl Fn(usize) -> u32) {
+    fn score_contenders<S: Simd>(
+        &mut self,
+        simd: S,
+        logits: &[f32; TOKENS_PER_CHUNK],
+        first: u32,
+        id_of: impl Fn(usize) -> u32,
+    ) {
         let Self { rule, race, cutoff, bounds, min_winning_logit, .. } = *self;
         let heavy = chunk_bitmask(simd, logits, |logits| logits.simd_ge(min_winning_logit).to_bitmask());
         let (mut ceilings, mut of_heavy) = ([0.0; TOKENS_PER_CHUNK], [0.0; TOKENS_PER_CHUNK]);
@@ -178,7 +197,11 @@ fn any_reaches_threshold(
 
 /// A bit for each number, which `of_vector` gives for 16 at a time.
 #[inline(always)]
-fn chunk_bitmask<S: Simd>(simd: S, numbers: &[f32; TOKENS_PER_CHUNK], of_vector: impl Fn(f32x16<S>) -> u64) -> u64 {
+fn chunk_bitmask<S: Simd>(
+    simd: S,
+    numbers: &[f32; TOKENS_PER_CHUNK],
+    of_vector: impl Fn(f32x16<S>) -> u64,
+) -> u64 {
     let mut marks = 0;
     for (nth, numbers) in numbers.as_chunks::<16>().0.iter().enumerate() {
         marks |= of_vector(f32x16::from_slice(simd, numbers)) << (16 * nth);

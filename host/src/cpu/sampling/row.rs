@@ -1,7 +1,7 @@
 //! The ways in which a row with several candidates finds its token.
 
 use super::sorted::CandidateWeights;
-use super::{RowRace, HostCutoffSearch, SortedCandidates, HostLogitRow};
+use super::{HostCutoffSearch, HostLogitRow, RowRace, SortedCandidates};
 use crate::error::Error;
 use crate::logit::Logit;
 use cluster_topk_abi::sampling::{SamplingRule, SurvivalCheck, WideSum};
@@ -38,7 +38,11 @@ pub(crate) struct RaceWinner {
 impl RaceWinner {
     /// The token at a place.
     const fn from_sort_key(place: u64, survivor_count_and_weight: (usize, WideSum)) -> Self {
-        Self { token: place as u32, logit: SamplingRule::logit_from_sort_key(place), survivor_count_and_weight }
+        Self {
+            token: place as u32,
+            logit: SamplingRule::logit_from_sort_key(place),
+            survivor_count_and_weight,
+        }
     }
 
     /// That of sorted candidates. Top-p is a share of the units of the `vocabulary`, if they are given.
@@ -105,7 +109,8 @@ impl<K: Logit> RowSampler<'_, K> {
             return RaceWinner::sample_from_sorted(sorted, (rule, vocabulary), race, scratch);
         }
         let (last, total) = if self.has_top_k_or_top_p() {
-            HostCutoffSearch::get_or_create(&mut scratch.search, logits.length)?.find_cutoff_and_weight(logits, (rule, k, vocabulary))?
+            HostCutoffSearch::get_or_create(&mut scratch.search, logits.length)?
+                .find_cutoff_and_weight(logits, (rule, k, vocabulary))?
         } else if self.needs_survivor_weight {
             (u64::MAX, logits.fixed_weight_after_min_p(rule))
         } else {

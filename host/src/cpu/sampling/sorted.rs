@@ -69,7 +69,8 @@ impl<K: Logit> SimdOp for SampleSortedOp<'_, K> {
 
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> Self::Output {
-        let Self { candidates: SortedCandidates { logits, tokens }, rule, vocabulary_weight, race, weights } = self;
+        let Self { candidates: SortedCandidates { logits, tokens }, rule, vocabulary_weight, race, weights } =
+            self;
         for logits in logits.chunks(LANES) {
             let logits = convert_and_pad(logits, Into::into);
             let mut own = [0.0; LANES];
@@ -78,7 +79,8 @@ impl<K: Logit> SimdOp for SampleSortedOp<'_, K> {
             }
             weights.push(own);
         }
-        let (count, total) = nucleus_size_and_weight(rule, &weights.as_flattened()[..logits.len()], vocabulary_weight);
+        let (count, total) =
+            nucleus_size_and_weight(rule, &weights.as_flattened()[..logits.len()], vocabulary_weight);
 
         let (mut rank, mut least) = (0, ExponentialRace::NO_ENTRY);
         for (nth, (tokens, weights)) in tokens[..count].chunks(LANES).zip(weights.iter()).enumerate() {
@@ -109,7 +111,11 @@ fn convert_and_pad<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LAN
 
 /// How many of the tokens with these `weights` top-p leaves, and their units.
 #[inline(always)]
-fn nucleus_size_and_weight(rule: SamplingRule, weights: &[f32], vocabulary: Option<WideSum>) -> (usize, WideSum) {
+fn nucleus_size_and_weight(
+    rule: SamplingRule,
+    weights: &[f32],
+    vocabulary: Option<WideSum>,
+) -> (usize, WideSum) {
     let with =
         |units: WideSum, &weight: &f32| units.plus(WideSum::from_u64(SamplingRule::weight_to_fixed(weight)));
     let all = weights.iter().fold(WideSum::default(), with);

@@ -1,6 +1,6 @@
 //! A draw that [checks](SurvivalCheck) the leaders of its races, and so needs no search.
 
-use super::{LOGITS_PER_BLOCK, HostLogitRow};
+use super::{HostLogitRow, LOGITS_PER_BLOCK};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch, has_fused_multiply_add};
 use crate::error::Error;
 use crate::logit::Logit;
@@ -22,7 +22,9 @@ impl<K: Logit> HostLogitRow<'_, K> {
     ) -> Result<Option<u64>, Error> {
         let mut place = leader(u64::MAX)?;
         while place > best {
-            match check.outcome(dispatch(ApproximateSumsOp { row: self, check, winner: place }), ROUNDED_ADDITIONS) {
+            match check
+                .outcome(dispatch(ApproximateSumsOp { row: self, check, winner: place }), ROUNDED_ADDITIONS)
+            {
                 CheckOutcome::Survives => break,
                 CheckOutcome::Removed => place = leader(place - 1)?,
                 CheckOutcome::Inconclusive => return Ok(None),

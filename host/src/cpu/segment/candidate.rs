@@ -2,7 +2,7 @@
 
 use super::sort::sort_descending;
 use crate::cpu::io::output::RowWriter;
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::scratch::{IndexedCandidate, KeyOnlyCandidate, RankWithScratch, SelectionScratch};
 use crate::cpu::runtime::workers::SegmentWorkers;
 use crate::key::Key;
@@ -13,7 +13,12 @@ pub(crate) trait SegmentCandidate<R: RankWithScratch>: Copy + Ord + Send + Sync 
     fn rank(self) -> R;
     /// Changes the order from that of the selection to that of the output.
     fn prepare_output_order(candidates: &mut [Self], rules: SelectionRules);
-    fn write<K: Key<Ordered = R>>(self, rules: SelectionRules, offset: usize, sink: &mut RowWriter<'_, '_, K>);
+    fn write<K: Key<Ordered = R>>(
+        self,
+        rules: SelectionRules,
+        offset: usize,
+        sink: &mut RowWriter<'_, '_, K>,
+    );
     fn scratch_buffer(scratch: &mut SelectionScratch<R>) -> &mut Vec<Self>;
 }
 
@@ -30,7 +35,8 @@ pub(super) fn write_best<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K
     workers: SegmentWorkers,
     sink: &mut RowWriter<'_, '_, K>,
 ) {
-    if candidates.len() > wanted && (!rules.sorts_by_key || candidates.len() > max_sorted_candidates(wanted)) {
+    if candidates.len() > wanted && (!rules.sorts_by_key || candidates.len() > max_sorted_candidates(wanted))
+    {
         candidates.select_nth_unstable_by(wanted, |a, b| b.cmp(a));
         candidates.truncate(wanted);
     }
@@ -56,7 +62,12 @@ impl<R: RankWithScratch> SegmentCandidate<R> for KeyOnlyCandidate<R> {
     }
     fn prepare_output_order(_candidates: &mut [Self], _rules: SelectionRules) {}
     #[inline(always)]
-    fn write<K: Key<Ordered = R>>(self, _rules: SelectionRules, offset: usize, sink: &mut RowWriter<'_, '_, K>) {
+    fn write<K: Key<Ordered = R>>(
+        self,
+        _rules: SelectionRules,
+        offset: usize,
+        sink: &mut RowWriter<'_, '_, K>,
+    ) {
         sink.write_from_rank(offset, self.0);
     }
     fn scratch_buffer(scratch: &mut SelectionScratch<R>) -> &mut Vec<Self> {
@@ -84,7 +95,12 @@ impl<R: RankWithScratch> SegmentCandidate<R> for IndexedCandidate<R> {
         }
     }
     #[inline(always)]
-    fn write<K: Key<Ordered = R>>(self, rules: SelectionRules, offset: usize, sink: &mut RowWriter<'_, '_, K>) {
+    fn write<K: Key<Ordered = R>>(
+        self,
+        rules: SelectionRules,
+        offset: usize,
+        sink: &mut RowWriter<'_, '_, K>,
+    ) {
         let index = R::unpack_index(self.0);
         let inverted = rules.sorts_by_key || rules.ties == PreferredTies::First;
         sink.write_item(offset, (if inverted { !index } else { index }) as usize);

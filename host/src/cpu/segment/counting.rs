@@ -3,7 +3,7 @@
 
 use crate::cpu::io::output::RowWriter;
 use crate::cpu::ranks::SegmentRanks;
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;

@@ -13,7 +13,7 @@
 use super::candidate::SegmentCandidate;
 use super::filter::for_each_equal;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, RankOrder, SegmentRanks};
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, Prefetcher};
 use crate::cpu::runtime::scratch::RankWithScratch;
@@ -69,7 +69,13 @@ impl DelegateLayout {
     pub(crate) const fn new<R: RankBits>(len: usize, group_size: usize) -> Self {
         let lanes = lane_count::<R>();
         let full_chunks = len / (group_size * lanes);
-        Self { len, lanes, group_size, full_chunks, partial_chunk_rows: (len - full_chunks * group_size * lanes) / lanes }
+        Self {
+            len,
+            lanes,
+            group_size,
+            full_chunks,
+            partial_chunk_rows: (len - full_chunks * group_size * lanes) / lanes,
+        }
     }
 
     /// The number of delegates: at least len / group.

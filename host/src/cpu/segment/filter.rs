@@ -2,7 +2,7 @@
 
 use super::candidate::SegmentCandidate;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::parallel;
 use crate::cpu::runtime::prefetch::Prefetcher;
 use crate::cpu::runtime::scratch::RankWithScratch;
@@ -25,7 +25,14 @@ pub(crate) fn gather_above<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate
     out: &mut Vec<W>,
 ) {
     if workers == SegmentWorkers::CallingThread {
-        return dispatch(GatherAboveOp { ranks, key_range: 0..ranks.len(), bound, max_candidates, rules, out });
+        return dispatch(GatherAboveOp {
+            ranks,
+            key_range: 0..ranks.len(),
+            bound,
+            max_candidates,
+            rules,
+            out,
+        });
     }
     let mut stripes = vec![Vec::new(); ranks.len().div_ceil(KEYS_PER_STRIPE)];
     let found = AtomicUsize::new(0);

@@ -8,7 +8,7 @@ use super::delegates::GroupMaximaOp;
 use super::filter::for_each_equal;
 use crate::cpu::io::output::RowWriter;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
 use crate::key::{Key, RankBits};
@@ -94,7 +94,10 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_
             let place = candidates[..count].iter().filter(|&&other| other > candidate).count();
             if place < k {
                 let index = <K::Ordered as RankBits>::unpack_index(candidate);
-                sink.write_item(place, if rules.ties == PreferredTies::First { !index } else { index } as usize);
+                sink.write_item(
+                    place,
+                    if rules.ties == PreferredTies::First { !index } else { index } as usize,
+                );
             }
         }
         if count < k {

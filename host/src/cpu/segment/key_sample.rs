@@ -109,7 +109,7 @@ fn take_sample<K: Key, I: Iterator<Item = K::Ordered>>(
 mod tests {
     use super::*;
     use crate::cpu::ranks::RankOrder;
-    use crate::cpu::rules::{SelectionRules, PreferredTies};
+    use crate::cpu::rules::{PreferredTies, SelectionRules};
     use crate::cpu::runtime::workers::SegmentWorkers;
     use crate::cpu::segment::select::select_indices;
 
@@ -118,7 +118,8 @@ mod tests {
 
     /// How many of `keys` are above the bound for this `slack`.
     fn count_above_bound(keys: &[u32], slack: u32) -> usize {
-        let bound = estimate_bound(SegmentRanks::new(keys, RankOrder::IDENTITY), K, slack, &mut Vec::new()).expect("k is small");
+        let bound = estimate_bound(SegmentRanks::new(keys, RankOrder::IDENTITY), K, slack, &mut Vec::new())
+            .expect("k is small");
         keys.iter().filter(|&&key| key > bound).count()
     }
 
@@ -144,12 +145,22 @@ mod tests {
             sampled.iter().for_each(|&i| keys[i as usize] = if are_best { (2 << 17) + i } else { i });
             // Either two bounds are too high, or nearly all keys are candidates: so many that they are
             // streamed.
-            assert!(if are_best { count_above_bound(&keys, 2) < K } else { count_above_bound(&keys, 0) > LEN - sampled.len() });
+            assert!(if are_best {
+                count_above_bound(&keys, 2) < K
+            } else {
+                count_above_bound(&keys, 0) > LEN - sampled.len()
+            });
             let mut expected = indices.clone();
             expected.sort_by_key(|&i| !keys[i as usize]);
             let mut found = [0u32; K];
-            let rules = SelectionRules { ties: PreferredTies::First, sorts_by_key: true, sorts_by_index: false };
-            select_indices(SegmentRanks::new(&keys, RankOrder::IDENTITY), rules, SegmentWorkers::CallingThread, &mut found);
+            let rules =
+                SelectionRules { ties: PreferredTies::First, sorts_by_key: true, sorts_by_index: false };
+            select_indices(
+                SegmentRanks::new(&keys, RankOrder::IDENTITY),
+                rules,
+                SegmentWorkers::CallingThread,
+                &mut found,
+            );
             assert_eq!(found, expected[..K]);
         }
     }

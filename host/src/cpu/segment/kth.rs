@@ -51,7 +51,9 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for FindKthOp<'_, K> {
             let mut kept = allowed.bitmask_where(simd, block, RankPredicate::AtLeast(least)) & !above;
             better += above.count_ones() as usize;
             while kept != 0 {
-                ranks_in_interval.push(allowed.rank(block * KEYS_PER_BLOCK + PreferredTies::First.pop_preferred_bit(&mut kept)));
+                ranks_in_interval.push(
+                    allowed.rank(block * KEYS_PER_BLOCK + PreferredTies::First.pop_preferred_bit(&mut kept)),
+                );
             }
             if ranks_in_interval.len() > max_candidates(k) {
                 return None;
@@ -63,7 +65,8 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for FindKthOp<'_, K> {
         let equal = ranks_in_interval.iter().filter(|&&other| other == rank).count() as u32;
         // Equal keys may differ in their signs. So it is the first of those that would be selected.
         let mut left = if ties == PreferredTies::First { 1 } else { k - better };
-        for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count())) {
+        for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count()))
+        {
             let mut bits = allowed.bitmask_where(simd, block, RankPredicate::Equal(rank));
             while bits != 0 {
                 let position = (block * KEYS_PER_BLOCK + ties.pop_preferred_bit(&mut bits)) as u32;

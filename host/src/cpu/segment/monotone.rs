@@ -20,7 +20,8 @@ impl SortDirection {
     /// breaks the run, so that other segments pay for a few keys only.
     pub(crate) fn detect<K: Key>(ranks: SegmentRanks<'_, K>) -> Option<Self> {
         // The first and the last key leave one possible direction.
-        let run = if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Descending } else { Self::Ascending };
+        let run =
+            if ranks.rank(0) >= ranks.rank(ranks.len() - 1) { Self::Descending } else { Self::Ascending };
         run.matches(ranks).then_some(run)
     }
 
@@ -109,8 +110,10 @@ impl<K: Key> SimdOp for IsSortedOp<'_, K> {
         for start in (0..pairs).step_by(KEYS_PER_BLOCK) {
             // The last block overlaps the one before.
             let start = start.min(pairs - KEYS_PER_BLOCK);
-            let (larger, smaller) =
-                (ranks.load_block::<KEYS_PER_BLOCK>(start + larger), ranks.load_block::<KEYS_PER_BLOCK>(start + smaller));
+            let (larger, smaller) = (
+                ranks.load_block::<KEYS_PER_BLOCK>(start + larger),
+                ranks.load_block::<KEYS_PER_BLOCK>(start + smaller),
+            );
             let mut all = true;
             for (larger, smaller) in larger.into_iter().zip(smaller) {
                 all &= larger >= smaller;

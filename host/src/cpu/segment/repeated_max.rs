@@ -5,7 +5,7 @@
 
 use crate::cpu::io::output::RowWriter;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::scratch::RankWithScratch;
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch, max_rank};
 use crate::key::Key;
@@ -37,7 +37,9 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     match blocks {
         1 => dispatch(RepeatedMaxOp::<_, KEYS_PER_BLOCK> { ranks, k, rules, sink }),
         2 => dispatch(RepeatedMaxOp::<_, { 2 * KEYS_PER_BLOCK }> { ranks, k, rules, sink }),
-        3..=MAX_BLOCKS => dispatch(RepeatedMaxOp::<_, { MAX_BLOCKS * KEYS_PER_BLOCK }> { ranks, k, rules, sink }),
+        3..=MAX_BLOCKS => {
+            dispatch(RepeatedMaxOp::<_, { MAX_BLOCKS * KEYS_PER_BLOCK }> { ranks, k, rules, sink })
+        }
         _ => false,
     }
 }
@@ -56,7 +58,8 @@ impl<K: Key<Ordered: RankWithScratch>, const KEYS: usize> SimdOp for RepeatedMax
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) -> bool {
         let Self { ranks, k, rules, sink } = self;
-        let mut left = if ranks.len() == KEYS { ranks.load_block::<KEYS>(0) } else { zero_padded_ranks(ranks) };
+        let mut left =
+            if ranks.len() == KEYS { ranks.load_block::<KEYS>(0) } else { zero_padded_ranks(ranks) };
         for place in 0..k {
             let best = max_rank(simd, &left);
             if best == K::Ordered::ZERO {
@@ -83,7 +86,8 @@ impl<K: Key<Ordered: RankWithScratch>, const KEYS: usize> SimdOp for RepeatedMax
 fn zero_padded_ranks<K: Key, const KEYS: usize>(ranks: SegmentRanks<'_, K>) -> [K::Ordered; KEYS] {
     let (len, mut out) = (ranks.len(), [K::Ordered::ZERO; KEYS]);
     for block in 0..len / KEYS_PER_BLOCK {
-        out[block * KEYS_PER_BLOCK..][..KEYS_PER_BLOCK].copy_from_slice(&ranks.load_block::<KEYS_PER_BLOCK>(block * KEYS_PER_BLOCK));
+        out[block * KEYS_PER_BLOCK..][..KEYS_PER_BLOCK]
+            .copy_from_slice(&ranks.load_block::<KEYS_PER_BLOCK>(block * KEYS_PER_BLOCK));
     }
     // The last block overlaps the one before.
     out[len - KEYS_PER_BLOCK..len].copy_from_slice(&ranks.load_block::<KEYS_PER_BLOCK>(len - KEYS_PER_BLOCK));

@@ -5,9 +5,9 @@
 
 use super::candidate::{SegmentCandidate, write_best};
 use super::monotone::SortDirection;
-use super::{bisection, counting, delegates, repeated_max, filter, key_sample, group_maxima, streamed};
+use super::{bisection, counting, delegates, filter, group_maxima, key_sample, repeated_max, streamed};
 use crate::cpu::io::eligible::allowed::AllowedKeys;
-use crate::cpu::io::output::{RowWriter, OutputBuffers, StridedValues};
+use crate::cpu::io::output::{OutputBuffers, RowWriter, StridedValues};
 use crate::cpu::ranks::SegmentRanks;
 use crate::cpu::rules::SelectionRules;
 use crate::cpu::runtime::scratch::{IndexedCandidate, KeyOnlyCandidate, RankWithScratch, SelectionScratch};
@@ -150,7 +150,9 @@ fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
                 streamed::select(scratch, AllowedKeys::all(ranks), k, rules, workers, &mut sink);
                 return;
             }
-            (GatherOutcome::TooFew, SegmentBound::FromSample { slack, .. }) => bound = bound_from_key_sample(ranks, k, slack + 2, scratch),
+            (GatherOutcome::TooFew, SegmentBound::FromSample { slack, .. }) => {
+                bound = bound_from_key_sample(ranks, k, slack + 2, scratch)
+            }
             (GatherOutcome::TooFew, _) => bound = SegmentBound::Unknown,
         }
     }

@@ -20,9 +20,13 @@ pub(crate) const fn uses_radix_sort<W>(items: usize) -> bool {
 }
 
 /// Sorts the best item to the front.
-pub(crate) fn sort_descending<R: RankWithScratch, W: SegmentCandidate<R>>(items: &mut [W], workers: SegmentWorkers) {
+pub(crate) fn sort_descending<R: RankWithScratch, W: SegmentCandidate<R>>(
+    items: &mut [W],
+    workers: SegmentWorkers,
+) {
     let is_wide = const { size_of::<R>() > size_of::<u32>() };
-    let long = if workers == SegmentWorkers::Pool { MIN_LEN_FOR_PARALLEL_SORT } else { MIN_LEN_FOR_SPLIT_SORT };
+    let long =
+        if workers == SegmentWorkers::Pool { MIN_LEN_FOR_PARALLEL_SORT } else { MIN_LEN_FOR_SPLIT_SORT };
     if !uses_radix_sort::<W>(items.len()) {
         sort_by_comparison(items);
     } else if is_descending(items) {

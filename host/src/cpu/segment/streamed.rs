@@ -9,7 +9,7 @@ use super::key_sample;
 use crate::cpu::io::eligible::allowed::AllowedKeys;
 use crate::cpu::io::output::RowWriter;
 use crate::cpu::ranks::KEYS_PER_BLOCK;
-use crate::cpu::rules::{SelectionRules, PreferredTies};
+use crate::cpu::rules::{PreferredTies, SelectionRules};
 use crate::cpu::runtime::scratch::{IndexedCandidate, RankWithScratch, SelectionScratch};
 use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch};
 use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
@@ -50,13 +50,23 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     candidates.clear();
     candidates.reserve_exact(candidate_capacity(k).min(allowed.ranks.len()));
     for slack in (0..).step_by(2) {
-        let min_rank =
-            key_sample::estimate_allowed_bound(allowed, k, slack, MAX_SAMPLE_SIZE, key_sample).unwrap_or(K::Ordered::ZERO);
+        let min_rank = key_sample::estimate_allowed_bound(allowed, k, slack, MAX_SAMPLE_SIZE, key_sample)
+            .unwrap_or(K::Ordered::ZERO);
         candidates.clear();
         let best = Mutex::new(SharedCandidates { candidates, k, kth: None });
-        workers.for_each_part(&mut vec![(); allowed.block_count()], KEYS_PER_STRIPE / KEYS_PER_BLOCK, |first, steps| {
-            dispatch(StreamedPassOp { allowed, block_steps: first..first + steps.len(), min_rank, rules, shared_candidates: &best });
-        });
+        workers.for_each_part(
+            &mut vec![(); allowed.block_count()],
+            KEYS_PER_STRIPE / KEYS_PER_BLOCK,
+            |first, steps| {
+                dispatch(StreamedPassOp {
+                    allowed,
+                    block_steps: first..first + steps.len(),
+                    min_rank,
+                    rules,
+                    shared_candidates: &best,
+                });
+            },
+        );
         if candidates.len() >= k || min_rank == K::Ordered::ZERO {
             break;
         }
@@ -76,7 +86,10 @@ struct SharedCandidates<'c, R: RankBits> {
 
 /// Adds candidates, and returns the bound that further ones must be above.
 #[inline(never)]
-fn flush_candidates<R: RankBits>(best: &Mutex<SharedCandidates<'_, R>>, found: &[IndexedCandidate<R>]) -> Option<IndexedCandidate<R>> {
+fn flush_candidates<R: RankBits>(
+    best: &Mutex<SharedCandidates<'_, R>>,
+    found: &[IndexedCandidate<R>],
+) -> Option<IndexedCandidate<R>> {
     let SharedCandidates { candidates, k, kth } = &mut *best.lock().unwrap_or_else(PoisonError::into_inner);
     if candidates.len() + found.len() > candidate_capacity(*k) {
         *kth = Some(*candidates.select_nth_unstable_by(*k - 1, |a, b| b.cmp(a)).1);
@@ -103,7 +116,8 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for StreamedPassOp<'_, '_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, simd: S) {
         let Self { allowed, mut block_steps, mut min_rank, rules, shared_candidates } = self;
-        let (mut found, mut count) = ([IndexedCandidate(Default::default()); CANDIDATES_PER_FLUSH + KEYS_PER_BLOCK], 0);
+        let (mut found, mut count) =
+            ([IndexedCandidate(Default::default()); CANDIDATES_PER_FLUSH + KEYS_PER_BLOCK], 0);
         loop {
             let kth = flush_candidates(shared_candidates, &found[..count]);
             if block_steps.is_empty() {
@@ -111,8 +125,10 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for StreamedPassOp<'_, '_, K> {
             }
             if let Some(kth) = kth {
                 // Another thread may be further on, and then a tie from here is preferred to its key.
-                let next = rules.ties.position_at_step(block_steps.start, allowed.block_count()) * KEYS_PER_BLOCK;
-                let preferred = if rules.ties == PreferredTies::First { next } else { next + KEYS_PER_BLOCK - 1 };
+                let next =
+                    rules.ties.position_at_step(block_steps.start, allowed.block_count()) * KEYS_PER_BLOCK;
+                let preferred =
+                    if rules.ties == PreferredTies::First { next } else { next + KEYS_PER_BLOCK - 1 };
                 min_rank = kth.rank();
                 if IndexedCandidate::new(rules, min_rank, preferred) <= kth {
                     if min_rank == K::Ordered::ONES {

@@ -1,7 +1,7 @@
 //! The counters of divided launches, if the caller keeps them.
 
 use super::work_tracker::ResourceUsers;
-use super::{driver_error, with_relaxed_capture, memset_words};
+use super::{driver_error, memset_words, with_relaxed_capture};
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
 use cluster_topk_abi::params::ServingPlan;
@@ -56,7 +56,8 @@ impl Counters {
 
     fn allocate_zeroed(gpu: &Gpu) -> Result<Self, Error> {
         // SAFETY: the memory is zeroed before anything reads it.
-        let address = unsafe { result::malloc_sync(COUNTER_BYTES as usize) }.map_err(driver_error("cuMemAlloc"))?;
+        let address =
+            unsafe { result::malloc_sync(COUNTER_BYTES as usize) }.map_err(driver_error("cuMemAlloc"))?;
         let context = gpu.stream.context().clone();
         let users = ResourceUsers::new(&context);
         let counters = Self(Arc::new(CounterAllocation { address, context, users }));
@@ -65,7 +66,8 @@ impl Counters {
         // SAFETY: the stream and the memory are this function's own, here and below.
         let zeroed = unsafe { counters.clear(stream) };
         // SAFETY: as above.
-        let waited = unsafe { result::stream::synchronize(stream) }.map_err(driver_error("cuStreamSynchronize"));
+        let waited =
+            unsafe { result::stream::synchronize(stream) }.map_err(driver_error("cuStreamSynchronize"));
         // SAFETY: as above, and this is the stream's last use.
         let destroyed = unsafe { result::stream::destroy(stream) }.map_err(driver_error("cuStreamDestroy"));
         zeroed.and(waited).and(destroyed).map(|()| counters)

@@ -38,7 +38,8 @@ pub(in crate::gpu) fn has_device_code() -> bool {
     !MODULES.is_empty()
 }
 
-pub(super) const DEVICE_CODE_MISSING: Error = Error::DeviceCodeMissing { remedy: crate::gpu::MISSING_CODE_REMEDY };
+pub(super) const DEVICE_CODE_MISSING: Error =
+    Error::DeviceCodeMissing { remedy: crate::gpu::MISSING_CODE_REMEDY };
 
 /// The PTX of module `name`.
 pub(in crate::gpu) fn module_ptx(name: &str) -> Result<String, Error> {
@@ -65,7 +66,10 @@ impl Cubin {
 /// The build script compared the files with their hashes, so this does not fail.
 fn decompress_zstd(compressed: &[u8]) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    StreamingDecoder::new(compressed).map_err(|_| DEVICE_CODE_MISSING)?.read_to_end(&mut bytes).map_err(|_| DEVICE_CODE_MISSING)?;
+    StreamingDecoder::new(compressed)
+        .map_err(|_| DEVICE_CODE_MISSING)?
+        .read_to_end(&mut bytes)
+        .map_err(|_| DEVICE_CODE_MISSING)?;
     Ok(bytes)
 }
 

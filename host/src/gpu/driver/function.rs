@@ -99,7 +99,10 @@ impl LoadedKernel {
     pub(super) fn from_module(module: Arc<LoadedModule>, entry: &CStr) -> Result<Self, DriverError> {
         // SAFETY: the module is loaded, and stays so for as long as the kernel holds it.
         let raw = unsafe { result::module::get_function(module.raw, entry.to_owned()) }?;
-        let allowed = Mutex::new(KernelAttributes { max_dynamic_smem_bytes: MAX_SMEM_WITHOUT_OPT_IN, allows_non_portable_clusters: false });
+        let allowed = Mutex::new(KernelAttributes {
+            max_dynamic_smem_bytes: MAX_SMEM_WITHOUT_OPT_IN,
+            allows_non_portable_clusters: false,
+        });
         Ok(Self { raw, module, attributes: allowed })
     }
 }

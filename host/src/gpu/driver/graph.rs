@@ -11,7 +11,9 @@ pub(in crate::gpu) struct Graph(sys::CUgraphExec);
 impl Graph {
     /// Captures what `enqueue` gives to a stream in the current context. The engine's stream may be one that
     /// cannot be captured, and a new one of cudarc's would make it track the events of all buffers.
-    pub(in crate::gpu) fn capture(enqueue: impl FnOnce(CUstream) -> Result<(), Error>) -> Result<Self, Error> {
+    pub(in crate::gpu) fn capture(
+        enqueue: impl FnOnce(CUstream) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(driver_error("cuStreamCreate"))?;
         // SAFETY: the stream is this function's own, and nothing else uses it.
@@ -33,7 +35,8 @@ impl Graph {
             .map_err(driver_error("cuStreamBeginCapture"))?;
         let enqueued = enqueue(stream);
         // SAFETY: as above.
-        let graph = unsafe { result::stream::end_capture(stream) }.map_err(driver_error("cuStreamEndCapture"))?;
+        let graph =
+            unsafe { result::stream::end_capture(stream) }.map_err(driver_error("cuStreamEndCapture"))?;
         let mut instance = core::ptr::null_mut();
         // SAFETY: the capture has given the graph, and the place is there to be written.
         let instantiated = unsafe { sys::cuGraphInstantiateWithFlags(&raw mut instance, graph, 0) }.result();
@@ -49,11 +52,13 @@ impl Graph {
     ///
     /// The buffers and kernels of its work are live, and ordered with `stream`.
     pub(in crate::gpu) unsafe fn time_launch_us(&self, stream: &CudaStream) -> Result<f64, Error> {
-        let now =
-            || stream.record_event(Some(CUevent_flags::CU_EVENT_DEFAULT)).map_err(driver_error("cuEventRecord"));
+        let now = || {
+            stream.record_event(Some(CUevent_flags::CU_EVENT_DEFAULT)).map_err(driver_error("cuEventRecord"))
+        };
         let start = now()?;
         // SAFETY: the caller's promise.
-        unsafe { result::graph::launch(self.0, stream.cu_stream()) }.map_err(driver_error("cuGraphLaunch"))?;
+        unsafe { result::graph::launch(self.0, stream.cu_stream()) }
+            .map_err(driver_error("cuGraphLaunch"))?;
         Ok(1e3 * f64::from(start.elapsed_ms(&now()?).map_err(driver_error("cuEventElapsedTime"))?))
     }
 }

@@ -32,5 +32,6 @@ pub(super) fn extract_kernel(module: &str, entry: &str) -> Option<String> {
 pub(super) fn with_grid_dependency_wait(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
-    Vec::from_iter(ptx.split(ENTRY_DIRECTIVE).map(|kernel| kernel.replacen("\n{\n", WAIT, 1))).join(ENTRY_DIRECTIVE)
+    Vec::from_iter(ptx.split(ENTRY_DIRECTIVE).map(|kernel| kernel.replacen("\n{\n", WAIT, 1)))
+        .join(ENTRY_DIRECTIVE)
 }

@@ -48,7 +48,11 @@ pub(in crate::gpu) trait ReadableBuffer {
 /// A buffer that a call may write.
 pub(in crate::gpu) trait WritableBuffer {
     /// As [`ReadableBuffer::acquire_for_read`].
-    fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error>;
+    fn acquire_for_write<'s>(
+        &'s mut self,
+        streams: &mut StreamOrder<'s>,
+        name: BufferName,
+    ) -> Result<u64, Error>;
 }
 
 impl BufferSource<'_> {

@@ -1,22 +1,22 @@
 //! The kernels, and the driver calls for which cudarc has no suitable safe function.
 #![allow(unsafe_code, reason = "calls the driver's C interface")]
 
-#[cfg(test)]
-pub(super) mod kernel_catalog;
 pub(super) mod counters;
 pub(super) mod default_stream;
 pub(super) mod embedded;
 mod function;
 pub(super) mod graph;
+#[cfg(test)]
+pub(super) mod kernel_catalog;
 mod kernel_text;
-pub(super) mod work_tracker;
-mod platform;
 pub(super) mod memory;
 pub(super) mod modules;
 mod numbering;
+mod platform;
 pub(super) mod probe;
 mod sibling;
 pub(super) mod stream_order;
+pub(super) mod work_tracker;
 
 pub(in crate::gpu) use function::Function;
 
@@ -40,7 +40,9 @@ pub(in crate::gpu) fn is_installed() -> bool {
 pub(in crate::gpu) fn version() -> Result<u32, Error> {
     let mut version = 0;
     // SAFETY: the place is there to be written.
-    unsafe { sys::cuDriverGetVersion(&raw mut version) }.result().map_err(driver_error("cuDriverGetVersion"))?;
+    unsafe { sys::cuDriverGetVersion(&raw mut version) }
+        .result()
+        .map_err(driver_error("cuDriverGetVersion"))?;
     Ok(version.unsigned_abs())
 }
 
@@ -86,7 +88,9 @@ pub(in crate::gpu) unsafe fn memset_words(
 pub(in crate::gpu) unsafe fn stream_context(stream: sys::CUstream) -> Result<sys::CUcontext, Error> {
     let mut context = core::ptr::null_mut();
     // SAFETY: the caller's promise, and the place is there to be written.
-    unsafe { sys::cuStreamGetCtx(stream, &raw mut context) }.result().map_err(driver_error("cuStreamGetCtx"))?;
+    unsafe { sys::cuStreamGetCtx(stream, &raw mut context) }
+        .result()
+        .map_err(driver_error("cuStreamGetCtx"))?;
     Ok(context)
 }
 
@@ -113,7 +117,8 @@ pub(in crate::gpu) fn is_blocking(stream: &CudaStream) -> Result<bool, Error> {
 /// instead of waiting.
 pub(in crate::gpu) fn synchronize(stream: &CudaStream) -> Result<(), Error> {
     // SAFETY: the stream holds its context alive.
-    unsafe { result::ctx::set_current(stream.context().cu_ctx()) }.map_err(driver_error("cuCtxSetCurrent"))?;
+    unsafe { result::ctx::set_current(stream.context().cu_ctx()) }
+        .map_err(driver_error("cuCtxSetCurrent"))?;
     // SAFETY: the handle is the stream's own.
     unsafe { result::stream::synchronize(stream.cu_stream()) }.map_err(driver_error("cuStreamSynchronize"))
 }
@@ -122,7 +127,8 @@ pub(in crate::gpu) fn synchronize(stream: &CudaStream) -> Result<(), Error> {
 #[cfg(feature = "nccl")]
 pub(in crate::gpu) fn is_idle(stream: &CudaStream) -> Result<bool, Error> {
     // SAFETY: the stream holds its context alive.
-    unsafe { result::ctx::set_current(stream.context().cu_ctx()) }.map_err(driver_error("cuCtxSetCurrent"))?;
+    unsafe { result::ctx::set_current(stream.context().cu_ctx()) }
+        .map_err(driver_error("cuCtxSetCurrent"))?;
     // SAFETY: the handle is the stream's own.
     match unsafe { sys::cuStreamQuery(stream.cu_stream()) } {
         CUresult::CUDA_ERROR_NOT_READY => Ok(false),
@@ -152,7 +158,8 @@ pub(in crate::gpu) fn wait_for_event(event: &CudaEvent) -> Result<(), Error> {
     // SAFETY: the event holds its context alive.
     unsafe { result::ctx::set_current(event.context().cu_ctx()) }.map_err(driver_error("cuCtxSetCurrent"))?;
     // SAFETY: the handle is the event's own.
-    with_relaxed_capture(|| unsafe { result::event::synchronize(event.cu_event()) })?.map_err(driver_error("cuEventSynchronize"))
+    with_relaxed_capture(|| unsafe { result::event::synchronize(event.cu_event()) })?
+        .map_err(driver_error("cuEventSynchronize"))
 }
 
 /// Whether the stream is being captured into a graph.

@@ -1,10 +1,10 @@
 //! The kernels that are loaded into a context.
 
-use super::embedded::{Cubin, EMPTY_KERNEL, EmbeddedModule, DEVICE_CODE_MISSING, MODULES, module_ptx};
+use super::embedded::{Cubin, DEVICE_CODE_MISSING, EMPTY_KERNEL, EmbeddedModule, MODULES, module_ptx};
 use super::function::{Function, LoadedKernel, LoadedModule};
 use super::kernel_text::{ENTRY_DIRECTIVE, extract_kernel, with_grid_dependency_wait};
-use super::work_tracker::ResourceUsers;
 use super::platform::DevicePlatform;
+use super::work_tracker::ResourceUsers;
 use super::{driver_error, lock_ignoring_poison, with_relaxed_capture};
 use crate::error::{Error, Fallback};
 use crate::plan::KernelCode;
@@ -20,7 +20,9 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::{fmt, mem, thread};
 
 /// A change to the PTX of every kernel before it is loaded.
-pub(in crate::gpu) struct PtxEdit(pub(in crate::gpu) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>);
+pub(in crate::gpu) struct PtxEdit(
+    pub(in crate::gpu) Box<dyn Fn(&str) -> String + Send + Sync + RefUnwindSafe>,
+);
 
 impl fmt::Debug for PtxEdit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -105,13 +107,21 @@ impl KernelCache {
     }
 
     /// A kernel, if it is loaded already. Its launches are programmatic dependent ones if it `is_dependent`.
-    pub(in crate::gpu) fn get_loaded(&self, kernel: KernelName, uses_dependent_launch: bool) -> Option<Function> {
+    pub(in crate::gpu) fn get_loaded(
+        &self,
+        kernel: KernelName,
+        uses_dependent_launch: bool,
+    ) -> Option<Function> {
         let kernel = self.lazy_kernel(kernel.entry).loaded.get()?.as_ref().ok()?.clone();
         Some(Function { kernel, uses_dependent_launch })
     }
 
     /// The same, loaded if need be.
-    pub(in crate::gpu) fn get_or_load(&self, kernel: KernelName, uses_dependent_launch: bool) -> Result<Function, Error> {
+    pub(in crate::gpu) fn get_or_load(
+        &self,
+        kernel: KernelName,
+        uses_dependent_launch: bool,
+    ) -> Result<Function, Error> {
         Ok(Function { kernel: self.load(kernel.module, kernel.entry)?, uses_dependent_launch })
     }
 
@@ -194,7 +204,9 @@ impl KernelCache {
             None => unsafe { LoadedModule::from_cubin(&self.context, cubin.decompress()?) }.map(Arc::new),
         };
         // A driver that loads lazily may look at the machine code only when it is asked for a kernel.
-        match module.and_then(|module| Ok((Arc::downgrade(&module), LoadedKernel::from_module(module, &name)?))) {
+        match module
+            .and_then(|module| Ok((Arc::downgrade(&module), LoadedKernel::from_module(module, &name)?)))
+        {
             Ok((module, kernel)) => {
                 cubins.insert(cubin.module, module);
                 log_load(cubin.module, entry, KernelCode::Cubin { arch: cubin.arch });
@@ -221,7 +233,8 @@ impl KernelCache {
         }
         let module =
             LoadedModule::from_ptx(&self.context, &c_string(text)?).map_err(jit_error("cuModuleLoadData"))?;
-        LoadedKernel::from_module(Arc::new(module), &c_string(entry.into())?).map_err(jit_error("cuModuleGetFunction"))
+        LoadedKernel::from_module(Arc::new(module), &c_string(entry.into())?)
+            .map_err(jit_error("cuModuleGetFunction"))
     }
 }
 

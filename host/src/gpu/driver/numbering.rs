@@ -53,7 +53,8 @@ fn rewrite_numbers<'t>(
         });
         let latest = &mut kinds[kind].1;
         if let Some((nearest, number, rest)) = convert(text, latest, &mut out) {
-            let replaced = if (number - latest[nearest]).abs() < NEAR_DISTANCE { nearest } else { latest.len() - 1 };
+            let replaced =
+                if (number - latest[nearest]).abs() < NEAR_DISTANCE { nearest } else { latest.len() - 1 };
             latest.copy_within(..replaced, 1);
             latest[0] = number;
             text = rest;

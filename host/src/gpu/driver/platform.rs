@@ -26,7 +26,11 @@ impl DevicePlatform {
     pub(super) fn new(capability: ComputeCapability, driver_version: u32) -> Self {
         let is_set = |variable| std::env::var_os(variable).is_some_and(|value| value == "1");
         // The second is CUDA's older name of the first.
-        Self { capability, driver_version, is_ptx_forced: is_set("CUDA_FORCE_PTX_JIT") || is_set("CUDA_FORCE_JIT") }
+        Self {
+            capability,
+            driver_version,
+            is_ptx_forced: is_set("CUDA_FORCE_PTX_JIT") || is_set("CUDA_FORCE_JIT"),
+        }
     }
 
     /// The cubin of `module` that is offered to the driver, or why none is.
@@ -43,7 +47,8 @@ impl DevicePlatform {
 
     /// Whether the driver is new enough for the cubins of this GPU.
     const fn can_load_cubins(self) -> bool {
-        let required = if self.capability.major >= 10 { MIN_DRIVER_FOR_BLACKWELL_CUBINS } else { MIN_DRIVER_FOR_CUBINS };
+        let required =
+            if self.capability.major >= 10 { MIN_DRIVER_FOR_BLACKWELL_CUBINS } else { MIN_DRIVER_FOR_CUBINS };
         self.driver_version >= required
     }
 
@@ -74,7 +79,8 @@ mod tests {
 
     #[test]
     fn the_cubins_of_blackwell_need_a_newer_driver_than_the_others() {
-        let loads = |major, driver| DevicePlatform::new(ComputeCapability::new(major, 0), driver).can_load_cubins();
+        let loads =
+            |major, driver| DevicePlatform::new(ComputeCapability::new(major, 0), driver).can_load_cubins();
         for major in [8, 9] {
             assert!(!loads(major, 11_080) && loads(major, 12_000));
         }

@@ -1,8 +1,8 @@
 //! What driver and device can do, asked when an engine is made.
 
 use super::embedded::EMPTY_KERNEL;
-use super::platform::DevicePlatform;
 use super::modules::KernelCache;
+use super::platform::DevicePlatform;
 use crate::error::Error;
 use crate::gpu::driver::{self, Function, driver_error};
 use cluster_topk_abi::arch::{ComputeCapability, MAX_CLUSTER_WIDTH};

@@ -49,7 +49,13 @@ pub(in crate::gpu) struct StreamOrder<'s> {
 
 impl<'s> StreamOrder<'s> {
     pub(in crate::gpu) fn new(engine_stream: &'s Arc<CudaStream>, mode: LaunchMode) -> Self {
-        Self { engine_stream, mode, owner_streams: ArrayVec::new(), access_events: ArrayVec::new(), completion_events: ArrayVec::new() }
+        Self {
+            engine_stream,
+            mode,
+            owner_streams: ArrayVec::new(),
+            access_events: ArrayVec::new(),
+            completion_events: ArrayVec::new(),
+        }
     }
 
     /// The stream on which the address of a buffer is to be asked for.
@@ -84,7 +90,10 @@ impl<'s> StreamOrder<'s> {
             LaunchMode::Eager => {
                 super::default_stream::guard_stream(owner)?;
                 // Without event tracking the order among streams is the user's, by cudarc's own rule.
-                if owner != self.engine_stream && context.is_event_tracking() && !self.owner_streams.contains(owner) {
+                if owner != self.engine_stream
+                    && context.is_event_tracking()
+                    && !self.owner_streams.contains(owner)
+                {
                     // Who waits for a stream that is being captured becomes part of the capture.
                     if driver::is_capturing(owner)? {
                         return Err(Error::Capturing);
@@ -128,7 +137,9 @@ impl<'s> StreamOrder<'s> {
         // streams, such as cust's own, wait for that in any case.
         #[cfg(feature = "cust")]
         if !self.completion_events.is_empty() && !driver::is_blocking(self.engine_stream)? {
-            self.engine_stream.join(&self.engine_stream.context().default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
+            self.engine_stream
+                .join(&self.engine_stream.context().default_stream())
+                .map_err(driver_error("cuStreamWaitEvent"))?;
         }
         // The last writer may have been part of a capture, which the engine's stream is part of, too, since
         // it waited.

@@ -47,7 +47,7 @@
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
 use crate::gpu::driver::memory::{
-    DeviceMemory, DeviceView, DeviceViewMut, ReadableBuffer, BufferSource, BufferSourceMut, WritableBuffer,
+    BufferSource, BufferSourceMut, DeviceMemory, DeviceView, DeviceViewMut, ReadableBuffer, WritableBuffer,
 };
 use crate::gpu::driver::stream_order::{LaunchMode, StreamOrder};
 use crate::gpu::driver::{self, driver_error};
@@ -119,7 +119,12 @@ impl Gpu {
         // cust copies in the order of the legacy default stream, for which other streams may not wait.
         self.stream.join(&context.default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
         let done = context.new_event(None).map_err(driver_error("cuEventCreate"))?;
-        let scope = Scope { stream: self.stream.clone(), completion_event: done, scope: PhantomData, env: PhantomData };
+        let scope = Scope {
+            stream: self.stream.clone(),
+            completion_event: done,
+            scope: PhantomData,
+            env: PhantomData,
+        };
         // It also waits after a panic. An error is one of the stream's work, which is over then.
         let waiting = DropGuard::new(&scope.completion_event, |done| drop(driver::wait_for_event(done)));
         let answer = work(&scope);
@@ -197,7 +202,13 @@ impl<'scope, 'env> Scope<'scope, 'env> {
         let address = buffer.as_device_ptr().as_raw();
         let len = buffer.len();
         let here = len == 0 || is_in_context(address, self.stream.context());
-        BorrowedBuffer { stream: &self.stream, completion_event: &self.completion_event, address, len, is_in_context: here }
+        BorrowedBuffer {
+            stream: &self.stream,
+            completion_event: &self.completion_event,
+            address,
+            len,
+            is_in_context: here,
+        }
     }
 }
 
@@ -306,7 +317,11 @@ macro_rules! impl_readable {
 impl_readable!(View, ViewMut);
 
 impl<T> WritableBuffer for ViewMut<'_, T> {
-    fn acquire_for_write<'s>(&'s mut self, streams: &mut StreamOrder<'s>, name: BufferName) -> Result<u64, Error> {
+    fn acquire_for_write<'s>(
+        &'s mut self,
+        streams: &mut StreamOrder<'s>,
+        name: BufferName,
+    ) -> Result<u64, Error> {
         self.borrowed.acquire(streams, name)
     }
 }

@@ -1,8 +1,10 @@
 //! A call whose buffers are in host memory, run on the GPU: everything is copied there, and the outputs back.
 #![allow(unsafe_code, reason = "typed views of byte buffers in device memory; see the argument there")]
 
-use crate::args::{IntView, LoweredArg, ArgSource};
-use crate::call::{Call, EligibilityOptions, SegmentLayout, IndexMap, KthOut, PageMapping, PayloadOut, EnvSpec};
+use crate::args::{ArgSource, IntView, LoweredArg};
+use crate::call::{
+    Call, EligibilityOptions, EnvSpec, IndexMap, KthOut, PageMapping, PayloadOut, SegmentLayout,
+};
 use crate::error::Error;
 use crate::gpu::driver::memory::{DeviceMemory, DeviceView, DeviceViewMut};
 use crate::gpu::driver::{self, driver_error};
@@ -85,13 +87,17 @@ impl<'o> StagingBuffers<'_, 'o> {
         // Where it does not fit the address space, it does not fit the device.
         let len = usize::try_from(bytes).unwrap_or(usize::MAX);
         // SAFETY: the kernels write what they read of a workspace.
-        let buffer = unsafe { self.gpu.stream().alloc::<u8>(len) }.map_err(driver_error("cuMemAllocAsync"))?;
+        let buffer =
+            unsafe { self.gpu.stream().alloc::<u8>(len) }.map_err(driver_error("cuMemAllocAsync"))?;
         let address = self.keep_alive(buffer);
         // SAFETY: as for outputs; the buffer is `len` bytes long.
         Ok(Some(unsafe { DeviceViewMut::from_raw(address, len) }))
     }
 
-    fn stage_integers(&mut self, view: IntView<'_, HostMemory>) -> Result<IntView<'static, DeviceMemory>, Error> {
+    fn stage_integers(
+        &mut self,
+        view: IntView<'_, HostMemory>,
+    ) -> Result<IntView<'static, DeviceMemory>, Error> {
         Ok(match view {
             IntView::I8(view) => IntView::I8(self.stage_input(view)?),
             IntView::I16(view) => IntView::I16(self.stage_input(view)?),
@@ -113,7 +119,10 @@ impl<'o> StagingBuffers<'_, 'o> {
         view.map(|view| self.stage_integers(view)).transpose()
     }
 
-    fn stage_indices(&mut self, out: IndexOut<'o, HostMemory>) -> Result<IndexOut<'static, DeviceMemory>, Error> {
+    fn stage_indices(
+        &mut self,
+        out: IndexOut<'o, HostMemory>,
+    ) -> Result<IndexOut<'static, DeviceMemory>, Error> {
         Ok(match out {
             IndexOut::U32(out) => IndexOut::U32(self.stage_output(out)?),
             IndexOut::I32(out) => IndexOut::I32(self.stage_output(out)?),
@@ -121,7 +130,10 @@ impl<'o> StagingBuffers<'_, 'o> {
         })
     }
 
-    fn stage_scalar(&mut self, number: &LoweredArg<'_, HostMemory>) -> Result<LoweredArg<'static, DeviceMemory>, Error> {
+    fn stage_scalar(
+        &mut self,
+        number: &LoweredArg<'_, HostMemory>,
+    ) -> Result<LoweredArg<'static, DeviceMemory>, Error> {
         let source = match number.source {
             ArgSource::Immediate(value) => ArgSource::Immediate(value),
             ArgSource::Deferred(view) => ArgSource::Deferred(self.stage_integers(view)?),
@@ -130,20 +142,29 @@ impl<'o> StagingBuffers<'_, 'o> {
         Ok(LoweredArg { source, lo: number.lo, hi: number.hi })
     }
 
-    fn stage_segments(&mut self, form: SegmentLayout<'_, HostMemory>) -> Result<SegmentLayout<'static, DeviceMemory>, Error> {
+    fn stage_segments(
+        &mut self,
+        form: SegmentLayout<'_, HostMemory>,
+    ) -> Result<SegmentLayout<'static, DeviceMemory>, Error> {
         Ok(match form {
-            SegmentLayout::Rows { count, size, pitch, starts, size_rule } => {
-                SegmentLayout::Rows { count, size: self.stage_scalar(&size)?, pitch, starts: self.stage_optional_integers(starts)?, size_rule }
-            }
+            SegmentLayout::Rows { count, size, pitch, starts, size_rule } => SegmentLayout::Rows {
+                count,
+                size: self.stage_scalar(&size)?,
+                pitch,
+                starts: self.stage_optional_integers(starts)?,
+                size_rule,
+            },
             SegmentLayout::Axis { outer, length, inner, element_stride, max_length } => {
                 SegmentLayout::Axis { outer, length, inner, element_stride, max_length }
             }
             SegmentLayout::Ragged { offsets, max_length } => {
                 SegmentLayout::Ragged { offsets: self.stage_integers(offsets)?, max_length }
             }
-            SegmentLayout::Windows { begins, ends, max_length } => {
-                SegmentLayout::Windows { begins: self.stage_integers(begins)?, ends: self.stage_integers(ends)?, max_length }
-            }
+            SegmentLayout::Windows { begins, ends, max_length } => SegmentLayout::Windows {
+                begins: self.stage_integers(begins)?,
+                ends: self.stage_integers(ends)?,
+                max_length,
+            },
         })
     }
 
@@ -154,9 +175,11 @@ impl<'o> StagingBuffers<'_, 'o> {
         Ok(match payload {
             PayloadOut::None => PayloadOut::None,
             PayloadOut::Index(out) => PayloadOut::Index(self.stage_indices(out)?),
-            PayloadOut::Values { width, input, output } => {
-                PayloadOut::Values { width, input: self.stage_input(input)?, output: self.stage_output(output)? }
-            }
+            PayloadOut::Values { width, input, output } => PayloadOut::Values {
+                width,
+                input: self.stage_input(input)?,
+                output: self.stage_output(output)?,
+            },
         })
     }
 
@@ -164,7 +187,14 @@ impl<'o> StagingBuffers<'_, 'o> {
         &mut self,
         eligible: EligibilityOptions<'_, HostMemory>,
     ) -> Result<EligibilityOptions<'static, DeviceMemory>, Error> {
-        let EligibilityOptions { mask, always_first, always_last, nan_order, skips_negative_infinity, by_magnitude } = eligible;
+        let EligibilityOptions {
+            mask,
+            always_first,
+            always_last,
+            nan_order,
+            skips_negative_infinity,
+            by_magnitude,
+        } = eligible;
         let mask = match mask {
             Some(Mask { words, rows, row_map, .. }) => {
                 let (words, row_map) = (self.stage_integers(words)?, self.stage_optional_integers(row_map)?);
@@ -173,16 +203,32 @@ impl<'o> StagingBuffers<'_, 'o> {
             }
             None => None,
         };
-        Ok(EligibilityOptions { mask, always_first, always_last, nan_order, skips_negative_infinity, by_magnitude })
+        Ok(EligibilityOptions {
+            mask,
+            always_first,
+            always_last,
+            nan_order,
+            skips_negative_infinity,
+            by_magnitude,
+        })
     }
 
-    fn stage_index_map(&mut self, map: IndexMap<'_, HostMemory>) -> Result<IndexMap<'static, DeviceMemory>, Error> {
+    fn stage_index_map(
+        &mut self,
+        map: IndexMap<'_, HostMemory>,
+    ) -> Result<IndexMap<'static, DeviceMemory>, Error> {
         let offset = map.offset.map(|offset| self.stage_scalar(&offset)).transpose()?;
         let pages = match map.pages {
-            Some(PageMapping { table: PageTable { entries, rows, row_map }, page_size }) => Some(PageMapping {
-                table: PageTable { entries: self.stage_integers(entries)?, rows, row_map: self.stage_optional_integers(row_map)? },
-                page_size,
-            }),
+            Some(PageMapping { table: PageTable { entries, rows, row_map }, page_size }) => {
+                Some(PageMapping {
+                    table: PageTable {
+                        entries: self.stage_integers(entries)?,
+                        rows,
+                        row_map: self.stage_optional_integers(row_map)?,
+                    },
+                    page_size,
+                })
+            }
             None => None,
         };
         Ok(IndexMap { offset, pages, is_unsigned: map.is_unsigned })

@@ -1,7 +1,7 @@
 //! The launch of a call: the table's or the planner's. The latest are kept, since planning takes longer
 //! than all else that the library does for a call on the host.
 
-use crate::gpu::tuning::{TableAdvice, ResolvedTable};
+use crate::gpu::tuning::{ResolvedTable, TableAdvice};
 use cluster_topk_abi::plan::{AuxiliaryLaunches, Choice, PlanError, Planner, Problem, Variant};
 use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
@@ -70,7 +70,8 @@ pub(super) fn choose_cached(
         table_id: preference.table.map(|table| table.id),
     };
     DECISION_CACHE.with_borrow_mut(|latest| {
-        let holds = |answer: &&CachedDecision| answer.query == query && answer.workspace_range.contains(&workspace);
+        let holds =
+            |answer: &&CachedDecision| answer.query == query && answer.workspace_range.contains(&workspace);
         if let Some(answer) = latest.entries.iter().flatten().find(holds) {
             return Ok(answer.decision);
         }
@@ -94,7 +95,11 @@ impl PlanQuery {
         }
         match table.and_then(|table| table.advice(&self.problem, &self.planner, self.backend)) {
             Some(TableAdvice::UseVariant(variant)) => self.try_variant(variant, workspace),
-            table_advice => Ok(LaunchDecision { choice: self.planner_choice(workspace)?, overrides_inner_selection: false, table_advice }),
+            table_advice => Ok(LaunchDecision {
+                choice: self.planner_choice(workspace)?,
+                overrides_inner_selection: false,
+                table_advice,
+            }),
         }
     }
 
@@ -107,7 +112,11 @@ impl PlanQuery {
         let taken = Some(TableAdvice::UseVariant(variant));
         let Some(offer) = self.planner.plan_variant(variant, &self.problem, self.backend) else {
             let table_advice = Some(TableAdvice::Ignored("its launch cannot serve this call"));
-            return Ok(LaunchDecision { choice: self.planner_choice(workspace)?, overrides_inner_selection: false, table_advice });
+            return Ok(LaunchDecision {
+                choice: self.planner_choice(workspace)?,
+                overrides_inner_selection: false,
+                table_advice,
+            });
         };
         if offer.total_workspace_bytes() <= workspace {
             let compacts = matches!(offer.problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
@@ -118,7 +127,11 @@ impl PlanQuery {
         let planned = self.planner_choice(workspace)?;
         if planned.variant == variant && planned.preferred_workspace_bytes.is_none() {
             // The call needs that workspace in any case.
-            return Ok(LaunchDecision { choice: planned, overrides_inner_selection: false, table_advice: taken });
+            return Ok(LaunchDecision {
+                choice: planned,
+                overrides_inner_selection: false,
+                table_advice: taken,
+            });
         }
         Ok(LaunchDecision {
             choice: Choice { preferred_workspace_bytes: Some(offer.total_workspace_bytes()), ..planned },

@@ -3,7 +3,7 @@
 
 use super::map_indices;
 use super::params::AnyKernelParams;
-use crate::gpu::lower::compact::{KeyCopy, CompactionLayout, writes_keys_separately};
+use crate::gpu::lower::compact::{CompactionLayout, KeyCopy, writes_keys_separately};
 use crate::gpu::lower::{DeviceCall, DeviceShape, KthRegions, LoweredParams, PayloadRegions};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::key_order::Magnitude;
@@ -74,7 +74,8 @@ impl CompactionKernel {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
             }
             Self::WriteItems | Self::WriteKeys => {
-                let in_whole_groups = shape.num_segments.next_multiple_of(1 << interleaved_segments_log2(shape));
+                let in_whole_groups =
+                    shape.num_segments.next_multiple_of(1 << interleaved_segments_log2(shape));
                 map_indices::per_item_launch(in_whole_groups, write_threads_per_segment(shape)).shape
             }
         };
@@ -191,11 +192,7 @@ impl CompactionParamsBuilder<'_> {
 
     /// What becomes of the keys that are copied.
     const fn magnitude(&self) -> Magnitude {
-        if self.call.eligible.by_magnitude {
-            Magnitude::of(self.call.key_type)
-        } else {
-            Magnitude::NONE
-        }
+        if self.call.eligible.by_magnitude { Magnitude::of(self.call.key_type) } else { Magnitude::NONE }
     }
 
     fn collect_params(&self) -> CollectParams {
@@ -282,14 +279,19 @@ impl CompactionParamsBuilder<'_> {
         let Self { layout, call: numbers, shape, .. } = self;
         let places =
             if numbers.contract.is_by_index() { layout.sorted_offset } else { layout.selected_offset };
-        let (call, axis) = if self.can_read_transposed_keys() { self.with_transposed_keys(call) } else { (call, shape.axis) };
+        let (call, axis) = if self.can_read_transposed_keys() {
+            self.with_transposed_keys(call)
+        } else {
+            (call, shape.axis)
+        };
         WriteItemsParams {
             call,
             axis,
             collected: self.collected_keys(),
             selected: self.workspace_address(places),
             selected_pitch: layout.selected_pitch,
-            threads_log2: map_indices::per_item_launch(shape.num_segments, write_threads_per_segment(shape)).threads_log2,
+            threads_log2: map_indices::per_item_launch(shape.num_segments, write_threads_per_segment(shape))
+                .threads_log2,
             interleaved_segments_log2: interleaved_segments_log2(shape),
             magnitude: Magnitude::NONE,
             sorts_in_block: 0,
@@ -339,10 +341,17 @@ mod tests {
             .into_iter()
             .flat_map(|width| [1024, 1025].map(|longest| (width, CollectMemory::block_threads(longest))))
         {
-            for job in CompactionKernel::BEFORE_SELECTION.into_iter().chain(CompactionKernel::AFTER_SELECTION) {
+            for job in CompactionKernel::BEFORE_SELECTION.into_iter().chain(CompactionKernel::AFTER_SELECTION)
+            {
                 let kernel = kernel_info(job.kernel_name(width, threads));
-                let expected =
-                    if matches!(job, CompactionKernel::Transpose | CompactionKernel::WriteItems | CompactionKernel::WriteKeys) { 256 } else { threads };
+                let expected = if matches!(
+                    job,
+                    CompactionKernel::Transpose | CompactionKernel::WriteItems | CompactionKernel::WriteKeys
+                ) {
+                    256
+                } else {
+                    threads
+                };
                 assert_eq!((kernel.max_threads, kernel.needs_cluster), (expected, false), "{job:?}");
             }
         }

@@ -6,7 +6,7 @@ use super::steps::{LaunchKind, SelectionRole, Steps};
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::lower::SegmentsForm;
-use crate::gpu::lower::compact::{KeyCopy, CompactionLayout};
+use crate::gpu::lower::compact::{CompactionLayout, KeyCopy};
 use crate::gpu::tuning::TableAdvice;
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
@@ -53,9 +53,15 @@ impl Gpu {
         }
     }
 
-    fn describe_short_columns(&self, ShortColumnsLaunch { kernel, shape, slots_per_segment }: ShortColumnsLaunch) -> GpuPlan {
+    fn describe_short_columns(
+        &self,
+        ShortColumnsLaunch { kernel, shape, slots_per_segment }: ShortColumnsLaunch,
+    ) -> GpuPlan {
         let words = ["a thread block or a part of one", "the rows are too few and short to pay for a copy"];
-        GpuPlan { path: KernelPath::Other, ..self.describe_single_launch(kernel, shape, words, slots_per_segment.into()) }
+        GpuPlan {
+            path: KernelPath::Other,
+            ..self.describe_single_launch(kernel, shape, words, slots_per_segment.into())
+        }
     }
 
     fn describe_selection(&self, planned: &PlannedCall, spec: &EnvSpec) -> GpuPlan {

@@ -3,7 +3,7 @@
 #![allow(unsafe_code, reason = "a launch is unsafe, and parts of a workspace are addresses")]
 
 use super::map_indices::{PerItemLaunch, per_item_launch};
-use crate::args::{IntView, LoweredArg, ArgSource};
+use crate::args::{ArgSource, IntView, LoweredArg};
 use crate::call::{Call, EnvSpec};
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::Function;
@@ -80,7 +80,11 @@ impl Gpu {
     }
 
     /// Begins a launch of `kernel`.
-    pub(crate) fn begin_launch(&self, kernel: KernelName, lifetimes: LaunchMode) -> Result<KernelLaunch<'_>, Error> {
+    pub(crate) fn begin_launch(
+        &self,
+        kernel: KernelName,
+        lifetimes: LaunchMode,
+    ) -> Result<KernelLaunch<'_>, Error> {
         self.check_capture_state(lifetimes)?;
         let function = self.load_function(kernel)?;
         self.make_current()?;
@@ -259,7 +263,11 @@ impl<'s> KernelLaunch<'s> {
     /// # Safety
     ///
     /// As for `launch`.
-    pub(crate) unsafe fn launch_with_shape<P: Copy>(&self, shape: LaunchShape, params: &P) -> Result<(), Error> {
+    pub(crate) unsafe fn launch_with_shape<P: Copy>(
+        &self,
+        shape: LaunchShape,
+        params: &P,
+    ) -> Result<(), Error> {
         // SAFETY: the caller's promise. The buffers are aligned and apart from each other, and `streams`
         // keeps their order and lifetimes.
         unsafe { self.function.launch(self.gpu.stream.cu_stream(), shape, params) }

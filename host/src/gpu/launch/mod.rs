@@ -4,10 +4,10 @@
 //! and launches. [`run`] walks that list to prepare and to enqueue, and [`describe`] to report it.
 //! The other files have the launches that do not select.
 
-pub(super) mod kernel_launch;
 mod choices;
 mod compact;
 mod describe;
+pub(super) mod kernel_launch;
 mod map_indices;
 pub(super) mod pack_mask;
 pub(super) mod params;
@@ -15,8 +15,8 @@ mod path;
 pub(super) mod planned;
 mod route;
 mod run;
-pub(super) mod whole_rows;
 pub(super) mod shard_candidates;
 mod short_columns;
 mod sort;
 mod steps;
+pub(super) mod whole_rows;

@@ -39,10 +39,17 @@ impl<'p> LoweredCall<'p> {
         let PlannedCall { call: numbers, shape, selection: items, compaction, index_sort, .. } = planned;
         let whole_call = lower(numbers, shape, workspace_bytes)?;
         let Some(layout) = compaction else {
-            return Ok(Self { planned, selection_params: whole_call.params, whole_call, index_sort_params: None });
+            return Ok(Self {
+                planned,
+                selection_params: whole_call.params,
+                whole_call,
+                index_sort_params: None,
+            });
         };
-        let selection_params = lower(&layout.selection_call(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
-        let index_sort_params = match (layout.index_sort_call(numbers, shape, numbers.workspace), index_sort) {
+        let selection_params =
+            lower(&layout.selection_call(numbers, shape, numbers.workspace), &items.shape, 0)?.params;
+        let index_sort_params = match (layout.index_sort_call(numbers, shape, numbers.workspace), index_sort)
+        {
             (Some(sorting), Some(places)) => Some(lower(&sorting, &places.shape, 0)?.params),
             _ => None,
         };
@@ -82,8 +89,12 @@ impl<'p> LoweredCall<'p> {
                 AnyKernelParams::Sort(sort::tail_launch_params(call, &choice.sort?, address)?)
             }
             LaunchKind::Compaction(job) => job.params(compaction.as_ref()?, numbers, shape, &self.whole_call),
-            LaunchKind::ShortColumns => AnyKernelParams::WriteItems(self.planned.short_columns?.params(shape, self.whole_call.params)),
-            LaunchKind::MapIndices => AnyKernelParams::MapIndices(map_indices::params(shape, self.whole_call.params)),
+            LaunchKind::ShortColumns => {
+                AnyKernelParams::WriteItems(self.planned.short_columns?.params(shape, self.whole_call.params))
+            }
+            LaunchKind::MapIndices => {
+                AnyKernelParams::MapIndices(map_indices::params(shape, self.whole_call.params))
+            }
         })
     }
 
@@ -97,7 +108,8 @@ impl<'p> LoweredCall<'p> {
     ) -> AnyKernelParams {
         if let Some(sort) = choice.sort {
             // The selection leaves its items to the sort, at the front of their common workspace.
-            let start = self.workspace_address() + self.planned.compaction.map_or(0, |layout| layout.inner_workspace_offset);
+            let start = self.workspace_address()
+                + self.planned.compaction.map_or(0, |layout| layout.inner_workspace_offset);
             call = SortParams::new(call, sort.index_rows, start).selection_params();
         }
         let has_options = choice.problem.has_options;
@@ -119,7 +131,9 @@ impl<'p> LoweredCall<'p> {
     const fn split_row_exchange(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
         match self.planned.counters_address {
-            Some(counters) => SplitRowExchange { counters, persistent_slabs: Counters::MAX_SPLIT_ROWS, slabs },
+            Some(counters) => {
+                SplitRowExchange { counters, persistent_slabs: Counters::MAX_SPLIT_ROWS, slabs }
+            }
             None => SplitRowExchange { counters: workspace, persistent_slabs: 0, slabs },
         }
     }

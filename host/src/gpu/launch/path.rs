@@ -36,7 +36,8 @@ impl Gpu {
         // The serving kernel takes the general path if a block has no room for the keys of its sorted items.
         let sorts_on_general_path =
             demand.is_sorted && launch.is_some_and(|launch| launch.serving_plan.is_some());
-        let of_device = Obstacle::first_unmet([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
+        let of_device =
+            Obstacle::first_unmet([(!sorts_on_general_path, "`k`", "fewer sorted items on this GPU")]);
         let of_size = demand.serving_exclusion().map(exclusion_to_obstacle);
         let of_rows = numbers.obstacle_to_fast_path(shape);
         let of_engine = self.planner.serving_exclusion(backend).map(exclusion_to_obstacle);

@@ -5,7 +5,7 @@ use super::short_columns::ShortColumnsLaunch;
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
-use crate::gpu::lower::compact::{KeyCopy, CompactionLayout, writes_keys_separately};
+use crate::gpu::lower::compact::{CompactionLayout, KeyCopy, writes_keys_separately};
 use crate::gpu::lower::{DeviceCall, DeviceShape, IndexerOptions, KthRegions, SegmentsForm};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
@@ -64,7 +64,8 @@ impl PlannedSelection {
         let shape = DeviceShape::from_call(call)?;
         let problem = problem_for_call(call, &shape, None);
         let preference = VariantOverrides { pinned_variant, table: None };
-        let chosen = choices::choose_cached(planner, preference, &problem, backend, workspace).map_err(from_plan_error)?;
+        let chosen = choices::choose_cached(planner, preference, &problem, backend, workspace)
+            .map_err(from_plan_error)?;
         Ok(Self { shape, problem, choice: chosen.choice })
     }
 }
@@ -100,7 +101,8 @@ impl Gpu {
         workspace: u64,
     ) -> Result<PlannedCall, Error> {
         let problem = problem_for_call(&numbers, &shape, layout.as_ref());
-        let preference = VariantOverrides { pinned_variant: self.pinned_variant, table: self.tuning_table.as_deref() };
+        let preference =
+            VariantOverrides { pinned_variant: self.pinned_variant, table: self.tuning_table.as_deref() };
         // Whoever names a family, a backend or the shape of clusters gets it.
         let is_left_open =
             self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none();
@@ -111,8 +113,8 @@ impl Gpu {
         let is_replaced =
             short_columns.is_some() && preference.pinned_variant.is_none() && preference.table.is_none();
         let workspace = if is_replaced { u64::MAX } else { workspace };
-        let decision =
-            choices::choose_cached(&self.planner, preference, &problem, spec.backend, workspace).map_err(from_plan_error)?;
+        let decision = choices::choose_cached(&self.planner, preference, &problem, spec.backend, workspace)
+            .map_err(from_plan_error)?;
         let mut planned = PlannedCall {
             call: numbers,
             shape,
@@ -180,7 +182,11 @@ impl Gpu {
         spec: &EnvSpec,
     ) -> Result<PlannedCall, Error> {
         let segments = SegmentsForm::from_form(&shape.tighten_bounds(call.layout));
-        self.plan_kernels(DeviceCall { segments, ..DeviceCall::from_call(call, spec.contract) }, spec, u64::MAX)
+        self.plan_kernels(
+            DeviceCall { segments, ..DeviceCall::from_call(call, spec.contract) },
+            spec,
+            u64::MAX,
+        )
     }
 
     /// Bytes of device memory that the call needs beside its outputs.
@@ -251,7 +257,8 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
     // Without a layout the call has none of the other options, or no item.
     let Some(layout) = layout else { return plain };
     // Ties are counted among all keys, and a selecting kernel copies no keys and writes rows of one pitch.
-    let always_compacts = kth.tie_counts.is_some() || shape.axis.inner_size > 1 || writes_keys_separately(call, shape);
+    let always_compacts =
+        kth.tie_counts.is_some() || shape.axis.inner_size > 1 || writes_keys_separately(call, shape);
     plain
         | flag(CallFlags::BY_INDEX, contract.is_by_index())
         | flag(CallFlags::MASK, eligible.mask.is_some())

@@ -71,7 +71,12 @@ impl Gpu {
         let by_warp = WarpPerTokenKernel::for_shape(shape);
         let words = ["a warp per token", "a warp holds the experts of a token"];
         let experts_of_warp = 32 * by_warp.experts_per_lane;
-        self.describe_single_launch(by_warp.kernel, by_warp.launch_shape(tokens), words, experts_of_warp.into())
+        self.describe_single_launch(
+            by_warp.kernel,
+            by_warp.launch_shape(tokens),
+            words,
+            experts_of_warp.into(),
+        )
     }
 
     /// Loads the kernels of a router, so that calls with any number of tokens can be captured.
@@ -131,7 +136,7 @@ impl Gpu {
             },
             output_pitch: output_pitch as u64,
             shape,
-            rule: config,
+            config,
             tokens,
             group_size: shape.group_size(),
             lanes_per_group_log2: by_warp.lanes_per_group.ilog2(),

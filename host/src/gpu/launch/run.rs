@@ -1,8 +1,8 @@
 //! Preparing and enqueuing a call on device buffers.
 
-use super::params::{LoweredCall, AnyKernelParams};
+use super::params::{AnyKernelParams, LoweredCall};
 use super::planned::PlannedCall;
-use super::steps::{Step, Steps, StepAction};
+use super::steps::{Step, StepAction, Steps};
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::driver::stream_order::{LaunchMode, StreamOrder};
@@ -48,7 +48,11 @@ impl Gpu {
     }
 
     /// Enqueues a call whose buffers live until its work is done.
-    pub(crate) fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
+    pub(crate) fn run<K: Key>(
+        &self,
+        call: Call<'_, '_, K, DeviceMemory>,
+        spec: &EnvSpec,
+    ) -> Result<(), Error> {
         self.enqueue(call, spec, LaunchMode::Eager)
     }
 
@@ -165,7 +169,14 @@ impl Steps {
             match *action {
                 StepAction::Fill(word) => {
                     // SAFETY: the caller's promise; the parts of a workspace begin at multiples of 16.
-                    unsafe { driver::memset_words(stream, address, workspace_range.end - workspace_range.start, word) }?;
+                    unsafe {
+                        driver::memset_words(
+                            stream,
+                            address,
+                            workspace_range.end - workspace_range.start,
+                            word,
+                        )
+                    }?;
                 }
                 StepAction::Launch { job, shape, .. } => {
                     // The steps of a call have a function for each launch, and parameters for each job.

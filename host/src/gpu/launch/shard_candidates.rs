@@ -70,9 +70,20 @@ impl Gpu {
         acquire::acquire_buffers(&mut call, &mut numbers, &mut streams)?;
         let call = lower(&numbers, &shape, 0)?.params;
         let blocks_per_segment = blocks_per_segment(call.num_segments, shape.max_segment_size);
-        let all = ShardSamples { samples: RegularSamples::new(1, 1), rank: 0, sample_keys: 0, list_lengths: 0, candidate_counts: 0 };
-        let ShardSamples { samples, rank, sample_keys: sample_keys, list_lengths: list_lengths, candidate_counts: candidate_counts } =
-            sampled.unwrap_or(all);
+        let all = ShardSamples {
+            samples: RegularSamples::new(1, 1),
+            rank: 0,
+            sample_keys: 0,
+            list_lengths: 0,
+            candidate_counts: 0,
+        };
+        let ShardSamples {
+            samples,
+            rank,
+            sample_keys: sample_keys,
+            list_lengths: list_lengths,
+            candidate_counts: candidate_counts,
+        } = sampled.unwrap_or(all);
         let rank = rank as u32;
         let params = ShardCandidateParams {
             call,
@@ -103,7 +114,10 @@ mod tests {
     #[test]
     fn launches_name_kernels_that_are_built() {
         for width in KeyWidth::ALL {
-            assert_eq!(crate::gpu::driver::kernel_catalog::kernel_info(kernel_name(width)).max_threads, THREADS);
+            assert_eq!(
+                crate::gpu::driver::kernel_catalog::kernel_info(kernel_name(width)).max_threads,
+                THREADS
+            );
         }
         assert_eq!(
             [(1, 0), (1, 100_000), (1000, 100_000), (1 << 20, 1)].map(|(s, i)| blocks_per_segment(s, i)),

@@ -43,8 +43,7 @@ impl ShortColumnsLaunch {
         }
         let slots_per_segment = (longest as u32).max(2).next_power_of_two();
         let blocks = shape.num_segments.div_ceil((WriteItemsParams::SORT_SLOTS / slots_per_segment).into());
-        if blocks > max_blocks_per_sm(call.key_type.width(), slots_per_segment) * u64::from(multiprocessors)
-        {
+        if blocks > max_blocks_per_sm(call.key_type.width(), slots_per_segment) * u64::from(multiprocessors) {
             return None;
         }
         Some(Self {

@@ -7,13 +7,21 @@ use cluster_topk_abi::plan::SortLaunch;
 
 /// Those of the first launch, whose workspace starts at `address`. The kernel of one block reads only the
 /// first field, `order`.
-pub(super) const fn first_launch_params(call: KernelParams, sort: &SortLaunch, address: u64) -> GridSortParams {
+pub(super) const fn first_launch_params(
+    call: KernelParams,
+    sort: &SortLaunch,
+    address: u64,
+) -> GridSortParams {
     let order = SortParams::new(KernelParams { launch: sort.params(), ..call }, sort.index_rows, address);
     GridSortParams { sort: order, exchange: address + sort.exchange_offset }
 }
 
 /// Those of the launch for the [rest](SortLaunch::rest), to which the segments look like a call of their own.
-pub(super) fn tail_launch_params(call: KernelParams, sort: &SortLaunch, address: u64) -> Option<GridSortParams> {
+pub(super) fn tail_launch_params(
+    call: KernelParams,
+    sort: &SortLaunch,
+    address: u64,
+) -> Option<GridSortParams> {
     let rest = sort.tail_launch?;
     let launch = LaunchParams { members: rest.members, ..sort.params() };
     let call = KernelParams { launch, ..skip_segments(call, rest.first_segment) };

@@ -74,7 +74,13 @@ impl Steps {
         }
     }
 
-    fn push_launch(&mut self, job: LaunchKind, kernel: KernelName, shape: LaunchShape, workspace_range: Range<u64>) {
+    fn push_launch(
+        &mut self,
+        job: LaunchKind,
+        kernel: KernelName,
+        shape: LaunchShape,
+        workspace_range: Range<u64>,
+    ) {
         self.0.push(Step { action: StepAction::Launch { job, kernel, shape }, workspace_range });
     }
 }
@@ -88,7 +94,9 @@ impl PlannedCall {
     pub(in crate::gpu) fn steps(&self) -> Steps {
         let mut steps = Steps::default();
         match (&self.short_columns, &self.compaction) {
-            (Some(columns), _) => steps.push_launch(LaunchKind::ShortColumns, columns.kernel, columns.shape, 0..0),
+            (Some(columns), _) => {
+                steps.push_launch(LaunchKind::ShortColumns, columns.kernel, columns.shape, 0..0)
+            }
             (None, None) => self.add_direct_call(&mut steps),
             (None, Some(layout)) => self.add_compaction(&mut steps, layout),
         }
@@ -99,7 +107,12 @@ impl PlannedCall {
     fn add_direct_call(&self, steps: &mut Steps) {
         self.add_selection(steps, SelectionRole::Main, &self.selection.choice, 0);
         if self.selection.choice.problem.auxiliary_launches == AuxiliaryLaunches::MapIndices {
-            steps.push_launch(LaunchKind::MapIndices, map_indices::KERNEL, map_indices::launch_shape(&self.shape), 0..0);
+            steps.push_launch(
+                LaunchKind::MapIndices,
+                map_indices::KERNEL,
+                map_indices::launch_shape(&self.shape),
+                0..0,
+            );
         }
     }
 
@@ -113,16 +126,31 @@ impl PlannedCall {
         // The two selections use the same memory, one after the other.
         self.add_selection(steps, SelectionRole::Main, &self.selection.choice, layout.inner_workspace_offset);
         if let Some(places) = &self.index_sort {
-            self.add_selection(steps, SelectionRole::IndexSort, &places.choice, layout.inner_workspace_offset);
+            self.add_selection(
+                steps,
+                SelectionRole::IndexSort,
+                &places.choice,
+                layout.inner_workspace_offset,
+            );
         }
         self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::AFTER_SELECTION);
     }
 
     /// Those of the `jobs` that the call needs.
-    fn add_compaction_kernels(&self, steps: &mut Steps, layout: &CompactionLayout, jobs: &[compact::CompactionKernel]) {
+    fn add_compaction_kernels(
+        &self,
+        steps: &mut Steps,
+        layout: &CompactionLayout,
+        jobs: &[compact::CompactionKernel],
+    ) {
         for &job in jobs {
             if let Some((kernel, shape)) = job.launch_if_needed(layout, &self.call, &self.shape) {
-                steps.push_launch(LaunchKind::Compaction(job), kernel, shape, 0..layout.inner_workspace_offset);
+                steps.push_launch(
+                    LaunchKind::Compaction(job),
+                    kernel,
+                    shape,
+                    0..layout.inner_workspace_offset,
+                );
             }
         }
     }

@@ -2,7 +2,7 @@
 #![allow(unsafe_code, reason = "a launch is unsafe")]
 
 use crate::error::Error;
-use crate::gpu::{KernelLaunch, Gpu};
+use crate::gpu::{Gpu, KernelLaunch};
 use crate::plan::{Backend, GpuPlan};
 use cluster_topk_abi::arch::MAX_PORTABLE_CLUSTER_WIDTH;
 use cluster_topk_abi::params::{
@@ -72,7 +72,12 @@ pub(crate) struct WholeRowLaunch {
 
 impl Gpu {
     /// The search of `[rows, length]` logits.
-    pub(crate) fn plan_cutoff_search(&self, kernels: WholeRowKernels, dimensions: [usize; 2], bisects: BisectedFilters) -> WholeRowLaunch {
+    pub(crate) fn plan_cutoff_search(
+        &self,
+        kernels: WholeRowKernels,
+        dimensions: [usize; 2],
+        bisects: BisectedFilters,
+    ) -> WholeRowLaunch {
         self.plan_whole_rows(kernels, dimensions, bisects, CutoffSearchLayout::BYTES)
     }
 
@@ -94,14 +99,27 @@ impl Gpu {
         let has_clusters = self.planner.capability.cluster_capable();
         let for_long_rows = if has_clusters { cluster_kernel } else { block_kernel };
         let Some(teams) = choose_team_layout(&self.planner.limits, [rows, row_len], bisects) else {
-            let cluster_width = if has_clusters { fastest_cluster_width(&self.planner, rows, row_len) } else { 1 };
+            let cluster_width =
+                if has_clusters { fastest_cluster_width(&self.planner, rows, row_len) } else { 1 };
             let of_blocks =
                 LaunchShape::new(rows as u32 * cluster_width, SamplingParams::MAX_THREADS, shared_bytes);
             let shape = LaunchShape { cluster_width, ..of_blocks };
-            return WholeRowLaunch { kernel: for_long_rows, shape, team_layout: None, alternate_kernel: team_kernel, row_len };
+            return WholeRowLaunch {
+                kernel: for_long_rows,
+                shape,
+                team_layout: None,
+                alternate_kernel: team_kernel,
+                row_len,
+            };
         };
         let shape = LaunchShape::new(teams.blocks(), teams.block_threads(), TeamLayout::SHARED_BYTES);
-        WholeRowLaunch { kernel: team_kernel, shape, team_layout: Some(teams), alternate_kernel: for_long_rows, row_len }
+        WholeRowLaunch {
+            kernel: team_kernel,
+            shape,
+            team_layout: Some(teams),
+            alternate_kernel: for_long_rows,
+            row_len,
+        }
     }
 }
 
@@ -117,7 +135,11 @@ impl WholeRowLaunch {
             _ => (Backend::Cluster, ["a cluster per row", "its blocks search a row by histograms"]),
         };
         let share = self.row_len.div_ceil(cluster_width.into());
-        GpuPlan { backend, cluster_width, ..gpu.describe_single_launch(self.kernel, self.shape, words, share) }
+        GpuPlan {
+            backend,
+            cluster_width,
+            ..gpu.describe_single_launch(self.kernel, self.shape, words, share)
+        }
     }
 
     /// Adds this launch to the plan of a job that runs it after its main kernel.
@@ -156,7 +178,11 @@ impl WholeRowLaunch {
 
 /// The teams for rows that are short. Many rows get the fewest threads that hold one, which takes the fewest
 /// instructions. Few rows get more, down to a chunk for each thread.
-fn choose_team_layout(limits: &DeviceLimits, [rows, length]: [u64; 2], bisects: BisectedFilters) -> Option<TeamLayout> {
+fn choose_team_layout(
+    limits: &DeviceLimits,
+    [rows, length]: [u64; 2],
+    bisects: BisectedFilters,
+) -> Option<TeamLayout> {
     let multiprocessors = u64::from(limits.sm_count);
     if length > bisects.max_team_row_len(rows, multiprocessors) {
         return None;
@@ -221,7 +247,8 @@ mod tests {
 
     #[test]
     fn other_widths_fit_the_room_of_wider_clusters() {
-        let at_once = [1, 2, 3, 4, 5, 6, 8, 9, 16].map(|width| concurrent_clusters(&DeviceLimits::H200, width));
+        let at_once =
+            [1, 2, 3, 4, 5, 6, 8, 9, 16].map(|width| concurrent_clusters(&DeviceLimits::H200, width));
         assert_eq!(at_once, [132, 66, 37, 30, 22, 15, 15, 7, 7]);
     }
 
@@ -231,7 +258,10 @@ mod tests {
         narrow.limits.max_cluster_width = 5;
         capped.policy.max_cluster_width = Some(2);
         portable.policy.sizing = ClusterSizing::Portable;
-        assert_eq!([narrow, capped, portable].map(|planner| fastest_cluster_width(&planner, 1, 151_936)), [5, 2, 8]);
+        assert_eq!(
+            [narrow, capped, portable].map(|planner| fastest_cluster_width(&planner, 1, 151_936)),
+            [5, 2, 8]
+        );
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Gets the device addresses of a call's buffers, and notes in [`StreamOrder`] which streams own them.
 
-use super::{DeviceCall, IndexerOptions, IntRegion, DeviceScalar, DeviceScalarSource, PayloadRegions, SegmentsForm};
+use super::{
+    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, PayloadRegions, SegmentsForm,
+};
 use crate::args::{self, IntView};
-use crate::call::{Call, SegmentLayout, PayloadOut};
+use crate::call::{Call, PayloadOut, SegmentLayout};
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::memory::DeviceMemory;
 use crate::gpu::driver::stream_order::StreamOrder;
@@ -26,7 +28,8 @@ pub(in crate::gpu) fn acquire_buffers<'s, K: Key>(
     if let (Some(pages), Some(to)) = (&call.index_map.pages, &mut numbers.page_table) {
         acquire_integers(&pages.table.entries, &mut to.entries, BufferName::PageTable, streams)?;
     }
-    let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } = &mut numbers.indexer;
+    let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } =
+        &mut numbers.indexer;
     if let (SegmentLayout::Rows { starts: Some(from), .. }, Some(to)) = (&call.layout, starts) {
         acquire_integers(from, to, BufferName::Starts, streams)?;
     }
@@ -114,7 +117,9 @@ fn acquire_scalar<'s>(
 ) -> Result<(), Error> {
     match (&from.source, &mut to.source) {
         (args::ArgSource::Deferred(view), DeviceScalarSource::Deferred(to))
-        | (args::ArgSource::Sequence(view), DeviceScalarSource::Sequence(to)) => acquire_integers(view, to, name, streams),
+        | (args::ArgSource::Sequence(view), DeviceScalarSource::Sequence(to)) => {
+            acquire_integers(view, to, name, streams)
+        }
         _ => Ok(()),
     }
 }

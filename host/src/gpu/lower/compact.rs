@@ -9,8 +9,8 @@
 //! 5. A kernel writes the items: keys and the other output one after the other if their pitches differ.
 
 use super::{
-    DeviceCall, DeviceShape, EligibleKeys, IndexerOptions, IntRegion, KthRegions, DeviceScalar, DeviceScalarSource,
-    PayloadRegions, Region, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceShape, EligibleKeys, IndexerOptions, IntRegion,
+    KthRegions, PayloadRegions, Region, SegmentsForm,
 };
 use crate::key::{Direction, KeyType};
 use crate::requirement::{Contract, OutputOrdering};
@@ -167,11 +167,15 @@ impl CompactionLayout {
         let blocks_per_segment = collect_blocks_per_segment(shape, max_collected_keys);
         // Each block counts the words before its part, of which there are many in long segments. To find
         // skipped keys it would read all.
-        let has_long_mask = call.eligible.mask.is_some() && shape.max_segment_size > MAX_LEN_WITHOUT_COUNT_PASS;
+        let has_long_mask =
+            call.eligible.mask.is_some() && shape.max_segment_size > MAX_LEN_WITHOUT_COUNT_PASS;
         let counts_first = blocks_per_segment > 1 && (has_long_mask || call.eligible.skipped_key != 0);
         let selected_pitch = shape.max_k.min(shape.max_segment_size);
-        let find_kth_blocks =
-            if tells_kth { selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS_PER_SEGMENT) } else { 1 };
+        let find_kth_blocks = if tells_kth {
+            selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS_PER_SEGMENT)
+        } else {
+            1
+        };
 
         let key_bytes = call.key_type.width().bytes().into();
         let selected = segments.saturating_mul(selected_pitch);
@@ -244,7 +248,9 @@ impl CompactionLayout {
             return selection;
         }
         let (key_type, direction) = match call.eligible {
-            EligibleKeys { skipped_key: 1.., .. } => (unsigned_key_type(call.key_type.width()), Direction::Smallest),
+            EligibleKeys { skipped_key: 1.., .. } => {
+                (unsigned_key_type(call.key_type.width()), Direction::Smallest)
+            }
             EligibleKeys { by_magnitude: true, .. } => (call.key_type.of_magnitudes(), call.direction),
             _ => (call.key_type, call.direction),
         };
@@ -262,8 +268,10 @@ impl CompactionLayout {
             let segments = SegmentsForm::Rows { count: shape.num_segments.into(), size, pitch: None };
             return DeviceCall { segments, ..of_copy };
         }
-        let integers =
-            |offset, element_type| IntRegion { region: self.region(workspace, offset, shape.num_segments), element_type };
+        let integers = |offset, element_type| IntRegion {
+            region: self.region(workspace, offset, shape.num_segments),
+            element_type,
+        };
         DeviceCall {
             segments: SegmentsForm::Windows {
                 begins: integers(0, ScalarType::U64),

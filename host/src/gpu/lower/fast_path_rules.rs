@@ -5,7 +5,9 @@
 //! is no obstacle. The lowering follows that start, and `plan` prints the obstacle.
 
 use super::compact::writes_keys_separately;
-use super::{DeviceCall, DeviceShape, IntRegion, KthRegions, DeviceScalarSource, PayloadRegions, SegmentsForm};
+use super::{
+    DeviceCall, DeviceScalarSource, DeviceShape, IntRegion, KthRegions, PayloadRegions, SegmentsForm,
+};
 use crate::key::Direction;
 use crate::plan::Obstacle;
 use cluster_topk_abi::key_order::KeyKind;
@@ -36,7 +38,11 @@ impl DeviceCall {
             ),
             (table.is_none_or(|table| table.page_size.is_power_of_two()), "the page size", "a power of two"),
             (table.is_none_or(|table| is_32_or_64_bit(table.entries)), "the page table", NEEDS_32_OR_64_BITS),
-            (self.indexer.page_row_map.is_none_or(is_32_or_64_bit), "the row map of the page table", NEEDS_32_OR_64_BITS),
+            (
+                self.indexer.page_row_map.is_none_or(is_32_or_64_bit),
+                "the row map of the page table",
+                NEEDS_32_OR_64_BITS,
+            ),
             (
                 self.page_table_covers_all_keys(shape),
                 "the page table",
@@ -47,21 +53,22 @@ impl DeviceCall {
 
     /// What rules out the fast path of the serving kernel and the prefill kernel alike. The kernel reads so
     /// many keys of the last row without a check.
-    pub(super) fn common_obstacle(
-        &self,
-        shape: &DeviceShape,
-        reached_in_last_row: u64,
-    ) -> Option<Obstacle> {
+    pub(super) fn common_obstacle(&self, shape: &DeviceShape, reached_in_last_row: u64) -> Option<Obstacle> {
         let size =
             if let SegmentsForm::Rows { size, .. } = &self.segments { Some(size.source) } else { None };
         let eligible = &self.eligible;
         let last_row = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
         // A multiplication of 32 bits finds the length that a row shares with others.
-        let shares_exactly = shape.num_segments.saturating_mul(self.indexer.size_rule.next_n as u64) <= 1 << 31;
+        let shares_exactly =
+            shape.num_segments.saturating_mul(self.indexer.size_rule.next_n as u64) <= 1 << 31;
 
         Obstacle::first_unmet([
             (shape.axis.inner_size <= 1, "the axis", "the last one"),
-            (!writes_keys_separately(self, shape), "the pitch of the keys' output", "one pitch for all outputs"),
+            (
+                !writes_keys_separately(self, shape),
+                "the pitch of the keys' output",
+                "one pitch for all outputs",
+            ),
             (self.key_type.kind() == KeyKind::Float, "the type of the keys", "floats of 16 or 32 bits"),
             (size.is_some(), "the offsets of the rows", "evenly spaced rows, which may have lengths"),
             (!eligible.by_magnitude, "`by_magnitude`", "the order of the keys themselves"),
@@ -76,7 +83,11 @@ impl DeviceCall {
             (self.kth == KthRegions::NONE, "the k-th keys or their counts", "a call without these results"),
             (self.element_stride == 1, "the stride of the keys", "adjacent keys in each row"),
             (!matches!(self.k.source, DeviceScalarSource::Sequence(_)), "`ks`", "the same `k` for all rows"),
-            (!matches!(self.k.source, DeviceScalarSource::Deferred(_)), "`k`", "a number that the host knows"),
+            (
+                !matches!(self.k.source, DeviceScalarSource::Deferred(_)),
+                "`k`",
+                "a number that the host knows",
+            ),
             (
                 size.is_none_or(is_supported_scalar),
                 "`lengths` or `ends`",

@@ -22,7 +22,7 @@ pub(crate) use params::{LoweredParams, lower};
 pub(crate) use shape::DeviceShape;
 
 use crate::args::{self, IntView};
-use crate::call::{Call, EligibilityOptions, SegmentLayout, PageMapping, PayloadOut, SizeRule};
+use crate::call::{Call, EligibilityOptions, PageMapping, PayloadOut, SegmentLayout, SizeRule};
 use crate::key::{Direction, Key, KeyType, NanOrder};
 use crate::memory::Memory;
 use crate::payload::IndexOut;
@@ -140,9 +140,11 @@ impl SegmentsForm {
             SegmentLayout::Ragged { offsets, max_length } => {
                 Self::Ragged { offsets: to_int_region(offsets), max_length: *max_length }
             }
-            SegmentLayout::Windows { begins, ends, max_length } => {
-                Self::Windows { begins: to_int_region(begins), ends: to_int_region(ends), max_length: *max_length }
-            }
+            SegmentLayout::Windows { begins, ends, max_length } => Self::Windows {
+                begins: to_int_region(begins),
+                ends: to_int_region(ends),
+                max_length: *max_length,
+            },
         }
     }
 }
@@ -227,8 +229,19 @@ impl EligibleKeys {
         let mask = eligible.mask.as_ref().map(|mask| (to_int_region(&mask.words), mask.rows));
         let skipped_key = eligible.skipped_key_bits(K::TYPE).unwrap_or(0);
         let by_magnitude = eligible.magnitude_transform(K::TYPE).is_some();
-        let mask_check = eligible.mask.as_ref().map_or(Ok(()), |mask| mask.check_declared_lengths(form.declared_lengths()));
-        Self { mask, mask_check, always_first, always_last, nan_order: eligible.nan_order, skipped_key, by_magnitude }
+        let mask_check = eligible
+            .mask
+            .as_ref()
+            .map_or(Ok(()), |mask| mask.check_declared_lengths(form.declared_lengths()));
+        Self {
+            mask,
+            mask_check,
+            always_first,
+            always_last,
+            nan_order: eligible.nan_order,
+            skipped_key,
+            by_magnitude,
+        }
     }
 
     /// Whether every key may be selected, so that the eligible ones have the same indices.
@@ -289,7 +302,12 @@ impl IndexerOptions {
         Self {
             starts,
             size_rule,
-            mask_row_map: call.eligibility.mask.as_ref().and_then(|mask| mask.row_map.as_ref()).map(to_int_region),
+            mask_row_map: call
+                .eligibility
+                .mask
+                .as_ref()
+                .and_then(|mask| mask.row_map.as_ref())
+                .map(to_int_region),
             page_row_map: call
                 .index_map
                 .pages
@@ -385,7 +403,10 @@ impl DeviceCall {
     }
 
     /// The numbers of a typed call; its addresses are not known yet.
-    pub(in crate::gpu) fn from_call<K: Key, M: Memory>(call: &Call<'_, '_, K, M>, contract: Contract) -> Self {
+    pub(in crate::gpu) fn from_call<K: Key, M: Memory>(
+        call: &Call<'_, '_, K, M>,
+        contract: Contract,
+    ) -> Self {
         let payload = match &call.payload {
             PayloadOut::None => PayloadRegions::None,
             PayloadOut::Index(output) => PayloadRegions::Index {
@@ -419,16 +440,26 @@ impl DeviceCall {
             payload,
             kth: KthRegions {
                 keys: call.kth_out.keys.as_ref().map(|out| Region::from_len(M::view_mut_len::<K>(out))),
-                better_counts: call.kth_out.better_counts.as_ref().map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
-                tie_counts: call.kth_out.tie_counts.as_ref().map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
+                better_counts: call
+                    .kth_out
+                    .better_counts
+                    .as_ref()
+                    .map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
+                tie_counts: call
+                    .kth_out
+                    .tie_counts
+                    .as_ref()
+                    .map(|out| Region::from_len(M::view_mut_len::<u32>(out))),
             },
             eligible: EligibleKeys::new::<K, M>(&call.eligibility, &call.layout),
             has_unsigned_indices: call.index_map.is_unsigned,
             index_offset: call.index_map.offset.as_ref().map(to_device_scalar),
-            page_table: call.index_map.pages.as_ref().map(|PageMapping { table, page_size }| PageTableRegion {
-                entries: to_int_region(&table.entries),
-                rows: table.rows,
-                page_size: *page_size,
+            page_table: call.index_map.pages.as_ref().map(|PageMapping { table, page_size }| {
+                PageTableRegion {
+                    entries: to_int_region(&table.entries),
+                    rows: table.rows,
+                    page_size: *page_size,
+                }
             }),
             output_pitch: call.output_pitch,
             keys_pitch: call.keys_pitch,

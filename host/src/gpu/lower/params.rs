@@ -1,8 +1,8 @@
 //! The parameter block of a kernel.
 
 use super::{
-    DeviceCall, DeviceShape, EligibleKeys, IntRegion, DeviceScalar, DeviceScalarSource, PageTableRegion, PayloadRegions, Region,
-    SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceShape, EligibleKeys, IntRegion, PageTableRegion,
+    PayloadRegions, Region, SegmentsForm,
 };
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::{MAX_READ_BUFFERS, MAX_WRITTEN_BUFFERS};
@@ -30,7 +30,11 @@ pub(crate) struct LoweredParams {
 ///
 /// [`Error::Unaligned`], [`Error::Overlap`], [`Error::WorkspaceMissing`], or [`Error::BufferTooShort`] for
 /// the workspace.
-pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64) -> Result<LoweredParams, Error> {
+pub(crate) fn lower(
+    call: &DeviceCall,
+    shape: &DeviceShape,
+    workspace_bytes: u64,
+) -> Result<LoweredParams, Error> {
     let mut buffers = BufferRanges::default();
     let key_bytes = call.key_type.width().bytes() as usize;
     let mut params = KernelParams::empty(call.key_type, call.direction, call.contract);
@@ -66,7 +70,8 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
         SegmentsForm::Windows { begins, ends, .. } => {
             params.segment_form = SegmentForm::Windows;
             params.offsets = lower_sequence(&mut buffers, BufferName::Begins, begins, i64::MAX)?;
-            params.size = lower_sequence(&mut buffers, BufferName::Ends, ends, shape.max_segment_size as i64)?;
+            params.size =
+                lower_sequence(&mut buffers, BufferName::Ends, ends, shape.max_segment_size as i64)?;
         }
     }
     let k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
@@ -106,7 +111,8 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
     }
     options.eligibility = lower_eligibility(&mut buffers, call, shape)?;
     options.kth_keys = buffers.add_optional_output(BufferName::KthKeys, call.kth.keys, key_bytes)?;
-    options.better_counts = buffers.add_optional_output(BufferName::BetterCounts, call.kth.better_counts, 4)?;
+    options.better_counts =
+        buffers.add_optional_output(BufferName::BetterCounts, call.kth.better_counts, 4)?;
     options.tie_counts = buffers.add_optional_output(BufferName::TieCounts, call.kth.tie_counts, 4)?;
     options.item_counts = buffers.add_optional_output(BufferName::ItemCounts, call.indexer.item_counts, 4)?;
     options.fill_len = if call.indexer.fills_to_pitch { shape.output_pitch } else { 0 };
@@ -131,11 +137,17 @@ pub(crate) fn lower(call: &DeviceCall, shape: &DeviceShape, workspace_bytes: u64
 
 /// Whether the call has what [`Flags::PADDED`] says.
 fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
-    let SegmentsForm::Rows { size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. }, .. } = call.segments
+    let SegmentsForm::Rows { size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. }, .. } =
+        call.segments
     else {
         return false;
     };
-    let reached = elements_spanned_by_rows(shape.num_segments, shape.row_pitch, shape.max_segment_size, call.element_stride);
+    let reached = elements_spanned_by_rows(
+        shape.num_segments,
+        shape.row_pitch,
+        shape.max_segment_size,
+        call.element_stride,
+    );
     sizes.element_type.bytes() == 4
         && matches!(call.k.source, DeviceScalarSource::Immediate(_))
         && call.indexer.starts.is_none()
@@ -156,18 +168,32 @@ fn lower_table_rows(
         Some(map) => lower_sequence(buffers, name, map, i64::MAX)?,
         None => ScalarSource::immediate(0),
     };
-    Ok(abi::TableRows { row_map, pitch: rows.pitch() as u64, count: rows.row_count(elements, segments) as u64 })
+    Ok(abi::TableRows {
+        row_map,
+        pitch: rows.pitch() as u64,
+        count: rows.row_count(elements, segments) as u64,
+    })
 }
 
 /// Which keys of the call may be selected.
-fn lower_eligibility(buffers: &mut BufferRanges, call: &DeviceCall, shape: &DeviceShape) -> Result<Eligibility, Error> {
+fn lower_eligibility(
+    buffers: &mut BufferRanges,
+    call: &DeviceCall,
+    shape: &DeviceShape,
+) -> Result<Eligibility, Error> {
     let EligibleKeys { mask, always_first: forced_first, always_last: forced_last, .. } = call.eligible;
     let ends = Eligibility { forced_first, forced_last, ..Eligibility::ALL };
     let Some((words, rows)) = mask else { return Ok(ends) };
     // No segment is so long that it needs more.
     let count = shape.mask_words.min(1 << 26) as u32;
-    let rows =
-        lower_table_rows(buffers, BufferName::MaskRowMap, &call.indexer.mask_row_map, words.region.len, rows, shape)?;
+    let rows = lower_table_rows(
+        buffers,
+        BufferName::MaskRowMap,
+        &call.indexer.mask_row_map,
+        words.region.len,
+        rows,
+        shape,
+    )?;
     // A row map may name a row where there is none.
     let count = if rows.count == 0 { 0 } else { count };
     // An empty mask may lie at 0, which stands for none. It is not read.
@@ -176,7 +202,11 @@ fn lower_eligibility(buffers: &mut BufferRanges, call: &DeviceCall, shape: &Devi
 }
 
 /// What becomes of the call's indices.
-fn lower_index_map(buffers: &mut BufferRanges, call: &DeviceCall, shape: &DeviceShape) -> Result<IndexMap, Error> {
+fn lower_index_map(
+    buffers: &mut BufferRanges,
+    call: &DeviceCall,
+    shape: &DeviceShape,
+) -> Result<IndexMap, Error> {
     // Sums are taken modulo 2^64, where `u64` and `i64` are the same. A kernel cuts a `u64` to the largest
     // `i64`.
     let wrapping = |scalar| if scalar == ScalarType::U64 { ScalarType::I64 } else { scalar };
@@ -213,7 +243,13 @@ struct BufferRanges {
 }
 
 impl BufferRanges {
-    fn add_input(&mut self, name: BufferName, region: Region, width: usize, align: usize) -> Result<u64, Error> {
+    fn add_input(
+        &mut self,
+        name: BufferName,
+        region: Region,
+        width: usize,
+        align: usize,
+    ) -> Result<u64, Error> {
         self.inputs.push(aligned_byte_range(name, region, width, align)?);
         Ok(region.address)
     }
@@ -230,7 +266,12 @@ impl BufferRanges {
     }
 
     /// An output that may not be asked for: its address is 0 then.
-    fn add_optional_output(&mut self, name: BufferName, region: Option<Region>, width: usize) -> Result<u64, Error> {
+    fn add_optional_output(
+        &mut self,
+        name: BufferName,
+        region: Option<Region>,
+        width: usize,
+    ) -> Result<u64, Error> {
         region.map_or(Ok(0), |region| self.add_output(name, region, width, width))
     }
 }
@@ -254,11 +295,17 @@ fn lower_integers(buffers: &mut BufferRanges, name: BufferName, integers: &IntRe
     buffers.add_input(name, integers.region, width, width)
 }
 
-fn lower_scalar(buffers: &mut BufferRanges, name: BufferName, number: &DeviceScalar) -> Result<ScalarSource, Error> {
+fn lower_scalar(
+    buffers: &mut BufferRanges,
+    name: BufferName,
+    number: &DeviceScalar,
+) -> Result<ScalarSource, Error> {
     let max = number.hi as i64;
     Ok(match &number.source {
         DeviceScalarSource::Immediate(value) => ScalarSource::immediate(*value as i64),
-        DeviceScalarSource::Deferred(one) => ScalarSource::deferred(lower_integers(buffers, name, one)?, one.element_type, max),
+        DeviceScalarSource::Deferred(one) => {
+            ScalarSource::deferred(lower_integers(buffers, name, one)?, one.element_type, max)
+        }
         DeviceScalarSource::Sequence(each) => lower_sequence(buffers, name, each, max)?,
     })
 }

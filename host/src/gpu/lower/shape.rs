@@ -1,13 +1,15 @@
 //! What the host can check of a call whose numbers may lie in device memory.
 
 use super::{
-    DeviceCall, IndexerOptions, IntRegion, KthRegions, DeviceScalar, DeviceScalarSource, PageTableRegion, PayloadRegions, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, KthRegions, PageTableRegion,
+    PayloadRegions, SegmentsForm,
 };
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
-    IndexRange, OutputRows, resolve_axis, checked_max_length, elements_spanned_by_axis, implied_pitch, checked_k, checked_segment_size,
-    check_buffer_len, checked_mask_width, checked_axis_output_rows, checked_page_table_width, elements_spanned_by_rows, checked_segment_count, required_size_count,
-    check_bounds, checked_full_pitch_rows,
+    IndexRange, OutputRows, check_bounds, check_buffer_len, checked_axis_output_rows,
+    checked_full_pitch_rows, checked_k, checked_mask_width, checked_max_length, checked_page_table_width,
+    checked_segment_count, checked_segment_size, elements_spanned_by_axis, elements_spanned_by_rows,
+    implied_pitch, required_size_count, resolve_axis,
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
@@ -46,7 +48,8 @@ impl DeviceShape {
     ///
     /// [`Error`] names the argument or the buffer, what was required and what was given.
     pub(crate) fn from_call(call: &DeviceCall) -> Result<Self, Error> {
-        let KeyExtent { num_segments, max_segment_size, row_pitch, axis, required_elements } = KeyExtent::from_call(call)?;
+        let KeyExtent { num_segments, max_segment_size, row_pitch, axis, required_elements } =
+            KeyExtent::from_call(call)?;
         let max_k = checked_upper_bound(ArgumentName::K, BufferName::Ks, &call.k, num_segments)?;
         if let Some(offset) = &call.index_offset {
             check_scalar_buffer(BufferName::IndexOffsets, offset, num_segments)?;
@@ -55,7 +58,8 @@ impl DeviceShape {
         let covered = match &call.page_table {
             Some(PageTableRegion { entries, rows, page_size }) => {
                 let length = if call.index_offset.is_none() { known_size } else { 0 };
-                let pages = checked_page_table_width((entries.region.len, *rows), *page_size, num_segments, length)?;
+                let pages =
+                    checked_page_table_width((entries.region.len, *rows), *page_size, num_segments, length)?;
                 // Whatever a row map names, a kernel reads a row.
                 if num_segments > 0 && max_k > 0 && max_segment_size > 0 {
                     check_buffer_len(BufferName::PageTable, pages.into(), entries.region.len)?;
@@ -80,7 +84,8 @@ impl DeviceShape {
                 checked_axis_output_rows(axis, num_segments, max_k, max_segment_size, name, pitch, is_filled)
             }
         };
-        let OutputRows { row_len, pitch, required_elements } = rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let OutputRows { row_len, pitch, required_elements } =
+            rows(ArgumentName::OutputPitch, call.output_pitch)?;
         let keys_out = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
             check_buffer_len(BufferName::KeysOut, keys_out.required_elements, out.len)?;
@@ -141,11 +146,19 @@ impl KeyExtent {
         }
     }
 
-    fn for_rows(call: &DeviceCall, count: i128, size: &DeviceScalar, pitch: Option<usize>) -> Result<Self, Error> {
+    fn for_rows(
+        call: &DeviceCall,
+        count: i128,
+        size: &DeviceScalar,
+        pitch: Option<usize>,
+    ) -> Result<Self, Error> {
         let num_segments = checked_segment_count(count, 1)?;
         let rule = call.indexer.size_rule;
-        let sizes =
-            required_size_count(num_segments, rule.next_n, matches!(size.source, DeviceScalarSource::Sequence(_)))?;
+        let sizes = required_size_count(
+            num_segments,
+            rule.next_n,
+            matches!(size.source, DeviceScalarSource::Sequence(_)),
+        )?;
         let bound = checked_upper_bound(ArgumentName::SegmentSize, rule.buffer_name(), size, sizes)?;
         let row_pitch = match (pitch, size.source) {
             (Some(pitch), _) => pitch as u64,
@@ -167,10 +180,20 @@ impl KeyExtent {
     }
 
     /// Segments whose ends lie in device memory. None is longer than the key buffer.
-    fn for_delimited_segments(call: &DeviceCall, num_segments: u64, max_length: Option<i128>) -> Result<Self, Error> {
+    fn for_delimited_segments(
+        call: &DeviceCall,
+        num_segments: u64,
+        max_length: Option<i128>,
+    ) -> Result<Self, Error> {
         let all_keys = call.keys.len.div_ceil(call.element_stride) as u64;
         let max_segment_size = checked_max_length(max_length)?.min(all_keys);
-        Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis: AxisStrides::NONE, required_elements: 0 })
+        Ok(Self {
+            num_segments,
+            max_segment_size,
+            row_pitch: 0,
+            axis: AxisStrides::NONE,
+            required_elements: 0,
+        })
     }
 }
 
@@ -180,13 +203,20 @@ impl DeviceCall {
     pub(super) fn clamp_to_page_table(mut self) -> Self {
         let Some(PageTableRegion { entries, rows, page_size }) = self.page_table else { return self };
         // A call that is refused keeps its numbers for the message.
-        let Ok(KeyExtent { max_segment_size, row_pitch, required_elements: 0, .. }) = KeyExtent::from_call(&self) else { return self };
+        let Ok(KeyExtent { max_segment_size, row_pitch, required_elements: 0, .. }) =
+            KeyExtent::from_call(&self)
+        else {
+            return self;
+        };
         let covered = IndexRange::for_page_table(rows.width(entries.region.len) as u64, page_size).range;
         let offset = immediate_index_offset(&self).unwrap_or(0);
         let keys = if covered.contains(&offset) { covered.end() + 1 - offset } else { 0 };
         match &mut self.segments {
             _ if keys >= max_segment_size.into() => {}
-            SegmentsForm::Rows { size: DeviceScalar { source: DeviceScalarSource::Immediate(_), .. }, .. }
+            SegmentsForm::Rows {
+                size: DeviceScalar { source: DeviceScalarSource::Immediate(_), .. },
+                ..
+            }
             | SegmentsForm::Axis { .. } => {}
             SegmentsForm::Rows { size, pitch, .. } => {
                 (size.lo, size.hi, *pitch) = (size.lo.min(keys), keys, Some(row_pitch as usize));
@@ -222,7 +252,12 @@ fn check_index_offset(call: &DeviceCall, covered: Option<IndexRange>, known_size
 ///
 /// Starts, row maps, counts and k-th keys need an element for each segment, the others `elements`. There must
 /// be a value for each of the `reached` elements of the key buffer.
-fn check_buffer_lengths(call: &DeviceCall, segments: u64, reached: u128, elements: u128) -> Result<usize, Error> {
+fn check_buffer_lengths(
+    call: &DeviceCall,
+    segments: u64,
+    reached: u128,
+    elements: u128,
+) -> Result<usize, Error> {
     let KthRegions { keys, better_counts, tie_counts } = &call.kth;
     let IndexerOptions { starts, mask_row_map, page_row_map, raw_indices, item_counts, .. } = &call.indexer;
     let region = |integers: &Option<IntRegion>| integers.map(|integers| integers.region);
@@ -244,7 +279,9 @@ fn check_buffer_lengths(call: &DeviceCall, segments: u64, reached: u128, element
     }
     match &call.payload {
         PayloadRegions::None => {}
-        PayloadRegions::Index { output, .. } => check_buffer_len(BufferName::IndicesOut, elements, output.len)?,
+        PayloadRegions::Index { output, .. } => {
+            check_buffer_len(BufferName::IndicesOut, elements, output.len)?
+        }
         PayloadRegions::Values { width, input, output } => {
             let values = input.len / width;
             check_buffer_len(BufferName::Values, reached, values)?;
@@ -277,7 +314,9 @@ fn checked_upper_bound(
 fn check_scalar_buffer(buffer: BufferName, number: &DeviceScalar, segments: u64) -> Result<(), Error> {
     match number.source {
         DeviceScalarSource::Immediate(_) => Ok(()),
-        DeviceScalarSource::Deferred(one) => check_buffer_len(buffer, u128::from(segments > 0), one.region.len),
+        DeviceScalarSource::Deferred(one) => {
+            check_buffer_len(buffer, u128::from(segments > 0), one.region.len)
+        }
         DeviceScalarSource::Sequence(each) => check_buffer_len(buffer, segments.into(), each.region.len),
     }
 }

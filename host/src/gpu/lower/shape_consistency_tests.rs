@@ -46,7 +46,11 @@ impl Tally {
             return;
         };
         let device = device_shape(call).unwrap_or_else(|error| panic!("{context}: {error}"));
-        assert_eq!(device.output_elements, host.output_rows.required_elements.max(host.key_output_rows.required_elements), "{context}");
+        assert_eq!(
+            device.output_elements,
+            host.output_rows.required_elements.max(host.key_output_rows.required_elements),
+            "{context}"
+        );
         assert!(device.max_segment_size >= host.max_segment_size, "{context}");
         let staged = staged_shape(call, &host).unwrap_or_else(|error| panic!("{context}: {error}"));
         assert_eq!(

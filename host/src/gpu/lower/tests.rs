@@ -203,7 +203,8 @@ fn offsets_of_indices_and_page_tables_reach_the_kernel() {
     assert_eq!((found.address, found.len, found.element_type), (6 << 20, 3, ScalarType::I64));
     assert_too_short(&of_each(2), BufferName::IndexOffsets, 3);
 
-    let table = |len, page_size| Some(PageTableRegion { entries: each(len), rows: three_table_rows(len), page_size });
+    let table =
+        |len, page_size| Some(PageTableRegion { entries: each(len), rows: three_table_rows(len), page_size });
     let paged = |len, page_size| DeviceCall { page_table: table(len, page_size), ..CALL };
     let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
     let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, entry_type: ScalarType::I64, ..pages };
@@ -226,7 +227,10 @@ fn buffers_are_aligned_to_their_elements() {
     let call = DeviceCall { keys_out: Some(off(2, 1)), ..CALL };
     assert_eq!(lower_to_params(&call), unaligned(BufferName::KeysOut, (2 << 20) + 1, 4));
     let payload = PayloadRegions::Index { kind: ValueKind::IndexI64, output: off(3, 4) };
-    assert_eq!(lower_to_params(&DeviceCall { payload, ..CALL }), unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8));
+    assert_eq!(
+        lower_to_params(&DeviceCall { payload, ..CALL }),
+        unaligned(BufferName::IndicesOut, (3 << 20) + 4, 8)
+    );
     // Values may lie anywhere.
     let payload = PayloadRegions::Values {
         width: 4,
@@ -245,7 +249,10 @@ fn outputs_share_no_byte() {
         |output| DeviceCall { payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output }, ..CALL };
     let shared = |first, second| Err(Error::Overlap { first, second });
     assert_eq!(lower_to_params(&indices(last_of(1, 60))), shared(BufferName::IndicesOut, BufferName::Keys));
-    assert_eq!(lower_to_params(&indices(last_of(2, 24))), shared(BufferName::KeysOut, BufferName::IndicesOut));
+    assert_eq!(
+        lower_to_params(&indices(last_of(2, 24))),
+        shared(BufferName::KeysOut, BufferName::IndicesOut)
+    );
     lower_to_params(&indices(behind(1, 60))).unwrap();
     lower_to_params(&indices(behind(2, 24))).unwrap();
 }
@@ -253,8 +260,9 @@ fn outputs_share_no_byte() {
 #[test]
 fn the_workspace_is_as_long_as_needed() {
     let shape = DeviceShape::from_call(&CALL).unwrap();
-    let of =
-        |workspace| lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace_address);
+    let of = |workspace| {
+        lower(&DeviceCall { workspace, ..CALL }, &shape, 100).map(|lowered| lowered.workspace_address)
+    };
     assert_eq!(of(Some(region(7, 100))), Ok(7 << 20));
     assert_eq!(of(None), Err(Error::WorkspaceMissing { required: 100 }));
     let buffer = BufferName::Workspace;
@@ -365,7 +373,8 @@ fn masks_are_checked_where_the_lengths_are_known() {
     let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::U32 };
     let ragged = SegmentsForm::Ragged { offsets, max_length: None };
     let rows = SegmentsForm::Rows { count: 3, size: immediate(70), pitch: None };
-    let shape = |segments| DeviceShape::from_call(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
+    let shape =
+        |segments| DeviceShape::from_call(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
     assert_eq!(shape(ragged).unwrap().mask_words, 1);
     assert!(shape(rows).is_err());
 }
@@ -422,7 +431,11 @@ fn each_change_meets_its_obstacle_or_none() {
     for (name, call) in changed_calls() {
         let shape = DeviceShape::from_call(&call).unwrap();
         let expected = |own: &[(&str, &'static str)]| {
-            COMMON_OBSTACLES.iter().chain(own).find(|(change, _)| *change == name).map(|&(_, argument)| argument)
+            COMMON_OBSTACLES
+                .iter()
+                .chain(own)
+                .find(|(change, _)| *change == name)
+                .map(|&(_, argument)| argument)
         };
         let found = [call.obstacle_to_fast_path(&shape), call.obstacle_to_prefill(&shape)];
         let found = found.map(|obstacle| obstacle.map(|obstacle| obstacle.argument));
@@ -446,7 +459,11 @@ fn the_kernel_hears_of_fast_rows_only_without_an_obstacle() {
             .unwrap()
             .serving_plan
             .unwrap();
-        assert_eq!(abi::FastPathParams::new(&lower_to_params(&call).unwrap(), &plan).k > 0, has_fast_rows, "{name}");
+        assert_eq!(
+            abi::FastPathParams::new(&lower_to_params(&call).unwrap(), &plan).k > 0,
+            has_fast_rows,
+            "{name}"
+        );
     }
 }
 

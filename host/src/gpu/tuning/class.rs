@@ -48,11 +48,7 @@ impl CallClass {
         Self {
             key_bits: demand.key_width.bits().into(),
             rows: power_of_two_range(size.rows),
-            length: if has_at_most_k_keys(demand) {
-                1..=*k.end()
-            } else {
-                power_of_two_range(size.length)
-            },
+            length: if has_at_most_k_keys(demand) { 1..=*k.end() } else { power_of_two_range(size.length) },
             k,
             order: order_name(demand).into(),
             length_kind: length_kind_name(demand).into(),
@@ -205,8 +201,14 @@ mod tests {
         let fast = indexer_problem(64, 131_072, 2048);
         let size = ProblemSize { num_segments: 64, max_segment_size: 131_072, max_k: 2048 };
         let general = Problem::new(KeyWidth::W32, size, CallFlags::LENGTHS_ON_DEVICE);
-        assert!(CallClass::from_problem(&fast).contains(&fast) && CallClass::from_problem(&general).contains(&general));
-        assert!(!CallClass::from_problem(&fast).contains(&general) && !CallClass::from_problem(&general).contains(&fast));
+        assert!(
+            CallClass::from_problem(&fast).contains(&fast)
+                && CallClass::from_problem(&general).contains(&general)
+        );
+        assert!(
+            !CallClass::from_problem(&fast).contains(&general)
+                && !CallClass::from_problem(&general).contains(&fast)
+        );
     }
 
     #[test]
@@ -223,7 +225,10 @@ mod tests {
             corner_sizes(&indexer_problem(64, 262_144, 2048)),
             [[33, 131_073, 1025], [33, 262_144, 2048], [64, 131_073, 2048]]
         );
-        assert_eq!(corner_sizes(&indexer_problem(1, 30, 50)), [[1, 1, 33], [1, 50, 50], [1, 1, 50], [1, 64, 64]]);
+        assert_eq!(
+            corner_sizes(&indexer_problem(1, 30, 50)),
+            [[1, 1, 33], [1, 50, 50], [1, 1, 50], [1, 64, 64]]
+        );
         assert!(corner_sizes(&Problem::for_plain_rows(KeyWidth::W32, 2, 2, 1)).is_empty());
     }
 }

@@ -52,7 +52,9 @@ impl Table {
         };
         json::parse(&bytes).map_err(|fault| match fault {
             ParseError::Damaged(reason) => TableError::Damaged { path, reason },
-            ParseError::NewerVersion(found) => TableError::NewerVersion { path, found, supported: json::VERSION },
+            ParseError::NewerVersion(found) => {
+                TableError::NewerVersion { path, found, supported: json::VERSION }
+            }
         })
     }
 
@@ -76,7 +78,8 @@ impl Table {
             return Ok(());
         }
         let lock_path = path.with_added_extension("lock");
-        let _lock = acquire_lock(&lock_path, path).map_err(|source| auxiliary_file_error(path, &lock_path, &source))?;
+        let _lock = acquire_lock(&lock_path, path)
+            .map_err(|source| auxiliary_file_error(path, &lock_path, &source))?;
 
         // Another writer may have come first.
         let mut all = Self::load_if_present(path)?.unwrap_or_default();
@@ -85,8 +88,8 @@ impl Table {
         }
         let next = path.with_added_extension("next");
         let before = fs::metadata(path).ok();
-        let written =
-            write_replacement(&next, &json::serialize(&all), before).map_err(|source| auxiliary_file_error(path, &next, &source));
+        let written = write_replacement(&next, &json::serialize(&all), before)
+            .map_err(|source| auxiliary_file_error(path, &next, &source));
         let renamed =
             || fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source });
         written.and_then(|()| renamed()).inspect_err(|_| {

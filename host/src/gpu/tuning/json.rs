@@ -28,7 +28,8 @@ pub(super) fn serialize(table: &Table) -> String {
 }
 
 fn serialize_entry(entry: &TableEntry) -> String {
-    let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } = &entry.scope;
+    let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } =
+        &entry.scope;
     let ends = |range: &RangeInclusive<u64>| [*range.start(), *range.end()];
     let fields: [(_, &dyn miniserde::Serialize); 13] = [
         ("gpu", gpu),
@@ -63,9 +64,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Table, ParseError> {
         newer => return Err(ParseError::NewerVersion(newer)),
     };
     let mut entries = Vec::new();
-    for (value, nth) in read_field::<Vec<Value>>(&file, "entries").map_err(ParseError::Damaged)?.iter().zip(1..) {
-        entries
-            .push(read_entry(value).map_err(|reason| ParseError::Damaged(format!("in entry {nth}, {reason}")))?);
+    for (value, nth) in
+        read_field::<Vec<Value>>(&file, "entries").map_err(ParseError::Damaged)?.iter().zip(1..)
+    {
+        entries.push(
+            read_entry(value).map_err(|reason| ParseError::Damaged(format!("in entry {nth}, {reason}")))?,
+        );
     }
     Ok(Table { entries })
 }
@@ -90,7 +94,8 @@ fn parse_entry_v1(value: &Value) -> Result<TableEntry, String> {
 
 fn parse_scope(value: &Value, path: String) -> Result<EntryScope, String> {
     let range = |name| {
-        read_valid_field::<[u64; 2]>(value, name, |[least, most]| least <= most).map(|[least, most]| least..=most)
+        read_valid_field::<[u64; 2]>(value, name, |[least, most]| least <= most)
+            .map(|[least, most]| least..=most)
     };
     let class = CallClass {
         key_bits: read_field(value, "key_bits")?,
@@ -115,7 +120,11 @@ fn read_field<T: Deserialize>(object: &Value, name: &str) -> Result<T, String> {
 }
 
 /// Fields are read one by one, since miniserde's error does not say which is wrong.
-fn read_valid_field<T: Deserialize>(object: &Value, name: &str, is_valid: fn(&T) -> bool) -> Result<T, String> {
+fn read_valid_field<T: Deserialize>(
+    object: &Value,
+    name: &str,
+    is_valid: fn(&T) -> bool,
+) -> Result<T, String> {
     let value = if let Value::Object(fields) = object { fields.get(name) } else { None };
     let read = value.and_then(|value| json::from_str(&json::to_string(value)).ok());
     read.filter(is_valid).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
@@ -127,7 +136,8 @@ mod tests {
 
     fn describe_entries(table: &Table) -> Vec<String> {
         let words = |TableEntry { scope, variant, untried }: &TableEntry| {
-            let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } = scope;
+            let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } =
+                scope;
             let variant = variant.as_deref().unwrap_or("the planner");
             format!("{gpu} {multiprocessors} {modules}: {class}: {variant}, untried {untried:?}")
         };

@@ -54,15 +54,15 @@ mod file;
 mod json;
 mod measure;
 mod report;
-mod table;
 mod resolved;
+mod table;
 
 use class::{CallClass, CallSize};
 pub use file::TableError;
 use report::is_measurably_slower;
 pub use report::{Outcome, Report, Trial};
-use table::EntryScope;
-pub use table::Table;
 #[doc(hidden)]
 pub use resolved::TuningStatus;
-pub(super) use resolved::{TableAdvice, ResolvedTable};
+pub(super) use resolved::{ResolvedTable, TableAdvice};
+use table::EntryScope;
+pub use table::Table;

@@ -63,8 +63,9 @@ impl Trial {
 
     /// Whether it was faster by the margin in both rounds.
     fn beats(&self, planned: [f64; 2]) -> bool {
-        self.round_times()
-            .is_some_and(|[first, second]| first < MAX_WINNING_TIME_RATIO * planned[0] && second < MAX_WINNING_TIME_RATIO * planned[1])
+        self.round_times().is_some_and(|[first, second]| {
+            first < MAX_WINNING_TIME_RATIO * planned[0] && second < MAX_WINNING_TIME_RATIO * planned[1]
+        })
     }
 }
 

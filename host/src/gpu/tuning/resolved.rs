@@ -79,7 +79,12 @@ impl ResolvedTable {
     }
 
     /// The first entry of the call's class that counts, or else the first that does not.
-    fn find_entry(&self, demand: &Problem, planner: &Planner, backend: BackendOverride) -> Option<&ResolvedEntry> {
+    fn find_entry(
+        &self,
+        demand: &Problem,
+        planner: &Planner,
+        backend: BackendOverride,
+    ) -> Option<&ResolvedEntry> {
         if backend != BackendOverride::Automatic || planner.forced_family.is_some() {
             return None;
         }

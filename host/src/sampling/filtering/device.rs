@@ -1,15 +1,15 @@
 //! Filtering logits in device memory, by one kernel.
 #![allow(unsafe_code, reason = "a launch is unsafe, and nothing can check what becomes of a graph")]
 
-use super::{Filtering, InputRows, FilteringShape};
+use super::{Filtering, FilteringShape, InputRows};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WorkspaceAllocator, WholeRowLaunch, WholeRowKernels};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WholeRowKernels, WholeRowLaunch, WorkspaceAllocator};
 use crate::job::impl_job;
 use crate::key::KeyType;
 use crate::logit::Logit;
 use crate::plan::Plan;
-use crate::sampling::device::{with_mask, cutoff_search_plan, lower_logit_rows};
+use crate::sampling::device::{cutoff_search_plan, lower_logit_rows, with_mask};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{FilterParams, LogitRows, ScalarSource, TableRows};
 
@@ -17,7 +17,11 @@ impl_job!(['o, K: Logit, R, A, D, B] Filtering<'_, 'o, K, DeviceMemory>: 'o, Dev
 
 #[allow(clippy::missing_errors_doc, reason = "those of `Job`")]
 impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
-    fn search_launch(&self, gpu: &Gpu, FilteringShape { rows, length, max_k, .. }: FilteringShape) -> WholeRowLaunch {
+    fn search_launch(
+        &self,
+        gpu: &Gpu,
+        FilteringShape { rows, length, max_k, .. }: FilteringShape,
+    ) -> WholeRowLaunch {
         let width = K::TYPE.width();
         let kernels = WholeRowKernels {
             team_kernel: kernel_for!(width, "draw", "_short_filter"),

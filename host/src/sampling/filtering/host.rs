@@ -1,7 +1,10 @@
 //! Filtering logits in host memory.
 
-use super::{Filtering, InputRows, FilteringShape};
-use crate::cpu::{HostCutoffSearch, SortedCandidates, HostLogitRow, try_collect_vec, keep_survivors, read_strided, replace_masked};
+use super::{Filtering, FilteringShape, InputRows};
+use crate::cpu::{
+    HostCutoffSearch, HostLogitRow, SortedCandidates, keep_survivors, read_strided, replace_masked,
+    try_collect_vec,
+};
 use crate::env::{Engine, Env};
 use crate::error::Error;
 use crate::float_mode::in_default_float_mode;
@@ -10,8 +13,8 @@ use crate::logit::Logit;
 use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::sampling::MaskedLogits;
-use crate::sampling::top_tokens::TopTokens;
 use crate::sampling::filter_settings::RowFilterSettings;
+use crate::sampling::top_tokens::TopTokens;
 use crate::segments::Segments;
 use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
@@ -75,34 +78,41 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let (cpu, logits) = (engine.cpu_engine(), self.logits);
         let mask = self.mask;
         let mut outs = try_collect_vec(self.out[..written].chunks_mut(pitch).map(|out| &mut out[..length]))?;
-        cpu.for_each_part(&mut outs, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, outs| {
-            for (row, out) in (first..).zip(outs) {
-                let (rule, last) = ends[row];
-                if let Some(SortedCandidates { logits, tokens }) =
-                    best.sorted_candidates(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
-                {
-                    out.fill(K::NEG_INFINITY_LOGIT);
-                    for (&logit, &token) in logits.iter().zip(tokens) {
-                        if rule.keeps(logit.into(), token as u32, last) {
-                            out[token as usize] = logit;
+        cpu.for_each_part(
+            &mut outs,
+            (rows * length) as u64,
+            rows.div_ceil(4 * cpu.threads()),
+            |first, outs| {
+                for (row, out) in (first..).zip(outs) {
+                    let (rule, last) = ends[row];
+                    if let Some(SortedCandidates { logits, tokens }) =
+                        best.sorted_candidates(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
+                    {
+                        out.fill(K::NEG_INFINITY_LOGIT);
+                        for (&logit, &token) in logits.iter().zip(tokens) {
+                            if rule.keeps(logit.into(), token as u32, last) {
+                                out[token as usize] = logit;
+                            }
+                        }
+                        continue;
+                    }
+                    if let InputRows::OutOfPlace(logits) = logits {
+                        match (MaskedLogits { logits, mask: None }).row(row, length) {
+                            HostLogitRow { elements, stride: 1, .. } => {
+                                out.copy_from_slice(&elements[..length])
+                            }
+                            HostLogitRow { elements, stride, .. } => {
+                                read_strided(elements, stride, out, |logit| logit)
+                            }
                         }
                     }
-                    continue;
-                }
-                if let InputRows::OutOfPlace(logits) = logits {
-                    match (MaskedLogits { logits, mask: None }).row(row, length) {
-                        HostLogitRow { elements, stride: 1, .. } => out.copy_from_slice(&elements[..length]),
-                        HostLogitRow { elements, stride, .. } => {
-                            read_strided(elements, stride, out, |logit| logit)
-                        }
+                    if let Some(words) = mask.and_then(|mask| mask.words_for_segment(row)) {
+                        replace_masked(out, words, K::NEG_INFINITY_LOGIT);
                     }
+                    keep_survivors(out, rule, last);
                 }
-                if let Some(words) = mask.and_then(|mask| mask.words_for_segment(row)) {
-                    replace_masked(out, words, K::NEG_INFINITY_LOGIT);
-                }
-                keep_survivors(out, rule, last);
-            }
-        });
+            },
+        );
         Ok(())
     }
 
@@ -122,24 +132,30 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         };
         let (mut ends, cpu, refused) =
             (try_collect_vec(rules.iter().enumerate().map(begun))?, engine.cpu_engine(), OnceLock::new());
-        cpu.for_each_part(&mut ends, (rows * length) as u64, rows.div_ceil(4 * cpu.threads()), |first, ends| {
-            let mut kept = None;
-            let mut search = |row: usize, rule: FilterRule| {
-                let whole = all.row(row, length);
-                let vocabulary =
-                    (needs_vocabulary && rule.sampling.top_p < 1.0).then(|| whole.total_fixed_weight(rule.sampling));
-                match best.sorted_candidates(row, rule.k) {
-                    Some(candidates) => Ok(cutoff_from_sorted((rule, vocabulary), candidates, whole)),
-                    None => HostCutoffSearch::get_or_create(&mut kept, length)?.find_filter_cutoff(whole, rule, vocabulary),
+        cpu.for_each_part(
+            &mut ends,
+            (rows * length) as u64,
+            rows.div_ceil(4 * cpu.threads()),
+            |first, ends| {
+                let mut kept = None;
+                let mut search = |row: usize, rule: FilterRule| {
+                    let whole = all.row(row, length);
+                    let vocabulary = (needs_vocabulary && rule.sampling.top_p < 1.0)
+                        .then(|| whole.total_fixed_weight(rule.sampling));
+                    match best.sorted_candidates(row, rule.k) {
+                        Some(candidates) => Ok(cutoff_from_sorted((rule, vocabulary), candidates, whole)),
+                        None => HostCutoffSearch::get_or_create(&mut kept, length)?
+                            .find_filter_cutoff(whole, rule, vocabulary),
+                    }
+                };
+                for (row, (rule, last)) in (first..).zip(ends) {
+                    match rule.trivial_cutoff(length as u32).map_or_else(|| search(row, *rule), Ok) {
+                        Ok(place) => *last = place,
+                        Err(error) => return drop(refused.set(error)),
+                    }
                 }
-            };
-            for (row, (rule, last)) in (first..).zip(ends) {
-                match rule.trivial_cutoff(length as u32).map_or_else(|| search(row, *rule), Ok) {
-                    Ok(place) => *last = place,
-                    Err(error) => return drop(refused.set(error)),
-                }
-            }
-        });
+            },
+        );
         refused.into_inner().map_or(Ok((best, ends)), Err)
     }
 }

@@ -4,14 +4,14 @@
 mod device;
 mod host;
 
-use super::{Among, IntoParameter, FilterSettings};
+use super::{Among, FilterSettings, IntoParameter};
 use crate::args::KArg;
 use crate::error::{BufferName, Error};
 use crate::logit::Logit;
 use crate::memory::{Memory, Output};
 use crate::rows::{InputRows, check_mask_size};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::{check_buffer_len, required_output_len};
 
 /// Applies top-k, min-p and top-p to each row of `logits`, and sets the logits of removed tokens to −∞.
@@ -41,8 +41,16 @@ pub fn filter_logits<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     k: impl KArg<'i, G::Memory>,
     filtered_out: impl Output<'o, Elem = G::Key, Memory = G::Memory>,
 ) -> Filtering<'i, 'o, G::Key, G::Memory> {
-    let (logits, out) = (InputRows::OutOfPlace(logits.into_segments().erase_static_bound()), filtered_out.into_view_mut());
-    Filtering { logits, mask: None, filters: FilterSettings::from_top_k(k.lower()), keeps_ties: false, out, pitch: None }
+    let (logits, out) =
+        (InputRows::OutOfPlace(logits.into_segments().erase_static_bound()), filtered_out.into_view_mut());
+    Filtering {
+        logits,
+        mask: None,
+        filters: FilterSettings::from_top_k(k.lower()),
+        keeps_ties: false,
+        out,
+        pitch: None,
+    }
 }
 
 /// Filters logits like [`filter_logits`], but overwrites the input. `shape` is `[rows, length]`.

@@ -5,13 +5,13 @@ use super::LogSoftmaxTopK;
 use crate::composite::{JobPlan, impl_composite_job};
 use crate::env::Env;
 use crate::error::{BufferName, Error};
-use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WorkspaceAllocator, WholeRowLaunch, WholeRowKernels};
+use crate::gpu::{DeviceMemory, Gpu, LaunchMode, WholeRowKernels, WholeRowLaunch, WorkspaceAllocator};
 use crate::key::KeyType;
 use crate::logit::Logit;
 use crate::payload::Index;
 use crate::requirement::Contract;
 use crate::sampling::SELECTION_SPEC;
-use crate::sampling::device::{with_mask, lower_logit_rows};
+use crate::sampling::device::{lower_logit_rows, with_mask};
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::params::{LogSoftmaxParams, PassedLogit};
 
@@ -37,7 +37,11 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         // It stands in for the caller's buffer, so it counts towards no workspace.
         let indices = { WorkspaceAllocator::NONE }.allocate::<I>(rows * self.k);
         let mut scratch = WorkspaceAllocator::NONE;
-        let first_selection = scratch.attach_workspace(gpu, self.input.index_selection_call(self.k, indices.view_mut()), &SELECTION_SPEC)?;
+        let first_selection = scratch.attach_workspace(
+            gpu,
+            self.input.index_selection_call(self.k, indices.view_mut()),
+            &SELECTION_SPEC,
+        )?;
         let log_softmax = Some(log_softmax_launch::<K>(gpu, dimensions));
         Ok(JobPlan {
             spec: SELECTION_SPEC,
@@ -61,7 +65,11 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         let mut launch = gpu.begin_launch(sum.kernel, lifetimes)?;
         let mut scratch = launch.bind_workspace(&mut self.workspace)?;
         let indices = launch.bind_output(BufferName::Tokens, &mut self.indices, rows * self.k)?;
-        let selection = scratch.attach_workspace(gpu, self.input.index_selection_call(self.k, indices.view_mut()), &SELECTION_SPEC)?;
+        let selection = scratch.attach_workspace(
+            gpu,
+            self.input.index_selection_call(self.k, indices.view_mut()),
+            &SELECTION_SPEC,
+        )?;
         let unmasked = lower_logit_rows(&whole_rows, dimensions, &mut launch)?;
         let params = LogSoftmaxParams {
             logit_rows: with_mask(unmasked, launch.bind_mask(&self.input.mask, dimensions)?),

@@ -28,7 +28,10 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     pub fn plan<E: Engine<HostMemory>, R, A, D, B>(&self, env: &Env<E, R, A, D, B>) -> Result<Plan, Error> {
         let [rows, _] = in_default_float_mode(|| self.validate_on_host())?;
         let mut tokens = try_filled_vec(I::zeroed(), rows * self.k)?;
-        env.engine.plan(&self.input.shorten_lifetime().index_selection_call(self.k, &mut tokens[..]), &SELECTION_SPEC)
+        env.engine.plan(
+            &self.input.shorten_lifetime().index_selection_call(self.k, &mut tokens[..]),
+            &SELECTION_SPEC,
+        )
     }
 
     /// Selects the top `k` tokens on the engine of `env`, and computes their log-probabilities on the CPU.
@@ -78,7 +81,8 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
                         }
                     }
                     let best = out.log_probabilities.first().copied();
-                    out.log_sum_exp = row.log_softmax(best, temperature.value_for_row(number), out.log_probabilities);
+                    out.log_sum_exp =
+                        row.log_softmax(best, temperature.value_for_row(number), out.log_probabilities);
                 }
             },
         );

@@ -7,7 +7,7 @@ mod host;
 #[cfg(feature = "gpu")]
 pub(super) use device::log_softmax_launch;
 
-use super::{MaskedLogits, IntoParameter, Parameter};
+use super::{IntoParameter, MaskedLogits, Parameter};
 use crate::args::LIMIT;
 use crate::call::Call;
 use crate::entry::max_indices;
@@ -18,9 +18,9 @@ use crate::memory::{Memory, Output};
 use crate::payload::Index;
 use crate::rows::{InputRows, check_mask_size};
 use crate::segments::IntoSegments;
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::filters::TEMPERATURE_RANGE;
-use crate::validate::{checked_k, check_buffer_len};
+use crate::validate::{check_buffer_len, checked_k};
 
 /// Computes the `k` largest log-probabilities of each row of `logits`, and their indices.
 ///
@@ -127,7 +127,11 @@ impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
         let items = rows as u128 * checked_k(None, self.k as i128, 0, LIMIT.into())? as u128;
         check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         self.temperature.validate(BufferName::Temperatures, TEMPERATURE_RANGE, rows)?;
-        check_buffer_len(BufferName::LogProbabilities, items, M::view_mut_len::<f32>(&self.log_probabilities))?;
+        check_buffer_len(
+            BufferName::LogProbabilities,
+            items,
+            M::view_mut_len::<f32>(&self.log_probabilities),
+        )?;
         check_buffer_len(BufferName::Tokens, items, M::view_mut_len::<I>(&self.indices))?;
         if let Some(out) = &self.log_sum_exps {
             check_buffer_len(BufferName::LogSumExps, rows as u128, M::view_mut_len::<f32>(out))?;

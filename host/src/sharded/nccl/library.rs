@@ -44,8 +44,15 @@ pub(super) struct NcclFunctions {
     pub(super) comm_get_async_error: unsafe extern "C" fn(NcclCommHandle, *mut c_int) -> c_int,
     pub(super) comm_abort: unsafe extern "C" fn(NcclCommHandle) -> c_int,
     pub(super) comm_destroy: unsafe extern "C" fn(NcclCommHandle) -> c_int,
-    pub(super) all_reduce:
-        unsafe extern "C" fn(*const c_void, *mut c_void, usize, c_int, c_int, NcclCommHandle, *mut c_void) -> c_int,
+    pub(super) all_reduce: unsafe extern "C" fn(
+        *const c_void,
+        *mut c_void,
+        usize,
+        c_int,
+        c_int,
+        NcclCommHandle,
+        *mut c_void,
+    ) -> c_int,
     get_error_string: unsafe extern "C" fn(c_int) -> *const c_char,
     /// Never unloaded: NCCL has threads of its own.
     _library: Library,

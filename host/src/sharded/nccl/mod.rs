@@ -5,8 +5,8 @@ mod detached;
 mod library;
 
 use super::device::DeviceCommunicator;
-use super::memory::ShardSpecs;
 use super::device_steps::enqueue;
+use super::memory::ShardSpecs;
 use super::{Communicator, Place, Sharded};
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
@@ -20,7 +20,7 @@ use core::ffi::{c_int, c_void};
 use core::marker::PhantomData;
 use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use cudarc::driver::DevicePtr;
-use library::{NcclConfig, NcclFunctions, NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32};
+use library::{NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32, NcclConfig, NcclFunctions};
 use std::thread;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Checks that offsets and page tables lead to indices that the output holds.
 
 use super::{HostSegment, HostShape};
-use crate::args::{IntView, ArgSource};
+use crate::args::{ArgSource, IntView};
 use crate::call::{Call, PageMapping, PayloadOut};
 use crate::error::{ArgumentName, Error};
 use crate::key::Key;
@@ -93,13 +93,18 @@ impl HostShape<'_> {
             let words = eligible.mask.and_then(|mask| mask.words_for_segment(segment));
             let bits: K::Ordered = bytemuck::cast(call.keys[start + key * call.element_stride]);
             let is_allowed = words.is_none_or(|words| words[key / 32] >> (key % 32) & 1 == 1);
-            key < eligible.always_first || len - key <= eligible.always_last || is_allowed && skipped != Some(bits.to_u64())
+            key < eligible.always_first
+                || len - key <= eligible.always_last
+                || is_allowed && skipped != Some(bits.to_u64())
         })
     }
 
     /// Whether bounds of all numbers show that every index is right. To check a short segment takes longer
     /// than to select from it.
-    fn bounds_prove_indices_valid(&self, HostIndexMap { offsets, page_table, output_range }: &HostIndexMap<'_>) -> bool {
+    fn bounds_prove_indices_valid(
+        &self,
+        HostIndexMap { offsets, page_table, output_range }: &HostIndexMap<'_>,
+    ) -> bool {
         let segments = 0..self.num_segments;
         let offset = match *offsets {
             Some(ArgSource::Immediate(offset)) => offset,
@@ -143,7 +148,8 @@ impl HostShape<'_> {
         } else {
             self.num_segments
         };
-        let covered = page_table.as_ref().map(|pages| IndexRange::for_page_table(pages.pitch as u64, pages.page_size));
+        let covered =
+            page_table.as_ref().map(|pages| IndexRange::for_page_table(pages.pitch as u64, pages.page_size));
         for segment in 0..segments.min(self.num_segments) {
             let HostSegment { len, k, .. } = self.segment(segment);
             let offset = offsets.and_then(|offsets| offsets.get(segment));
@@ -159,7 +165,9 @@ impl HostShape<'_> {
                 }
             }
             if let Some(offset) = offset {
-                pages.check_translated_indices(segment, [offset as usize, len], output_range, |key| may_select(segment, key))?;
+                pages.check_translated_indices(segment, [offset as usize, len], output_range, |key| {
+                    may_select(segment, key)
+                })?;
             }
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! A call whose numbers all lie in host memory, resolved segment by segment.
 
-mod row_grid;
 mod indices;
 pub mod partial_checks;
 mod resolve;
+mod row_grid;
 
 use super::OutputRows;
 use crate::args::{IntView, LoweredArg};
@@ -130,7 +130,9 @@ impl HostShape<'_> {
                 let size = LoweredArg { lo: size.lo.min(longest), hi: longest, ..size };
                 SegmentLayout::Rows { count, size, pitch: Some(pitch), starts, size_rule }
             }
-            (SegmentLayout::Ragged { offsets, .. }, _) => SegmentLayout::Ragged { offsets, max_length: Some(longest) },
+            (SegmentLayout::Ragged { offsets, .. }, _) => {
+                SegmentLayout::Ragged { offsets, max_length: Some(longest) }
+            }
             (SegmentLayout::Windows { begins, ends, .. }, _) => {
                 SegmentLayout::Windows { begins, ends, max_length: Some(longest) }
             }
@@ -159,7 +161,9 @@ impl HostShape<'_> {
         self.has_uniform_k()
             && matches!(
                 self.layout,
-                ResolvedLayout::Axis { .. } | ResolvedLayout::RowGrid { .. } | ResolvedLayout::Rows { size: SegmentValues::Uniform(_), .. }
+                ResolvedLayout::Axis { .. }
+                    | ResolvedLayout::RowGrid { .. }
+                    | ResolvedLayout::Rows { size: SegmentValues::Uniform(_), .. }
             )
     }
 
@@ -203,7 +207,11 @@ impl HostShape<'_> {
             });
             return;
         }
-        if let (ResolvedLayout::Rows { pitch, size: SegmentValues::Uniform(len) }, SegmentValues::PerSegment(ks)) = (self.layout, self.k) {
+        if let (
+            ResolvedLayout::Rows { pitch, size: SegmentValues::Uniform(len) },
+            SegmentValues::PerSegment(ks),
+        ) = (self.layout, self.k)
+        {
             let Ok(()) = ks.try_for_each::<!>(first..first + out.len(), |i, k| {
                 out[i - first] = HostSegment { start: i.saturating_mul(pitch), len, k: k as usize };
                 Ok(())
@@ -213,7 +221,8 @@ impl HostShape<'_> {
         if let ResolvedLayout::RowGrid { grid, length } = self.layout {
             let (mut start, mut in_run) = (0, 0);
             for (i, to) in (first..).zip(out) {
-                (start, in_run) = if in_run > 1 { (start + grid.inner_pitch(), in_run - 1) } else { grid.locate_row(i) };
+                (start, in_run) =
+                    if in_run > 1 { (start + grid.inner_pitch(), in_run - 1) } else { grid.locate_row(i) };
                 *to = HostSegment { start, len: length, k: self.k.get(i) };
             }
             return;
@@ -242,7 +251,9 @@ impl HostShape<'_> {
                 // An empty row may lie anywhere, even where the product overflows.
                 HostSegment { start: i.saturating_mul(pitch), len: size.get(i), k }
             }
-            ResolvedLayout::RowGrid { grid, length } => HostSegment { start: grid.locate_row(i).0, len: length, k },
+            ResolvedLayout::RowGrid { grid, length } => {
+                HostSegment { start: grid.locate_row(i).0, len: length, k }
+            }
             ResolvedLayout::RowsWithStarts { pitch, size, starts, stride } => {
                 let within = SegmentValues::PerSegment(starts).get(i).saturating_mul(stride);
                 HostSegment { start: i.saturating_mul(pitch).saturating_add(within), len: size.get(i), k }

@@ -5,14 +5,17 @@
 
 use super::HostShape;
 use super::indices::{HostIndexMap, HostPageTable};
-use crate::args::{IntView, Integer, LoweredArg, ArgSource};
+use crate::args::{ArgSource, IntView, Integer, LoweredArg};
 use crate::call::{SegmentLayout, SizeRule};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::KeyType;
 use crate::memory::HostMemory;
 use crate::table::{Spacing, TableLayout};
 pub use crate::validate::filters::check_filters;
-use crate::validate::{IndexRange, check_buffer_len, checked_mask_width, checked_page_table_width, checked_segment_count, check_bounds};
+use crate::validate::{
+    IndexRange, check_bounds, check_buffer_len, checked_mask_width, checked_page_table_width,
+    checked_segment_count,
+};
 
 /// The integers of an argument, unless they lie on a device.
 #[derive(Clone, Copy)]
@@ -48,9 +51,19 @@ impl<'a> MaybeKnownIntegers<'a> {
 #[allow(missing_docs, reason = "the arguments of `Segments`")]
 pub enum LayoutToCheck<'a> {
     FullRows,
-    Padded { sizes: MaybeKnownIntegers<'a>, starts: Option<MaybeKnownIntegers<'a>>, sizes_are_ends: bool, next_n: usize },
-    Ragged { offsets: MaybeKnownIntegers<'a> },
-    Windows { begins: MaybeKnownIntegers<'a>, ends: MaybeKnownIntegers<'a> },
+    Padded {
+        sizes: MaybeKnownIntegers<'a>,
+        starts: Option<MaybeKnownIntegers<'a>>,
+        sizes_are_ends: bool,
+        next_n: usize,
+    },
+    Ragged {
+        offsets: MaybeKnownIntegers<'a>,
+    },
+    Windows {
+        begins: MaybeKnownIntegers<'a>,
+        ends: MaybeKnownIntegers<'a>,
+    },
 }
 
 /// Where the rows of a call lie.
@@ -148,10 +161,13 @@ impl<'a> RowsToCheck<'a> {
                     }
                 }
             }
-            LayoutToCheck::Ragged { offsets: MaybeKnownIntegers(Some(offsets)) } => SegmentLayout::Ragged { offsets, max_length },
-            LayoutToCheck::Windows { begins: MaybeKnownIntegers(Some(begins)), ends: MaybeKnownIntegers(Some(ends)) } => {
-                SegmentLayout::Windows { begins, ends, max_length }
+            LayoutToCheck::Ragged { offsets: MaybeKnownIntegers(Some(offsets)) } => {
+                SegmentLayout::Ragged { offsets, max_length }
             }
+            LayoutToCheck::Windows {
+                begins: MaybeKnownIntegers(Some(begins)),
+                ends: MaybeKnownIntegers(Some(ends)),
+            } => SegmentLayout::Windows { begins, ends, max_length },
             LayoutToCheck::Ragged { .. } | LayoutToCheck::Windows { .. } => empty,
         };
         HostShape::resolve_segments(&form, k, self.length, 1).map(|(shape, _)| shape)
@@ -200,20 +216,24 @@ impl SelectionToCheck<'_> {
     }
 
     fn index_map(&self) -> HostIndexMap<'_> {
-        let offsets = self.index_offsets.map_or(Some(ArgSource::Immediate(0)), |MaybeKnownIntegers(known)| {
-            let each = known?.shortened();
-            Some(if each.len() == 1 { ArgSource::Deferred(each) } else { ArgSource::Sequence(each) })
-        });
-        let page_table =
-            self.page_table.map(|(TableToCheck { row_count, width, row_map }, MaybeKnownIntegers(entries), page_size)| HostPageTable {
-                entries: entries
-                    .filter(|_| row_map.is_none_or(|map| map.0.is_some()))
-                    .map(IntView::shortened),
-                row_map: row_map.and_then(|map| map.0).map(IntView::shortened),
-                row_count,
-                pitch: width,
-                page_size,
+        let offsets =
+            self.index_offsets.map_or(Some(ArgSource::Immediate(0)), |MaybeKnownIntegers(known)| {
+                let each = known?.shortened();
+                Some(if each.len() == 1 { ArgSource::Deferred(each) } else { ArgSource::Sequence(each) })
             });
+        let page_table = self.page_table.map(
+            |(TableToCheck { row_count, width, row_map }, MaybeKnownIntegers(entries), page_size)| {
+                HostPageTable {
+                    entries: entries
+                        .filter(|_| row_map.is_none_or(|map| map.0.is_some()))
+                        .map(IntView::shortened),
+                    row_map: row_map.and_then(|map| map.0).map(IntView::shortened),
+                    row_count,
+                    pitch: width,
+                    page_size,
+                }
+            },
+        );
         let output_range = match self.index_type {
             KeyType::I32 => IndexRange::I32,
             KeyType::U32 => IndexRange::U32,

@@ -1,16 +1,17 @@
 //! The checks of a call whose numbers all lie in host memory.
 
-use super::{DerivedLengths, RowGrid, HostSegment, HostShape, ResolvedLayout, SegmentValues, window_range};
-use crate::args::{IntView, LoweredArg, ArgSource};
-use crate::call::{Call, SegmentLayout, KthOut, PageMapping, PayloadOut, SizeRule};
+use super::{DerivedLengths, HostSegment, HostShape, ResolvedLayout, RowGrid, SegmentValues, window_range};
+use crate::args::{ArgSource, IntView, LoweredArg};
+use crate::call::{Call, KthOut, PageMapping, PayloadOut, SegmentLayout, SizeRule};
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::key::Key;
 use crate::memory::HostMemory;
-use crate::table::{Mask, DeclaredLengths};
+use crate::table::{DeclaredLengths, Mask};
 use crate::validate::{
-    OutputRows, resolve_axis, checked_max_length, elements_spanned_by_axis, implied_pitch, checked_k, checked_segment_size, check_buffer_len,
-    checked_mask_width, checked_axis_output_rows, checked_page_table_width, elements_spanned_by_rows, checked_segment_count, required_size_count, check_bounds,
-    checked_full_pitch_rows,
+    OutputRows, check_bounds, check_buffer_len, checked_axis_output_rows, checked_full_pitch_rows, checked_k,
+    checked_mask_width, checked_max_length, checked_page_table_width, checked_segment_count,
+    checked_segment_size, elements_spanned_by_axis, elements_spanned_by_rows, implied_pitch,
+    required_size_count, resolve_axis,
 };
 use cluster_topk_abi::params::AxisStrides;
 
@@ -44,7 +45,8 @@ fn resolve_sizes<'a>(
     starts: Option<IntView<'a, HostMemory>>,
     segments: usize,
 ) -> Result<SegmentValues<'a>, Error> {
-    let needed = required_size_count(segments as u64, rule.next_n, matches!(size.source, ArgSource::Sequence(_)))?;
+    let needed =
+        required_size_count(segments as u64, rule.next_n, matches!(size.source, ArgSource::Sequence(_)))?;
     let sizes = match size.source {
         ArgSource::Sequence(sizes) if rule.are_ends || rule.next_n != 1 => sizes,
         _ => return resolve_values(size, segments, BufferName::Sizes, checked_segment_size),
@@ -52,7 +54,8 @@ fn resolve_sizes<'a>(
     check_buffer_len(rule.buffer_name(), needed.into(), sizes.len())?;
     check_buffer_len(BufferName::Starts, segments as u128, starts.map_or(segments, |starts| starts.len()))?;
     let lengths = DerivedLengths { sizes, next_n: rule.next_n, starts: starts.filter(|_| rule.are_ends) };
-    (0..segments).try_for_each(|i| checked_segment_size(Some(i), lengths.get(i), size.lo, size.hi).map(drop))?;
+    (0..segments)
+        .try_for_each(|i| checked_segment_size(Some(i), lengths.get(i), size.lo, size.hi).map(drop))?;
     Ok(SegmentValues::Derived(lengths))
 }
 
@@ -125,15 +128,25 @@ impl<'a> HostShape<'a> {
         let max_k = if is_immediate { k.get(0) as u64 } else { max_k };
         let none = OutputRows { row_len: 0, pitch: 0, required_elements: 0 };
         let (output_rows, key_output_rows) = (none, none);
-        let mut shape =
-            Self { num_segments, max_segment_size: 0, max_k, total_keys: 0, output_rows, key_output_rows, axis, layout, k };
+        let mut shape = Self {
+            num_segments,
+            max_segment_size: 0,
+            max_k,
+            total_keys: 0,
+            output_rows,
+            key_output_rows,
+            axis,
+            layout,
+            k,
+        };
         shape.max_segment_size = longest.unwrap_or_else(|| shape.find_max_segment_size()) as u64;
         Ok((shape, bound))
     }
 
     /// Checks everything there is to check about a call in host memory.
     pub(crate) fn resolve<K: Key>(call: &Call<'a, '_, K, HostMemory>) -> Result<Self, Error> {
-        let (mut shape, bound) = Self::resolve_segments(&call.layout, &call.k, call.keys.len(), call.element_stride)?;
+        let (mut shape, bound) =
+            Self::resolve_segments(&call.layout, &call.k, call.keys.len(), call.element_stride)?;
         let Self { num_segments, max_k, axis, .. } = shape;
         match call.index_map.offset.map(|offset| offset.source) {
             None | Some(ArgSource::Immediate(_)) => {}
@@ -146,18 +159,26 @@ impl<'a> HostShape<'a> {
         }
         let is_filled = call.effective_fill().is_some();
         let rows = |name, pitch| match call.fills_to_pitch {
-            false => checked_axis_output_rows(axis, num_segments as u64, max_k, bound, name, pitch, is_filled),
+            false => {
+                checked_axis_output_rows(axis, num_segments as u64, max_k, bound, name, pitch, is_filled)
+            }
             true if is_filled => checked_full_pitch_rows(num_segments as u64, max_k, name, pitch),
             true => Err(Error::FillMissing),
         };
         shape.output_rows = rows(ArgumentName::OutputPitch, call.output_pitch)?;
-        shape.key_output_rows =
-            call.keys_pitch.map_or(Ok(shape.output_rows), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
+        shape.key_output_rows = call
+            .keys_pitch
+            .map_or(Ok(shape.output_rows), |pitch| rows(ArgumentName::KeysPitch, Some(pitch)))?;
 
         if let Some(PageMapping { table, page_size }) = &call.index_map.pages {
             // With an offset the indices may lie anywhere.
             let length = if call.index_map.offset.is_none() { shape.max_segment_size } else { 0 };
-            checked_page_table_width((table.entries.len(), table.rows), *page_size, num_segments as u64, length)?;
+            checked_page_table_width(
+                (table.entries.len(), table.rows),
+                *page_size,
+                num_segments as u64,
+                length,
+            )?;
             if let Some(map) = &table.row_map {
                 check_buffer_len(BufferName::PageTableRowMap, num_segments as u128, map.len())?;
             }
@@ -226,7 +247,12 @@ impl<'a> HostShape<'a> {
                 let mut elements = 0;
                 for (i, size) in (0..self.num_segments).map(|i| (i, size.get(i))) {
                     self.total_keys += size as u128;
-                    elements = elements.max(elements_spanned_by_rows(i as u64 + 1, pitch as u64, size as u64, stride));
+                    elements = elements.max(elements_spanned_by_rows(
+                        i as u64 + 1,
+                        pitch as u64,
+                        size as u64,
+                        stride,
+                    ));
                 }
                 elements
             }
@@ -237,7 +263,8 @@ impl<'a> HostShape<'a> {
                 {
                     self.total_keys += size as u128;
                     let end = (SegmentValues::PerSegment(starts).get(i) + size) as u64;
-                    elements = elements.max(elements_spanned_by_rows(i as u64 + 1, pitch as u64, end, stride));
+                    elements =
+                        elements.max(elements_spanned_by_rows(i as u64 + 1, pitch as u64, end, stride));
                 }
                 elements
             }
@@ -299,9 +326,11 @@ impl<'a> HostShape<'a> {
             PayloadOut::Index(indices) => {
                 check_buffer_len(BufferName::IndicesOut, self.output_rows.required_elements, indices.len())
             }
-            PayloadOut::Values { width, output, .. } => {
-                check_buffer_len(BufferName::ValuesOut, self.output_rows.required_elements, output.len() / width)
-            }
+            PayloadOut::Values { width, output, .. } => check_buffer_len(
+                BufferName::ValuesOut,
+                self.output_rows.required_elements,
+                output.len() / width,
+            ),
         }
     }
 

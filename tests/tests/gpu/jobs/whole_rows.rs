@@ -83,7 +83,11 @@ fn width_for_one_row(gpu: &Gpu, length: usize) -> u32 {
 /// The engine as it is, with clusters of up to three blocks, and with the kernels of GPUs without clusters.
 pub(super) fn engines(gpu: &Gpu) -> [Gpu; 3] {
     let narrow = ClusterCaps { max_cluster_width: Some(3), ..ClusterCaps::NONE };
-    [gpu.clone(), gpu.clone().with_cluster_caps(narrow).unwrap(), gpu.clone().with_max_compute_capability(8, 0)]
+    [
+        gpu.clone(),
+        gpu.clone().with_cluster_caps(narrow).unwrap(),
+        gpu.clone().with_max_compute_capability(8, 0),
+    ]
 }
 
 /// Each kind of logits with two rules, and so each rule, on the engines in turn.

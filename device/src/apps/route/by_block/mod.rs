@@ -56,7 +56,7 @@ pub unsafe fn run(params: &RouteParams) {
     };
     let (logit, memory) = (token.logit(expert), RouterBlockMemory::carve());
 
-    let (score, has_infinite_logit) = if params.rule.selects_by_logits {
+    let (score, has_infinite_logit) = if params.config.selects_by_logits {
         (logit, false)
     } else {
         scores::compute_score(params, memory, assigned_expert, logit, bias)

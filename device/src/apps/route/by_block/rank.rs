@@ -64,7 +64,7 @@ unsafe fn group_key(params: &RouteParams, key: u32, rank: u32) -> u32 {
     let second = warp::reduce_min(FULL_MASK, if rank == 0 { ABSENT_KEY } else { key });
     let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
-    if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum_key }
+    if second == ABSENT_KEY || params.config.scores_groups_by_max { best } else { sum_key }
 }
 
 /// Merges the lists of the selected groups, and writes the k best experts to `memory.ranked_experts` in

@@ -28,7 +28,7 @@ pub(super) unsafe fn compute_score(
     bias: f32,
 ) -> (f32, bool) {
     let warps = RouterBlockPolicy::warps(params.shape);
-    match params.rule.scoring {
+    match params.config.scoring {
         Scoring::Precomputed => (logit, false),
         Scoring::Softmax => {
             let max_logit = block_max_logit(memory, warps, logit);

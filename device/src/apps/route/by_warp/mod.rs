@@ -35,7 +35,7 @@ const ABSENT_KEY: u32 = u32::MAX;
 ///   lanes of a group must be able to hold all of the group's experts.
 #[inline(always)]
 pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
-    let (shape, rule) = (params.shape, params.rule);
+    let (shape, config) = (params.shape, params.config);
     let token_index = thread::block_index() * (RouteParams::THREADS / WARP_SIZE) + thread::warp_index();
     if token_index >= params.tokens {
         return;
@@ -51,14 +51,14 @@ pub unsafe fn run<const ITEMS: usize>(params: &RouteParams) {
     let logits = load::logits::<ITEMS>(token, experts);
     let memory = RouterWarpMemory::<ITEMS>::new();
 
-    let (scores, has_infinite_logit) = if rule.selects_by_logits {
+    let (scores, has_infinite_logit) = if config.selects_by_logits {
         (logits, false)
     } else {
         // Very negative logits may be shifted only if all biases are 0. `<< 1` drops the sign bit, so that
         // −0.0 counts as 0 too.
         let has_no_bias =
             || warp::all(FULL_MASK, biases.iter().fold(0, |any_bits, bits| any_bits | bits) << 1 == 0);
-        compute_scores(rule.scoring, logits, experts, memory.scratch(), has_no_bias)
+        compute_scores(config.scoring, logits, experts, memory.scratch(), has_no_bias)
     };
     let keys = compute_keys(&scores, &biases, experts.count);
     memory.store_keys_and_scores(&keys, &scores);

@@ -39,7 +39,8 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
     // A group is rated by the sum of its two best scores, or by its best score alone.
     let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
-    let mut group_key = if second == ABSENT_KEY || params.rule.scores_groups_by_max { best } else { sum_key };
+    let mut group_key =
+        if second == ABSENT_KEY || params.config.scores_groups_by_max { best } else { sum_key };
     // Each iteration selects the best remaining group, with ties going to the lower index, and marks it by
     // setting its key to `ABSENT_KEY`.
     repeat_unrolled(params.shape.selected_groups, || {

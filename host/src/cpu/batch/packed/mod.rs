@@ -12,7 +12,7 @@ mod network;
 mod tests;
 mod transposed;
 
-use super::segments::{Batch, SEGMENTS_PER_BATCH, PerSegment};
+use super::segments::{Batch, PerSegment, SEGMENTS_PER_BATCH};
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
 use crate::cpu::rules::PreferredTies;
 use crate::cpu::runtime::scratch::RankWithScratch;
@@ -20,7 +20,7 @@ use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, dispatch_wide};
 use crate::key::Key;
 use cluster_topk_abi::key_order::KeyBits;
 use fearless_simd::{Select, SimdBase, SimdMask, SimdNarrow, SimdSplit, u32x8, u32x16};
-use network::{CrossLaneMerger, BestPackedKeys, LaneTopN, MAX_K, VECTOR_LANES};
+use network::{BestPackedKeys, CrossLaneMerger, LaneTopN, MAX_K, VECTOR_LANES};
 
 /// The longest segment. An index takes one byte.
 const MAX_LEN: usize = 256;
@@ -63,7 +63,9 @@ impl PackedSelector {
             return false;
         }
         let read_again = attempt(&mut self.best);
-        self.credit = (self.credit + SEGMENTS_PER_BATCH as i32 - 2 * read_again.unwrap_or(SEGMENTS_PER_BATCH as i32)).min(MAX_CREDIT);
+        self.credit = (self.credit + SEGMENTS_PER_BATCH as i32
+            - 2 * read_again.unwrap_or(SEGMENTS_PER_BATCH as i32))
+        .min(MAX_CREDIT);
         read_again.is_some()
     }
 }
@@ -142,7 +144,8 @@ impl<K: Key<Ordered: RankWithScratch>, const N: usize> SimdOp for PackedSelectOp
             if let Some(segment) = batch.segments.get(lane) {
                 let keys = SegmentRanks::new(batch.keys_from(segment), batch.order);
                 for start in (0..segment.len).step_by(N * VECTOR_LANES) {
-                    let chunk = LaneTopN::from_unsorted(simd, pack_chunk(simd, keys, start, segment.len, low_bytes)?);
+                    let chunk =
+                        LaneTopN::from_unsorted(simd, pack_chunk(simd, keys, start, segment.len, low_bytes)?);
                     if start == 0 { largest = chunk } else { largest.merge(&chunk) }
                 }
             }
@@ -172,11 +175,13 @@ fn pack_chunk<S: Simd, R: RankWithScratch, K: Key<Ordered = R>, const N: usize>(
     let (lanes, zero) = (R::PackingInput::<S>::LEN, u32x8::splat(simd, 0));
     let (mut packed, low_bytes) = ([zero; N], &low_bytes[start..][..N * VECTOR_LANES]);
     for vector in 0..N * VECTOR_LANES / lanes {
-        let ranks = keys.order.rank_vector::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
+        let ranks =
+            keys.order.rank_vector::<K, S, _>(SimdBase::from_slice(simd, &bits[vector * lanes..][..lanes]));
         let words = R::high_words::<S>(ranks);
         for (half, &word) in words[..lanes / VECTOR_LANES].iter().enumerate() {
             let i = vector * lanes / VECTOR_LANES + half;
-            packed[i] = (word & !INDEX_MASK) | u32x8::from_slice(simd, &low_bytes[i * VECTOR_LANES..][..VECTOR_LANES]);
+            packed[i] = (word & !INDEX_MASK)
+                | u32x8::from_slice(simd, &low_bytes[i * VECTOR_LANES..][..VECTOR_LANES]);
         }
     }
     if start + N * VECTOR_LANES > len {
@@ -191,7 +196,12 @@ fn pack_chunk<S: Simd, R: RankWithScratch, K: Key<Ordered = R>, const N: usize>(
 /// Stores the indices of the best packed keys. Returns a bit for each segment in which one of them has the
 /// same prefix as the next.
 #[inline(always)]
-fn unpack_indices(simd: impl Simd, best: &BestPackedKeys, ties: PreferredTies, indices: &mut [PerSegment<u16>]) -> u64 {
+fn unpack_indices(
+    simd: impl Simd,
+    best: &BestPackedKeys,
+    ties: PreferredTies,
+    indices: &mut [PerSegment<u16>],
+) -> u64 {
     let (inverted, mut tied) = (index_byte_table(ties)[0], 0);
     for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
         let (packed, next) = (u32x16::from_slice(simd, packed), u32x16::from_slice(simd, next));

@@ -74,9 +74,11 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
     fn merge_lanes<const DISTANCE: usize>(&mut self, simd: S, other: &Self) {
         let mut partners = *self;
         for i in 0..N {
-            (self.sorted[i], partners.sorted[i]) = pair_lanes::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
+            (self.sorted[i], partners.sorted[i]) =
+                pair_lanes::<S, DISTANCE>(simd, self.sorted[i], other.sorted[i]);
         }
-        (self.next_largest, partners.next_largest) = pair_lanes::<S, DISTANCE>(simd, self.next_largest, other.next_largest);
+        (self.next_largest, partners.next_largest) =
+            pair_lanes::<S, DISTANCE>(simd, self.next_largest, other.next_largest);
         self.merge(&partners);
     }
 

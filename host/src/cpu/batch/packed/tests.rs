@@ -12,7 +12,10 @@ use rand::prelude::*;
 /// A network that sorts all sequences of zeros and ones sorts all sequences (Knuth, vol. 3, §5.3.4).
 fn check_networks<S: Simd, const N: usize>(simd: S) {
     let of = |bits: u32| {
-        LaneTopN::<S, N>::from_unsorted(simd, core::array::from_fn(|place| u32x8::splat(simd, bits >> place & 1)))
+        LaneTopN::<S, N>::from_unsorted(
+            simd,
+            core::array::from_fn(|place| u32x8::splat(simd, bits >> place & 1)),
+        )
     };
     let assert_ones = |found: &[u32x8<S>], ones: usize| {
         assert!(found.iter().enumerate().all(|(place, bit)| bit[0] == u32::from(place < ones)), "{found:?}");
@@ -52,8 +55,10 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
     let mut best = BestPackedKeys::default();
     for _ in 0..10_000 {
         let (len, k) = (random.random_range(1..=256), random.random_range(1..=MAX_K));
-        let (ties, lane) =
-            (*[PreferredTies::First, PreferredTies::Last].choose(&mut random).unwrap(), random.random_range(0..SEGMENTS_PER_BATCH));
+        let (ties, lane) = (
+            *[PreferredTies::First, PreferredTies::Last].choose(&mut random).unwrap(),
+            random.random_range(0..SEGMENTS_PER_BATCH),
+        );
         let prefixes = random.random_range(1..400);
         let mut keys: Vec<u32> =
             (0..len).map(|_| random.random_range(0..prefixes) << 8 | random.random_range(0..2)).collect();
@@ -76,7 +81,8 @@ fn an_attempt_fails_only_if_the_prefixes_select_other_keys() {
         let (expected, by_prefix) = (best_by(0), best_by(8));
         let is_same_set = by_prefix.iter().all(|index| expected.contains(index));
         let mut indices = vec![[0; SEGMENTS_PER_BATCH]; k.min(len)];
-        let Some(read_again) = try_select(make_batch(&keys, &segments[..=lane], ties), &mut best, &mut indices)
+        let Some(read_again) =
+            try_select(make_batch(&keys, &segments[..=lane], ties), &mut best, &mut indices)
         else {
             assert!(!is_same_set, "{keys:?}");
             seen[0] += 1;
@@ -127,7 +133,8 @@ fn check_transposed<R: SimdRank>() {
         assert_eq!(succeeds, !is_tied || (!loses_bits && prefixes[k - 1] > 0), "{k} of {rows:?}");
         seen[usize::from(succeeds) + usize::from(succeeds && is_tied)] += 1;
         for (lane, row) in rows.iter().enumerate().filter(|_| succeeds) {
-            let mut expected: Vec<u16> = (0..len).map(|step| ties.position_at_step(step, len) as u16).collect();
+            let mut expected: Vec<u16> =
+                (0..len).map(|step| ties.position_at_step(step, len) as u16).collect();
             expected.sort_by_key(|&index| !row[usize::from(index)]);
             assert_eq!(
                 indices.iter().map(|indices| indices[lane]).collect::<Vec<_>>(),
@@ -156,7 +163,9 @@ fn batches_are_skipped_after_a_failure() {
     let segments = [HostSegment { start: 0, len: 128, k: 8 }; SEGMENTS_PER_BATCH];
     let [small, large]: [Vec<u32>; 2] = [0, 8].map(|shift| (0..128).map(|key| key << shift).collect());
     let mut packed = PackedSelector::default();
-    let mut select = |keys| packed.select(make_batch(keys, &segments, PreferredTies::First), &mut [[0; SEGMENTS_PER_BATCH]; 8]);
+    let mut select = |keys| {
+        packed.select(make_batch(keys, &segments, PreferredTies::First), &mut [[0; SEGMENTS_PER_BATCH]; 8])
+    };
     assert!(!select(&small));
     assert_eq!((0..100).position(|_| select(&large)), Some(SEGMENTS_PER_BATCH));
     // That success pays for the next failure.

@@ -2,10 +2,10 @@
 //! so no lanes are merged.
 
 use super::network::{BestPackedKeys, LaneTopN, MAX_K, VECTOR_LANES};
-use super::{INDEX_MASK, PREFIX_BITS, PackedSelector, is_rank_truncated, index_byte_table, unpack_indices};
-use crate::cpu::batch::segments::{Batch, SEGMENTS_PER_BATCH, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment};
+use super::{INDEX_MASK, PREFIX_BITS, PackedSelector, index_byte_table, is_rank_truncated, unpack_indices};
+use crate::cpu::batch::segments::{Batch, MAX_TRANSPOSED_LEN as MAX_LEN, PerSegment, SEGMENTS_PER_BATCH};
 use crate::cpu::rules::PreferredTies;
-use crate::cpu::runtime::simd::{SimdRank, Simd, SimdOp, dispatch_wide, is_wide};
+use crate::cpu::runtime::simd::{Simd, SimdOp, SimdRank, dispatch_wide, is_wide};
 use crate::key::Key;
 use fearless_simd::{SimdBase, SimdMask, u32x8, u32x16};
 
@@ -41,9 +41,15 @@ pub(super) fn try_select<R: SimdRank>(
     indices: &mut [PerSegment<u16>],
 ) -> bool {
     match indices.len() {
-        ..=4 => dispatch_wide(TransposedSelectOp::<_, 4> { ranks, len, ties, best, indices }).unwrap_or(false),
-        5..=8 => dispatch_wide(TransposedSelectOp::<_, 8> { ranks, len, ties, best, indices }).unwrap_or(false),
-        _ => dispatch_wide(TransposedSelectOp::<_, MAX_K> { ranks, len, ties, best, indices }).unwrap_or(false),
+        ..=4 => {
+            dispatch_wide(TransposedSelectOp::<_, 4> { ranks, len, ties, best, indices }).unwrap_or(false)
+        }
+        5..=8 => {
+            dispatch_wide(TransposedSelectOp::<_, 8> { ranks, len, ties, best, indices }).unwrap_or(false)
+        }
+        _ => {
+            dispatch_wide(TransposedSelectOp::<_, MAX_K> { ranks, len, ties, best, indices }).unwrap_or(false)
+        }
     }
 }
 
@@ -89,7 +95,11 @@ impl<R: SimdRank, const N: usize> SimdOp for TransposedSelectOp<'_, R, N> {
 ///
 /// Padding has the prefix zero, so none of the `last` selected keys may have it.
 #[inline(always)]
-fn is_packing_lossless<S: Simd, R: SimdRank>(simd: S, ranks: &[PerSegment<R>], last: &PerSegment<u32>) -> bool {
+fn is_packing_lossless<S: Simd, R: SimdRank>(
+    simd: S,
+    ranks: &[PerSegment<R>],
+    last: &PerSegment<u32>,
+) -> bool {
     let (lanes, dropped) = (R::Vector::<S>::LEN, R::from_u64(R::ONES.to_u64() >> PREFIX_BITS));
     let mut differences = R::Vector::<S>::splat(simd, R::ZERO);
     for first in (0..SEGMENTS_PER_BATCH / lanes).map(|number| number * lanes) {

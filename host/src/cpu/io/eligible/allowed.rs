@@ -2,7 +2,7 @@
 
 use super::KEYS_PER_WORD;
 use crate::cpu::ranks::{KEYS_PER_BLOCK, SegmentRanks};
-use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, SimdRank, dispatch};
 use crate::key::Key;
 use cluster_topk_abi::key_order::{KeyBits, Magnitude};
 use fearless_simd::{SimdBase, SimdInt};
@@ -55,7 +55,12 @@ impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
     /// A bit for each key of a block that may be selected, and for which `predicate` holds. Keys are not read
     /// if the mask excludes them all.
     #[inline(always)]
-    pub(crate) fn bitmask_where(self, simd: impl Simd, block: usize, predicate: RankPredicate<K::Ordered>) -> u64 {
+    pub(crate) fn bitmask_where(
+        self,
+        simd: impl Simd,
+        block: usize,
+        predicate: RankPredicate<K::Ordered>,
+    ) -> u64 {
         let start = block * KEYS_PER_BLOCK;
         let mut bits = match self.mask.map(|words| &words[start / KEYS_PER_WORD..]) {
             Some(&[low, high, ..]) => u64::from(high) << KEYS_PER_WORD | u64::from(low),
@@ -112,7 +117,11 @@ pub(crate) fn vector_magnitudes<S: Simd, R: SimdRank, V: SimdInt<S, Element = R,
 
 /// The magnitudes of the first `N` keys, followed by zeros if they are fewer. `N` is a multiple of 16.
 #[inline(always)]
-fn block_magnitudes<S: Simd, R: SimdRank, const N: usize>(simd: S, magnitude: Magnitude, keys: &[R]) -> [R; N] {
+fn block_magnitudes<S: Simd, R: SimdRank, const N: usize>(
+    simd: S,
+    magnitude: Magnitude,
+    keys: &[R],
+) -> [R; N] {
     let (from, mut block): (&[R; N], _) =
         (if let Some(all) = keys.first_chunk() { all } else { &zero_padded(keys) }, [R::ZERO; N]);
     for (to, from) in block.chunks_exact_mut(R::Vector::<S>::LEN).zip(from.chunks_exact(R::Vector::<S>::LEN))

@@ -5,9 +5,9 @@
 //! sparse.
 
 use super::allowed::{AllowedKeys, vector_magnitudes, zero_padded};
-use super::searched::{SearchedKeys, IndexedMaskWord};
+use super::searched::{IndexedMaskWord, SearchedKeys};
 use super::skip::{self, RawKeys};
-use super::{SegmentRegions, HostEligibility, KEYS_PER_WORD};
+use super::{HostEligibility, KEYS_PER_WORD, SegmentRegions};
 use crate::cpu::ranks::{RankOrder, SegmentRanks};
 use crate::cpu::runtime::prefetch::CACHE_LINE_BYTES;
 use crate::cpu::runtime::scratch::{RankWithScratch, cache_aligned_slice};
@@ -21,7 +21,8 @@ use fearless_simd::{Select, SimdBase, SimdMask};
 
 /// An upper bound of the bytes that the copy of a segment of `len` keys takes.
 pub(crate) const fn scratch_bytes<K>(len: usize) -> u64 {
-    (len.div_ceil(KEYS_PER_WORD) * (KEYS_PER_WORD * size_of::<K>() + size_of::<IndexedMaskWord>()) + CACHE_LINE_BYTES) as u64
+    (len.div_ceil(KEYS_PER_WORD) * (KEYS_PER_WORD * size_of::<K>() + size_of::<IndexedMaskWord>())
+        + CACHE_LINE_BYTES) as u64
 }
 
 /// The memory for a copy. The vectors only grow, so that they are not filled twice.
@@ -54,16 +55,19 @@ impl<R: RankWithScratch> RankCopy<R> {
             self.words.resize(most, IndexedMaskWord { first_index: 0, bits: 0 });
         }
         let mut listed = match eligibility.mask_words(number) {
-            Some(mask) => {
-                collect_nonzero_words(mask[between.start / KEYS_PER_WORD..].iter().copied(), between, &mut self.words)
-            }
+            Some(mask) => collect_nonzero_words(
+                mask[between.start / KEYS_PER_WORD..].iter().copied(),
+                between,
+                &mut self.words,
+            ),
             None => collect_nonzero_words(iter::repeat(u32::MAX), between, &mut self.words),
         };
         if let Some(skipped) = eligibility.skipped_key_bits {
             let keys = RawKeys { bytes: bytemuck::cast_slice(keys.keys), key_bytes: size_of::<K>(), stride };
             listed = skip::clear_skipped_bits(keys, skipped, &mut self.words[..listed], workers);
         }
-        let (words, ranks) = (&self.words[..listed], cache_aligned_slice(&mut self.ranks, listed * KEYS_PER_WORD));
+        let (words, ranks) =
+            (&self.words[..listed], cache_aligned_slice(&mut self.ranks, listed * KEYS_PER_WORD));
         let keys = AllowedKeys { magnitude: eligibility.magnitude, ..AllowedKeys::all(keys) };
         workers.for_each_part(ranks.as_chunks_mut().0, KEYS_PER_STRIPE / KEYS_PER_WORD, |first, out| {
             dispatch(CopyRanksOp { keys, stride, words: &words[first..], out });
@@ -71,16 +75,25 @@ impl<R: RankWithScratch> RankCopy<R> {
         // The copy ends with the last key that is allowed.
         let len = words.last().map_or(0, |last| listed * KEYS_PER_WORD - last.bits.leading_zeros() as usize);
         // Each word allows a key, so `interior_k` words are enough to know that there are `interior_k` keys.
-        let allowed: usize = words.iter().take(division.interior_k).map(|word| word.bits.count_ones() as usize).sum();
-        (SearchedKeys { ranks: SegmentRanks::new(&ranks[..len], RankOrder::IDENTITY), words }, division.interior_k.min(allowed))
+        let allowed: usize =
+            words.iter().take(division.interior_k).map(|word| word.bits.count_ones() as usize).sum();
+        (
+            SearchedKeys { ranks: SegmentRanks::new(&ranks[..len], RankOrder::IDENTITY), words },
+            division.interior_k.min(allowed),
+        )
     }
 }
 
 /// Lists the words that have a set bit for the keys `between`, and returns their number. `mask` starts with
 /// the word of the first of these keys.
 #[inline(always)]
-fn collect_nonzero_words(mask: impl Iterator<Item = u32>, between: Range<usize>, out: &mut [IndexedMaskWord]) -> usize {
-    let (first_word, end, mut count) = (between.start / KEYS_PER_WORD, between.end.div_ceil(KEYS_PER_WORD), 0);
+fn collect_nonzero_words(
+    mask: impl Iterator<Item = u32>,
+    between: Range<usize>,
+    out: &mut [IndexedMaskWord],
+) -> usize {
+    let (first_word, end, mut count) =
+        (between.start / KEYS_PER_WORD, between.end.div_ceil(KEYS_PER_WORD), 0);
     for (word, mut bits) in (first_word..end).zip(mask) {
         if word == first_word || word + 1 == end {
             bits =
@@ -130,12 +143,14 @@ fn copy_word<S: Simd, R: RankWithScratch, K: Key<Ordered = R>>(
 ) {
     keys.prefetch_ahead(start, KEYS_PER_WORD);
     let rest: &[R] = bytemuck::cast_slice(&keys.keys[start..]);
-    let word: &[R; KEYS_PER_WORD] = if let Some(word) = rest.first_chunk() { word } else { &zero_padded(rest) };
+    let word: &[R; KEYS_PER_WORD] =
+        if let Some(word) = rest.first_chunk() { word } else { &zero_padded(rest) };
     let (lanes, zero) = (R::Vector::<S>::LEN, R::Vector::<S>::splat(simd, R::ZERO));
     for first in (0..KEYS_PER_WORD / lanes).map(|vector| vector * lanes) {
         let own = R::Vector::<S>::from_slice(simd, &word[first..][..lanes]);
-        let ranks =
-            keys.order.rank_vector::<K, S, _>(magnitude.map_or(own, |magnitude| vector_magnitudes(magnitude, own)));
+        let ranks = keys
+            .order
+            .rank_vector::<K, S, _>(magnitude.map_or(own, |magnitude| vector_magnitudes(magnitude, own)));
         let allowed = <R::Vector<S> as SimdBase<S>>::Mask::from_bitmask(simd, u64::from(bits >> first));
         allowed.select(ranks, zero).store_slice(&mut out[first..][..lanes]);
     }

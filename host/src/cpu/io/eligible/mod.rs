@@ -59,19 +59,35 @@ pub(crate) struct SegmentRegions {
 }
 
 impl<'a> HostEligibility<'a> {
-    pub(crate) fn for_call<K: Key>(call: &Call<'a, '_, K, HostMemory>, key: KeyType, segment_count: usize) -> Self {
-        let eligible @ EligibilityOptions { mask, always_first, always_last, nan_order, .. } = call.eligibility;
-        let (skipped_key_bits, magnitude) = (eligible.skipped_key_bits(key), eligible.magnitude_transform(key));
+    pub(crate) fn for_call<K: Key>(
+        call: &Call<'a, '_, K, HostMemory>,
+        key: KeyType,
+        segment_count: usize,
+    ) -> Self {
+        let eligible @ EligibilityOptions { mask, always_first, always_last, nan_order, .. } =
+            call.eligibility;
+        let (skipped_key_bits, magnitude) =
+            (eligible.skipped_key_bits(key), eligible.magnitude_transform(key));
         let skips_worst_key = skipped_key_bits.is_some()
             && call.direction == Direction::Largest
             && nan_order == NanOrder::Largest
             && magnitude.is_none();
-        Self { always_first: always_first, always_last: always_last, mask, segment_count, skipped_key_bits, skips_worst_key, magnitude }
+        Self {
+            always_first: always_first,
+            always_last: always_last,
+            mask,
+            segment_count,
+            skipped_key_bits,
+            skips_worst_key,
+            magnitude,
+        }
     }
 
     /// Whether a selection must see other keys between the ends than those that lie there.
     pub(crate) const fn changes_keys(&self) -> bool {
-        self.mask.is_some() || (self.skipped_key_bits.is_some() && !self.skips_worst_key) || self.magnitude.is_some()
+        self.mask.is_some()
+            || (self.skipped_key_bits.is_some() && !self.skips_worst_key)
+            || self.magnitude.is_some()
     }
 
     /// Whether keys between the ends may be absent.

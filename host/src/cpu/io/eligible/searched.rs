@@ -1,7 +1,7 @@
 //! The keys that a selection ran on, and the way back from their positions to indices.
 
 use super::allowed::AllowedKeys;
-use super::{SegmentRegions, KEYS_PER_WORD};
+use super::{KEYS_PER_WORD, SegmentRegions};
 use crate::cpu::ranks::SegmentRanks;
 use crate::cpu::rules::PreferredTies;
 use crate::cpu::runtime::scratch::RankWithScratch;
@@ -52,7 +52,9 @@ impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
         if self.words.is_empty() {
             positions.iter_mut().for_each(|position| *position += division.interior.start as u32);
         } else {
-            let index = |position: usize| self.words[position / KEYS_PER_WORD].first_index + (position % KEYS_PER_WORD) as u32;
+            let index = |position: usize| {
+                self.words[position / KEYS_PER_WORD].first_index + (position % KEYS_PER_WORD) as u32
+            };
             positions.iter_mut().for_each(|position| *position = index(*position as usize));
         }
     }
@@ -78,7 +80,8 @@ impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
             while bits != 0 {
                 let position = (word * KEYS_PER_WORD + ties.pop_preferred_bit(&mut bits)) as u32;
                 if is_zero(&position) {
-                    let offset = if ties == PreferredTies::First { missing.next() } else { missing.next_back() };
+                    let offset =
+                        if ties == PreferredTies::First { missing.next() } else { missing.next_back() };
                     let Some(offset) = offset else { return };
                     positions[offset] = position;
                 }

@@ -2,7 +2,7 @@
 
 use super::KEYS_PER_WORD;
 use super::searched::IndexedMaskWord;
-use crate::cpu::runtime::simd::{SimdRank, RankPredicate, Simd, SimdOp, dispatch};
+use crate::cpu::runtime::simd::{RankPredicate, Simd, SimdOp, SimdRank, dispatch};
 use crate::cpu::runtime::workers::{KEYS_PER_STRIPE, SegmentWorkers};
 
 /// The keys of a segment, as bytes: this code is then compiled once, and not with the engine for each key
@@ -18,11 +18,26 @@ pub(super) struct RawKeys<'k> {
 
 /// Clears the bits of the keys that equal `skipped`, and moves the words that still have a set bit to the
 /// front. Returns their number.
-pub(super) fn clear_skipped_bits(keys: RawKeys<'_>, skipped: u64, words: &mut [IndexedMaskWord], workers: SegmentWorkers) -> usize {
+pub(super) fn clear_skipped_bits(
+    keys: RawKeys<'_>,
+    skipped: u64,
+    words: &mut [IndexedMaskWord],
+    workers: SegmentWorkers,
+) -> usize {
     let RawKeys { bytes, key_bytes, stride } = keys;
     workers.for_each_part(words, KEYS_PER_STRIPE / KEYS_PER_WORD, |_, words| match key_bytes {
-        2 => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u16, words }),
-        4 => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped: skipped as u32, words }),
+        2 => dispatch(ClearSkippedBitsOp {
+            keys: bytemuck::cast_slice(bytes),
+            stride,
+            skipped: skipped as u16,
+            words,
+        }),
+        4 => dispatch(ClearSkippedBitsOp {
+            keys: bytemuck::cast_slice(bytes),
+            stride,
+            skipped: skipped as u32,
+            words,
+        }),
         _ => dispatch(ClearSkippedBitsOp { keys: bytemuck::cast_slice(bytes), stride, skipped, words }),
     });
     let mut count = 0;

@@ -1,12 +1,12 @@
 //! An entry binds all calls of its class, and the planner's choice changes within one. So a variant that is
 //! fast for the caller's size is timed against the planner at the ends of the class, too.
 
-use super::verify::InputSample;
 use super::resized_call::ResizedCall;
 use super::runner::VariantRunner;
 use super::tournament::Tournament;
+use super::verify::InputSample;
 use crate::error::Error;
-use crate::gpu::tuning::{CallClass, Report, CallSize, Trial, is_measurably_slower};
+use crate::gpu::tuning::{CallClass, CallSize, Report, Trial, is_measurably_slower};
 use cluster_topk_abi::plan::Variant;
 
 /// Why a variant cannot win.

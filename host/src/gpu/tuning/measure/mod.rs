@@ -11,12 +11,12 @@
 //! | [`scratch`] | the tuner's device memory |
 
 mod corners;
-mod verify;
 mod resized_call;
-mod trial_call;
 mod runner;
 mod scratch;
 mod tournament;
+mod trial_call;
+mod verify;
 
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
@@ -33,7 +33,12 @@ use tournament::Tournament;
 
 impl Gpu {
     /// The variants of a call, the planner's choice first, and then by their estimates.
-    fn ranked_choices(&self, numbers: DeviceCall, spec: &EnvSpec, workspace: u64) -> Result<Vec<Choice>, Error> {
+    fn ranked_choices(
+        &self,
+        numbers: DeviceCall,
+        spec: &EnvSpec,
+        workspace: u64,
+    ) -> Result<Vec<Choice>, Error> {
         let planned = self.without_overrides().plan_kernels(numbers, spec, workspace)?;
         let chosen = planned.decision.choice;
         let is_rival =
@@ -122,8 +127,14 @@ impl Gpu {
         } else {
             prune_slow_auxiliary_variants(&mut entrants);
         }
-        let tournament =
-            Tournament { gpu: self, spec, planned: &planned, entrants: &entrants, workspace_limit, time_limit };
+        let tournament = Tournament {
+            gpu: self,
+            spec,
+            planned: &planned,
+            entrants: &entrants,
+            workspace_limit,
+            time_limit,
+        };
         // SAFETY: `acquire` has given the buffers their addresses, and `streams` keeps them alive and ordered
         // with the engine's stream until it is dropped.
         unsafe { tournament.run() }

@@ -2,12 +2,14 @@
 //! as needed, and the caller's lengths, scaled. Its result is never read, so its other inputs are the
 //! simplest that will do.
 
-use super::verify::InputSample;
-use super::trial_call::TrialCall;
 use super::scratch::TunerMemory;
+use super::trial_call::TrialCall;
+use super::verify::InputSample;
 use crate::error::Error;
 use crate::gpu::launch::planned::PlannedCall;
-use crate::gpu::lower::{DeviceCall, IntRegion, DeviceScalar, DeviceScalarSource, PayloadRegions, Region, SegmentsForm};
+use crate::gpu::lower::{
+    DeviceCall, DeviceScalar, DeviceScalarSource, IntRegion, PayloadRegions, Region, SegmentsForm,
+};
 use crate::gpu::tuning::CallSize;
 use crate::table::{Spacing, TableLayout};
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
@@ -88,8 +90,10 @@ impl ResizedCallBuilder<'_> {
         // Rows may be off the fast path only because the buffer has no room for a full last one. A buffer
         // that ends a key early keeps them off.
         let own = &self.original.shape;
-        let own_end =
-            own.row_pitch.saturating_mul(own.num_segments.saturating_sub(1)).saturating_add(own.max_segment_size);
+        let own_end = own
+            .row_pitch
+            .saturating_mul(own.num_segments.saturating_sub(1))
+            .saturating_add(own.max_segment_size);
         let ends_early = !self.original.problem.supports_fast_path && own_end > own.readable_elements;
         let last_row = if ends_early { span.saturating_sub(1) } else { pitch };
         self.call.keys.len = pitch.saturating_mul(self.rows - 1).saturating_add(last_row);
@@ -137,7 +141,8 @@ impl ResizedCallBuilder<'_> {
     }
 
     fn replace_windows(&mut self) -> Result<u64, Error> {
-        let offsets = prefix_sums(&self.scaled_lengths(self.max_len as u64, self.original.shape.max_segment_size));
+        let offsets =
+            prefix_sums(&self.scaled_lengths(self.max_len as u64, self.original.shape.max_segment_size));
         let keys = offsets[self.rows];
         self.call.keys.len = (keys as usize).max(self.max_len).saturating_mul(self.call.element_stride);
         self.call.segments = SegmentsForm::Windows {
@@ -188,7 +193,8 @@ impl ResizedCallBuilder<'_> {
         if let Some(mut table) = self.call.page_table {
             // With room for the offset of 1.
             let (rows, len) = self.table_like(table.rows, self.max_len / table.page_size + 1);
-            let address = self.inputs.alloc_zeros(len.saturating_mul(table.entries.element_type.bytes() as usize))?;
+            let address =
+                self.inputs.alloc_zeros(len.saturating_mul(table.entries.element_type.bytes() as usize))?;
             table.rows = rows;
             table.entries.region = Region { address, len };
             self.call.page_table = Some(table);
@@ -200,7 +206,8 @@ impl ResizedCallBuilder<'_> {
     fn resize_outputs(&mut self) {
         let call = &mut self.call;
         // Outputs of different pitches take further launches.
-        let keys_pitch = self.k + usize::from(self.original.shape.keys_pitch != self.original.shape.output_pitch);
+        let keys_pitch =
+            self.k + usize::from(self.original.shape.keys_pitch != self.original.shape.output_pitch);
         call.output_pitch = Some(self.k);
         call.keys_pitch = Some(keys_pitch);
         let slots = self.rows.saturating_mul(keys_pitch);
@@ -213,7 +220,8 @@ impl ResizedCallBuilder<'_> {
             of_items.len = slots;
         }
         let kth = &mut call.kth;
-        let of_rows = [&mut call.indexer.item_counts, &mut kth.keys, &mut kth.better_counts, &mut kth.tie_counts];
+        let of_rows =
+            [&mut call.indexer.item_counts, &mut kth.keys, &mut kth.better_counts, &mut kth.tie_counts];
         for output in of_rows.into_iter().flatten() {
             output.len = self.rows;
         }
@@ -229,8 +237,12 @@ impl ResizedCallBuilder<'_> {
     fn scalar_like(&mut self, own: DeviceScalar, most: usize, each: &[u64]) -> Result<DeviceScalar, Error> {
         let source = match own.source {
             DeviceScalarSource::Immediate(_) => DeviceScalarSource::Immediate(most as i128),
-            DeviceScalarSource::Deferred(one) => DeviceScalarSource::Deferred(self.upload_integers(one.element_type, &each[..1])?),
-            DeviceScalarSource::Sequence(all) => DeviceScalarSource::Sequence(self.upload_integers(all.element_type, each)?),
+            DeviceScalarSource::Deferred(one) => {
+                DeviceScalarSource::Deferred(self.upload_integers(one.element_type, &each[..1])?)
+            }
+            DeviceScalarSource::Sequence(all) => {
+                DeviceScalarSource::Sequence(self.upload_integers(all.element_type, each)?)
+            }
         };
         Ok(DeviceScalar { source, lo: 0, hi: most as i128 })
     }
@@ -253,7 +265,9 @@ impl ResizedCallBuilder<'_> {
     fn upload_integers(&mut self, element_type: ScalarType, numbers: &[u64]) -> Result<IntRegion, Error> {
         let mut bytes = Vec::new();
         for &number in numbers {
-            bytes.extend_from_slice(&number.min(element_type.max()).to_le_bytes()[..element_type.bytes() as usize]);
+            bytes.extend_from_slice(
+                &number.min(element_type.max()).to_le_bytes()[..element_type.bytes() as usize],
+            );
         }
         let address = self.inputs.alloc_repeating(&bytes, bytes.len())?;
         Ok(IntRegion { region: Region { address, len: numbers.len() }, element_type })

@@ -1,8 +1,8 @@
 //! Launches of a variant that the tuner names: on the stream, or in a graph that is timed.
 #![allow(unsafe_code, reason = "a launch is unsafe")]
 
-use super::trial_call::TrialCall;
 use super::scratch::TunerMemory;
+use super::trial_call::TrialCall;
 use crate::call::EnvSpec;
 use crate::error::Error;
 use crate::gpu::Gpu;
@@ -48,7 +48,8 @@ pub(super) struct TimingGraph<'r> {
 
 impl<'t> VariantRunner<'t> {
     pub(super) fn new(gpu: &'t Gpu, spec: &'t EnvSpec, workspace_limit: u64) -> Self {
-        let none = TunerWorkspace { region: Region { address: 0, len: 0 }, _memory: TunerMemory::new(&gpu.stream) };
+        let none =
+            TunerWorkspace { region: Region { address: 0, len: 0 }, _memory: TunerMemory::new(&gpu.stream) };
         Self { gpu, spec, workspace_limit, workspace: Rc::new(none) }
     }
 

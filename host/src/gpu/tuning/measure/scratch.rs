@@ -30,7 +30,8 @@ impl TunerMemory {
     /// The same, filled with repetitions of a pattern. An empty one stands for zeros.
     pub(super) fn alloc_repeating(&mut self, pattern: &[u8], bytes: usize) -> Result<u64, Error> {
         let whole_words = bytes.clamp(1, isize::MAX as usize).next_multiple_of(4);
-        let mut buffer = self.stream.alloc_zeros::<u8>(whole_words).map_err(driver_error("cuMemAllocAsync"))?;
+        let mut buffer =
+            self.stream.alloc_zeros::<u8>(whole_words).map_err(driver_error("cuMemAllocAsync"))?;
         let mut filled = pattern.len().min(bytes);
         if filled > 0 {
             let copied = self.stream.memcpy_htod(&pattern[..filled], &mut buffer.slice_mut(..filled));

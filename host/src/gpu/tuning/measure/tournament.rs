@@ -2,17 +2,17 @@
 #![allow(unsafe_code, reason = "the tuner works on addresses")]
 
 use super::corners;
-use super::verify::{Verifier, InputSample};
-use super::trial_call::TrialCall;
 use super::runner::VariantRunner;
 use super::scratch::DeviceReader;
+use super::trial_call::TrialCall;
+use super::verify::{InputSample, Verifier};
 use crate::call::EnvSpec;
 use crate::error::Error;
 use crate::gpu::Gpu;
 use crate::gpu::driver::embedded::MODULES_HASH;
 use crate::gpu::driver::{self, driver_error};
 use crate::gpu::launch::planned::PlannedCall;
-use crate::gpu::tuning::{CallClass, Outcome, Report, EntryScope, Trial};
+use crate::gpu::tuning::{CallClass, EntryScope, Outcome, Report, Trial};
 use cluster_topk_abi::plan::Choice;
 use cluster_topk_abi::selector::BackendOverride;
 use std::time::{Duration, Instant};
@@ -78,7 +78,8 @@ impl Tournament<'_> {
             }
             match runner.run_trial(entrant.variant, &rehearsal) {
                 Ok(()) if judge.accepts_outputs(&memory)? => {
-                    let replay = runner.capture_graph(entrant.variant, &rehearsal, self.entrants[0].time_ns)?;
+                    let replay =
+                        runner.capture_graph(entrant.variant, &rehearsal, self.entrants[0].time_ns)?;
                     let begin = Instant::now();
                     first_round.push((nth, replay.time_per_call_us()?, replay));
                     second_round += begin.elapsed();

@@ -2,8 +2,8 @@
 //! noticed. Copies of its keys take turns, so that a timed launch does not find them in the cache.
 #![allow(unsafe_code, reason = "fills and copies take addresses")]
 
-use super::verify::UNWRITTEN_BYTE;
 use super::scratch::TunerMemory;
+use super::verify::UNWRITTEN_BYTE;
 use crate::error::Error;
 use crate::gpu::driver;
 use crate::gpu::lower::{DeviceCall, PayloadRegions, Region};
@@ -60,7 +60,13 @@ impl TrialCall {
             region.address = output_memory.alloc_zeros(bytes)?;
             outputs.push(Region { address: region.address, len: bytes });
         }
-        Ok(Self { call, outputs, output_memory, key_addresses: vec![call.keys.address], key_copies: Vec::new() })
+        Ok(Self {
+            call,
+            outputs,
+            output_memory,
+            key_addresses: vec![call.keys.address],
+            key_copies: Vec::new(),
+        })
     }
 
     pub(super) const fn call(&self) -> &DeviceCall {

@@ -50,7 +50,12 @@ enum ExpectedOrder {
 impl ExpectedRow {
     /// The row has the items that are `always` selected, and the best `count` of the others. `best` has
     /// these, and all that tie with the last of them.
-    pub(super) fn new(always: &[ExpectedItem], mut best: Vec<ExpectedItem>, count: usize, contract: Contract) -> Self {
+    pub(super) fn new(
+        always: &[ExpectedItem],
+        mut best: Vec<ExpectedItem>,
+        count: usize,
+        contract: Contract,
+    ) -> Self {
         best.sort_unstable_by_key(|item| (item.ordered_key, item.index));
         let kth = best.last().map(|worst| {
             let better_count = best.partition_point(|item| item.ordered_key < worst.ordered_key);
@@ -118,9 +123,10 @@ impl ExpectedOrder {
                 let mut later = all.iter();
                 row.iter().all(|mark| later.any(|other| other == mark))
             }
-            Self::ByKey { ordered_keys, allowed_pairs } => {
-                ordered_keys.iter().zip(row).all(|(&rank, &mark)| allowed_pairs.binary_search(&(rank, mark)).is_ok())
-            }
+            Self::ByKey { ordered_keys, allowed_pairs } => ordered_keys
+                .iter()
+                .zip(row)
+                .all(|(&rank, &mark)| allowed_pairs.binary_search(&(rank, mark)).is_ok()),
         }
     }
 }
@@ -140,7 +146,8 @@ mod tests {
 
     /// The best three of keys with the ranks 7, 5, 7, 1, 7, and the key 9 in any case. Marks are indices.
     fn accepts(tie_break: TieBreak, ordering: OutputOrdering, row: [u64; 4]) -> bool {
-        let item = |(ordered_key, index): (u64, u32)| ExpectedItem { ordered_key, index, fingerprint: index.into() };
+        let item =
+            |(ordered_key, index): (u64, u32)| ExpectedItem { ordered_key, index, fingerprint: index.into() };
         let best = [7, 5, 7, 1, 7].into_iter().zip(0..).map(item).collect();
         ExpectedRow::new(&[item((0, 9))], best, 3, Contract { tie_break, ordering, ..Contract::DEFAULT })
             .accepts(&row)

@@ -126,7 +126,12 @@ impl<'m> InputReader<'m> {
 
     /// Whether a key is neither skipped nor masked.
     #[inline]
-    pub(super) fn is_eligible(&mut self, segment: &InputSegment, index: u32, key: u64) -> Result<bool, Error> {
+    pub(super) fn is_eligible(
+        &mut self,
+        segment: &InputSegment,
+        index: u32,
+        key: u64,
+    ) -> Result<bool, Error> {
         let skipped = self.params.options.rewrite.skipped_key;
         if skipped != 0 && key == skipped {
             return Ok(false);
@@ -162,13 +167,18 @@ impl<'m> InputReader<'m> {
             return Ok(sum);
         }
         let (page, within) = PageTable::page_and_offset(table.rows.pitch, table.page_size, sum);
-        let entry = table.entry_type.value_from_bits(self.page_table.get(segment.page_row_offset + page)? as u64);
+        let entry =
+            table.entry_type.value_from_bits(self.page_table.get(segment.page_row_offset + page)? as u64);
         Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(within.into()))
     }
 }
 
 /// The first element of a segment's row in a table. None if the row map names a negative row.
-fn table_row_offset(rows: &TableRows, map: &mut ScalarMirror<'_>, segment: u64) -> Result<Option<u64>, Error> {
+fn table_row_offset(
+    rows: &TableRows,
+    map: &mut ScalarMirror<'_>,
+    segment: u64,
+) -> Result<Option<u64>, Error> {
     let row = if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { map.get(segment)? };
     Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
 }

@@ -19,7 +19,12 @@ pub(super) struct HostMirror<'m> {
 
 impl<'m> HostMirror<'m> {
     pub(super) fn new(memory: &'m dyn MemoryReader, region: Region, element_bytes: usize) -> Self {
-        Self { memory, region, element_bytes, chunks: vec![Vec::new(); region.len.div_ceil(ELEMENTS_PER_CHUNK)] }
+        Self {
+            memory,
+            region,
+            element_bytes,
+            chunks: vec![Vec::new(); region.len.div_ceil(ELEMENTS_PER_CHUNK)],
+        }
     }
 
     /// The bits of an element; 0 for one outside the buffer.
@@ -33,7 +38,8 @@ impl<'m> HostMirror<'m> {
             self.fetch_chunk(chunk)?;
         }
         let mut bytes = [0; 16];
-        bytes[..self.element_bytes].copy_from_slice(&self.chunks[chunk][within * self.element_bytes..][..self.element_bytes]);
+        bytes[..self.element_bytes]
+            .copy_from_slice(&self.chunks[chunk][within * self.element_bytes..][..self.element_bytes]);
         Ok(u128::from_le_bytes(bytes))
     }
 

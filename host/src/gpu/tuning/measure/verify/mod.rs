@@ -2,16 +2,16 @@
 //! is taken on trust, and every choice that the contract leaves open is accepted.
 
 mod column;
+mod expected_row;
 mod inputs;
 mod mirror;
-mod expected_row;
 
 use crate::error::Error;
 use crate::gpu::lower::{DeviceCall, DeviceShape, Region};
 use column::{OutputColumn, extend_fingerprint};
+use expected_row::{ExpectedItem, ExpectedRow};
 use inputs::{InputReader, InputSegment};
 use mirror::HostMirror;
-use expected_row::{ExpectedItem, ExpectedRow};
 
 /// What each byte of the outputs holds before a launch.
 pub(super) const UNWRITTEN_BYTE: u8 = 0xa5;
@@ -69,8 +69,12 @@ impl Verifier {
         shape: &DeviceShape,
         memory: &dyn MemoryReader,
     ) -> Result<(Self, InputSample), Error> {
-        let mut judge =
-            Self { call: *call, shape: *shape, columns: OutputColumn::all_for_call(call, shape), rows: Vec::new() };
+        let mut judge = Self {
+            call: *call,
+            shape: *shape,
+            columns: OutputColumn::all_for_call(call, shape),
+            rows: Vec::new(),
+        };
         let mut inputs = InputReader::new(call, shape, memory)?;
         let mut sample = InputSample::default();
         for number in segments_to_verify(call, shape) {
@@ -101,7 +105,11 @@ impl Verifier {
         Ok(())
     }
 
-    fn expected_row(&self, inputs: &mut InputReader<'_>, segment: &InputSegment) -> Result<ExpectedRow, Error> {
+    fn expected_row(
+        &self,
+        inputs: &mut InputReader<'_>,
+        segment: &InputSegment,
+    ) -> Result<ExpectedRow, Error> {
         let len = segment.range.len;
         let (first, last) = inputs.params.options.eligibility.forced_counts(len);
         // If there are too few slots for the keys that are always selected, the outermost get them.
@@ -113,7 +121,8 @@ impl Verifier {
         let mut item = |(ordered_key, index): (u64, u32)| {
             let mut fingerprint = 0;
             for column in &self.columns {
-                fingerprint = extend_fingerprint(fingerprint, column.expected_element(inputs, segment, index)?);
+                fingerprint =
+                    extend_fingerprint(fingerprint, column.expected_element(inputs, segment, index)?);
             }
             Ok(ExpectedItem { ordered_key, index, fingerprint })
         };
