@@ -57,7 +57,7 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
 
     let key_order = KeyOrder::from_params(params);
     // SAFETY: no lane has exited, and the warp has reconverged after the branches above.
-    let tile = unsafe { SubwarpTile::<K, ITEMS, LANES>::load(segment.keys(), key_order) };
+    let tile = unsafe { SubwarpTile::<K, ITEMS, LANES>::load_segment(segment.keys(), key_order) };
     // SAFETY: `k` is at most the segment's length, and the caller guarantees that it is at most `MAX_K`.
     unsafe {
         tile.store_best_indices(k, TiePreference::from_flags(params.flags, segment.len()), selected_indices)
@@ -95,7 +95,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     ///
     /// All 32 lanes must call this function together.
     #[inline(always)]
-    unsafe fn load(segment_keys: Global<K>, key_order: KeyOrder<K>) -> Self {
+    unsafe fn load_segment(segment_keys: Global<K>, key_order: KeyOrder<K>) -> Self {
         const { assert!(ITEMS <= 32 && ITEMS.is_multiple_of(K::PER_VEC16)) };
         let first_index = Self::key_index(subwarp::lane::<LANES>(), 0);
         let remaining_keys = (segment_keys.len() as u32).saturating_sub(first_index);

@@ -97,7 +97,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
                 counts = memory.histogram.load16(first_bucket);
                 if !leader_pulls {
                     memory.histogram.store16(first_bucket, Vec16([0; 4]));
-                    needs_fence |= self.push_counts_to_leader(first_bucket, counts);
+                    needs_fence |= self.push_bucket_counts(first_bucket, counts);
                 }
             }
         }
@@ -160,7 +160,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// Adds `counts` to the four buckets from `first_bucket` in the leader's histogram. Returns whether any
     /// count was nonzero.
     #[inline(always)]
-    fn push_counts_to_leader(&self, first_bucket: u32, counts: Vec16) -> bool {
+    fn push_bucket_counts(&self, first_bucket: u32, counts: Vec16) -> bool {
         // SAFETY: the caller has made sure that all blocks have started, and none exits before the next group
         // barrier.
         let sums = unsafe { self.memory.histogram.map_to_rank(self.leader_rank()) };

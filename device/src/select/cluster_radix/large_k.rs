@@ -52,7 +52,7 @@ pub(super) unsafe fn select<K: Key, T>(
     // not in use yet.
     let mut interval =
         unsafe { sample::estimate_interval(group, range.memory, range.key_order, segment.len(), k, sampled) };
-    // Publish the estimate, so that all blocks can adopt the leader's copy in `run_pass`.
+    // Publish the estimate, so that all blocks can adopt the leader's copy in `run_radix_pass`.
     let estimate = range.memory.estimated_interval();
     if thread::index() == 0 {
         estimate.store(0, interval.min);
@@ -69,7 +69,8 @@ pub(super) unsafe fn select<K: Key, T>(
             let merge = if is_buffered { HistogramMerge::Push } else { HistogramMerge::Pull };
             // SAFETY: the interval, and therefore the control flow of this loop, is the same in the whole
             // group.
-            (interval, outcome) = unsafe { run_pass(&candidates, group, interval, interval_kind, merge) };
+            (interval, outcome) =
+                unsafe { run_radix_pass(&candidates, group, interval, interval_kind, merge) };
             interval_kind = IntervalKind::Exact;
             is_search_finished =
                 outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
@@ -129,7 +130,7 @@ enum IntervalKind {
 /// All threads of the group must call this together, with the same `interval`, `interval_kind` and `merge`. A
 /// block barrier must have followed the previous sweep over the keys.
 #[inline(always)]
-unsafe fn run_pass<K: Key, T>(
+unsafe fn run_radix_pass<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
     group: &RadixGroup<K, T>,
     mut interval: KeyInterval<K::Ordered>,

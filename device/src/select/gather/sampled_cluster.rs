@@ -45,16 +45,16 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let lists = GatherLists::new(&params.launch, member);
     // A short segment must also fit in the leader's lists. `combined_buffer().1` is their total capacity.
     if segment.len() > lists.combined_buffer().1.min(const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS }) {
-        gather_candidates::<K, THREADS>(&segment, member, lists, /* is_retry */ false);
+        gather::<K, THREADS>(&segment, member, lists, /* is_retry */ false);
         // Recompute the segment, because keeping it would occupy registers that the previous steps need.
         // `opaque` stops the compiler from reusing the earlier value.
         let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
         if !lists_are_complete(&segment, member, lists) {
             cluster::sync();
-            gather_candidates::<K, THREADS>(&segment, member, lists, /* is_retry */ true);
+            gather::<K, THREADS>(&segment, member, lists, /* is_retry */ true);
         }
     } else if member.rank == 0 {
-        copy_all_keys_to_lists::<K, THREADS>(&segment, lists);
+        copy_all::<K, THREADS>(&segment, lists);
         block::sync();
     }
     if member.rank > 0 {
@@ -96,7 +96,7 @@ fn lists_are_complete<K: Key>(
 ///
 /// The conditions of [`run`] apply, and all threads of the cluster must call this function together.
 #[inline(always)]
-unsafe fn gather_candidates<K: Key, const THREADS: u32>(
+unsafe fn gather<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
     member: GatherMember,
     lists: GatherLists<'_, K::Ordered>,
@@ -148,10 +148,7 @@ unsafe fn gather_candidates<K: Key, const THREADS: u32>(
 /// Copies all keys of a short segment to the leader's lists, which it fills contiguously. All threads of the
 /// leader must call this function. The keys must fit in the lists, and no other block may be using them.
 #[inline(always)]
-fn copy_all_keys_to_lists<K: Key, const THREADS: u32>(
-    segment: &Segment<'_, K>,
-    lists: GatherLists<'_, K::Ordered>,
-) {
+fn copy_all<K: Key, const THREADS: u32>(segment: &Segment<'_, K>, lists: GatherLists<'_, K::Ordered>) {
     let (items, _) = lists.combined_buffer();
     // As rank 0 of a group of 1, this block reads all keys.
     GlobalKeys::<K, THREADS>::new(segment, KeyOrder::from_params(segment.params), 0, 1)

@@ -226,7 +226,7 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     sample.delegate = uses_delegates.then_some(best_item);
     // The search needs to cover only the ordered keys up to the block's largest `range_end`. `K::ONES` stands
     // for the worst possible key.
-    let range_end = best_among_neighbors::<_, THREADS>(best_item.0, rank);
+    let range_end = best_of_lanes::<_, THREADS>(best_item.0, rank);
     let range_end =
         if rank <= THREADS { range_end.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
     // SAFETY: all threads of the block are here, and the sample has more than `rank` keys.
@@ -245,7 +245,7 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
 ///
 /// All threads of the block must call this function together, with the same `rank`.
 #[inline(always)]
-unsafe fn best_among_neighbors<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
+unsafe fn best_of_lanes<W: OrderedKey, const THREADS: u32>(best: W, rank: u32) -> W {
     let mut set_best = best;
     for step in 0..2 {
         if rank <= THREADS >> (step + 1) {

@@ -86,10 +86,10 @@ pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTI
     let single_block_cycles = segment.len() as f32 * const { K::BYTES as f32 * CYCLES_PER_BYTE };
     let roll_call = RollCall { expected_blocks, single_block_cycles };
     let group_index = launched_member.segment_index;
-    // `join_group` returns only the group. An `Option` of the whole worker would contain `params`, which the
-    // compiler would then copy to local memory.
+    // `join_block_group` returns only the group. An `Option` of the whole worker would contain `params`,
+    // which the compiler would then copy to local memory.
     let Some(grid) =
-        GridWorker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join_group(params, group_index, roll_call)
+        GridWorker::<K, THREADS, BUCKETS, HAS_OPTIONS>::join_block_group(params, group_index, roll_call)
     else {
         return;
     };
@@ -128,7 +128,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
     ///
     /// The conditions of [`run`] apply. All threads of the block must call this function together, once.
     #[inline(always)]
-    unsafe fn join_group(
+    unsafe fn join_block_group(
         params: &KernelParams,
         group_index: u32,
         roll_call: RollCall,

@@ -84,7 +84,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let mut band = KeyBand::from_key_interval(guess, segment.len());
         let mut pass_count = 0;
         let (bucket, first_offset) = loop {
-            let (bucket, block_better_count, block_band_count) = self.count_and_narrow(segment, &mut band, k);
+            let (bucket, block_better_count, block_band_count) =
+                self.count_and_narrow_band(segment, &mut band, k);
             let block_candidate_count = if better_are_candidates {
                 block_better_count.wrapping_add(block_band_count)
             } else {
@@ -247,7 +248,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ///
     /// All threads of the group must call this function together, with the same `band` and `k`.
     #[inline(always)]
-    unsafe fn count_and_narrow(
+    unsafe fn count_and_narrow_band(
         &mut self,
         segment: &Segment<'_, K>,
         band: &mut KeyBand<K::Ordered>,

@@ -8,7 +8,7 @@ use super::super::memory::{GroupExchange, SharedCell};
 use super::buckets::GeneralBuckets;
 use super::fill::{EMPTY_SLOT, GeneralSlots};
 use super::memory::{GeneralCounts, GeneralMemory};
-use super::search::GeneralSplitter;
+use super::splitter::GeneralSplitter;
 use super::{GeneralRow, lane, thread_index};
 use crate::arch::shared::Shared;
 use crate::arch::thread::WARP_SIZE;

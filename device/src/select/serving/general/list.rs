@@ -11,7 +11,7 @@ use super::super::keys::for_each_set_bit;
 use super::super::rank::pack_item;
 use super::fill::GeneralSlots;
 use super::memory::{GeneralCounts, GeneralMemory};
-use super::search::GeneralSplitter;
+use super::splitter::GeneralSplitter;
 use super::{GeneralRow, thread_index};
 use crate::arch::{begin_stage, block, opaque};
 use crate::output::row::OutputPart;

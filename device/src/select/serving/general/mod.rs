@@ -11,7 +11,7 @@
 //!     for a split row, the last block takes all candidates     split
 //!     one warp finds the splitter in their histogram           candidates
 //! if that fails for a split row, select exactly instead        recovery, running_top_k
-//! narrow the splitter until it has few keys                    search, buckets
+//! narrow the splitter until it has few keys                    splitter, buckets
 //! list the keys that are better than the splitter              list
 //! write them while the leader ranks the splitter's keys        write, ascending
 //! ```
@@ -43,8 +43,8 @@ mod memory;
 mod recovery;
 mod running_top_k;
 mod sample;
-mod search;
 mod split;
+mod splitter;
 mod stream;
 mod write;
 
@@ -65,7 +65,7 @@ use fill::GeneralSlots;
 use header::GeneralMethod;
 use list::GeneralItemList;
 use memory::GeneralMemory;
-use search::GeneralSplitter;
+use splitter::GeneralSplitter;
 
 /// Runs the general path for `job`, whose outcome so far is `outcome`. Returns the next outcome, which is
 /// always [`DONE`](JobOutcome::DONE) unless the row is split.
