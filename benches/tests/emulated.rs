@@ -208,7 +208,7 @@ fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
     let count = |has: fn(&Problem) -> bool| cases.iter().filter(|case| has(&case.demand)).count();
     let with_lengths = count(|demand| demand.has_device_lengths);
     assert!(with_lengths > 0 && cases.len() == 5 + with_lengths / 2, "{cases:?}");
-    assert!(count(|demand| demand.is_by_magnitude) > 0 && count(|demand| demand.has_absent_keys) > 0);
+    assert!(count(|demand| demand.is_by_magnitude) > 0 && count(|demand| demand.excludes_keys) > 0);
     assert!(cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.uses_auxiliary_launches));
 }
 

@@ -51,7 +51,7 @@ fn general_steps(plan: &ServingPlan, problem: &Problem, threads: u32) -> Vec<Ste
     let spans = GeneralPathSpans::new(plan);
     let histogram = bytes(spans.histogram);
     let list = bytes_with_capacity(spans.list, problem.max_items());
-    let slots = bytes_with_capacity(spans.slots, plan.max_resident_keys + ServingMemory::PADDING_SLOTS);
+    let slots = bytes_with_capacity(spans.slots, plan.max_resident_keys + ServingMemory::PADDING_WORDS);
     let sort_scratch = bytes_with_capacity(spans.sort_scratch, sort_scratch_words(problem, threads));
     let mut steps = vec![
         ("search", vec![histogram.clone(), list.clone(), slots]),

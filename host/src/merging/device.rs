@@ -226,7 +226,7 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
             table: table.address,
             table_len: chunk_len as u64,
             table_pitch: table.pitch,
-            offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
+            id_offsets: offsets.unwrap_or(ScalarSource::immediate(0)),
             row_keys: joined_rows.keys,
             row_ids: joined_rows.ids,
             row_lengths: joined_rows.lengths,

@@ -242,7 +242,7 @@ impl CompactionParamsBuilder<'_> {
             selected: self.workspace_address(layout.selected_offset),
             selected_pitch: layout.selected_pitch,
             kth_ordered_keys: self.workspace_address(layout.kth_keys_offset),
-            block_worst_slots: 0,
+            block_worst_positions: 0,
             count_blocks_per_segment: layout.blocks_per_segment as u32,
             find_blocks_per_segment: 1,
         }
@@ -250,7 +250,7 @@ impl CompactionParamsBuilder<'_> {
 
     const fn find_worst_params(&self) -> KthParams {
         KthParams {
-            block_worst_slots: self.workspace_address(self.layout.worst_items_offset),
+            block_worst_positions: self.workspace_address(self.layout.worst_items_offset),
             find_blocks_per_segment: self.layout.find_kth_blocks as u32,
             ..self.base_kth_params()
         }

@@ -150,7 +150,7 @@ impl Gpu {
             },
             output_pitch: output_pitch as u64,
             shape,
-            rule: config,
+            config,
             tokens,
             group_size: shape.group_size(),
             lanes_per_group_log2: warp_kernel.lanes_per_group.ilog2(),

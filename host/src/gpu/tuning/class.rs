@@ -151,7 +151,7 @@ fn option_names(demand: &Problem) -> impl Iterator<Item = &'static str> {
         ("mapped_indices", demand.auxiliary_launches == AuxiliaryLaunches::MapIndices),
         ("in_kernel", has_others && demand.has_options),
         ("in_further_launches", has_others && !demand.has_options),
-        ("absent_keys", demand.has_absent_keys),
+        ("absent_keys", demand.excludes_keys),
         ("by_magnitude", demand.is_by_magnitude),
         ("strided", demand.load_method == LoadMethod::Strided),
     ]
