@@ -1,135 +1,147 @@
-//! The calls that share an entry of a table.
+//! Classes of calls. All calls of a class share one entry of a tuning table.
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::plan::{AuxiliaryLaunches, LoadMethod, Problem};
 use core::fmt;
 use core::ops::RangeInclusive;
 
-/// Up to this `k`, rows that cannot have more keys than `k` are one class, whatever their bound.
+/// The largest `k` for which [`has_at_most_k_keys`] puts calls with different maximum lengths in one class.
 const MAX_K_FOR_SHORT_ROW_CLASS: u64 = 4096;
 
-/// A class of calls. The words are those of the file.
+/// A set of similar calls that share one entry of a tuning table. The strings are stored in the table's file
+/// as they are, so they must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CallClass {
     pub(super) key_bits: u64,
     pub(super) rows: RangeInclusive<u64>,
     pub(super) length: RangeInclusive<u64>,
     pub(super) k: RangeInclusive<u64>,
+    /// The output order, as [`order_name`] names it.
     pub(super) order: String,
+    /// How the row lengths are given, as [`length_kind_name`] names it.
     pub(super) length_kind: String,
+    /// The options that affect the launches, as [`option_names`] names them.
     pub(super) options: Vec<String>,
-    /// Which path of the serving kernel takes the rows.
+    /// The path of the serving kernel that supports the calls, as [`path_name`] names it.
     pub(super) path: String,
 }
 
-/// The numbers in which the calls of a class differ.
+/// The dimensions of a call, which may vary within a [`CallClass`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CallSize {
     pub(super) rows: u64,
-    /// The bound of the lengths. Of ragged segments, their mean.
+    /// The maximum row length, or the mean length if the segments are ragged.
     pub(super) length: u64,
     pub(super) k: u64,
 }
 
 impl CallSize {
-    pub(super) fn from_problem(demand: &Problem) -> Self {
+    pub(super) fn from_problem(problem: &Problem) -> Self {
         Self {
-            rows: demand.num_segments,
-            length: demand.mean_length.unwrap_or(demand.max_segment_size),
-            k: if has_at_most_k_keys(demand) { demand.max_k } else { demand.max_items().into() },
+            rows: problem.num_segments,
+            length: problem.mean_length.unwrap_or(problem.max_segment_size),
+            k: if has_at_most_k_keys(problem) { problem.max_k } else { problem.max_items().into() },
         }
     }
 }
 
 impl CallClass {
-    pub(super) fn from_problem(demand: &Problem) -> Self {
-        let size = CallSize::from_problem(demand);
+    pub(super) fn from_problem(problem: &Problem) -> Self {
+        let size = CallSize::from_problem(problem);
         let k = power_of_two_range(size.k);
         Self {
-            key_bits: demand.key_width.bits().into(),
+            key_bits: problem.key_width.bits().into(),
             rows: power_of_two_range(size.rows),
-            length: if has_at_most_k_keys(demand) { 1..=*k.end() } else { power_of_two_range(size.length) },
+            length: if has_at_most_k_keys(problem) { 1..=*k.end() } else { power_of_two_range(size.length) },
             k,
-            order: order_name(demand).into(),
-            length_kind: length_kind_name(demand).into(),
-            options: option_names(demand).map(String::from).collect(),
-            path: path_name(demand).into(),
+            order: order_name(problem).into(),
+            length_kind: length_kind_name(problem).into(),
+            options: option_names(problem).map(String::from).collect(),
+            path: path_name(problem).into(),
         }
     }
 
-    /// It allocates nothing, since calls ask it.
-    pub(super) fn contains(&self, demand: &Problem) -> bool {
-        let size = CallSize::from_problem(demand);
+    /// Returns whether a call belongs to this class. It runs while calls are planned, so it must not
+    /// allocate.
+    pub(super) fn contains(&self, problem: &Problem) -> bool {
+        let size = CallSize::from_problem(problem);
         self.rows.contains(&size.rows)
             && self.length.contains(&size.length)
             && self.k.contains(&size.k)
-            && self.key_bits == u64::from(demand.key_width.bits())
-            && self.order == order_name(demand)
-            && self.length_kind == length_kind_name(demand)
-            && self.path == path_name(demand)
-            && self.options.iter().eq(option_names(demand))
+            && self.key_bits == u64::from(problem.key_width.bits())
+            && self.order == order_name(problem)
+            && self.length_kind == length_kind_name(problem)
+            && self.path == path_name(problem)
+            && self.options.iter().eq(option_names(problem))
     }
 
-    /// The ends of a call's class, except the call's own size: the fewest and the most rows, each with the
-    /// least and the greatest length. The smallest call also has the least `k`, and the largest the greatest.
-    pub(super) fn other_corners(demand: &Problem) -> Vec<CallSize> {
-        let own = CallSize::from_problem(demand);
-        let Self { rows, length, k, .. } = Self::from_problem(demand);
-        let corners = [
+    /// Returns the *corners* of a call's class, without duplicates and without the call's own size.
+    ///
+    /// The four corners combine the minimum or maximum number of rows with the minimum or maximum length. The
+    /// smallest corner also has the minimum `k`, and the largest has the maximum `k`. The other two keep the
+    /// call's `k`.
+    pub(super) fn other_corners(problem: &Problem) -> Vec<CallSize> {
+        let call_size = CallSize::from_problem(problem);
+        let Self { rows, length, k, .. } = Self::from_problem(problem);
+        let extremes = [
             (*rows.start(), *length.start(), *k.start()),
-            (*rows.start(), *length.end(), own.k),
-            (*rows.end(), *length.start(), own.k),
+            (*rows.start(), *length.end(), call_size.k),
+            (*rows.end(), *length.start(), call_size.k),
             (*rows.end(), *length.end(), *k.end()),
         ];
-        let mut ends = Vec::new();
-        for (rows, length, k) in corners {
-            let mut end =
+        let mut corners = Vec::new();
+        for (rows, length, k) in extremes {
+            let mut corner =
                 CallSize { rows, length: length.clamp(1, MAX_SEGMENT_SIZE), k: k.min(MAX_SEGMENT_SIZE) };
-            if has_at_most_k_keys(demand) {
-                end.length = end.length.min(end.k);
-            } else if demand.mean_length.is_none() {
-                end.k = end.k.min(end.length);
+            // Keep the corner on the same side of `length == k` as the rest of its class.
+            if has_at_most_k_keys(problem) {
+                corner.length = corner.length.min(corner.k);
+            } else if problem.mean_length.is_none() {
+                corner.k = corner.k.min(corner.length);
             }
-            if end != own && !ends.contains(&end) {
-                ends.push(end);
+            if corner != call_size && !corners.contains(&corner) {
+                corners.push(corner);
             }
         }
-        ends
+        corners
     }
 }
 
-/// From above the power of two below a number up to the next.
+/// Returns the range `2^(n-1) + 1..=2^n` that contains `number`. For example, 48 gives `33..=64`.
 fn power_of_two_range(number: u64) -> RangeInclusive<u64> {
-    let most = number.checked_next_power_of_two().unwrap_or(u64::MAX);
-    number.min(most / 2 + 1)..=most
+    let max = number.checked_next_power_of_two().unwrap_or(u64::MAX);
+    number.min(max / 2 + 1)..=max
 }
 
-/// Such rows give all their keys. A server has them with every bound from 1 to `k`, while its sequences are
-/// young, and a class for each power of two would more than double those that it needs.
-const fn has_at_most_k_keys(demand: &Problem) -> bool {
-    demand.has_device_lengths
-        && demand.mean_length.is_none()
-        && demand.max_segment_size > 0
-        && demand.max_segment_size <= demand.max_k
-        && demand.max_k <= MAX_K_FOR_SHORT_ROW_CLASS
+/// Returns whether a call's lengths are in device memory and no row can be longer than `k`, so that every key
+/// is selected. Such calls share one class, whatever their maximum length.
+///
+/// While its sequences are still short, an inference server makes these calls with every maximum length from
+/// 1 to `k`. One class per power of two would more than double the number of classes that the server needs.
+const fn has_at_most_k_keys(problem: &Problem) -> bool {
+    problem.has_device_lengths
+        && problem.mean_length.is_none()
+        && problem.max_segment_size > 0
+        && problem.max_segment_size <= problem.max_k
+        && problem.max_k <= MAX_K_FOR_SHORT_ROW_CLASS
 }
 
-const fn order_name(demand: &Problem) -> &'static str {
-    if demand.is_sorted {
+const fn order_name(problem: &Problem) -> &'static str {
+    if problem.is_sorted {
         "sorted"
-    } else if demand.is_sorted_by_index {
+    } else if problem.is_sorted_by_index {
         "by_index"
     } else {
         "unsorted"
     }
 }
 
-const fn length_kind_name(demand: &Problem) -> &'static str {
-    if demand.mean_length.is_some() {
+const fn length_kind_name(problem: &Problem) -> &'static str {
+    if problem.mean_length.is_some() {
         "ragged"
-    } else if has_at_most_k_keys(demand) {
+    } else if has_at_most_k_keys(problem) {
         "at_most_k"
-    } else if demand.has_device_lengths {
+    } else if problem.has_device_lengths {
         "on_device"
     } else {
         "known"
@@ -139,32 +151,33 @@ const fn length_kind_name(demand: &Problem) -> &'static str {
 /// The name of the fast path in stored tables.
 pub(super) const FAST_PATH_NAME: &str = "usual";
 
-/// The fast path takes only floats with one `k` and no mask, among other things.
-const fn path_name(demand: &Problem) -> &'static str {
-    if demand.supports_fast_path { FAST_PATH_NAME } else { "general" }
+/// Returns the stored name of the serving kernel's path that supports a call.
+const fn path_name(problem: &Problem) -> &'static str {
+    if problem.supports_fast_path { FAST_PATH_NAME } else { "general" }
 }
 
-/// What makes a difference to the launches.
-fn option_names(demand: &Problem) -> impl Iterator<Item = &'static str> {
-    let has_others = matches!(demand.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
+/// Returns the stored names of the call's options that affect its launches.
+fn option_names(problem: &Problem) -> impl Iterator<Item = &'static str> {
+    // Options other than the translation of indices need a compaction, unless a kernel applies them.
+    let has_other_options = matches!(problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
     [
-        ("mapped_indices", demand.auxiliary_launches == AuxiliaryLaunches::MapIndices),
-        ("in_kernel", has_others && demand.has_options),
-        ("in_further_launches", has_others && !demand.has_options),
-        ("absent_keys", demand.has_absent_keys),
-        ("by_magnitude", demand.is_by_magnitude),
-        ("strided", demand.load_method == LoadMethod::Strided),
+        ("mapped_indices", problem.auxiliary_launches == AuxiliaryLaunches::MapIndices),
+        ("in_kernel", has_other_options && problem.has_options),
+        ("in_further_launches", has_other_options && !problem.has_options),
+        ("absent_keys", problem.has_absent_keys),
+        ("by_magnitude", problem.is_by_magnitude),
+        ("strided", problem.load_method == LoadMethod::Strided),
     ]
     .into_iter()
-    .filter_map(|(name, has)| has.then_some(name))
+    .filter_map(|(name, is_present)| is_present.then_some(name))
 }
 
 impl fmt::Display for CallClass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key_bits, rows, length, k, order, length_kind: lengths, options, path } = self;
+        let Self { key_bits, rows, length, k, order, length_kind, options, path } = self;
         let [rows, length, k] =
             [rows, length, k].map(|range| format!("{} to {}", range.start(), range.end()));
-        write!(f, "{key_bits}-bit keys, rows {rows}, length {length} ({lengths}), k {k}, {order}")?;
+        write!(f, "{key_bits}-bit keys, rows {rows}, length {length} ({length_kind}), k {k}, {order}")?;
         for option in options {
             write!(f, ", {option}")?;
         }
@@ -184,16 +197,19 @@ mod tests {
     use cluster_topk_abi::key_order::KeyWidth;
     use cluster_topk_abi::plan::{CallFlags, ProblemSize};
 
-    fn indexer_problem(rows: u64, bound: u64, k: u64) -> Problem {
+    fn indexer_problem(rows: u64, max_len: u64, k: u64) -> Problem {
         Problem::new(
             KeyWidth::W32,
-            ProblemSize { num_segments: rows, max_segment_size: bound, max_k: k },
+            ProblemSize { num_segments: rows, max_segment_size: max_len, max_k: k },
             CallFlags::LENGTHS_ON_DEVICE | CallFlags::SUPPORTS_FAST_PATH,
         )
     }
 
-    fn corner_sizes(demand: &Problem) -> Vec<[u64; 3]> {
-        CallClass::other_corners(demand).iter().map(|end| [end.rows, end.length, end.k]).collect()
+    fn corner_sizes(problem: &Problem) -> Vec<[u64; 3]> {
+        CallClass::other_corners(problem)
+            .iter()
+            .map(|corner| [corner.rows, corner.length, corner.k])
+            .collect()
     }
 
     #[test]
@@ -214,13 +230,13 @@ mod tests {
     #[test]
     fn rows_of_at_most_k_keys_are_one_class() {
         let class = CallClass::from_problem(&indexer_problem(8, 2048, 2048));
-        let is_within = |bound| class.contains(&indexer_problem(8, bound, 2048));
-        assert_eq!([1, 100, 2048, 2049].map(is_within), [true, true, true, false]);
-        assert!(!class.contains(&indexer_problem(8, 2000, 1500)), "this call has to select");
+        let is_in_class = |max_len| class.contains(&indexer_problem(8, max_len, 2048));
+        assert_eq!([1, 100, 2048, 2049].map(is_in_class), [true, true, true, false]);
+        assert!(!class.contains(&indexer_problem(8, 2000, 1500)), "these rows can be longer than k");
     }
 
     #[test]
-    fn the_ends_of_a_class() {
+    fn corners_exclude_duplicates_and_the_size_of_the_call() {
         assert_eq!(
             corner_sizes(&indexer_problem(64, 262_144, 2048)),
             [[33, 131_073, 1025], [33, 262_144, 2048], [64, 131_073, 2048]]

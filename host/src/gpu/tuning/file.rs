@@ -1,4 +1,4 @@
-//! A table in a file that several processes share.
+//! Loads and saves a tuning table's file, which several processes and users may share.
 
 use super::Table;
 use super::json::{self, ParseError};
@@ -50,7 +50,7 @@ impl Table {
             Ok(bytes) => bytes,
             Err(source) => return Err(TableError::Io { path, source }),
         };
-        json::parse(&bytes).map_err(|fault| match fault {
+        json::parse(&bytes).map_err(|error| match error {
             ParseError::Damaged(reason) => TableError::Damaged { path, reason },
             ParseError::NewerVersion(found) => {
                 TableError::NewerVersion { path, found, supported: json::VERSION }
@@ -71,9 +71,10 @@ impl Table {
     /// Returns a [`TableError`], which names the lock file or the temporary file if the problem is with one
     /// of those. An existing file that cannot be loaded is never overwritten.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), TableError> {
-        // A link is followed, and not replaced.
+        // Resolve symbolic links, so that the rename replaces a link's target and not the link.
         let path = &fs::canonicalize(&path).unwrap_or_else(|_| path.as_ref().to_owned());
-        // Without the lock, which a reader may have no right to make.
+        // This first check takes no lock, because a process that only needs to read the table may not be
+        // allowed to create the lock file.
         if Self::load_if_present(path)?.is_some_and(|saved| saved.contains_all(self)) {
             return Ok(());
         }
@@ -81,20 +82,21 @@ impl Table {
         let _lock = acquire_lock(&lock_path, path)
             .map_err(|source| auxiliary_file_error(path, &lock_path, &source))?;
 
-        // Another writer may have come first.
-        let mut all = Self::load_if_present(path)?.unwrap_or_default();
+        // Load the file again, because another process may have saved it before we got the lock.
+        let mut merged = Self::load_if_present(path)?.unwrap_or_default();
         for entry in &self.entries {
-            all.insert_entry(entry.clone());
+            merged.insert_entry(entry.clone());
         }
-        let next = path.with_added_extension("next");
-        let before = fs::metadata(path).ok();
-        let written = write_replacement(&next, &json::serialize(&all), before)
-            .map_err(|source| auxiliary_file_error(path, &next, &source));
-        let renamed =
-            || fs::rename(&next, path).map_err(|source| TableError::Io { path: path.clone(), source });
-        written.and_then(|()| renamed()).inspect_err(|_| {
-            // In a folder such as `/tmp` no other user could remove it, not even the table's owner.
-            let _ = fs::remove_file(&next);
+        let temp_path = path.with_added_extension("next");
+        let old_metadata = fs::metadata(path).ok();
+        let written = write_replacement(&temp_path, &json::serialize(&merged), old_metadata)
+            .map_err(|source| auxiliary_file_error(path, &temp_path, &source));
+        let rename =
+            || fs::rename(&temp_path, path).map_err(|source| TableError::Io { path: path.clone(), source });
+        written.and_then(|()| rename()).inspect_err(|_| {
+            // Do not leave the temporary file behind. In a folder with the sticky bit, such as `/tmp`, no
+            // other user could remove it, not even the table's owner.
+            let _ = fs::remove_file(&temp_path);
         })
     }
 
@@ -110,64 +112,68 @@ impl Table {
     }
 }
 
-/// Waits for the lock, which is held until the file is dropped.
-fn acquire_lock(path: &Path, table: &Path) -> io::Result<File> {
-    let file = match File::create_new(path) {
-        Ok(new) => {
-            // The file stays, so whoever may use the table must be able to open it. It locks in any case.
-            let _ = fs::metadata(table).and_then(|table| copy_permissions(&new, &table));
-            new
+/// Opens or creates the lock file, and waits for its lock. Dropping the returned file releases the lock.
+fn acquire_lock(lock_path: &Path, table_path: &Path) -> io::Result<File> {
+    let file = match File::create_new(lock_path) {
+        Ok(new_file) => {
+            // The lock file is never removed, so everyone who may use the table must be able to open it. An
+            // error is ignored, because this process can lock the file anyway.
+            let _ = fs::metadata(table_path).and_then(|metadata| copy_permissions(&new_file, &metadata));
+            new_file
         }
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => open_lock(path)?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => open_lock(lock_path)?,
         Err(error) => return Err(error),
     };
     file.lock()?;
     Ok(file)
 }
 
+/// Opens an existing lock file: for writing if that is permitted, and otherwise for reading.
 fn open_lock(path: &Path) -> io::Result<File> {
     match File::options().write(true).open(path) {
-        // It may be another user's. A local file system locks a file that is open for reading, too.
-        Err(refusal) if refusal.kind() == ErrorKind::PermissionDenied => File::open(path).or(Err(refusal)),
+        // The file may belong to another user. On a local file system, read access is enough to lock it.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => File::open(path).or(Err(error)),
         opened => opened,
     }
 }
 
-/// Makes a file with the permissions of the one that it is to replace.
-fn write_replacement(path: &Path, text: &str, replaced: Option<Metadata>) -> io::Result<()> {
-    // A writer that was killed may have left one, which only its user could write.
+/// Writes `text` to a new file at `path`, with the permissions of the file that it will replace, if any.
+fn write_replacement(path: &Path, text: &str, old_metadata: Option<Metadata>) -> io::Result<()> {
+    // A process that was killed may have left this file behind. If that process belonged to another user,
+    // we may not be able to write to the file, so we remove it.
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let mut file = File::create_new(path)?;
-    if let Some(replaced) = replaced {
-        copy_permissions(&file, &replaced)?;
+    if let Some(old_metadata) = old_metadata {
+        copy_permissions(&file, &old_metadata)?;
     }
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
 
-/// Gives a file the permissions of a table.
-fn copy_permissions(file: &File, table: &Metadata) -> io::Result<()> {
+/// Gives `file` the permissions of the table's file, and on Unix also its group and owner if possible.
+fn copy_permissions(file: &File, table_metadata: &Metadata) -> io::Result<()> {
     #[cfg(unix)]
-    copy_ownership(file, table);
-    file.set_permissions(table.permissions())
+    copy_ownership(file, table_metadata);
+    file.set_permissions(table_metadata.permissions())
 }
 
-/// Permissions mean the same only for the same owners. The system lets members keep the group, and only root
-/// the user, so a refusal is no error.
+/// Tries to give `file` the group and owner of the table's file, so that the copied permissions apply to the
+/// same users. Errors are ignored, because only a member of the group may set the group, and only root may
+/// set the owner.
 #[cfg(unix)]
-fn copy_ownership(file: &File, replaced: &Metadata) {
+fn copy_ownership(file: &File, table_metadata: &Metadata) {
     use std::os::unix::fs::{MetadataExt, fchown};
-    let _ = fchown(file, None, Some(replaced.gid()));
-    let _ = fchown(file, Some(replaced.uid()), None);
+    let _ = fchown(file, None, Some(table_metadata.gid()));
+    let _ = fchown(file, Some(table_metadata.uid()), None);
 }
 
-/// The error for a file beside the table.
-fn auxiliary_file_error(table: &Path, beside: &Path, source: &io::Error) -> TableError {
-    let source = io::Error::new(source.kind(), format!("{}: {source}", beside.display()));
-    TableError::Io { path: table.to_owned(), source }
+/// Returns the error for a failure on the table's lock file or temporary file. The message names that file.
+fn auxiliary_file_error(table_path: &Path, auxiliary_path: &Path, source: &io::Error) -> TableError {
+    let source = io::Error::new(source.kind(), format!("{}: {source}", auxiliary_path.display()));
+    TableError::Io { path: table_path.to_owned(), source }
 }
 
 #[cfg(test)]
@@ -183,11 +189,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_table_is_named_and_kept() {
+    fn invalid_file_is_reported_and_left_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("table.json");
         assert_matches!(Table::load(&file), Err(TableError::Io { .. }));
-        for (damaged, why) in [
+        for (contents, message) in [
             (VERSION_1_FILE[..100].into(), "is damaged: it is not JSON"),
             ("[]".into(), "is damaged: `version`"),
             (VERSION_1_FILE.replace("[513,1024]", "[1024,513]"), "is damaged: in entry 2, `rows`"),
@@ -195,30 +201,31 @@ mod tests {
             (VERSION_2_FILE.replace("null", "0"), "is damaged: in entry 2, `variant`"),
             (VERSION_1_FILE.replace("\"version\": 1", "\"version\": 3"), "has version 3"),
         ] {
-            fs::write(&file, &damaged).unwrap();
+            fs::write(&file, &contents).unwrap();
             for error in [Table::load(&file).unwrap_err(), Table::new().save(&file).unwrap_err()] {
-                assert!(error.to_string().contains(&format!("table.json {why}")), "{error}");
+                assert!(error.to_string().contains(&format!("table.json {message}")), "{error}");
             }
-            assert_eq!(fs::read_to_string(&file).unwrap(), damaged);
+            assert_eq!(fs::read_to_string(&file).unwrap(), contents);
         }
     }
 
     #[test]
     #[cfg(unix)]
-    fn a_save_whose_rename_fails_leaves_only_the_lock() {
+    fn failed_rename_leaves_only_the_lock_file() {
         let folder = tempfile::tempdir().unwrap();
-        // No file can get a name that ends in a slash, not even by root.
+        // Renaming a file to a path that ends in a slash always fails, even for root.
         let error = parse_table(VERSION_2_FILE).save(folder.path().join("table.json/")).unwrap_err();
         assert_matches!(&error, TableError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory);
-        let left = Vec::from_iter(fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()));
-        assert_eq!(left, ["table.json.lock"]);
+        let remaining_files =
+            Vec::from_iter(fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()));
+        assert_eq!(remaining_files, ["table.json.lock"]);
     }
 
     #[test]
     #[cfg(unix)]
-    fn the_lock_is_open_to_all_who_may_use_the_table() {
+    fn lock_file_has_the_permissions_of_the_table() {
         use std::os::unix::fs::PermissionsExt;
-        // No mask gives a new file both modes.
+        // With two modes, the test cannot pass only because the umask happens to give the expected one.
         for mode in [0o666, 0o640] {
             let folder = tempfile::tempdir().unwrap();
             let file = folder.path().join("table.json");
@@ -242,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_version_1_is_rewritten_only_for_a_new_entry_and_loses_none() {
+    fn version_1_file_is_rewritten_only_to_add_entries() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("table.json");
         fs::write(&file, VERSION_1_FILE).unwrap();
         parse_table(VERSION_1_FILE).save(&file).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), VERSION_1_FILE);
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "there is no lock file");
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1, "no lock file should have been created");
 
         parse_table(VERSION_2_FILE).save(&file).unwrap();
         assert_eq!(

@@ -1,9 +1,12 @@
-//! A table as JSON. `tests/fixtures` has a file of each version, which every later library must open.
+//! The JSON format of a tuning table.
 //!
-//! | version | what is new in an entry |
+//! Every later release must be able to read every version of the format. `host/tests/fixtures` has a file of
+//! each version.
+//!
+//! | version | changes to an entry |
 //! | --- | --- |
-//! | 1 | |
-//! | 2 | `path` and `untried`; `variant`, which may be null, in place of `candidate`; the lengths `at_most_k` |
+//! | 1 | the original format |
+//! | 2 | adds `path` and `untried`; replaces `candidate` by `variant`, which may be null; `lengths` may be `at_most_k` |
 
 use super::table::TableEntry;
 use super::{CallClass, EntryScope, Table};
@@ -12,33 +15,35 @@ use miniserde::Deserialize;
 use miniserde::json::{self, Value};
 use std::collections::BTreeMap;
 
+/// The version of the format that this library writes, and the newest that it can read.
 pub(super) const VERSION: u64 = 2;
 
-/// Why a text is not read.
+/// The reason why a file's contents cannot be parsed as a table.
 #[derive(Debug)]
 pub(super) enum ParseError {
+    /// The contents are invalid, for the given reason.
     Damaged(String),
+    /// The file has the given version, which is newer than [`VERSION`].
     NewerVersion(u64),
 }
 
-/// A line for each entry, so that two tables can be compared.
+/// Returns the JSON text of a table. Each entry has its own line, so that two files are easy to diff.
 pub(super) fn serialize(table: &Table) -> String {
     let lines = Vec::from_iter(table.entries.iter().map(|entry| format!("\n  {}", serialize_entry(entry))));
     format!("{{\"version\": {VERSION}, \"entries\": [{}\n]}}\n", lines.join(","))
 }
 
 fn serialize_entry(entry: &TableEntry) -> String {
-    let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } =
-        &entry.scope;
-    let ends = |range: &RangeInclusive<u64>| [*range.start(), *range.end()];
+    let EntryScope { device_name, sm_count, modules_hash, class } = &entry.scope;
+    let min_and_max = |range: &RangeInclusive<u64>| [*range.start(), *range.end()];
     let fields: [(_, &dyn miniserde::Serialize); 13] = [
-        ("gpu", gpu),
-        ("multiprocessors", multiprocessors),
-        ("modules", modules),
+        ("gpu", device_name),
+        ("multiprocessors", sm_count),
+        ("modules", modules_hash),
         ("key_bits", &class.key_bits),
-        ("rows", &ends(&class.rows)),
-        ("length", &ends(&class.length)),
-        ("k", &ends(&class.k)),
+        ("rows", &min_and_max(&class.rows)),
+        ("length", &min_and_max(&class.length)),
+        ("k", &min_and_max(&class.k)),
         ("order", &class.order),
         ("lengths", &class.length_kind),
         ("options", &class.options),
@@ -49,8 +54,9 @@ fn serialize_entry(entry: &TableEntry) -> String {
     json::to_string(&BTreeMap::from(fields))
 }
 
+/// Parses the contents of a table's file, in any supported version of the format.
 pub(super) fn parse(bytes: &[u8]) -> Result<Table, ParseError> {
-    // As `touch` and `mktemp` leave it.
+    // An empty file, such as `touch` or `mktemp` creates, is an empty table.
     if bytes.trim_ascii().is_empty() {
         return Ok(Table::new());
     }
@@ -64,11 +70,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Table, ParseError> {
         newer => return Err(ParseError::NewerVersion(newer)),
     };
     let mut entries = Vec::new();
-    for (value, nth) in
+    for (value, entry_number) in
         read_field::<Vec<Value>>(&file, "entries").map_err(ParseError::Damaged)?.iter().zip(1..)
     {
         entries.push(
-            read_entry(value).map_err(|reason| ParseError::Damaged(format!("in entry {nth}, {reason}")))?,
+            read_entry(value)
+                .map_err(|reason| ParseError::Damaged(format!("in entry {entry_number}, {reason}")))?,
         );
     }
     Ok(Table { entries })
@@ -79,24 +86,26 @@ fn parse_entry(value: &Value) -> Result<TableEntry, String> {
     Ok(TableEntry { scope, variant: read_field(value, "variant")?, untried: read_field(value, "untried")? })
 }
 
-/// Its class had both paths, and it does not say which was timed. It is given the one that the command of
-/// that version timed: the fast path for an indexer, and the general one for any other call.
+/// Parses an entry of version 1.
+///
+/// A class of that version covered both paths of the serving kernel, and the entry does not record which path
+/// was timed. We assume the path that the `tune` command of that version timed: the fast path for the calls
+/// of a sparse-attention indexer, and the general path for all other calls.
 fn parse_entry_v1(value: &Value) -> Result<TableEntry, String> {
     let mut scope = parse_scope(value, "general".into())?;
     let class = &mut scope.class;
-    let has_options_of_indexer =
+    let has_only_indexer_options =
         class.options.iter().all(|option| option == "mapped_indices" || option == "in_kernel");
-    if class.length_kind == "on_device" && class.order == "unsorted" && has_options_of_indexer {
+    if class.length_kind == "on_device" && class.order == "unsorted" && has_only_indexer_options {
         class.path = super::class::FAST_PATH_NAME.into();
     }
     Ok(TableEntry { scope, variant: Some(read_field(value, "candidate")?), untried: Vec::new() })
 }
 
+/// Parses the scope of an entry. The caller supplies the class's `path`, which version 1 does not store.
 fn parse_scope(value: &Value, path: String) -> Result<EntryScope, String> {
-    let range = |name| {
-        read_valid_field::<[u64; 2]>(value, name, |[least, most]| least <= most)
-            .map(|[least, most]| least..=most)
-    };
+    let range =
+        |name| read_valid_field::<[u64; 2]>(value, name, |[min, max]| min <= max).map(|[min, max]| min..=max);
     let class = CallClass {
         key_bits: read_field(value, "key_bits")?,
         rows: range("rows")?,
@@ -119,15 +128,17 @@ fn read_field<T: Deserialize>(object: &Value, name: &str) -> Result<T, String> {
     read_valid_field(object, name, |_| true)
 }
 
-/// Fields are read one by one, since miniserde's error does not say which is wrong.
+/// Reads the field `name` of a JSON object, and checks it with `is_valid`. The error names the field.
+///
+/// Fields are deserialised one at a time, because miniserde's own error does not say which field is wrong.
 fn read_valid_field<T: Deserialize>(
     object: &Value,
     name: &str,
     is_valid: fn(&T) -> bool,
 ) -> Result<T, String> {
     let value = if let Value::Object(fields) = object { fields.get(name) } else { None };
-    let read = value.and_then(|value| json::from_str(&json::to_string(value)).ok());
-    read.filter(is_valid).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
+    let parsed = value.and_then(|value| json::from_str(&json::to_string(value)).ok());
+    parsed.filter(is_valid).ok_or_else(|| format!("`{name}` is missing or has a wrong value"))
 }
 
 #[cfg(test)]
@@ -135,17 +146,16 @@ mod tests {
     use super::*;
 
     fn describe_entries(table: &Table) -> Vec<String> {
-        let words = |TableEntry { scope, variant, untried }: &TableEntry| {
-            let EntryScope { device_name: gpu, sm_count: multiprocessors, modules_hash: modules, class } =
-                scope;
+        let describe = |TableEntry { scope, variant, untried }: &TableEntry| {
+            let EntryScope { device_name, sm_count, modules_hash, class } = scope;
             let variant = variant.as_deref().unwrap_or("the planner");
-            format!("{gpu} {multiprocessors} {modules}: {class}: {variant}, untried {untried:?}")
+            format!("{device_name} {sm_count} {modules_hash}: {class}: {variant}, untried {untried:?}")
         };
-        table.entries.iter().map(words).collect()
+        table.entries.iter().map(describe).collect()
     }
 
     #[test]
-    fn a_file_of_version_1_opens() {
+    fn version_1_fixture_is_parsed() {
         let table = parse(include_bytes!("../../../tests/fixtures/tuning-1.json")).unwrap();
         assert_eq!(
             describe_entries(&table),
@@ -160,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_version_2_opens() {
+    fn version_2_fixture_round_trips() {
         let file = include_str!("../../../tests/fixtures/tuning-2.json");
         let table = parse(file.as_bytes()).unwrap();
         assert_eq!(

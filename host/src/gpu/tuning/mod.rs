@@ -9,7 +9,7 @@
 //! use cluster_topk::{Gpu, prelude::*, tuning::Table};
 //!
 //! let gpu = Gpu::new(0)?;
-//! let scores = gpu.stream().clone_htod(&vec![0.5f32; 64 * 131_072])?; // better: real ones
+//! let scores = gpu.stream().clone_htod(&vec![0.5f32; 64 * 131_072])?; // ideally, real scores
 //! let mut best = gpu.stream().alloc_zeros::<u32>(64 * 2048)?;
 //!
 //! let report = max_indices(Segments::rows(&scores, 64, 131_072), 2048, &mut best).tune(&Env::gpu(gpu.clone()))?;
@@ -18,7 +18,7 @@
 //! table.insert(&report);
 //! table.save("topk.json")?;
 //!
-//! // Here, or in a later process:
+//! // Use the table, in this process or in a later one.
 //! let env = Env::gpu(gpu.with_tuning(&Table::load("topk.json")?));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -46,9 +46,9 @@
 //! [limit on cooperative kernels](crate::Gpu::with_max_cooperative_multiprocessors). In these cases the
 //! planner chooses the launch, and [`Plan::reason`](crate::Plan::reason) says why.
 
-// `request.rs` has the entry points. They have `measure` check and time the variants, which gives a `report`.
-// A `table` keeps the winner of each `class`, `file` and `json` store it, and `resolved` answers an engine's
-// calls from it.
+// The entry points are in `request.rs`. They call `measure`, which verifies and times the variants and
+// returns a `Report`. A `Table` keeps the winner for each `CallClass`, and the modules `file` and `json`
+// store it. `resolved` looks up an engine's calls in the table.
 mod class;
 mod file;
 mod json;

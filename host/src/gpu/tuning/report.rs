@@ -1,21 +1,26 @@
-//! What the tuner has found.
+//! The results of tuning a request, and the rules that choose the winner.
 
 use super::EntryScope;
 use core::fmt;
 
-/// The share of the planner's time that a winner may take at most.
+/// To win, a launch must take less than this fraction of the time of the planner's choice.
 const MAX_WINNING_TIME_RATIO: f64 = 0.97;
-/// Up to this multiple of the planner's time a launch counts as no slower.
+/// A launch counts as slower than the planner's choice only if the ratio of their times exceeds this value.
 const NOISE_TOLERANCE: f64 = 1.01;
 
 /// The result of tuning a request, with one trial for each candidate launch. It prints as a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
-    /// None if the winner is not one for the whole class.
+    /// The GPU, kernel build and class of calls that the winner applies to. It is `None` if the report must
+    /// not be stored in a table, because the backend was forced or nothing was timed.
     pub(super) scope: Option<EntryScope>,
+    /// The first trial is that of the planner's choice.
     pub(super) trials: Vec<Trial>,
-    /// The names of the variants that the time limit has kept out, and that have lost on no input.
+    /// The names of the variants that were not tried because the time ran out. In a combined report, this
+    /// excludes variants that have already lost on another input.
     pub(super) untried: Vec<String>,
+    /// Whether a variant cannot win because it could not be timed at a
+    /// [corner](super::CallClass::other_corners) of the class.
     pub(super) has_untimed_corner: bool,
 }
 
@@ -61,10 +66,12 @@ impl Trial {
         if let Outcome::Timed(rounds) = self.outcome { Some(rounds) } else { None }
     }
 
-    /// Whether it was faster by the margin in both rounds.
-    fn beats(&self, planned: [f64; 2]) -> bool {
+    /// Returns whether this launch beat the times of the planner's choice by the required margin in both
+    /// rounds.
+    fn beats(&self, planned_times: [f64; 2]) -> bool {
         self.round_times().is_some_and(|[first, second]| {
-            first < MAX_WINNING_TIME_RATIO * planned[0] && second < MAX_WINNING_TIME_RATIO * planned[1]
+            first < MAX_WINNING_TIME_RATIO * planned_times[0]
+                && second < MAX_WINNING_TIME_RATIO * planned_times[1]
         })
     }
 }
@@ -92,24 +99,25 @@ impl Report {
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
-        let Some(to_beat) = planned.round_times() else { return fastest_trial(self.contenders()) };
-        fastest_trial(self.contenders().filter(|trial| trial.beats(to_beat))).or(Some(planned))
+        let Some(planned_times) = planned.round_times() else { return fastest_trial(self.contenders()) };
+        fastest_trial(self.contenders().filter(|trial| trial.beats(planned_times))).or(Some(planned))
     }
 
-    /// The launches that have a time, and have been slower than the planner's choice nowhere. On further
-    /// inputs only they can win.
+    /// Returns the *contenders*: the launches that were timed, were not measurably slower than the planner's
+    /// choice, and have no objection. If the request is tuned on further inputs, only these can still win.
     #[doc(hidden)]
     pub fn contenders(&self) -> impl Iterator<Item = &Trial> {
         self.trials.iter().filter(|trial| self.is_contender(trial))
     }
 
-    /// Whether a launch cannot win because it could not be timed at an end of the class.
+    /// Returns whether a launch cannot win because it could not be timed at one end of the class's ranges.
     #[doc(hidden)]
     #[must_use]
     pub const fn has_untimed_corner(&self) -> bool {
         self.has_untimed_corner
     }
 
+    /// Returns whether `trial` is one of the [`contenders`](Self::contenders).
     pub(super) fn is_contender(&self, trial: &Trial) -> bool {
         trial.round_times().is_some() && self.objection_to(trial).is_none()
     }
@@ -133,15 +141,17 @@ impl Report {
         if self.scope != other.scope || self.planned()?.name != other.planned()?.name {
             return None;
         }
-        let only_there = other.trials.iter().filter(|trial| self.find_trial(&trial.name).is_none());
+        let only_in_other = other.trials.iter().filter(|trial| self.find_trial(&trial.name).is_none());
         let mut trials = Vec::new();
-        for trial in self.trials.iter().chain(only_there) {
-            let [here, there] = [self, other].map(|report| report.find_trial(&trial.name));
-            let [of_here, of_there] =
-                [here, there].map(|one| one.map_or(&Outcome::NotReached, |one| &one.outcome));
-            let objection =
-                here.and_then(|here| self.objection_to(here)).or_else(|| other.objection_to(there?));
-            trials.push(Trial { outcome: of_here.combine(of_there), objection, ..trial.clone() });
+        for trial in self.trials.iter().chain(only_in_other) {
+            let self_trial = self.find_trial(&trial.name);
+            let other_trial = other.find_trial(&trial.name);
+            let [self_outcome, other_outcome] = [self_trial, other_trial]
+                .map(|trial| trial.map_or(&Outcome::NotReached, |trial| &trial.outcome));
+            let objection = self_trial
+                .and_then(|trial| self.objection_to(trial))
+                .or_else(|| other.objection_to(other_trial?));
+            trials.push(Trial { outcome: self_outcome.combine(other_outcome), objection, ..trial.clone() });
         }
         let is_untried = |trial: &&Trial| {
             let ran_out_of_time = self.untried.contains(&trial.name) || other.untried.contains(&trial.name);
@@ -156,7 +166,8 @@ impl Report {
         self.trials.iter().find(|trial| trial.name == name)
     }
 
-    /// What speaks against one of its trials, whatever another input shows.
+    /// Returns the reason why a trial of this report cannot win, however fast it is on other inputs. This is
+    /// either the trial's own objection, or that it was slower than the planner's choice.
     fn objection_to(&self, trial: &Trial) -> Option<String> {
         if trial.objection.is_none() && self.is_slower_than_planned(trial) {
             return Some("slower on one input".into());
@@ -166,11 +177,12 @@ impl Report {
 }
 
 impl Outcome {
-    /// That of two inputs together.
+    /// Combines the outcomes of one launch on two inputs. Two times give their geometric mean. Otherwise the
+    /// worse outcome is kept: from worst to best, the order is `Wrong`, `Failed`, `NotReached` and `Timed`.
     fn combine(&self, other: &Self) -> Self {
         match (self, other) {
-            (Self::Timed(these), Self::Timed(those)) => {
-                Self::Timed([0, 1].map(|round| (these[round] * those[round]).sqrt()))
+            (Self::Timed(self_times), Self::Timed(other_times)) => {
+                Self::Timed([0, 1].map(|round| (self_times[round] * other_times[round]).sqrt()))
             }
             (Self::Timed(_), _) | (_, Self::Wrong) | (Self::NotReached, Self::Failed(_)) => other.clone(),
             _ => self.clone(),
@@ -178,14 +190,14 @@ impl Outcome {
     }
 }
 
-/// Whether a time exceeds that of the planner's choice by more than the noise.
-pub(super) fn is_measurably_slower(time: f64, planned: f64) -> bool {
-    time > planned * NOISE_TOLERANCE
+/// Returns whether `time` exceeds the time of the planner's choice by more than the measurement noise.
+pub(super) fn is_measurably_slower(time: f64, planned_time: f64) -> bool {
+    time > planned_time * NOISE_TOLERANCE
 }
 
 fn fastest_trial<'t>(trials: impl Iterator<Item = &'t Trial>) -> Option<&'t Trial> {
     let timed = trials.filter_map(|trial| Some((trial, trial.microseconds()?)));
-    timed.min_by(|(_, one), (_, other)| one.total_cmp(other)).map(|(trial, _)| trial)
+    timed.min_by(|(_, a), (_, b)| a.total_cmp(b)).map(|(trial, _)| trial)
 }
 
 impl fmt::Display for Report {
@@ -193,8 +205,8 @@ impl fmt::Display for Report {
         if self.trials.is_empty() {
             return f.write_str("the request has no items, so nothing was timed");
         }
-        if let Some(EntryScope { device_name: gpu, class, .. }) = &self.scope {
-            writeln!(f, "{gpu}: {class}")?;
+        if let Some(EntryScope { device_name, class, .. }) = &self.scope {
+            writeln!(f, "{device_name}: {class}")?;
         }
         write!(f, "{:<42} {:>11} {:>11}", "launch", "estimate/µs", "time/µs")?;
         let winner = self.winner();
@@ -224,7 +236,8 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    /// The first is the planner's choice. A time of NaN stands for a wrong result.
+    /// Builds a report from names and times, starting with the planner's choice. A time of NaN stands for a
+    /// wrong result.
     fn report(times: &[(&str, f64)]) -> Report {
         let trial = |&(name, time): &(&str, f64)| Trial {
             name: name.into(),
@@ -241,20 +254,20 @@ mod tests {
     }
 
     #[test]
-    fn a_winner_loses_on_no_input() {
-        let full = report(&[("planned", 10.0), ("uneven", 1.0), ("even", 8.0)]);
-        let mixed = report(&[("planned", 10.0), ("uneven", 11.0), ("even", 10.0)]);
-        for both in [full.and(&mixed), mixed.and(&full)] {
-            assert_eq!(both.unwrap().winner().unwrap().name, "even");
+    fn launch_that_is_slower_on_one_input_cannot_win() {
+        let full_rows = report(&[("planned", 10.0), ("uneven", 1.0), ("even", 8.0)]);
+        let mixed_rows = report(&[("planned", 10.0), ("uneven", 11.0), ("even", 10.0)]);
+        for combined in [full_rows.and(&mixed_rows), mixed_rows.and(&full_rows)] {
+            assert_eq!(combined.unwrap().winner().unwrap().name, "even");
         }
     }
 
     #[test]
-    fn a_right_launch_replaces_a_wrong_choice_of_the_planner() {
-        let some_right = report(&[("planned", f64::NAN), ("slow", 20.0), ("fast", 15.0)]);
-        assert_eq!(some_right.winner().unwrap().name, "fast");
-        let none_right = report(&[("planned", f64::NAN)]);
-        assert_eq!(none_right.winner(), None);
-        assert!(none_right.to_string().ends_with("WRONG RESULT, dropped  planned"));
+    fn fastest_correct_launch_wins_if_the_planned_one_is_wrong() {
+        let some_correct = report(&[("planned", f64::NAN), ("slow", 20.0), ("fast", 15.0)]);
+        assert_eq!(some_correct.winner().unwrap().name, "fast");
+        let none_correct = report(&[("planned", f64::NAN)]);
+        assert_eq!(none_correct.winner(), None);
+        assert!(none_correct.to_string().ends_with("WRONG RESULT, dropped  planned"));
     }
 }

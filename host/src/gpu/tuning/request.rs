@@ -1,4 +1,6 @@
-//! Requests that are tuned. This is the crate's module `tune`.
+//! The tuner's entry points, which are methods of [`Request`].
+//!
+//! This file is compiled as the module `crate::tune`, because `gpu` may not depend on `crate::request`.
 
 use crate::args::Argument;
 use crate::env::{BackendChoice, Env, Strictness, TargetArchitectures};
@@ -66,18 +68,18 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         D: Strictness,
         B: BackendChoice,
     {
-        let left_to_try = self.tuning_status(env)?.left_to_try;
-        self.tune_among(env, limit, left_to_try.as_deref())
+        let variants_to_try = self.tuning_status(env)?.left_to_try;
+        self.tune_among(env, limit, variants_to_try.as_deref())
     }
 
-    /// [`tune_within`](Self::tune_within), whatever the engine's table has. If there are `rivals`, only the
-    /// launches of these names compete with the planner's choice.
+    /// Tunes the request like [`tune_within`](Self::tune_within), but ignores the engine's table. If
+    /// `variant_names` is given, only those variants compete with the planner's choice.
     #[doc(hidden)]
     pub fn tune_among<R, A, D, B>(
         self,
         env: &Env<Gpu, R, A, D, B>,
         limit: Duration,
-        rivals: Option<&[String]>,
+        variant_names: Option<&[String]>,
     ) -> Result<Report, Error>
     where
         R: Requirements,
@@ -85,7 +87,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         D: Strictness,
         B: BackendChoice,
     {
-        env.engine().tune(self.call, &Self::spec(env), limit, rivals)
+        env.engine().tune(self.call, &Self::spec(env), limit, variant_names)
     }
 
     /// Returns whether the engine's [table](crate::tuning) has a complete entry for the class of this
@@ -107,7 +109,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         Ok(self.tuning_status(env)?.is_finished)
     }
 
-    /// Where this request stands with the engine's table.
+    /// Returns how the engine's tuning table applies to this request.
     #[doc(hidden)]
     pub fn tuning_status<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<TuningStatus, Error>
     where
@@ -119,7 +121,8 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().tuning_status(&self.call, &Self::spec(env))
     }
 
-    /// What the tuner would try, for [`Gpu::with_variant`].
+    /// Returns the variants that the tuner would try, starting with the planner's choice. Each can be passed
+    /// to [`Gpu::with_variant`].
     #[doc(hidden)]
     pub fn variants<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
     where
@@ -131,7 +134,8 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         env.engine().tunable_variants(&self.call, &Self::spec(env))
     }
 
-    /// The same with those that the tuner skips, for the planner's fit.
+    /// Returns all variants that support this request, including those that the tuner skips. The benchmarks
+    /// time them to fit the planner's cost model.
     #[doc(hidden)]
     pub fn all_variants<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
     where

@@ -1,4 +1,5 @@
-//! A table as the engines of one GPU see it.
+//! Looks up calls in a tuning table. The table is first *resolved* for one GPU: its variant names are parsed,
+//! and the entries from other GPUs or kernel builds are marked as ignored.
 
 use super::table::TableEntry;
 use super::{CallClass, Table};
@@ -11,92 +12,102 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const OTHER_GPU: TableAdvice = TableAdvice::Ignored("it was measured on another GPU");
 const OTHER_BUILD: TableAdvice = TableAdvice::Ignored("it was measured with another build of the kernels");
 
-/// What an entry means for a call of its class.
+/// What a table's entry says about how to launch a call of its class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) enum TableAdvice {
+    /// Use this variant, which won when the class was tuned.
     UseVariant(Variant),
-    /// No variant has beaten the planner.
+    /// Let the planner choose, because no variant beat the planner's choice.
     UsePlanner,
-    /// The entry does not count, for this reason.
+    /// The entry does not apply, for the given reason.
     Ignored(&'static str),
 }
 
+/// A tuning table whose entries have been checked against one GPU model and this build of the kernels.
 #[derive(Debug)]
 pub(in crate::gpu) struct ResolvedTable {
-    /// No other has the same, so a choice that is kept can name its table.
+    /// A number that is unique within the process. A cached launch decision identifies its table by it.
     pub(in crate::gpu) id: u64,
     entries: Vec<ResolvedEntry>,
 }
 
-/// An entry whose GPU, build and variant have been looked up.
+/// An entry of a [`ResolvedTable`].
 #[derive(Debug)]
 struct ResolvedEntry {
     class: CallClass,
+    /// The number of SMs that the engine planned with when the entry was measured.
     sm_count: u64,
+    /// The advice before the engine's limits are considered. [`advice_for`](Self::advice_for) applies those.
     advice: TableAdvice,
+    /// The names of the variants that were not tried because the time ran out.
     untried: Vec<String>,
 }
 
-/// Where a call stands with the table of its engine. For the Python package; it changes without notice.
+/// How the engine's tuning table applies to a call. This type is for the Python package, and may change
+/// without notice.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct TuningStatus {
-    /// The call's class, in words.
+    /// A description of the call's class.
     pub class: String,
-    /// The options of that class, in the words of the file.
+    /// The names of the class's options, as a table's file stores them.
     pub options: Vec<String>,
-    /// Its path, likewise.
+    /// The name of the class's path through the serving kernel, as a table's file stores it.
     pub path: String,
-    /// What the table does to the call, or why it does nothing.
+    /// A sentence that says what the table chooses for the call, or why the table does not apply.
     pub verdict: String,
-    /// Whether the verdict is that an entry is followed.
+    /// Whether the call follows an entry of the table. That entry may leave the choice to the planner.
     pub is_followed: bool,
-    /// Whether the class has an entry from this GPU and build, for which all variants were tried.
+    /// Whether the class has an entry from this GPU and kernel build, for which all variants were tried.
     pub is_finished: bool,
-    /// If the tuner ran out of time: the winner so far, and the variants that it has not tried.
+    /// The variants with which tuning should resume, if it ran out of time for this class. These are the
+    /// winner so far, if any, and then the untried variants.
     pub left_to_try: Option<Vec<String>>,
 }
 
 impl ResolvedTable {
-    /// The table as a GPU of this name sees it. None if it is empty.
-    pub(in crate::gpu) fn for_device(table: &Table, gpu: &str) -> Option<Arc<Self>> {
+    /// Resolves `table` for the GPU model `device_name`. Returns `None` if the table is empty.
+    pub(in crate::gpu) fn for_device(table: &Table, device_name: &str) -> Option<Arc<Self>> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let entries = Vec::from_iter(table.entries.iter().map(|entry| ResolvedEntry::for_device(entry, gpu)));
+        let entries =
+            Vec::from_iter(table.entries.iter().map(|entry| ResolvedEntry::for_device(entry, device_name)));
         if entries.is_empty() {
             return None;
         }
         Some(Arc::new(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), entries }))
     }
 
-    /// None if the call's class has no entry, or the caller forces a launch.
+    /// Returns the table's advice for a call. Returns `None` if the call's class has no entry, or if the
+    /// caller forces a backend or a kernel family.
     pub(in crate::gpu) fn advice(
         &self,
-        demand: &Problem,
+        problem: &Problem,
         planner: &Planner,
         backend: BackendOverride,
     ) -> Option<TableAdvice> {
-        self.find_entry(demand, planner, backend).map(|entry| entry.advice_for(planner))
+        self.find_entry(problem, planner, backend).map(|entry| entry.advice_for(planner))
     }
 
-    /// The first entry of the call's class that counts, or else the first that does not.
+    /// Returns the first entry of the call's class that applies to this engine. If none applies, returns the
+    /// class's first entry anyway, so that the plan can say why it is ignored.
     fn find_entry(
         &self,
-        demand: &Problem,
+        problem: &Problem,
         planner: &Planner,
         backend: BackendOverride,
     ) -> Option<&ResolvedEntry> {
         if backend != BackendOverride::Automatic || planner.forced_family.is_some() {
             return None;
         }
-        let of_class = self.entries.iter().filter(|entry| entry.class.contains(demand));
-        of_class.min_by_key(|entry| !entry.applies_to(planner))
+        let class_entries = self.entries.iter().filter(|entry| entry.class.contains(problem));
+        class_entries.min_by_key(|entry| !entry.applies_to(planner))
     }
 }
 
 impl ResolvedEntry {
-    fn for_device(entry: &TableEntry, gpu: &str) -> Self {
+    fn for_device(entry: &TableEntry, device_name: &str) -> Self {
         let advice = match &entry.variant {
-            _ if entry.scope.device_name != gpu => OTHER_GPU,
+            _ if entry.scope.device_name != device_name => OTHER_GPU,
             _ if entry.scope.modules_hash != MODULES_HASH => OTHER_BUILD,
             None => TableAdvice::UsePlanner,
             Some(name) => Variant::from_name(name).map_or(OTHER_BUILD, TableAdvice::UseVariant),
@@ -109,10 +120,11 @@ impl ResolvedEntry {
         }
     }
 
+    /// Returns the entry's advice for an engine with the limits of `planner`.
     fn advice_for(&self, planner: &Planner) -> TableAdvice {
         match self.advice {
             _ if self.sm_count != u64::from(planner.limits.sm_count) => OTHER_GPU,
-            // Its time says nothing about a launch with fewer blocks.
+            // The grid kernel was timed with some number of blocks, and the limit may now allow fewer.
             TableAdvice::UseVariant(Variant { family: Family::SampledCooperative, .. })
                 if planner.limits.max_grid_kernel_blocks.is_some() =>
             {
@@ -126,12 +138,13 @@ impl ResolvedEntry {
         !matches!(self.advice_for(planner), TableAdvice::Ignored(_))
     }
 
+    /// Returns the names of the variants with which tuning should resume: the winner, then the untried ones.
     fn variants_to_try(&self) -> Vec<String> {
         let mut names = Vec::new();
         if let TableAdvice::UseVariant(winner) = self.advice {
             names.push(winner.to_string());
         }
-        // A run that started over may not have reached the earlier winner.
+        // The winner may also be listed as untried, if a later run started from scratch and did not reach it.
         let others = Vec::from_iter(self.untried.iter().filter(|name| !names.contains(name)).cloned());
         names.extend(others);
         names
@@ -139,34 +152,37 @@ impl ResolvedEntry {
 }
 
 impl TableAdvice {
-    /// As a plan says it.
+    /// Returns the sentence with which a plan reports this advice.
     pub(in crate::gpu) fn describe(self) -> String {
         match self {
             Self::UseVariant(variant) => format!("the tuning table names {variant}"),
             Self::UsePlanner => "the tuning table leaves the choice to the planner".into(),
-            Self::Ignored(why) => format!("the entry of the tuning table is passed over: {why}"),
+            Self::Ignored(reason) => format!("the entry of the tuning table is passed over: {reason}"),
         }
     }
 }
 
 impl TuningStatus {
-    /// `applied` is what has become of the table's advice when the call was planned.
+    /// Describes how `table` applies to a call. `final_advice` is the advice that was recorded when the call
+    /// was planned. Unlike the entry's own advice, it is `Ignored` if the call cannot use the entry's
+    /// variant.
     pub(super) fn new(
         table: Option<&ResolvedTable>,
-        demand: &Problem,
+        problem: &Problem,
         planner: &Planner,
         backend: BackendOverride,
-        applied: Option<TableAdvice>,
+        final_advice: Option<TableAdvice>,
     ) -> Self {
-        let class = CallClass::from_problem(demand);
-        let entry = table.and_then(|table| table.find_entry(demand, planner, backend));
+        let class = CallClass::from_problem(problem);
+        let entry = table.and_then(|table| table.find_entry(problem, planner, backend));
         let entry = entry.filter(|entry| entry.applies_to(planner));
         Self {
             class: class.to_string(),
             options: class.options,
             path: class.path,
-            verdict: applied.map_or_else(|| "the tuning table has no entry".into(), TableAdvice::describe),
-            is_followed: matches!(applied, Some(TableAdvice::UseVariant(_) | TableAdvice::UsePlanner)),
+            verdict: final_advice
+                .map_or_else(|| "the tuning table has no entry".into(), TableAdvice::describe),
+            is_followed: matches!(final_advice, Some(TableAdvice::UseVariant(_) | TableAdvice::UsePlanner)),
             is_finished: entry.is_some_and(|entry| entry.untried.is_empty()),
             left_to_try: entry.filter(|entry| !entry.untried.is_empty()).map(ResolvedEntry::variants_to_try),
         }

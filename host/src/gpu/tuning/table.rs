@@ -1,4 +1,4 @@
-//! What the tuner has decided, for each class of calls.
+//! The tuning table, which records the tuner's decision for each class of calls.
 
 use super::{CallClass, Report};
 
@@ -10,25 +10,26 @@ pub struct Table {
     pub(super) entries: Vec<TableEntry>,
 }
 
-/// What a measurement counts for.
+/// The GPU, kernel build and class of calls that an entry applies to. The tuner keeps one entry per scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntryScope {
     pub(super) device_name: String,
-    /// Those that the engine plans with, which may be fewer than the GPU has.
+    /// The number of SMs that the engine plans with, which may be smaller than the GPU's SM count.
     pub(super) sm_count: u64,
-    /// The hash of the device code.
+    /// The hash of the device code, which identifies the build of the kernels.
     pub(super) modules_hash: String,
     pub(super) class: CallClass,
 }
 
-/// It has the names of variants, since another version of the library may have other variants.
+/// The result of tuning one class of calls. Variants are stored by name, because another version of the
+/// library may have different variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TableEntry {
     pub(super) scope: EntryScope,
-    /// None if no variant has beaten the planner. That then decides for each call, and is not bound to its
-    /// choice for the one that was tuned.
+    /// The winner, or `None` if no variant beat the planner's choice. With `None` the planner decides anew
+    /// for each call of the class, so it may choose differently than for the call that was tuned.
     pub(super) variant: Option<String>,
-    /// The variants for which there was no time.
+    /// The variants that were not tried because the time ran out.
     pub(super) untried: Vec<String>,
 }
 
@@ -56,15 +57,16 @@ impl Table {
         });
     }
 
-    pub(super) fn insert_entry(&mut self, mut new: TableEntry) {
-        let Some(earlier) = self.entries.iter_mut().find(|entry| entry.scope == new.scope) else {
-            return self.entries.push(new);
+    /// Adds an entry, or replaces the entry with the same scope.
+    pub(super) fn insert_entry(&mut self, mut new_entry: TableEntry) {
+        let Some(old_entry) = self.entries.iter_mut().find(|entry| entry.scope == new_entry.scope) else {
+            return self.entries.push(new_entry);
         };
-        if new.variant.is_none() {
-            // An earlier winner has not lost if the time ran out before its turn.
-            new.variant = earlier.variant.clone().filter(|name| new.untried.contains(name));
+        if new_entry.variant.is_none() {
+            // Keep the old winner if the time ran out before it was tried again, because it has not lost.
+            new_entry.variant = old_entry.variant.clone().filter(|name| new_entry.untried.contains(name));
         }
-        *earlier = new;
+        *old_entry = new_entry;
     }
 
     /// Returns the number of entries.
@@ -87,45 +89,47 @@ mod tests {
     use cluster_topk_abi::key_order::KeyWidth;
     use cluster_topk_abi::plan::Problem;
 
-    /// The planner's choice takes 10 µs, and its one rival has this outcome.
-    fn report(of_rival: Outcome) -> Report {
+    /// Builds a report in which the planner's choice takes 10 µs, and one rival has the given outcome.
+    fn report(rival_outcome: Outcome) -> Report {
         let class = CallClass::from_problem(&Problem::for_plain_rows(KeyWidth::W32, 8, 4096, 64));
         let scope = EntryScope { device_name: "H200".into(), sm_count: 132, modules_hash: "0".into(), class };
-        let untried = if of_rival == Outcome::NotReached { vec!["rival".into()] } else { Vec::new() };
+        let untried = if rival_outcome == Outcome::NotReached { vec!["rival".into()] } else { Vec::new() };
         let trial =
             |name: &str, outcome| Trial { name: name.into(), estimate: 0.0, outcome, objection: None };
-        let trials = vec![trial("planned", Outcome::Timed([10.0; 2])), trial("rival", of_rival)];
+        let trials = vec![trial("planned", Outcome::Timed([10.0; 2])), trial("rival", rival_outcome)];
         Report { scope: Some(scope), trials, untried, has_untimed_corner: false }
     }
 
     #[test]
-    fn a_winner_stays_until_it_has_lost() {
+    fn winner_is_kept_until_it_loses() {
         let mut table = Table::new();
-        for (of_rival, kept) in [
+        for (rival_outcome, expected_winner) in [
             (Outcome::Timed([5.0; 2]), Some("rival")),
             (Outcome::NotReached, Some("rival")),
             (Outcome::Timed([20.0; 2]), None),
             (Outcome::NotReached, None),
         ] {
-            table.insert(&report(of_rival));
-            assert_eq!(table.entries[0].variant.as_deref(), kept);
+            table.insert(&report(rival_outcome));
+            assert_eq!(table.entries[0].variant.as_deref(), expected_winner);
         }
     }
 
-    /// The entry after these inputs, if the rival was the winner before.
-    fn entry_after(inputs: &[&Report]) -> (Option<String>, Vec<String>) {
-        let all = inputs[1..].iter().fold(inputs[0].clone(), |all, next| all.and(next).unwrap());
+    /// Combines `reports`, and inserts the result into a table whose winner is the rival. Returns the entry's
+    /// new winner and its untried variants.
+    fn entry_after(reports: &[&Report]) -> (Option<String>, Vec<String>) {
+        let combined =
+            reports[1..].iter().fold(reports[0].clone(), |combined, next| combined.and(next).unwrap());
         let mut table = Table::new();
         table.insert(&report(Outcome::Timed([5.0; 2])));
-        table.insert(&all);
+        table.insert(&combined);
         let TableEntry { variant, untried, .. } = table.entries.remove(0);
         (variant, untried)
     }
 
     #[test]
-    fn a_winner_that_loses_on_one_input_and_is_not_reached_on_another_has_lost() {
-        let mut slow_at_an_end = report(Outcome::Timed([5.0; 2]));
-        slow_at_an_end.trials[1].objection = Some("slower at an end".into());
+    fn winner_is_dropped_if_it_loses_on_one_input_and_is_untried_on_another() {
+        let mut slow_at_a_corner = report(Outcome::Timed([5.0; 2]));
+        slow_at_a_corner.trials[1].objection = Some("slower at a corner".into());
         let [slow, wrong, failed, unreached] = [
             Outcome::Timed([30.0; 2]),
             Outcome::Wrong,
@@ -135,19 +139,19 @@ mod tests {
         .map(report);
         let mut without_rival = slow.clone();
         without_rival.trials.pop();
-        for lost in [&slow, &wrong, &failed, &slow_at_an_end] {
-            for inputs in [&[lost, &unreached][..], &[&unreached, lost], &[&without_rival, lost, &unreached]]
+        for lost in [&slow, &wrong, &failed, &slow_at_a_corner] {
+            for reports in [&[lost, &unreached][..], &[&unreached, lost], &[&without_rival, lost, &unreached]]
             {
-                assert_eq!(entry_after(inputs), (None, Vec::new()), "{inputs:?}");
+                assert_eq!(entry_after(reports), (None, Vec::new()), "{reports:?}");
             }
         }
     }
 
     #[test]
-    fn a_winner_that_is_fast_on_one_input_and_not_reached_on_another_stays() {
+    fn winner_is_kept_if_it_is_fast_on_one_input_and_untried_on_another() {
         let [fast, unreached] = [Outcome::Timed([5.0; 2]), Outcome::NotReached].map(report);
-        for inputs in [[&fast, &unreached], [&unreached, &fast]] {
-            assert_eq!(entry_after(&inputs), (Some("rival".into()), vec!["rival".into()]));
+        for reports in [[&fast, &unreached], [&unreached, &fast]] {
+            assert_eq!(entry_after(&reports), (Some("rival".into()), vec!["rival".into()]));
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Checking and timing the variants of a call.
+//! Verifies and times the variants of a call. A *variant* is a kernel together with a launch configuration.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | [`tournament`] | the variants of one call compete |
-//! | [`corners`] | whether a variant loses at an end of the call's class |
-//! | [`resized_call`] | a call like the caller's, with another size |
-//! | [`runner`] | launches a variant, and times it |
-//! | [`trial_call`] | a call with the tuner's own outputs, and copies of the keys |
-//! | [`verify`] | whether a result is a valid top-k |
-//! | [`scratch`] | the tuner's device memory |
+//! | [`tournament`] | verifies and times each variant on the caller's inputs, and then runs the winner |
+//! | [`corners`] | times the variants again at the *corners* of the call's class, which are its extreme sizes |
+//! | [`resized_call`] | builds a call like the caller's with a different size, for timing a corner |
+//! | [`runner`] | launches a given variant, and times it in a CUDA graph |
+//! | [`trial_call`] | a copy of a call that writes to the tuner's own outputs, and has several copies of the keys |
+//! | [`verify`] | checks on the host that a result is a valid top-k |
+//! | [`scratch`] | allocates and reads device memory for the tuner |
 
 mod corners;
 mod resized_call;
@@ -32,49 +32,54 @@ use std::time::Duration;
 use tournament::Tournament;
 
 impl Gpu {
-    /// The variants of a call, the planner's choice first, and then by their estimates.
+    /// Returns the planner's choice for a call, followed by all other variants that support the call and need
+    /// at most `workspace_limit` bytes of workspace. Those are sorted by their estimated time.
     fn ranked_choices(
         &self,
-        numbers: DeviceCall,
+        call: DeviceCall,
         spec: &EnvSpec,
-        workspace: u64,
+        workspace_limit: u64,
     ) -> Result<Vec<Choice>, Error> {
-        let planned = self.without_overrides().plan_kernels(numbers, spec, workspace)?;
-        let chosen = planned.decision.choice;
-        let is_rival =
-            |one: &Choice| one.variant != chosen.variant && one.total_workspace_bytes() <= workspace;
-        let mut all =
-            Vec::from_iter(self.planner.supported_variants(&planned.problem, spec.backend).filter(is_rival));
-        all.sort_by_key(|one| one.time_ns);
-        all.insert(0, chosen);
-        Ok(all)
+        let planned = self.without_overrides().plan_kernels(call, spec, workspace_limit)?;
+        let planner_choice = planned.decision.choice;
+        let is_alternative = |choice: &Choice| {
+            choice.variant != planner_choice.variant && choice.total_workspace_bytes() <= workspace_limit
+        };
+        let mut choices = Vec::from_iter(
+            self.planner.supported_variants(&planned.problem, spec.backend).filter(is_alternative),
+        );
+        choices.sort_by_key(|choice| choice.time_ns);
+        choices.insert(0, planner_choice);
+        Ok(choices)
     }
 
-    /// The same engine without a table or a pinned variant.
+    /// Returns a clone of this engine that has no tuning table and no pinned variant.
     fn without_overrides(&self) -> Self {
         Self { tuning_table: None, pinned_variant: None, ..self.clone() }
     }
 
+    /// Returns the variants that the tuner would try for a call, given an unlimited workspace.
     pub(crate) fn tunable_variants<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<Vec<Variant>, Error> {
-        let mut ranked = self.ranked_choices(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
-        prune_slow_auxiliary_variants(&mut ranked);
-        Ok(ranked.iter().map(|one| one.variant).collect())
+        let mut choices = self.ranked_choices(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
+        prune_slow_auxiliary_variants(&mut choices);
+        Ok(choices.iter().map(|choice| choice.variant).collect())
     }
 
+    /// Returns all variants that support a call, including those that the tuner skips.
     pub(crate) fn all_variants<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<Vec<Variant>, Error> {
-        let ranked = self.ranked_choices(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
-        Ok(ranked.iter().map(|one| one.variant).collect())
+        let choices = self.ranked_choices(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
+        Ok(choices.iter().map(|choice| choice.variant).collect())
     }
 
-    /// Where a call stands with the engine's table, if it gets the workspace that it asks for.
+    /// Returns how the engine's tuning table applies to a call, given an unlimited workspace.
     pub(crate) fn tuning_status<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -90,14 +95,15 @@ impl Gpu {
         ))
     }
 
-    /// If there are `rivals`, only they compete with the planner's choice, in their order.
-    #[allow(unsafe_code, reason = "the tuner works on addresses")]
+    /// Tunes a call, and then runs it with the winner. If `variant_names` is given, only those variants
+    /// compete with the planner's choice, and they are tried in the given order.
+    #[allow(unsafe_code, reason = "the tuner launches kernels on raw device addresses")]
     pub(crate) fn tune<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
         time_limit: Duration,
-        rivals: Option<&[String]>,
+        variant_names: Option<&[String]>,
     ) -> Result<Report, Error> {
         self.check_capture_state(LaunchMode::Eager)?;
         let mut planned = self.plan_call(&call, spec)?;
@@ -111,19 +117,23 @@ impl Gpu {
             });
         }
         self.make_current()?;
-        // The tuner has its own workspace. The caller's only says how large it may be.
-        let workspace_limit = planned.call.workspace.take().map_or(u64::MAX, |given| given.len as u64);
+        // The tuner allocates its own workspace. The caller's workspace only limits the size of that one.
+        let workspace_limit =
+            planned.call.workspace.take().map_or(u64::MAX, |workspace| workspace.len as u64);
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, LaunchMode::Eager);
         acquire_buffers(&mut call, &mut planned.call, &mut streams)?;
+        // Lower the call only to check its addresses, before the tuner uses any of them.
         LoweredCall::new(&planned, 0)?;
         streams.wait_for_owners()?;
 
         let mut entrants = self.ranked_choices(planned.call, spec, workspace_limit)?;
-        if let Some(names) = rivals {
-            let others = entrants.split_off(1);
-            let named = names.iter().filter_map(|name| Variant::from_name(name));
-            entrants.extend(named.filter_map(|variant| others.iter().find(|one| one.variant == variant)));
+        if let Some(names) = variant_names {
+            let alternatives = entrants.split_off(1);
+            let requested = names.iter().filter_map(|name| Variant::from_name(name));
+            entrants.extend(
+                requested.filter_map(|variant| alternatives.iter().find(|choice| choice.variant == variant)),
+            );
         } else {
             prune_slow_auxiliary_variants(&mut entrants);
         }
@@ -135,18 +145,20 @@ impl Gpu {
             workspace_limit,
             time_limit,
         };
-        // SAFETY: `acquire` has given the buffers their addresses, and `streams` keeps them alive and ordered
-        // with the engine's stream until it is dropped.
+        // SAFETY: `acquire_buffers` has filled in the buffers' addresses. `call` borrows the buffers, and
+        // `streams` orders them with the engine's stream, until both are dropped after this call.
         unsafe { tournament.run() }
     }
 }
 
-/// Further launches for options that the serving kernel has are mostly much slower than that kernel, and
-/// there are many of them. So they stay only if their estimate is near that of the planner's choice, which is
-/// the first of the `ranked`.
-fn prune_slow_auxiliary_variants(ranked: &mut Vec<Choice>) {
-    if ranked.iter().any(|one| one.variant.family.is_serving() && one.problem.has_options) {
-        let near = ranked[0].time_ns.saturating_add(ranked[0].time_ns / 4);
-        ranked.retain(|one| !one.variant.uses_auxiliary_launches || one.time_ns <= near);
+/// Removes variants that are unlikely to win. `choices` must start with the planner's choice.
+///
+/// If the serving kernel can apply a call's options itself, it is usually much faster than the many variants
+/// that apply them in auxiliary launches. Such a variant is kept only if its estimated time is at most 25%
+/// above the estimate for the planner's choice.
+fn prune_slow_auxiliary_variants(choices: &mut Vec<Choice>) {
+    if choices.iter().any(|choice| choice.variant.family.is_serving() && choice.problem.has_options) {
+        let max_time_ns = choices[0].time_ns.saturating_add(choices[0].time_ns / 4);
+        choices.retain(|choice| !choice.variant.uses_auxiliary_launches || choice.time_ns <= max_time_ns);
     }
 }

@@ -1,5 +1,5 @@
-//! Launches of a variant that the tuner names: on the stream, or in a graph that is timed.
-#![allow(unsafe_code, reason = "a launch is unsafe")]
+//! Launches a given variant of a call, either directly on the stream or in a CUDA graph that is timed.
+#![allow(unsafe_code, reason = "launches kernels")]
 
 use super::scratch::TunerMemory;
 use super::trial_call::TrialCall;
@@ -15,29 +15,31 @@ use cudarc::driver::CudaStream;
 use cudarc::driver::sys::CUstream;
 use std::rc::Rc;
 
-/// A graph holds so many calls that they take about this many nanoseconds, beside which its own launch is
-/// short.
+/// The time that one launch of a graph should take. A graph repeats the call until it takes about this long,
+/// so that the overhead of launching the graph is small in comparison.
 const TARGET_GRAPH_TIME_NS: u64 = 200_000;
+/// The limit on a graph's calls, before their number is rounded up to a multiple of the number of key copies.
 const MAX_CALLS_PER_GRAPH: u64 = 20;
-/// A time is the median of so many launches of the graph.
+/// The number of graph launches in one measurement, which reports their median time.
 const TIMED_LAUNCHES: usize = 5;
 
+/// Launches calls with a given variant instead of the planner's choice, and provides their workspace.
 pub(super) struct VariantRunner<'t> {
     gpu: &'t Gpu,
     spec: &'t EnvSpec,
-    /// The bytes of workspace that a call is planned with.
+    /// The maximum workspace, in bytes, that a call may be planned with.
     workspace_limit: u64,
-    /// The largest so far.
+    /// The current workspace. It is replaced whenever a variant needs a larger one.
     workspace: Rc<TunerWorkspace>,
 }
 
-/// Graphs keep the one that they were recorded with.
+/// A workspace of the tuner. Each [`TimingGraph`] keeps the workspace that it was captured with alive.
 struct TunerWorkspace {
     region: Region,
     _memory: TunerMemory,
 }
 
-/// Calls of one variant in a graph.
+/// A CUDA graph that repeats a call with one variant. It keeps the buffers that the graph uses alive.
 pub(super) struct TimingGraph<'r> {
     graph: Graph,
     call_count: usize,
@@ -48,66 +50,73 @@ pub(super) struct TimingGraph<'r> {
 
 impl<'t> VariantRunner<'t> {
     pub(super) fn new(gpu: &'t Gpu, spec: &'t EnvSpec, workspace_limit: u64) -> Self {
-        let none =
+        let empty =
             TunerWorkspace { region: Region { address: 0, len: 0 }, _memory: TunerMemory::new(&gpu.stream) };
-        Self { gpu, spec, workspace_limit, workspace: Rc::new(none) }
+        Self { gpu, spec, workspace_limit, workspace: Rc::new(empty) }
     }
 
-    /// Enqueues a call.
+    /// Enqueues `call` on the engine's stream, using `variant`.
     ///
     /// # Safety
     ///
-    /// Its buffers are live, and ordered with the engine's stream.
+    /// The buffers of `call` must stay live until the call has completed, and all other accesses to them must
+    /// be ordered with the engine's stream.
     pub(super) unsafe fn run(&mut self, variant: Variant, call: DeviceCall) -> Result<(), Error> {
         let planned = self.prepare(variant, call)?;
-        // SAFETY: the caller's promise. The workspace is freed in the order of this stream.
+        // SAFETY: the caller guarantees that the call's buffers are live and ordered with this stream. The
+        // workspace is only freed in the order of this stream.
         unsafe { self.enqueue(&planned, self.gpu.stream.cu_stream()) }
     }
 
-    /// Enqueues the call of a rehearsal, on outputs that hold no earlier result.
-    pub(super) fn run_trial(&mut self, variant: Variant, rehearsal: &TrialCall) -> Result<(), Error> {
-        rehearsal.reset_outputs()?;
-        // SAFETY: a rehearsal's buffers are live, and ordered with the stream.
-        unsafe { self.run(variant, *rehearsal.call()) }
+    /// Resets the outputs of `trial_call`, so that they hold no earlier result, and then enqueues the call.
+    pub(super) fn run_trial(&mut self, variant: Variant, trial_call: &TrialCall) -> Result<(), Error> {
+        trial_call.reset_outputs()?;
+        // SAFETY: a `TrialCall` guarantees that its buffers are live, and ordered with the engine's stream.
+        unsafe { self.run(variant, *trial_call.call()) }
     }
 
-    /// A graph in which the copies of the keys take turns. A call is expected to take about `nanoseconds`.
+    /// Captures a graph that repeats `trial_call` with `variant`, cycling through the copies of the keys.
+    /// `estimated_call_ns` is the expected time of one call, and determines the number of repetitions.
     pub(super) fn capture_graph<'r>(
         &mut self,
         variant: Variant,
-        rehearsal: &'r TrialCall,
-        nanoseconds: u64,
+        trial_call: &'r TrialCall,
+        estimated_call_ns: u64,
     ) -> Result<TimingGraph<'r>, Error>
     where
         't: 'r,
     {
-        let mut planned = self.prepare(variant, *rehearsal.call())?;
-        let calls = (TARGET_GRAPH_TIME_NS / nanoseconds.max(1)).clamp(1, MAX_CALLS_PER_GRAPH) as usize;
-        let call_count = calls.next_multiple_of(rehearsal.key_addresses().len());
+        let mut planned = self.prepare(variant, *trial_call.call())?;
+        let target_count =
+            (TARGET_GRAPH_TIME_NS / estimated_call_ns.max(1)).clamp(1, MAX_CALLS_PER_GRAPH) as usize;
+        let call_count = target_count.next_multiple_of(trial_call.key_addresses().len());
         let graph = Graph::capture(|stream| {
-            for &keys in rehearsal.key_addresses().iter().cycle().take(call_count) {
-                planned.call.keys.address = keys;
-                // SAFETY: the stream only captures. The graph is launched on the engine's stream by a
-                // `TimingGraph`, which keeps the rehearsal and the workspace.
+            for &key_address in trial_call.key_addresses().iter().cycle().take(call_count) {
+                planned.call.keys.address = key_address;
+                // SAFETY: this stream only captures the work. The graph is only launched by the
+                // `TimingGraph`, on the engine's stream, and that value keeps the trial call and the
+                // workspace alive.
                 unsafe { self.enqueue(&planned, stream) }?;
             }
             Ok(())
         })?;
         let _workspace = self.workspace.clone();
-        Ok(TimingGraph { graph, call_count, stream: &self.gpu.stream, _trial_call: rehearsal, _workspace })
+        Ok(TimingGraph { graph, call_count, stream: &self.gpu.stream, _trial_call: trial_call, _workspace })
     }
 
-    /// A wrong launch may have left them in any state.
+    /// Zeroes the engine's [`Counters`](crate::gpu::Counters), if it has any. A faulty launch may have left
+    /// them in any state.
     pub(super) fn clear_counters(&self) -> Result<(), Error> {
         let Some(counters) = &self.gpu.counters else { return Ok(()) };
-        // SAFETY: whoever gave them to the engine has promised that they are used in the order of its stream.
+        // SAFETY: the stream is live, and the caller of `Gpu::with_counters` guarantees that no other call
+        // uses the counters at the same time as this engine.
         unsafe { counters.clear(self.gpu.stream.cu_stream()) }
     }
 
-    /// The call as a variant serves it, with its kernels loaded and a workspace.
+    /// Plans `call` with `variant`, loads its kernels, and attaches a workspace that is large enough.
     fn prepare(&mut self, variant: Variant, call: DeviceCall) -> Result<PlannedCall, Error> {
-        let pinned = Gpu { pinned_variant: Some(variant), ..self.gpu.without_overrides() };
-        let mut planned = pinned.plan_kernels(call, self.spec, self.workspace_limit)?;
+        let pinned_engine = Gpu { pinned_variant: Some(variant), ..self.gpu.without_overrides() };
+        let mut planned = pinned_engine.plan_kernels(call, self.spec, self.workspace_limit)?;
         self.gpu.load_kernels(&planned)?;
         let bytes = planned.steps().workspace_bytes() as usize;
         if self.workspace.region.len < bytes {
@@ -119,30 +128,35 @@ impl<'t> VariantRunner<'t> {
         Ok(planned)
     }
 
+    /// Enqueues the steps of a call that [`prepare`](Self::prepare) has returned.
+    ///
     /// # Safety
     ///
-    /// The buffers of the call are live, and ordered with the stream that does the work.
+    /// `stream` must be a live stream of the engine's context. The call's buffers must stay live until the
+    /// work has completed, and all other accesses to them must be ordered with the stream that runs the work.
+    /// If `stream` is being captured, that is the stream on which the graph is launched.
     unsafe fn enqueue(&self, planned: &PlannedCall, stream: CUstream) -> Result<(), Error> {
         let steps = planned.steps();
         let functions = self.gpu.load_functions(&steps)?;
         let lowered = LoweredCall::new(planned, steps.workspace_bytes())?;
-        // SAFETY: the caller's promise, and all three are of one call.
+        // SAFETY: `steps`, `functions` and `lowered` all come from `planned`. The caller guarantees the
+        // conditions on the stream and the buffers.
         unsafe { steps.enqueue(&functions, &lowered, stream) }
     }
 }
 
 impl TimingGraph<'_> {
-    /// The time of one call.
+    /// Launches the graph several times, and returns the median time of one call, in microseconds.
     pub(super) fn time_per_call_us(&self) -> Result<f64, Error> {
         let mut times = [0.0; 1 + TIMED_LAUNCHES];
         for time in &mut times {
-            // SAFETY: this keeps the buffers of the graph, which are ordered with the stream, and it borrows
-            // from the engine, which keeps the kernels loaded.
+            // SAFETY: `self` keeps the graph's buffers alive, and they are ordered with this stream. It also
+            // borrows the stream from the engine, so the engine is alive and keeps the kernels loaded.
             *time = unsafe { self.graph.time_launch_us(self.stream) }?;
         }
-        // The first launch uploads the graph, and fetches the code.
-        let [_, mut warm @ ..] = times;
-        warm.sort_by(f64::total_cmp);
-        Ok(warm[TIMED_LAUNCHES / 2] / self.call_count as f64)
+        // Discard the first launch, which also uploads the graph and fetches the kernels' code.
+        let [_, mut warm_times @ ..] = times;
+        warm_times.sort_by(f64::total_cmp);
+        Ok(warm_times[TIMED_LAUNCHES / 2] / self.call_count as f64)
     }
 }

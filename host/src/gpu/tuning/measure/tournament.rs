@@ -1,5 +1,6 @@
-//! The variants of one call compete: each is judged and timed, and the winner then writes the outputs.
-#![allow(unsafe_code, reason = "the tuner works on addresses")]
+//! Runs the competition between the variants of one call. Each variant is verified and timed, and the winner
+//! then runs once more to write the caller's outputs.
+#![allow(unsafe_code, reason = "the tuner launches kernels on raw device addresses")]
 
 use super::corners;
 use super::runner::VariantRunner;
@@ -17,24 +18,30 @@ use cluster_topk_abi::plan::Choice;
 use cluster_topk_abi::selector::BackendOverride;
 use std::time::{Duration, Instant};
 
+/// A call to be tuned, and the variants that compete for it.
 pub(super) struct Tournament<'c> {
     pub(super) gpu: &'c Gpu,
     pub(super) spec: &'c EnvSpec,
     pub(super) planned: &'c PlannedCall,
-    /// The first is the planner's choice.
+    /// The competing variants, in the order in which they are tried. The first is the planner's choice.
     pub(super) entrants: &'c [Choice],
-    /// The caller's workspace in bytes, or more than any.
+    /// The size of the caller's workspace in bytes, or `u64::MAX` if the caller gave none.
     pub(super) workspace_limit: u64,
-    /// No entrant is begun later.
+    /// The time after which no further entrant is started, provided that one has given a correct result.
     pub(super) time_limit: Duration,
 }
 
 impl Tournament<'_> {
+    /// Tunes the call, runs it with the winner, and waits for the result. If there is no winner, the
+    /// planner's choice runs.
+    ///
     /// # Safety
     ///
-    /// The buffers of the call are live, and ordered with the engine's stream.
+    /// The buffers of `self.planned` must be live until this method returns, and all other accesses to them
+    /// must be ordered with the engine's stream.
     pub(super) unsafe fn run(&self) -> Result<Report, Error> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the call's buffers are live, and ordered with the engine's
+        // stream.
         let (trials, sample) = unsafe { self.run_trials() }?;
         let unreached = trials.iter().filter(|trial| trial.outcome == Outcome::NotReached);
         let untried = unreached.map(|trial| trial.name.clone()).collect();
@@ -42,65 +49,73 @@ impl Tournament<'_> {
         corners::check_class_corners(self, &sample, &mut report)?;
 
         let winner = report.winner();
-        let winner = report.trials.iter().position(|trial| Some(trial) == winner).unwrap_or(0);
+        let winner_index = report.trials.iter().position(|trial| Some(trial) == winner).unwrap_or(0);
         let mut runner = VariantRunner::new(self.gpu, self.spec, self.workspace_limit);
-        // SAFETY: the caller's promise.
-        unsafe { runner.run(self.entrants[winner].variant, self.planned.call) }?;
+        // SAFETY: the caller guarantees that the call's buffers are live, and ordered with the engine's
+        // stream.
+        unsafe { runner.run(self.entrants[winner_index].variant, self.planned.call) }?;
         driver::synchronize(&self.gpu.stream)?;
+        // cudarc stores some errors in the context instead of returning them.
         self.gpu.stream.context().check_err().map_err(driver_error("cuEventRecord"))?;
         Ok(report)
     }
 
-    /// Judges and times the entrants on the caller's inputs, of which it also returns a sample.
+    /// Verifies and times the entrants on the caller's inputs. Returns a trial for each entrant, and a sample
+    /// of the inputs.
     ///
     /// # Safety
     ///
-    /// As for [`run`](Self::run).
+    /// The conditions of [`run`](Self::run) apply.
     unsafe fn run_trials(&self) -> Result<(Vec<Trial>, InputSample), Error> {
         let PlannedCall { call, shape, .. } = self.planned;
-        // SAFETY: the caller's promise.
-        let mut rehearsal = unsafe { TrialCall::new(*call, &self.gpu.stream) }?;
-        // SAFETY: the judge reads only within the buffers of the rehearsal, which outlives it.
+        // SAFETY: the caller guarantees that the inputs are live and ordered with the stream until this
+        // method returns, and `trial_call` is dropped before then.
+        let mut trial_call = unsafe { TrialCall::new(*call, &self.gpu.stream) }?;
+        // SAFETY: only the verifier uses this reader, and it reads only within the buffers of `trial_call`.
+        // Those are ordered with the stream, and outlive the reader.
         let memory = unsafe { DeviceReader::new(&self.gpu.stream) };
-        let (judge, sample) = Verifier::new(rehearsal.call(), shape, &memory)?;
-        rehearsal.make_key_copies(sample.mean_length().saturating_mul(shape.num_segments))?;
+        let (verifier, sample) = Verifier::new(trial_call.call(), shape, &memory)?;
+        trial_call.make_key_copies(sample.mean_length().saturating_mul(shape.num_segments))?;
 
         let mut runner = VariantRunner::new(self.gpu, self.spec, self.workspace_limit);
         let mut trials = Vec::from_iter(self.entrants.iter().map(unreached_trial));
         let mut first_round = Vec::new();
-        // The second round will take as long as the timing in the first.
-        let mut second_round = Duration::ZERO;
+        // The second round will repeat each timing of the first round, so the time limit must allow for it.
+        let mut second_round_time = Duration::ZERO;
         let started = Instant::now();
-        for (nth, entrant) in self.entrants.iter().enumerate() {
-            // The caller needs one right variant, however long that takes.
-            if !first_round.is_empty() && started.elapsed() + second_round >= self.time_limit {
+        for (i, entrant) in self.entrants.iter().enumerate() {
+            // The caller needs at least one correct variant, so the time limit applies only once there is
+            // one.
+            if !first_round.is_empty() && started.elapsed() + second_round_time >= self.time_limit {
                 break;
             }
-            match runner.run_trial(entrant.variant, &rehearsal) {
-                Ok(()) if judge.accepts_outputs(&memory)? => {
-                    let replay =
-                        runner.capture_graph(entrant.variant, &rehearsal, self.entrants[0].time_ns)?;
-                    let begin = Instant::now();
-                    first_round.push((nth, replay.time_per_call_us()?, replay));
-                    second_round += begin.elapsed();
+            match runner.run_trial(entrant.variant, &trial_call) {
+                Ok(()) if verifier.accepts_outputs(&memory)? => {
+                    let graph =
+                        runner.capture_graph(entrant.variant, &trial_call, self.entrants[0].time_ns)?;
+                    let timing_started = Instant::now();
+                    first_round.push((i, graph.time_per_call_us()?, graph));
+                    second_round_time += timing_started.elapsed();
                 }
                 Ok(()) => {
-                    trials[nth].outcome = Outcome::Wrong;
+                    trials[i].outcome = Outcome::Wrong;
                     runner.clear_counters()?;
                 }
-                Err(error) if nth > 0 && (error.is_jit_error() || error.is_out_of_memory()) => {
-                    trials[nth].outcome = Outcome::Failed(error.to_string());
+                // These errors are fatal only for entrant 0, which is the planner's choice.
+                Err(error) if i > 0 && (error.is_jit_error() || error.is_out_of_memory()) => {
+                    trials[i].outcome = Outcome::Failed(error.to_string());
                 }
                 Err(error) => return Err(error),
             }
         }
-        for (nth, first, replay) in first_round {
-            trials[nth].outcome = Outcome::Timed([first, replay.time_per_call_us()?]);
+        for (i, first_time, graph) in first_round {
+            trials[i].outcome = Outcome::Timed([first_time, graph.time_per_call_us()?]);
         }
         Ok((trials, sample))
     }
 
-    /// None with a forced backend, whose winner need not be that of the class.
+    /// Returns the scope of the table entry that the result may be stored in. Returns `None` if the backend
+    /// is forced, because the best variant of one backend need not be the best for the class.
     fn entry_scope(&self) -> Option<EntryScope> {
         (self.spec.backend == BackendOverride::Automatic).then(|| EntryScope {
             device_name: self.gpu.device_name.to_string(),
@@ -111,6 +126,7 @@ impl Tournament<'_> {
     }
 }
 
+/// Returns the trial of an entrant that has not been tried yet.
 fn unreached_trial(entrant: &Choice) -> Trial {
     Trial {
         name: entrant.variant.to_string(),

@@ -1,4 +1,4 @@
-//! The outputs that have an element for each item.
+//! Describes the outputs that have one element per item, and hashes an item's elements into its fingerprint.
 
 use super::UNWRITTEN_BYTE;
 use super::inputs::{InputReader, InputSegment};
@@ -6,13 +6,17 @@ use crate::error::Error;
 use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region};
 use cluster_topk_abi::params::ValueKind;
 
+/// An output buffer that has one element per item, such as the keys or the indices. If the items are seen as
+/// the records of a table, each such buffer is one column.
 pub(super) struct OutputColumn {
     content: ColumnContent,
+    /// The buffer, with its length in elements.
     pub(super) region: Region,
-    /// The bytes of an element.
     pub(super) element_bytes: usize,
+    /// The distance between consecutive output rows, in elements.
     pub(super) pitch: u64,
-    /// What a slot behind the last item holds.
+    /// The expected contents of the slots after a row's last item. This is the call's fill value, or
+    /// [`UNWRITTEN_BYTE`]s if the call writes no padding.
     pub(super) padding: u128,
 }
 
@@ -20,41 +24,50 @@ pub(super) struct OutputColumn {
 enum ColumnContent {
     Keys,
     Values,
+    /// The indices after the call's index offset and page table have been applied.
     Indices,
+    /// The indices within the segment, without any translation.
     RawIndices,
 }
 
 impl OutputColumn {
+    /// Returns a column for each per-item output that the call has.
     pub(super) fn all_for_call(call: &DeviceCall, shape: &DeviceShape) -> Vec<Self> {
         let column = |content, region, element_bytes| {
-            let surplus = match (call.fill, content) {
+            let padding = match (call.fill, content) {
                 (None, _) => u128::from_ne_bytes([UNWRITTEN_BYTE; 16]),
                 (Some(fill), ColumnContent::Keys) => fill.key.into(),
                 (Some(fill), ColumnContent::Values) => u128::from_le_bytes(fill.value),
                 (Some(fill), ColumnContent::Indices | ColumnContent::RawIndices) => fill.index as u128,
             };
             let pitch = if let ColumnContent::Keys = content { shape.keys_pitch } else { shape.output_pitch };
-            Self { content, region, element_bytes, pitch, padding: low_bytes(surplus, element_bytes) }
+            Self { content, region, element_bytes, pitch, padding: low_bytes(padding, element_bytes) }
         };
-        let mut all = Vec::new();
+        let mut columns = Vec::new();
         if let Some(keys) = call.keys_out {
-            all.push(column(ColumnContent::Keys, keys, call.key_type.width().bytes() as usize));
+            columns.push(column(ColumnContent::Keys, keys, call.key_type.width().bytes() as usize));
         }
         match call.payload {
             PayloadRegions::None => {}
             PayloadRegions::Values { width, output, .. } => {
-                all.push(column(ColumnContent::Values, Region { len: output.len / width, ..output }, width));
+                columns.push(column(
+                    ColumnContent::Values,
+                    Region { len: output.len / width, ..output },
+                    width,
+                ));
             }
             PayloadRegions::Index { kind, output } => {
                 let width = if kind == ValueKind::IndexI64 { 8 } else { 4 };
-                all.push(column(ColumnContent::Indices, output, width));
-                all.extend(call.indexer.raw_indices.map(|raw| column(ColumnContent::RawIndices, raw, width)));
+                columns.push(column(ColumnContent::Indices, output, width));
+                columns.extend(
+                    call.indexer.raw_indices.map(|raw| column(ColumnContent::RawIndices, raw, width)),
+                );
             }
         }
-        all
+        columns
     }
 
-    /// What it gets for a key that is selected.
+    /// Returns the element that this output should receive if the key at `index` is selected.
     pub(super) fn expected_element(
         &self,
         inputs: &mut InputReader<'_>,
@@ -71,17 +84,17 @@ impl OutputColumn {
     }
 }
 
-/// The lowest `bytes` bytes, of which there are 1 to 16.
+/// Keeps only the lowest `bytes` bytes of `bits`. `bytes` must be between 1 and 16.
 const fn low_bytes(bits: u128, bytes: usize) -> u128 {
     bits & (u128::MAX >> (128 - 8 * bytes))
 }
 
-/// The mark of an item, given that of the columns before and its element in the next.
-pub(super) const fn extend_fingerprint(mark: u64, element: u128) -> u64 {
-    const fn mix(mark: u64, word: u64) -> u64 {
-        // Odd, so that two words never have the same product.
+/// Adds an item's element in the next column to the item's fingerprint, which is a hash that starts at 0.
+pub(super) const fn extend_fingerprint(fingerprint: u64, element: u128) -> u64 {
+    const fn mix(fingerprint: u64, word: u64) -> u64 {
+        // The factor is odd, so multiplying by it maps different words to different products.
         const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-        (mark ^ word).wrapping_mul(FACTOR).rotate_left(29)
+        (fingerprint ^ word).wrapping_mul(FACTOR).rotate_left(29)
     }
-    mix(mix(mark, element as u64), (element >> 64) as u64)
+    mix(mix(fingerprint, element as u64), (element >> 64) as u64)
 }

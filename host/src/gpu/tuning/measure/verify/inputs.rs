@@ -1,4 +1,5 @@
-//! The inputs of a call, as the host reads them. Numbers that are out of range count as they do in a kernel.
+//! Reads a call's inputs on the host. Out-of-range values in device memory are clamped in the same way as in
+//! the kernels.
 
 use super::MemoryReader;
 use super::mirror::{HostMirror, ScalarMirror};
@@ -12,13 +13,18 @@ use cluster_topk_abi::sanitize::{self, SegmentRange};
 
 const NO_BUFFER: Region = Region { address: 0, len: 0 };
 
+/// Gives the host access to the keys and the other inputs of a call on device buffers.
 pub(super) struct InputReader<'m> {
     pub(super) params: KernelParams,
+    /// The strides of the segments, if they run along an axis.
     axis: Option<AxisStrides>,
+    /// Maps a negative key to its magnitude. It has no effect unless the call selects by magnitude.
     magnitude: Magnitude,
     keys: HostMirror<'m>,
     values: HostMirror<'m>,
+    /// The row lengths, or the ends of the windows.
     sizes: ScalarMirror<'m>,
+    /// The start of each segment, if the call gives it.
     offsets: ScalarMirror<'m>,
     ks: ScalarMirror<'m>,
     mask: HostMirror<'m>,
@@ -28,14 +34,15 @@ pub(super) struct InputReader<'m> {
     page_row_map: ScalarMirror<'m>,
 }
 
+/// The location of one segment's keys, and the segment's own values of the call's arguments.
 pub(super) struct InputSegment {
     pub(super) range: SegmentRange,
-    /// Its `k`.
     pub(super) k: u32,
-    /// The first word of its mask, if it has one.
+    /// The offset of the segment's row in the mask, in words. It is `None` if the segment is not masked.
     mask_offset: Option<u64>,
+    /// The offset that is added to the segment's selected indices.
     index_offset: i64,
-    /// The first entry of its row of the page table.
+    /// The offset of the segment's row in the page table, in entries.
     page_row_offset: u64,
 }
 
@@ -76,55 +83,63 @@ impl<'m> InputReader<'m> {
         })
     }
 
-    pub(super) fn segment(&mut self, number: u64) -> Result<InputSegment, Error> {
+    /// Reads the location and the arguments of a segment.
+    pub(super) fn segment(&mut self, segment_index: u64) -> Result<InputSegment, Error> {
         let options = self.params.options;
-        let mask = table_row_offset(&options.eligibility.rows, &mut self.mask_row_map, number)?;
-        let pages = table_row_offset(&options.index_map.pages.rows, &mut self.page_row_map, number)?;
+        let mask_offset = table_row_offset(&options.eligibility.rows, &mut self.mask_row_map, segment_index)?;
+        let page_row_offset =
+            table_row_offset(&options.index_map.pages.rows, &mut self.page_row_map, segment_index)?;
         Ok(InputSegment {
-            range: self.segment_range(number)?,
-            k: sanitize::output_row_len(&self.params, self.ks.get(number)?),
-            mask_offset: mask.filter(|_| options.eligibility.mask != 0),
-            index_offset: self.index_offsets.get(number)?,
-            page_row_offset: pages.unwrap_or(0),
+            range: self.segment_range(segment_index)?,
+            k: sanitize::output_row_len(&self.params, self.ks.get(segment_index)?),
+            mask_offset: mask_offset.filter(|_| options.eligibility.mask != 0),
+            index_offset: self.index_offsets.get(segment_index)?,
+            page_row_offset: page_row_offset.unwrap_or(0),
         })
     }
 
-    fn segment_range(&mut self, number: u64) -> Result<SegmentRange, Error> {
+    fn segment_range(&mut self, segment_index: u64) -> Result<SegmentRange, Error> {
         let params = &self.params;
         if let Some(axis) = self.axis {
             let stride = u64::from(axis.inner_size) * axis.inner_stride;
             return Ok(SegmentRange {
-                first: axis.first_key_offset(number),
+                first: axis.first_key_offset(segment_index),
                 stride,
                 len: params.size.immediate as u32,
             });
         }
-        let begin = self.offsets.get(number)?;
+        let begin = self.offsets.get(segment_index)?;
         Ok(match params.segment_form {
-            SegmentForm::Offsets => sanitize::offset_segment(params, begin, self.offsets.get(number + 1)?),
-            SegmentForm::Windows => sanitize::offset_segment(params, begin, self.sizes.get(number)?),
+            SegmentForm::Offsets => {
+                sanitize::offset_segment(params, begin, self.offsets.get(segment_index + 1)?)
+            }
+            SegmentForm::Windows => sanitize::offset_segment(params, begin, self.sizes.get(segment_index)?),
             SegmentForm::Strided => {
+                // Each group of `next_n` consecutive rows shares one size, which is that of its last row.
+                // Each earlier row is one key shorter than the row after it.
                 let next_n = u64::from(params.next_n.max(1));
-                let later_rows = (next_n - 1 - number % next_n) as i64;
-                let size = (self.sizes.get(number / next_n)?.max(0) - later_rows).max(0);
+                let later_rows = (next_n - 1 - segment_index % next_n) as i64;
+                let size = (self.sizes.get(segment_index / next_n)?.max(0) - later_rows).max(0);
                 let length =
                     if params.flags.contains(Flags::LENGTHS_ARE_ENDS) { size - begin.max(0) } else { size };
-                sanitize::strided_segment(params, number, length, begin)
+                sanitize::strided_segment(params, segment_index, length, begin)
             }
         })
     }
 
-    /// The bits of a key.
+    /// Returns the bits of the key at `index` in `segment`.
     #[inline]
     pub(super) fn key(&mut self, segment: &InputSegment, index: u32) -> Result<u64, Error> {
         Ok(self.keys.get(segment.range.element(index))? as u64)
     }
 
+    /// Returns the bits of the value that belongs to the key at `index`.
     pub(super) fn value(&mut self, segment: &InputSegment, index: u32) -> Result<u128, Error> {
         self.values.get(segment.range.element(index))
     }
 
-    /// Whether a key is neither skipped nor masked.
+    /// Returns whether `key`, which is at `index`, may be selected. It must not be masked out, and must not
+    /// be the key that the call skips (−∞).
     #[inline]
     pub(super) fn is_eligible(
         &mut self,
@@ -132,8 +147,8 @@ impl<'m> InputReader<'m> {
         index: u32,
         key: u64,
     ) -> Result<bool, Error> {
-        let skipped = self.params.options.rewrite.skipped_key;
-        if skipped != 0 && key == skipped {
+        let skipped_key = self.params.options.rewrite.skipped_key;
+        if skipped_key != 0 && key == skipped_key {
             return Ok(false);
         }
         let Some(first_word) = segment.mask_offset else { return Ok(true) };
@@ -143,7 +158,8 @@ impl<'m> InputReader<'m> {
         Ok(self.mask.get(first_word + u64::from(index / 32))? >> (index % 32) & 1 == 1)
     }
 
-    /// The better of two keys has the lesser rank, and keys that tie have the same.
+    /// Maps the bits of a key to its *ordered key*. A better key has a smaller ordered key, and keys that tie
+    /// have equal ordered keys.
     #[inline]
     pub(super) fn ordered_key(&self, key: u64) -> u64 {
         let width = self.params.key_type.width();
@@ -153,32 +169,37 @@ impl<'m> InputReader<'m> {
 
         let masks = self.params.key_masks;
         let bits = if bits == masks.negative_zero { 0 } else { bits };
+        // `m2` is the sign bit of signed types, and `m1` also inverts the other bits of a negative float.
         let ascending = bits ^ (if is_negative(bits) { masks.m1 | masks.m2 } else { masks.m2 });
         let directed =
             if self.params.flags.direction() == Direction::Largest { !ascending } else { ascending };
+        // The shift moves the NaNs to the end of the order that the call asks for.
         directed.wrapping_add(self.params.key_shift) & width.mask()
     }
 
-    /// An index after the offset and the page table.
+    /// Returns `index` after the segment's index offset and the page table have been applied.
     pub(super) fn mapped_index(&mut self, segment: &InputSegment, index: u32) -> Result<i64, Error> {
         let table = self.params.options.index_map.pages;
-        let sum = segment.index_offset.wrapping_add(index.into());
+        let shifted_index = segment.index_offset.wrapping_add(index.into());
         if table.page_size == 0 {
-            return Ok(sum);
+            return Ok(shifted_index);
         }
-        let (page, within) = PageTable::page_and_offset(table.rows.pitch, table.page_size, sum);
+        let (page, offset_in_page) =
+            PageTable::page_and_offset(table.rows.pitch, table.page_size, shifted_index);
         let entry =
             table.entry_type.value_from_bits(self.page_table.get(segment.page_row_offset + page)? as u64);
-        Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(within.into()))
+        Ok(entry.wrapping_mul(table.page_size.into()).wrapping_add(offset_in_page.into()))
     }
 }
 
-/// The first element of a segment's row in a table. None if the row map names a negative row.
+/// Returns the offset of a segment's row in a table (a mask or a page table), in elements. Returns `None` if
+/// the row map gives a negative row.
 fn table_row_offset(
     rows: &TableRows,
-    map: &mut ScalarMirror<'_>,
+    row_map: &mut ScalarMirror<'_>,
     segment: u64,
 ) -> Result<Option<u64>, Error> {
-    let row = if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { map.get(segment)? };
+    let row =
+        if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { row_map.get(segment)? };
     Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
 }

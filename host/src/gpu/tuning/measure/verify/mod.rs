@@ -1,5 +1,10 @@
-//! Whether what a launch has written is a valid top-k. The host works that out from the inputs, so no kernel
-//! is taken on trust, and every choice that the contract leaves open is accepted.
+//! Checks that a launch has written a valid top-k.
+//!
+//! The host computes the expected result from the inputs, so the check relies on no kernel. Where the
+//! contract allows several results, such as any choice among ties, all of them are accepted.
+//!
+//! Items are compared by their *fingerprints*. A fingerprint is a hash of everything that the call writes for
+//! one item: its key, and its index or value. [`expected_row`] explains why.
 
 mod column;
 mod expected_row;
@@ -13,63 +18,76 @@ use expected_row::{ExpectedItem, ExpectedRow};
 use inputs::{InputReader, InputSegment};
 use mirror::HostMirror;
 
-/// What each byte of the outputs holds before a launch.
+/// The value of every output byte before a launch that is verified.
 pub(super) const UNWRITTEN_BYTE: u8 = 0xa5;
 
-/// Of a call with more keys or items, only evenly spaced segments are judged, and the last. The host would
-/// take longer for all than the GPU takes to time the variants.
+/// If a call has more keys than this, only evenly spaced segments and the last segment are verified.
+/// Verifying all segments would take the host longer than the GPU takes to time the variants.
 const MAX_VERIFIED_KEYS: u64 = 1 << 24;
+/// If a call has more items than this, only some segments are verified, as with [`MAX_VERIFIED_KEYS`].
 const MAX_VERIFIED_ITEMS: u64 = 1 << 18;
 
-/// Odd numbers, so that the rows of a probe differ.
+/// The maximum number of keys in an [`InputSample`]. A resized call repeats these keys. The number is odd, so
+/// that the repetitions do not line up with the rows and make all rows equal.
 const MAX_SAMPLED_KEYS: usize = (1 << 20) + 1;
+/// The maximum number of mask words in an [`InputSample`]. It is odd for the same reason as
+/// [`MAX_SAMPLED_KEYS`].
 const MAX_SAMPLED_MASK_WORDS: usize = (1 << 14) + 1;
 
-/// The memory in which the buffers of a call lie.
+/// Access to the memory that holds a call's buffers.
 pub(super) trait MemoryReader {
+    /// Fills `bytes` with the contents of the memory at `address`.
     fn read(&self, address: u64, bytes: &mut [u8]) -> Result<(), Error>;
 }
 
-/// What the judge has seen of the inputs.
+/// An excerpt of a call's inputs, from which the tuner builds similar calls of other sizes.
 #[derive(Default)]
 pub(super) struct InputSample {
-    /// Those of the segments that are judged.
+    /// The length of each verified segment.
     pub(super) lengths: Vec<u32>,
-    /// The bytes of their first keys, without what lies between them.
+    /// The bytes of the first [`MAX_SAMPLED_KEYS`] keys of the verified segments, without any gaps between
+    /// them.
     pub(super) keys: Vec<u8>,
     /// The first bytes of the mask.
     pub(super) mask: Vec<u8>,
 }
 
 impl InputSample {
+    /// Returns the mean of the sampled lengths, rounded up.
     pub(super) fn mean_length(&self) -> u64 {
         let sum: u64 = self.lengths.iter().map(|&length| u64::from(length)).sum();
         sum.div_ceil(self.lengths.len().max(1) as u64)
     }
 }
 
+/// Holds the expected results of a call, and compares the call's outputs with them.
 pub(super) struct Verifier {
     call: DeviceCall,
     shape: DeviceShape,
+    /// The outputs that have one element per item.
     columns: Vec<OutputColumn>,
     rows: Vec<RowToVerify>,
 }
 
+/// The expected result of one segment.
 struct RowToVerify {
+    /// The index of the segment.
     segment: u64,
-    /// Its `k`.
+    /// The segment's `k`, which is the number of output slots that receive an item or padding.
     k: u32,
     expected: ExpectedRow,
 }
 
 impl Verifier {
-    /// Reads the inputs of a call that `shape` has checked. It reads only within the call's buffers.
+    /// Reads the inputs of a call, and computes the expected results. Also returns a sample of the inputs.
+    ///
+    /// `shape` must be the validated shape of `call`. The verifier then reads only within the call's buffers.
     pub(super) fn new(
         call: &DeviceCall,
         shape: &DeviceShape,
         memory: &dyn MemoryReader,
     ) -> Result<(Self, InputSample), Error> {
-        let mut judge = Self {
+        let mut verifier = Self {
             call: *call,
             shape: *shape,
             columns: OutputColumn::all_for_call(call, shape),
@@ -77,17 +95,17 @@ impl Verifier {
         };
         let mut inputs = InputReader::new(call, shape, memory)?;
         let mut sample = InputSample::default();
-        for number in segments_to_verify(call, shape) {
-            let segment = inputs.segment(number)?;
-            let expected = judge.expected_row(&mut inputs, &segment)?;
-            judge.rows.push(RowToVerify { segment: number, k: segment.k, expected });
-            judge.add_to_sample(&mut sample, &mut inputs, &segment)?;
+        for segment_index in segments_to_verify(call, shape) {
+            let segment = inputs.segment(segment_index)?;
+            let expected = verifier.expected_row(&mut inputs, &segment)?;
+            verifier.rows.push(RowToVerify { segment: segment_index, k: segment.k, expected });
+            verifier.add_to_sample(&mut sample, &mut inputs, &segment)?;
         }
         if let Some((words, _)) = call.eligible.mask.filter(|(words, _)| words.region.len > 0) {
             sample.mask = vec![0; 4 * words.region.len.min(MAX_SAMPLED_MASK_WORDS)];
             memory.read(words.region.address, &mut sample.mask)?;
         }
-        Ok((judge, sample))
+        Ok((verifier, sample))
     }
 
     fn add_to_sample(
@@ -97,28 +115,31 @@ impl Verifier {
         segment: &InputSegment,
     ) -> Result<(), Error> {
         let key_bytes = self.call.key_type.width().bytes() as usize;
-        let room = MAX_SAMPLED_KEYS - sample.keys.len() / key_bytes;
-        for index in 0..segment.range.len.min(room as u32) {
+        let remaining_capacity = MAX_SAMPLED_KEYS - sample.keys.len() / key_bytes;
+        for index in 0..segment.range.len.min(remaining_capacity as u32) {
             sample.keys.extend_from_slice(&inputs.key(segment, index)?.to_le_bytes()[..key_bytes]);
         }
         sample.lengths.push(segment.range.len);
         Ok(())
     }
 
+    /// Computes which rows of items are valid results for `segment`.
     fn expected_row(
         &self,
         inputs: &mut InputReader<'_>,
         segment: &InputSegment,
     ) -> Result<ExpectedRow, Error> {
         let len = segment.range.len;
-        let (first, last) = inputs.params.options.eligibility.forced_counts(len);
-        // If there are too few slots for the keys that are always selected, the outermost get them.
-        let taken_first = first.min(segment.k);
-        let taken_last = last.min(segment.k - taken_first);
-        let wanted = (segment.k - taken_first - taken_last) as usize;
-        let ranked = best_keys(inputs, segment, first..len - last, wanted)?;
+        // Forced keys are the keys at both ends of the segment that the call always selects.
+        let (forced_first, forced_last) = inputs.params.options.eligibility.forced_counts(len);
+        // If there are more forced keys than slots, the keys at the start of the segment take precedence, and
+        // then those nearest to its end.
+        let taken_first = forced_first.min(segment.k);
+        let taken_last = forced_last.min(segment.k - taken_first);
+        let free_slots = (segment.k - taken_first - taken_last) as usize;
+        let best = best_keys(inputs, segment, forced_first..len - forced_last, free_slots)?;
 
-        let mut item = |(ordered_key, index): (u64, u32)| {
+        let mut to_item = |(ordered_key, index): (u64, u32)| {
             let mut fingerprint = 0;
             for column in &self.columns {
                 fingerprint =
@@ -126,65 +147,70 @@ impl Verifier {
             }
             Ok(ExpectedItem { ordered_key, index, fingerprint })
         };
-        let always = (0..taken_first).chain(len - taken_last..len).map(|index| item((0, index)));
-        let always = always.collect::<Result<Vec<_>, Error>>()?;
-        let best = ranked.into_iter().map(item).collect::<Result<Vec<_>, Error>>()?;
-        let count = wanted.min(best.len());
-        Ok(ExpectedRow::new(&always, best, count, self.call.contract))
+        // The ordered key of a forced item is never used, so it is given as 0.
+        let forced = (0..taken_first).chain(len - taken_last..len).map(|index| to_item((0, index)));
+        let forced = forced.collect::<Result<Vec<_>, Error>>()?;
+        let best = best.into_iter().map(to_item).collect::<Result<Vec<_>, Error>>()?;
+        let best_count = free_slots.min(best.len());
+        Ok(ExpectedRow::new(&forced, best, best_count, self.call.contract))
     }
 
-    /// Whether the outputs now hold a valid result. They held [`UNWRITTEN_BYTE`] before the launch.
+    /// Returns whether the call's outputs hold a valid result. They must have been filled with
+    /// [`UNWRITTEN_BYTE`] before the launch.
     pub(super) fn accepts_outputs(&self, memory: &dyn MemoryReader) -> Result<bool, Error> {
         Ok(self.accepts_items(memory)? && self.accepts_counts(memory)? && self.accepts_kth_keys(memory)?)
     }
 
+    /// Checks the items of each verified row, and the padding after them.
     fn accepts_items(&self, memory: &dyn MemoryReader) -> Result<bool, Error> {
         let axis = self.shape.axis;
         let mut outputs = Vec::from_iter(
             self.columns.iter().map(|column| HostMirror::new(memory, column.region, column.element_bytes)),
         );
         for row in &self.rows {
-            let mut marks = vec![0; row.expected.len];
+            let mut fingerprints = vec![0; row.expected.len];
             for (column, output) in self.columns.iter().zip(&mut outputs) {
-                let first = axis.first_item_offset(row.segment, column.pitch);
-                let element = |slot: u64| first + slot * u64::from(axis.inner_size.max(1));
-                for (mark, slot) in marks.iter_mut().zip(0..) {
-                    *mark = extend_fingerprint(*mark, output.get(element(slot))?);
+                let row_offset = axis.first_item_offset(row.segment, column.pitch);
+                let slot_offset = |slot: u64| row_offset + slot * u64::from(axis.inner_size.max(1));
+                for (fingerprint, slot) in fingerprints.iter_mut().zip(0..) {
+                    *fingerprint = extend_fingerprint(*fingerprint, output.get(slot_offset(slot))?);
                 }
-                let slots = if self.call.indexer.fills_to_pitch { column.pitch } else { row.k.into() };
-                // A buffer that is not filled may end with the last item.
-                let surplus = (row.expected.len as u64..slots).map(element);
-                for element in surplus.take_while(|&element| element < column.region.len as u64) {
-                    if output.get(element)? != column.padding {
+                let slot_count = if self.call.indexer.fills_to_pitch { column.pitch } else { row.k.into() };
+                let padding_offsets = (row.expected.len as u64..slot_count).map(slot_offset);
+                // If the call writes no padding, the buffer may end right after the last item.
+                for offset in padding_offsets.take_while(|&offset| offset < column.region.len as u64) {
+                    if output.get(offset)? != column.padding {
                         return Ok(false);
                     }
                 }
             }
-            if !row.expected.accepts(&marks) {
+            if !row.expected.accepts(&fingerprints) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
+    /// Checks the outputs that hold one count per segment.
     fn accepts_counts(&self, memory: &dyn MemoryReader) -> Result<bool, Error> {
-        let has_counts = |output: Option<Region>, count_of: fn(&ExpectedRow) -> Option<usize>| {
+        let counts_match = |output: Option<Region>, expected_count: fn(&ExpectedRow) -> Option<usize>| {
             let Some(region) = output else { return Ok(true) };
             let mut counts = HostMirror::new(memory, region, 4);
             for row in &self.rows {
                 let written = counts.get(row.segment)?;
-                if count_of(&row.expected).is_some_and(|count| count as u128 != written) {
+                if expected_count(&row.expected).is_some_and(|count| count as u128 != written) {
                     return Ok(false);
                 }
             }
             Ok::<_, Error>(true)
         };
-        Ok(has_counts(self.call.indexer.item_counts, |row| Some(row.len))?
-            && has_counts(self.call.kth.better_counts, |row| Some(row.kth?.better_count))?
-            && has_counts(self.call.kth.tie_counts, |row| Some(row.kth?.tie_count))?)
+        Ok(counts_match(self.call.indexer.item_counts, |row| Some(row.len))?
+            && counts_match(self.call.kth.better_counts, |row| Some(row.kth?.better_count))?
+            && counts_match(self.call.kth.tie_counts, |row| Some(row.kth?.tie_count))?)
     }
 
-    /// By their ranks, since either of two keys that tie may be written.
+    /// Checks the output of k-th keys. It compares ordered keys instead of bits, because keys with different
+    /// bits can tie, and the kernel may write either one.
     fn accepts_kth_keys(&self, memory: &dyn MemoryReader) -> Result<bool, Error> {
         let Some(region) = self.call.kth.keys else { return Ok(true) };
         let inputs = InputReader::new(&self.call, &self.shape, memory)?;
@@ -199,50 +225,53 @@ impl Verifier {
     }
 }
 
+/// Returns the indices of the segments to verify: evenly spaced segments, and always the last one.
 fn segments_to_verify(call: &DeviceCall, shape: &DeviceShape) -> impl Iterator<Item = u64> {
-    let segments = shape.num_segments;
-    let keys = segments.saturating_mul(shape.max_segment_size).min(call.keys.len as u64);
-    let items = segments.saturating_mul(shape.max_k.min(shape.max_segment_size));
-    // Odd, so that it meets segments in every place of a warp, a block or a cluster.
-    let step = keys.div_ceil(MAX_VERIFIED_KEYS).max(items.div_ceil(MAX_VERIFIED_ITEMS)) | 1;
-    let last = segments.checked_sub(1);
+    let segment_count = shape.num_segments;
+    let key_count = segment_count.saturating_mul(shape.max_segment_size).min(call.keys.len as u64);
+    let item_count = segment_count.saturating_mul(shape.max_k.min(shape.max_segment_size));
+    // The step is odd, so that the verified segments cover every position within a warp, a block or a
+    // cluster.
+    let step = key_count.div_ceil(MAX_VERIFIED_KEYS).max(item_count.div_ceil(MAX_VERIFIED_ITEMS)) | 1;
+    let last = segment_count.checked_sub(1);
     (0..last.unwrap_or(0)).step_by(step as usize).chain(last)
 }
 
-/// The ranks and indices of the `wanted` best eligible keys, and of all that tie with the last of them.
+/// Returns the ordered keys and indices of the `count` best eligible keys at `indices`, and of all further
+/// keys that tie with the worst of them. The list is unsorted, and is shorter if too few keys are eligible.
 fn best_keys(
     inputs: &mut InputReader<'_>,
     segment: &InputSegment,
     indices: core::ops::Range<u32>,
-    wanted: usize,
+    count: usize,
 ) -> Result<Vec<(u64, u32)>, Error> {
     let mut best = Vec::new();
-    if wanted == 0 {
+    if count == 0 {
         return Ok(best);
     }
-    let mut worst_rank = u64::MAX;
-    // The list is cut whenever it has doubled, so that it need not hold the whole segment.
-    let mut cut_at = 2 * wanted;
+    let mut worst_kept = u64::MAX;
+    // Prune the list whenever its length has doubled, so that it never has to hold the whole segment.
+    let mut prune_at_len = 2 * count;
     for index in indices {
         let key = inputs.key(segment, index)?;
-        let rank = inputs.ordered_key(key);
-        if rank <= worst_rank && inputs.is_eligible(segment, index, key)? {
-            best.push((rank, index));
+        let ordered_key = inputs.ordered_key(key);
+        if ordered_key <= worst_kept && inputs.is_eligible(segment, index, key)? {
+            best.push((ordered_key, index));
         }
-        if best.len() >= cut_at {
-            worst_rank = keep_best(&mut best, wanted);
-            cut_at = 2 * best.len();
+        if best.len() >= prune_at_len {
+            worst_kept = keep_best(&mut best, count);
+            prune_at_len = 2 * best.len();
         }
     }
-    if best.len() > wanted {
-        keep_best(&mut best, wanted);
+    if best.len() > count {
+        keep_best(&mut best, count);
     }
     Ok(best)
 }
 
-/// Drops all that are worse than the `count`-th best, and returns the rank of that.
+/// Removes the keys that are worse than the `count`-th best, and returns the `count`-th best ordered key.
 fn keep_best(keys: &mut Vec<(u64, u32)>, count: usize) -> u64 {
-    let (_, &mut (worst_rank, _), _) = keys.select_nth_unstable(count - 1);
-    keys.retain(|&(rank, _)| rank <= worst_rank);
-    worst_rank
+    let (_, &mut (worst_kept, _), _) = keys.select_nth_unstable(count - 1);
+    keys.retain(|&(ordered_key, _)| ordered_key <= worst_kept);
+    worst_kept
 }
