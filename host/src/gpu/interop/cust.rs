@@ -42,7 +42,7 @@
 //!   They never wait, and you must keep the buffers valid until the call has completed on the stream.
 //!
 //! For key types that cust cannot copy, such as [`half::f16`], use a buffer of integers and [`View::cast`].
-#![allow(unsafe_code, reason = "handles pass from one binding of the driver to another")]
+#![allow(unsafe_code, reason = "passes raw handles between two bindings of the CUDA driver")]
 
 use crate::error::{BufferName, Error};
 use crate::gpu::Gpu;
@@ -69,7 +69,7 @@ impl Gpu {
     ///
     /// Returns [`Error::NotPrimaryContext`], or an error of [`Gpu::on`].
     pub fn on_cust(stream: &'static Stream) -> Result<Self, Error> {
-        // SAFETY: a static reference outlives everything.
+        // SAFETY: a `'static` stream outlives the engine and everything that uses it.
         unsafe { Self::on_cust_unchecked(stream) }
     }
 
@@ -87,17 +87,20 @@ impl Gpu {
         if !driver::is_installed() {
             return Err(Error::NoDriver);
         }
-        let raw = stream.as_inner().cast();
-        let before = result::ctx::get_current().map_err(driver_error("cuCtxGetCurrent"))?;
-        // SAFETY: a borrowed stream is live.
-        let gpu = unsafe { driver::stream_context(raw) }.and_then(device_ordinal).and_then(|ordinal| {
-            // SAFETY: the stream lives for as long as the caller promises.
-            unsafe { Self::on_raw(ordinal, raw.cast()) }
-        });
+        let raw_stream = stream.as_inner().cast();
+        let previous_context = result::ctx::get_current().map_err(driver_error("cuCtxGetCurrent"))?;
+        // SAFETY: the stream is borrowed, so it is live.
+        let gpu =
+            unsafe { driver::stream_context(raw_stream) }.and_then(device_ordinal).and_then(|ordinal| {
+                // SAFETY: the caller guarantees that the stream outlives the engine and everything that uses
+                // it.
+                unsafe { Self::on_raw(ordinal, raw_stream.cast()) }
+            });
         if gpu.is_err() {
-            // SAFETY: this context, or none, was current when the function was called.
-            let back = unsafe { result::ctx::set_current(before.unwrap_or(core::ptr::null_mut())) };
-            back.map_err(driver_error("cuCtxSetCurrent"))?;
+            // SAFETY: the handle is null, or the context that was current when this function was called.
+            let restored =
+                unsafe { result::ctx::set_current(previous_context.unwrap_or(core::ptr::null_mut())) };
+            restored.map_err(driver_error("cuCtxSetCurrent"))?;
         }
         gpu
     }
@@ -116,36 +119,34 @@ impl Gpu {
         work: impl for<'scope> FnOnce(&'scope Scope<'scope, 'env>) -> Result<R, Error>,
     ) -> Result<R, Error> {
         let context = self.stream.context();
-        // cust copies in the order of the legacy default stream, for which other streams may not wait.
+        // cust copies data on the legacy default stream, and a non-blocking stream would not wait for that.
         self.stream.join(&context.default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
-        let done = context.new_event(None).map_err(driver_error("cuEventCreate"))?;
-        let scope = Scope {
-            stream: self.stream.clone(),
-            completion_event: done,
-            scope: PhantomData,
-            env: PhantomData,
-        };
-        // It also waits after a panic. An error is one of the stream's work, which is over then.
-        let waiting = DropGuard::new(&scope.completion_event, |done| drop(driver::wait_for_event(done)));
-        let answer = work(&scope);
-        core::mem::forget(waiting);
-        let done = driver::wait_for_event(&scope.completion_event);
-        let answer = answer?;
-        done.map(|()| answer)
+        let completion_event = context.new_event(None).map_err(driver_error("cuEventCreate"))?;
+        let scope =
+            Scope { stream: self.stream.clone(), completion_event, scope: PhantomData, env: PhantomData };
+        // The guard waits if `work` panics. It can ignore an error, which means that the GPU work has failed
+        // and is no longer running.
+        let wait_on_panic =
+            DropGuard::new(&scope.completion_event, |event| drop(driver::wait_for_event(event)));
+        let result = work(&scope);
+        core::mem::forget(wait_on_panic);
+        let waited = driver::wait_for_event(&scope.completion_event);
+        let value = result?;
+        waited.map(|()| value)
     }
 }
 
-/// The ordinal of a context's device. Makes the context current.
+/// Makes `context` current, and returns the ordinal of its device. `context` must be that of a live stream.
 fn device_ordinal(context: sys::CUcontext) -> Result<usize, Error> {
-    // SAFETY: the driver has just named the context as a live stream's.
+    // SAFETY: the only caller has just got this context from the driver, as the context of a live stream.
     unsafe { result::ctx::set_current(context) }.map_err(driver_error("cuCtxSetCurrent"))?;
     let mut device = 0;
-    // SAFETY: a context is current, and the place is there to be written.
+    // SAFETY: a context is current, and `device` is valid for writes.
     unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().map_err(driver_error("cuCtxGetDevice"))?;
     let count = CudaContext::device_count().map_err(driver_error("cuDeviceGetCount"))?;
-    let is_it = |ordinal: &i32| result::device::get(*ordinal).is_ok_and(|other| other == device);
-    let found = (0..count).find(is_it).ok_or(Error::NotPrimaryContext)?;
-    Ok(found.unsigned_abs() as usize)
+    let is_context_device = |ordinal: &i32| result::device::get(*ordinal).is_ok_and(|other| other == device);
+    let ordinal = (0..count).find(is_context_device).ok_or(Error::NotPrimaryContext)?;
+    Ok(ordinal.unsigned_abs() as usize)
 }
 
 /// A scope that borrows cust buffers until the GPU work on them has finished. See [`Gpu::cust_scope`].
@@ -180,9 +181,10 @@ fn device_ordinal(context: sys::CUcontext) -> Result<usize, Error> {
 #[derive(Debug)]
 pub struct Scope<'scope, 'env: 'scope> {
     stream: Arc<CudaStream>,
-    /// Recorded after each call. The stream itself cannot be waited for once a capture has begun on it.
+    /// An event that is recorded after each call on the scope's buffers. The scope waits for this event
+    /// instead of the stream, because waiting for a stream fails once a capture has begun on it.
     completion_event: CudaEvent,
-    /// Both lifetimes may not shrink, as with [`std::thread::Scope`].
+    /// This field and `env` make both lifetimes invariant, as in [`std::thread::Scope`].
     scope: PhantomData<&'scope mut &'scope ()>,
     env: PhantomData<&'env mut &'env ()>,
 }
@@ -201,49 +203,54 @@ impl<'scope, 'env> Scope<'scope, 'env> {
     fn borrow<T: DeviceCopy>(&'scope self, buffer: &DeviceBuffer<T>) -> BorrowedBuffer<'scope> {
         let address = buffer.as_device_ptr().as_raw();
         let len = buffer.len();
-        let here = len == 0 || is_in_context(address, self.stream.context());
+        let is_in_context = len == 0 || is_in_context(address, self.stream.context());
         BorrowedBuffer {
             stream: &self.stream,
             completion_event: &self.completion_event,
             address,
             len,
-            is_in_context: here,
+            is_in_context,
         }
     }
 }
 
-/// Whether memory was allocated in `context`, or, where it belongs to none (from a pool), on its device.
+/// Returns whether the memory at `address` was allocated in `context`. Memory from a pool belongs to no
+/// context, and only has to be on the context's device.
 fn is_in_context(address: u64, context: &CudaContext) -> bool {
     use sys::CUpointer_attribute::{CU_POINTER_ATTRIBUTE_CONTEXT, CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL};
-    let mut own: sys::CUcontext = core::ptr::null_mut();
-    let place = (&raw mut own).cast();
-    // SAFETY: the place has the type that the attribute is of.
-    let known = unsafe { sys::cuPointerGetAttribute(place, CU_POINTER_ATTRIBUTE_CONTEXT, address) }.result();
-    if known.is_ok() && !own.is_null() {
-        return own == context.cu_ctx();
+    let mut owner: sys::CUcontext = core::ptr::null_mut();
+    let attribute = (&raw mut owner).cast();
+    // SAFETY: `attribute` points to a `CUcontext`, which is the type of this attribute.
+    let queried =
+        unsafe { sys::cuPointerGetAttribute(attribute, CU_POINTER_ATTRIBUTE_CONTEXT, address) }.result();
+    if queried.is_ok() && !owner.is_null() {
+        return owner == context.cu_ctx();
     }
     let mut ordinal = -1i32;
-    let place = (&raw mut ordinal).cast();
-    // SAFETY: as above.
-    let known = unsafe { sys::cuPointerGetAttribute(place, CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL, address) };
-    known.result().is_ok() && usize::try_from(ordinal) == Ok(context.ordinal())
+    let attribute = (&raw mut ordinal).cast();
+    // SAFETY: `attribute` points to an `i32`, which is the type of this attribute.
+    let queried =
+        unsafe { sys::cuPointerGetAttribute(attribute, CU_POINTER_ATTRIBUTE_DEVICE_ORDINAL, address) };
+    queried.result().is_ok() && usize::try_from(ordinal) == Ok(context.ordinal())
 }
 
-/// What is known of a buffer that a scope borrowed.
+/// A cust buffer that a [`Scope`] has borrowed, without its element type.
 #[derive(Clone, Copy, Debug)]
 struct BorrowedBuffer<'scope> {
     /// The engine's stream.
     stream: &'scope CudaStream,
-    /// What the scope waits for.
+    /// The event that the scope waits for before it ends.
     completion_event: &'scope CudaEvent,
     address: u64,
+    /// The number of elements.
     len: usize,
-    /// Whether it lies in the stream's context.
+    /// Whether the buffer belongs to the context of `stream`.
     is_in_context: bool,
 }
 
 impl BorrowedBuffer<'_> {
-    /// The address, for calls on the engine's stream, on which work is in order.
+    /// Returns the buffer's address, and makes the call record the scope's completion event. Only eager calls
+    /// on the scope's own stream are accepted, because the scope could not wait for any others.
     fn acquire<'s>(&'s self, streams: &mut StreamOrder<'s>, buffer: BufferName) -> Result<u64, Error> {
         if !self.is_in_context {
             return Err(Error::WrongDevice { buffer });
@@ -275,7 +282,7 @@ pub struct ViewMut<'scope, T> {
     marker: PhantomData<&'scope mut [T]>,
 }
 
-/// Refuses to compile for types of different layout.
+/// Asserts that `T` and `U` have the same size and alignment. In a `const` block, this fails at compile time.
 const fn assert_same_layout<T, U>() {
     assert!(size_of::<T>() == size_of::<U>() && align_of::<T>() == align_of::<U>(), "the layouts differ");
 }
@@ -344,8 +351,8 @@ impl<'a, T: DeviceCopy> DeviceView<'a, T> {
     /// the engine's stream. The borrow alone does not guarantee this.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a DeviceSlice<T>) -> Self {
-        // SAFETY: the slice's elements are initialised and aligned, by cust's own contract; the rest the
-        // caller promises.
+        // SAFETY: cust guarantees that a slice's elements are initialised and aligned. The caller guarantees
+        // that they are on the engine's device, and are not freed or written while a call uses them.
         unsafe { Self::from_raw(slice.as_device_ptr().as_raw(), slice.len()) }
     }
 }
@@ -360,7 +367,8 @@ impl<'a, T: DeviceCopy> DeviceViewMut<'a, T> {
     /// engine's stream. The borrow alone does not guarantee this.
     #[must_use]
     pub unsafe fn from_cust(slice: &'a mut DeviceSlice<T>) -> Self {
-        // SAFETY: as for a shared view.
+        // SAFETY: cust guarantees that a slice's elements are aligned. The caller guarantees that they are on
+        // the engine's device, and that nothing else frees or accesses them while a call uses them.
         unsafe { Self::from_raw(slice.as_device_ptr().as_raw(), slice.len()) }
     }
 }

@@ -1,5 +1,5 @@
-//! The engine on a stream that another library or another language made.
-#![allow(unsafe_code, reason = "the caller vouches for a handle that nothing can check")]
+//! Creates an engine on a raw CUDA stream that another library has created.
+#![allow(unsafe_code, reason = "the library cannot check a raw stream handle")]
 
 use crate::error::Error;
 use crate::gpu::{Gpu, driver};
@@ -30,17 +30,19 @@ impl Gpu {
     /// graphs.
     pub unsafe fn on_raw(ordinal: usize, stream: *mut c_void) -> Result<Self, Error> {
         let stream: CUstream = stream.cast();
-        // Also what the driver takes the default stream of.
+        // This also makes the context current. A null stream then refers to this context's default stream.
         let context = Self::primary_context(ordinal)?;
-        // SAFETY: null or a live stream, by the caller's promise.
+        // SAFETY: the caller guarantees that `stream` is null or a live stream.
         if unsafe { driver::stream_context(stream) }? != context.cu_ctx() {
             return Err(Error::NotPrimaryContext);
         }
         if stream.is_null() {
+            // Without this, cudarc could free buffers of the default stream in the wrong context.
             crate::gpu::driver::default_stream::guard_new_context(&context)?;
         }
-        // SAFETY: the stream lies in this context, and lives for as long as the caller promises. Work that is
-        // given to it here and elsewhere is in the order of the calls: it is one stream.
+        // SAFETY: the stream belongs to `context`, as checked above, and the caller guarantees that it
+        // outlives the wrapper. The wrapper and the other library use the same stream, so their work is
+        // ordered.
         Self::on(unsafe { context.wrap_borrowed_stream(stream) })
     }
 }
@@ -55,29 +57,31 @@ mod tests {
     use std::assert_matches;
 
     #[test]
-    fn calls_run_on_streams_made_elsewhere() {
-        // SAFETY: null is always a stream.
-        let default = match unsafe { Gpu::on_raw(0, core::ptr::null_mut()) } {
+    fn calls_run_on_raw_streams() {
+        // SAFETY: a null stream is always valid.
+        let on_default_stream = match unsafe { Gpu::on_raw(0, core::ptr::null_mut()) } {
             Ok(gpu) => gpu,
-            Err(why_not) => return println!("skipped: {why_not}"),
+            Err(error) => return println!("skipped: {error}"),
         };
-        // SAFETY: a handle that stands for a stream of each thread.
+        // SAFETY: 2 is `cudaStreamPerThread`, which is always a valid handle.
         let per_thread = unsafe { Gpu::on_raw(0, without_provenance_mut(2)) };
         assert_matches!(per_thread, Err(Error::PerThreadStream { buffer: None }));
 
         let owner = CudaContext::new(0).and_then(|context| context.new_stream()).unwrap();
         // SAFETY: `owner` outlives the engine.
-        let own = unsafe { Gpu::on_raw(0, owner.cu_stream().cast()) }.unwrap();
-        for gpu in [default, own] {
+        let on_created_stream = unsafe { Gpu::on_raw(0, owner.cu_stream().cast()) }.unwrap();
+        for gpu in [on_default_stream, on_created_stream] {
             let stream = gpu.stream();
             let keys = stream.clone_htod(&[3, 1, 4, 1, 5]).unwrap();
             let best = stream.alloc_zeros::<i32>(2).unwrap();
-            let (from, to) = (keys.device_ptr(stream).0, best.device_ptr(stream).0);
-            // SAFETY: the buffer has as many elements, and is freed in the order of the engine's stream.
-            let from = unsafe { DeviceView::<i32>::from_raw(from, 5) };
-            // SAFETY: as above, and nothing else uses it.
-            let to = unsafe { DeviceViewMut::from_raw(to, 2) };
-            max_keys(Segments::single(from), 2, to).run(&Env::gpu(gpu.clone())).unwrap();
+            let keys_address = keys.device_ptr(stream).0;
+            let best_address = best.device_ptr(stream).0;
+            // SAFETY: `keys` has 5 initialised elements, and is freed in the order of the engine's stream.
+            let input = unsafe { DeviceView::<i32>::from_raw(keys_address, 5) };
+            // SAFETY: `best` has 2 elements, and is freed in the order of the engine's stream. Nothing else
+            // uses it during the call.
+            let output = unsafe { DeviceViewMut::from_raw(best_address, 2) };
+            max_keys(Segments::single(input), 2, output).run(&Env::gpu(gpu.clone())).unwrap();
             assert_eq!(stream.clone_dtoh(&best).unwrap(), [5, 4]);
         }
     }

@@ -1,5 +1,6 @@
-//! A call whose buffers are in host memory, run on the GPU: everything is copied there, and the outputs back.
-#![allow(unsafe_code, reason = "typed views of byte buffers in device memory; see the argument there")]
+//! Runs a call on host buffers on the GPU. Every buffer is *staged*, which means copied to the device, and
+//! the outputs are copied back afterwards.
+#![allow(unsafe_code, reason = "creates typed views of byte buffers in device memory")]
 
 use crate::args::{ArgSource, IntView, LoweredArg};
 use crate::call::{
@@ -17,80 +18,83 @@ use crate::validate::HostShape;
 use bytemuck::Pod;
 use cudarc::driver::{CudaSlice, DevicePtr};
 
-/// Device copies of host buffers, alive until the results are back.
+/// Owns the device copies of a call's host buffers. The views that its methods return claim to be `'static`,
+/// but must not be used after this value has been dropped.
 ///
-/// Dropping it waits for the stream: copies to and from pinned memory go on after the driver has returned,
-/// and the caller's borrows end with the call, whether it fails or not.
+/// Dropping it waits for the stream. Copies to and from pinned host memory continue after the driver call has
+/// returned, and they must not outlive the caller's borrows, even if the call fails.
 struct StagingBuffers<'g, 'o> {
     gpu: &'g Gpu,
     buffers: Vec<CudaSlice<u8>>,
-    /// The host's outputs, each with the index of its copy.
+    /// Each output on the host, together with the index of its device copy in `buffers`.
     outputs: Vec<(usize, &'o mut [u8])>,
 }
 
 impl Drop for StagingBuffers<'_, '_> {
     fn drop(&mut self) {
-        // If that fails, the context is lost and its work is over.
+        // If the wait fails, the context is lost and none of its work is still running.
         let _ = driver::synchronize(self.gpu.stream());
     }
 }
 
 impl<'o> StagingBuffers<'_, 'o> {
-    /// Keeps a buffer; its device address.
+    /// Takes ownership of a buffer, and returns its device address.
     fn keep_alive(&mut self, buffer: CudaSlice<u8>) -> u64 {
         let address = buffer.device_ptr(self.gpu.stream()).0;
         self.buffers.push(buffer);
         address
     }
 
-    /// Copies `data` to the device; the copy's address.
+    /// Copies `data` to the device, and returns the address of the copy.
     fn upload<T: Pod>(&mut self, data: &[T]) -> Result<u64, Error> {
         let bytes: &[u8] = bytemuck::must_cast_slice(data);
-        // The driver refuses to allocate nothing.
+        // The driver rejects allocations of 0 bytes.
         let copy = self.gpu.upload(if bytes.is_empty() { &[0] } else { bytes })?;
         Ok(self.keep_alive(copy))
     }
 
     fn stage_input<T: Pod>(&mut self, data: &[T]) -> Result<DeviceView<'static, T>, Error> {
         let address = self.upload(data)?;
-        // SAFETY: the copy is as long as the data, aligned as every allocation of the driver is, to 256
-        // bytes, and kept by `self` until the stream has been waited for.
+        // SAFETY: the copy holds all of `data`, and the driver aligns every allocation to 256 bytes. `self`
+        // frees the copy only after waiting for the stream.
         Ok(unsafe { DeviceView::from_raw(address, data.len()) })
     }
 
-    /// Outputs are copied in both directions, so that elements which the call does not write keep their
-    /// values.
+    /// Copies an output to the device, and registers it for [`copy_back`](Self::copy_back). The old contents
+    /// are needed on the device so that elements which the call does not write keep their values.
     fn stage_output<T: Pod>(&mut self, data: &'o mut [T]) -> Result<DeviceViewMut<'static, T>, Error> {
         let address = self.upload(data)?;
         let len = data.len();
         self.outputs.push((self.buffers.len() - 1, bytemuck::must_cast_slice_mut(data)));
-        // SAFETY: as for inputs, and the copy is handed out once.
+        // SAFETY: the copy has `len` elements, is aligned to 256 bytes, and is freed only after `self` has
+        // waited for the stream. No other view of it is created.
         Ok(unsafe { DeviceViewMut::from_raw(address, len) })
     }
 
     /// Enqueues the copies of all outputs back to the host.
     fn copy_back(&mut self) -> Result<(), Error> {
-        for (copy, bytes) in &mut self.outputs {
+        for (buffer_index, bytes) in &mut self.outputs {
             if !bytes.is_empty() {
-                let copied = self.gpu.stream().memcpy_dtoh(&self.buffers[*copy], *bytes);
+                let copied = self.gpu.stream().memcpy_dtoh(&self.buffers[*buffer_index], *bytes);
                 copied.map_err(driver_error("cuMemcpyDtoHAsync"))?;
             }
         }
         Ok(())
     }
 
-    /// A workspace of `bytes` bytes, not initialised; none for 0.
+    /// Allocates an uninitialised workspace of `bytes` bytes. Returns `None` if `bytes` is 0.
     fn allocate_workspace(&mut self, bytes: u64) -> Result<Option<DeviceViewMut<'static, u8>>, Error> {
         if bytes == 0 {
             return Ok(None);
         }
-        // Where it does not fit the address space, it does not fit the device.
+        // A size that overflows `usize` cannot fit on the device either, so let the allocation fail.
         let len = usize::try_from(bytes).unwrap_or(usize::MAX);
-        // SAFETY: the kernels write what they read of a workspace.
+        // SAFETY: kernels never read a part of the workspace that the call has not written first.
         let buffer =
             unsafe { self.gpu.stream().alloc::<u8>(len) }.map_err(driver_error("cuMemAllocAsync"))?;
         let address = self.keep_alive(buffer);
-        // SAFETY: as for outputs; the buffer is `len` bytes long.
+        // SAFETY: the buffer has `len` bytes, and is freed only after `self` has waited for the stream. No
+        // other view of it is created.
         Ok(Some(unsafe { DeviceViewMut::from_raw(address, len) }))
     }
 
@@ -132,21 +136,21 @@ impl<'o> StagingBuffers<'_, 'o> {
 
     fn stage_scalar(
         &mut self,
-        number: &LoweredArg<'_, HostMemory>,
+        argument: &LoweredArg<'_, HostMemory>,
     ) -> Result<LoweredArg<'static, DeviceMemory>, Error> {
-        let source = match number.source {
+        let source = match argument.source {
             ArgSource::Immediate(value) => ArgSource::Immediate(value),
             ArgSource::Deferred(view) => ArgSource::Deferred(self.stage_integers(view)?),
             ArgSource::Sequence(view) => ArgSource::Sequence(self.stage_integers(view)?),
         };
-        Ok(LoweredArg { source, lo: number.lo, hi: number.hi })
+        Ok(LoweredArg { source, lo: argument.lo, hi: argument.hi })
     }
 
     fn stage_segments(
         &mut self,
-        form: SegmentLayout<'_, HostMemory>,
+        layout: SegmentLayout<'_, HostMemory>,
     ) -> Result<SegmentLayout<'static, DeviceMemory>, Error> {
-        Ok(match form {
+        Ok(match layout {
             SegmentLayout::Rows { count, size, pitch, starts, size_rule } => SegmentLayout::Rows {
                 count,
                 size: self.stage_scalar(&size)?,
@@ -185,7 +189,7 @@ impl<'o> StagingBuffers<'_, 'o> {
 
     fn stage_eligibility(
         &mut self,
-        eligible: EligibilityOptions<'_, HostMemory>,
+        eligibility: EligibilityOptions<'_, HostMemory>,
     ) -> Result<EligibilityOptions<'static, DeviceMemory>, Error> {
         let EligibilityOptions {
             mask,
@@ -194,11 +198,11 @@ impl<'o> StagingBuffers<'_, 'o> {
             nan_order,
             skips_negative_infinity,
             by_magnitude,
-        } = eligible;
+        } = eligibility;
         let mask = match mask {
             Some(Mask { words, rows, row_map, .. }) => {
                 let (words, row_map) = (self.stage_integers(words)?, self.stage_optional_integers(row_map)?);
-                // Its lengths were checked on the host.
+                // The mask's lengths have already been validated on the host, so the copy omits them.
                 Some(Mask { words, rows, row_map, length_range: None, row_lengths: &[] })
             }
             None => None,
@@ -235,14 +239,16 @@ impl<'o> StagingBuffers<'_, 'o> {
     }
 }
 
-/// Runs a call that `shape` was resolved from, and waits for it.
+/// Runs a call on host buffers on the GPU, and waits for the results. `shape` must have been resolved from
+/// `call`.
 pub(crate) fn run<K: Key>(
     gpu: &Gpu,
     call: Call<'_, '_, K, HostMemory>,
     shape: &HostShape<'_>,
     spec: &EnvSpec,
 ) -> Result<(), Error> {
-    // Before the copies, which a capture would record, and the wait, which would end it.
+    // Reject a stream that is being captured before enqueuing anything. The capture would record the copies,
+    // and the final wait would invalidate it.
     gpu.check_capture_state(LaunchMode::Eager)?;
     if !shape.writes_rows() {
         if let Some(counts) = call.item_counts {
@@ -250,7 +256,8 @@ pub(crate) fn run<K: Key>(
         }
         return Ok(());
     }
-    // The copy has tighter bounds, which must not change what is filled.
+    // Decide on the padding now. The default padding depends on the row lengths and bounds, and the staged
+    // call gets tighter bounds than the caller declared.
     let fill_mode = call.effective_fill().into();
     let mut staging = StagingBuffers { gpu, buffers: Vec::new(), outputs: Vec::new() };
     let mut call = Call {
