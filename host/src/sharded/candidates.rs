@@ -1,12 +1,14 @@
-//! Where the candidates of all ranks lie, and the two calls that write and read them.
+//! The layout of the *candidate buffer* that the ranks all-reduce, and the two selections of a sharded call.
+//! The *local* selection picks the best items of this rank's shard, and the *merge* picks the best of all
+//! ranks' candidates.
 //!
-//! The buffer holds a row for each segment, in which the ranks' candidates lie side by side in the order of
-//! the ranks. So a row has no gaps, and of two equal keys the one with the smaller index in the segment comes
-//! first if each rank's candidates have that order. The keys of all rows come first in the buffer, then their
-//! payloads (values or indices).
+//! For each segment, the local selection yields a *list* of min(`k`, shard length) items. Normally the whole
+//! list becomes the rank's candidates. If the ranks [exchange samples](super#how-it-works) first, only a
+//! prefix of the list does, and the length of that prefix depends on the keys.
 //!
-//! The candidates of a rank are the items that it selects from its shard, min(`k`, length) of each segment.
-//! If the ranks exchange samples first, they are fewer, and how many depends on the keys.
+//! The buffer has one row per segment, which holds the candidates of all ranks in rank order, without gaps.
+//! So if each list has its equal keys in index order, the whole row has too. The keys of all rows are stored
+//! first, followed by their payloads (values or indices).
 
 use super::terms::{PayloadCode, ShardTerms};
 use crate::args::{ArgSource, IntView, LIMIT, LoweredArg};
@@ -20,84 +22,100 @@ use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use crate::validate::{check_buffer_len, checked_output_rows};
 use cluster_topk_abi::params::RegularSamples;
 
-/// The alignment of both parts of the buffer, in bytes; the buffer's size is a multiple of it.
+/// The alignment of the keys and of the payloads in the candidate buffer, in bytes. The buffer's size is also
+/// a multiple of it.
 pub(super) const BUFFER_ALIGN: usize = 16;
 
-/// The layout of the buffer, which is the same on every rank.
+/// The layout of the candidate buffer. Except for `rank`, it is the same on every rank.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CandidateLayout {
+    /// The index of this rank.
     rank: usize,
     segment_count: usize,
     k: usize,
-    /// For each rank, how many items those before it select from their shards; and how many all select.
+    /// The prefix sums of the ranks' list lengths, ending with their total. Without samples, element `r` is
+    /// the column at which the candidates of rank `r` start.
     column_offsets: Vec<usize>,
-    /// The index in the segment of each shard's first key, and the length of the whole segment.
+    /// The index of each shard's first key within the whole segment, followed by the length of the segment.
     shard_offsets: Vec<usize>,
     key_bytes: usize,
     payload: PayloadCode,
-    /// The samples that the ranks exchange first, if they do.
+    /// How the lists are sampled, or `None` if the ranks do not exchange samples.
     samples: Option<RegularSamples>,
 }
 
-/// Where the payloads of `items` keys begin, in bytes.
-pub(super) const fn aligned_array_bytes(items: usize, key_bytes: usize) -> usize {
-    (items * key_bytes).next_multiple_of(BUFFER_ALIGN)
+/// Returns the size in bytes of an array of `len` elements, rounded up to a multiple of [`BUFFER_ALIGN`].
+pub(super) const fn aligned_array_bytes(len: usize, element_bytes: usize) -> usize {
+    (len * element_bytes).next_multiple_of(BUFFER_ALIGN)
 }
 
-/// Sums before each of the numbers, and that of all.
-fn prefix_sums(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
+/// Returns the prefix sums of `lengths`, starting with 0 and ending with their total. The sums saturate.
+fn prefix_sums(lengths: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut sums = vec![0];
-    sums.extend(numbers.scan(0usize, |sum, number| {
-        *sum = sum.saturating_add(number);
+    sums.extend(lengths.scan(0usize, |sum, length| {
+        *sum = sum.saturating_add(length);
         Some(*sum)
     }));
     sums
 }
 
 impl CandidateLayout {
-    /// Of the ranks' terms, which agree; `rank` is one of them. The ranks exchange samples first if that
-    /// saves more than `worth` bytes.
-    pub(super) fn new<K: Key>(rank: usize, ranks: &[ShardTerms], worth: usize) -> Result<Self, Error> {
-        let shard_offsets = prefix_sums(ranks.iter().map(ShardTerms::shard_length));
-        let column_offsets = prefix_sums(ranks.iter().map(|terms| terms.shard_length().min(terms.k())));
-        let (length, row) = (shard_offsets[ranks.len()], column_offsets[ranks.len()]);
-        if length as u128 > LIMIT as u128 {
-            let (argument, segment) = (ArgumentName::SegmentSize, None);
-            let (hi, value) = (LIMIT.into(), length as i128);
-            return Err(Error::OutOfBounds { argument, segment, lo: 0, hi, value });
+    /// Computes the layout for `rank`. `all_terms` has the request of each rank, and the ranks must have
+    /// agreed. They will exchange samples first if that saves more than `bandwidth_delay` bytes.
+    pub(super) fn new<K: Key>(
+        rank: usize,
+        all_terms: &[ShardTerms],
+        bandwidth_delay: usize,
+    ) -> Result<Self, Error> {
+        let shard_offsets = prefix_sums(all_terms.iter().map(ShardTerms::shard_length));
+        let column_offsets = prefix_sums(all_terms.iter().map(|terms| terms.shard_length().min(terms.k())));
+        let segment_length = shard_offsets[all_terms.len()];
+        let full_row_len = column_offsets[all_terms.len()];
+        if segment_length as u128 > LIMIT as u128 {
+            return Err(Error::OutOfBounds {
+                argument: ArgumentName::SegmentSize,
+                segment: None,
+                lo: 0,
+                hi: LIMIT.into(),
+                value: segment_length as i128,
+            });
         }
-        let terms = &ranks[rank];
+        let terms = &all_terms[rank];
         let (segment_count, k, payload) = (terms.segment_count(), terms.k(), terms.payload());
-        let items = segment_count as u128 * row as u128;
-        let required = items * (size_of::<K>() + payload.bytes()) as u128 + 2 * BUFFER_ALIGN as u128;
-        // So that no later sum or product overflows.
-        check_buffer_len(BufferName::Workspace, required, isize::MAX as usize)?;
+        let total_items = segment_count as u128 * full_row_len as u128;
+        let max_buffer_bytes =
+            total_items * (size_of::<K>() + payload.bytes()) as u128 + 2 * BUFFER_ALIGN as u128;
+        // After this check, no offset or size that is computed from the layout can overflow.
+        check_buffer_len(BufferName::Workspace, max_buffer_bytes, isize::MAX as usize)?;
         let key_bytes = size_of::<K>();
-        let all =
+        let without_samples =
             Self { rank, segment_count, k, column_offsets, shard_offsets, key_bytes, payload, samples: None };
-        let samples = all.samples_if_worthwhile(terms.contract().tie_break, worth);
-        Ok(Self { samples, ..all })
+        let samples = without_samples.samples_if_worthwhile(terms.contract().tie_break, bandwidth_delay);
+        Ok(Self { samples, ..without_samples })
     }
 
-    /// The samples of these candidates, if exchanging them first saves more than `worth` bytes.
-    fn samples_if_worthwhile(&self, tie_break: TieBreak, worth: usize) -> Option<RegularSamples> {
+    /// Returns the sampling scheme, if exchanging samples first is possible and saves more than
+    /// `bandwidth_delay` bytes. `self` must be the layout without samples.
+    fn samples_if_worthwhile(&self, tie_break: TieBreak, bandwidth_delay: usize) -> Option<RegularSamples> {
         let ranks = self.column_offsets.len() - 1;
-        // Of equal keys the last ones would be candidates, but lists have them in the order of their indices.
+        // With samples, only a prefix of each list is exchanged. A list has its equal keys in ascending index
+        // order, so a prefix could lack exactly the ties that `PreferLargerIndex` asks for.
         if self.total_slots() == 0 || tie_break == TieBreak::PreferLargerIndex {
             return None;
         }
         let samples = RegularSamples::new(u32::try_from(ranks).ok()?, self.k as u32);
-        let lists = (0..ranks).map(|rank| samples.count_in_list(self.list_len(rank) as u32) as usize);
-        let most = usize::try_from(samples.max_candidates()).ok()?;
-        if lists.sum::<usize>() < samples.samples_for_k as usize || most >= self.row_len() {
+        let sample_counts = (0..ranks).map(|rank| samples.count_in_list(self.list_len(rank) as u32) as usize);
+        let max_candidates = usize::try_from(samples.max_candidates()).ok()?;
+        if sample_counts.sum::<usize>() < samples.samples_for_k as usize || max_candidates >= self.row_len() {
             return None;
         }
-        let saved = (self.row_len() - most) * (self.key_bytes + self.payload.bytes());
-        let saved = saved.checked_sub(ranks * samples.max_per_list as usize * self.key_bytes)?;
-        (saved.saturating_mul(self.segment_count) > worth).then_some(samples)
+        let saved_item_bytes = (self.row_len() - max_candidates) * (self.key_bytes + self.payload.bytes());
+        let sample_bytes = ranks * samples.max_per_list as usize * self.key_bytes;
+        let saved_bytes_per_segment = saved_item_bytes.checked_sub(sample_bytes)?;
+        (saved_bytes_per_segment.saturating_mul(self.segment_count) > bandwidth_delay).then_some(samples)
     }
 
-    /// The samples that the ranks exchange first.
+    /// Returns how the lists are sampled, or `None` if the ranks do not exchange samples.
     pub(super) const fn samples(&self) -> Option<RegularSamples> {
         self.samples
     }
@@ -110,17 +128,18 @@ impl CandidateLayout {
         self.segment_count
     }
 
-    /// How many items a rank selects of each segment.
+    /// Returns the number of items that `rank` selects from its shard of each segment.
     pub(super) fn list_len(&self, rank: usize) -> usize {
         self.column_offsets[rank + 1] - self.column_offsets[rank]
     }
 
-    /// The same for all ranks.
+    /// Returns the [`list_len`](Self::list_len) of every rank.
     pub(super) fn list_lengths(&self) -> Vec<u32> {
         (0..self.column_offsets.len() - 1).map(|rank| self.list_len(rank) as u32).collect()
     }
 
-    /// The length of a row: no segment has more candidates.
+    /// Returns the number of slots in a row of the buffer, which is the maximum number of candidates of a
+    /// segment.
     pub(super) fn row_len(&self) -> usize {
         match self.samples {
             Some(samples) => samples.max_candidates() as usize,
@@ -128,22 +147,23 @@ impl CandidateLayout {
         }
     }
 
-    /// All candidates.
+    /// Returns the number of slots in all rows together.
     pub(super) fn total_slots(&self) -> usize {
         self.segment_count * self.row_len()
     }
 
-    /// The items before the first one of this rank, at most all; without samples.
+    /// Returns the slot of this rank's first candidate in the first row, or 0 if there are no rows. This is
+    /// only meaningful without samples.
     pub(super) fn first_local_slot(&self) -> usize {
         self.column_offsets[self.rank].min(self.total_slots())
     }
 
-    /// The length of the whole segment, in keys.
+    /// Returns the length of a whole segment, in keys.
     pub(super) fn segment_length(&self) -> usize {
         self.shard_offsets.last().copied().unwrap_or(0)
     }
 
-    /// The index in the segment of this rank's first key.
+    /// Returns the index of this rank's first key within the whole segment.
     pub(super) fn first_index(&self) -> usize {
         self.shard_offsets[self.rank]
     }
@@ -156,46 +176,54 @@ impl CandidateLayout {
         self.payload
     }
 
-    /// Where the payloads begin, in bytes.
+    /// Returns the offset of the payloads in the buffer, in bytes.
     pub(super) fn payload_offset(&self) -> usize {
         aligned_array_bytes(self.total_slots(), self.key_bytes)
     }
 
-    /// The size of the buffer.
+    /// Returns the size of the buffer, including padding.
     pub(super) fn buffer_bytes(&self) -> usize {
         self.payload_offset() + (self.total_slots() * self.payload.bytes()).next_multiple_of(BUFFER_ALIGN)
     }
 
-    /// The offsets of the other ranks' shards. Ranks write indices within their shards; the first rank
-    /// contributes these words, so that the sum over all ranks gives indices in the segment. `None` on
-    /// the other ranks, without indices, and with samples: then each rank adds its own offset.
+    /// Returns the initial contents of the buffer's payloads on rank 0, where each slot holds the offset of
+    /// the shard that the slot belongs to. The ranks write indices that are relative to their shards, so the
+    /// all-reduce turns them into indices within the whole segment.
+    ///
+    /// Returns `None` on the other ranks, if the payloads are not indices, or if the buffer is empty. It also
+    /// returns `None` with samples, because each rank then adds its own offset.
     pub(super) fn shard_offset_words(&self) -> Result<Option<Vec<u32>>, Error> {
         if self.rank > 0 || !self.payload.is_index() || self.total_slots() == 0 || self.samples.is_some() {
             return Ok(None);
         }
         let mut words = try_filled_vec(0u32, self.total_slots() * self.payload.bytes() / 4)?;
         for row in words.chunks_exact_mut(self.row_len() * self.payload.bytes() / 4) {
-            for (&[start, end], first) in self.column_offsets.array_windows().zip(&self.shard_offsets) {
-                // Little-endian or not: the low word of an index of 8 bytes.
-                let low = if cfg!(target_endian = "big") { self.payload.bytes() / 4 - 1 } else { 0 };
-                for item in start..end {
-                    row[item * self.payload.bytes() / 4 + low] = *first as u32;
+            for (&[start, end], shard_offset) in self.column_offsets.array_windows().zip(&self.shard_offsets)
+            {
+                // An index may have two words, and the offset belongs in the less significant one.
+                let low_word = if cfg!(target_endian = "big") { self.payload.bytes() / 4 - 1 } else { 0 };
+                for column in start..end {
+                    row[column * self.payload.bytes() / 4 + low_word] = *shard_offset as u32;
                 }
             }
         }
         Ok(Some(words))
     }
 
-    /// Checks that the call's outputs hold what is selected of the whole segments.
+    /// Checks that the call's outputs are long enough for the result of the whole segments. The engine's own
+    /// validation only checks them against the shard.
     pub(super) fn check_output_lengths<K: Key, M: Memory>(
         &self,
         call: &Call<'_, '_, K, M>,
     ) -> Result<(), Error> {
-        let (segments, k, length) = (self.segment_count as u64, self.k as u64, self.segment_length() as u64);
-        let is_filled = call.effective_fill().is_some();
-        let rows = |name, pitch| checked_output_rows(segments, k, length, name, pitch, is_filled);
-        let output = rows(ArgumentName::OutputPitch, call.output_pitch)?;
-        let keys_output = rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
+        let segment_count = self.segment_count as u64;
+        let segment_length = self.segment_length() as u64;
+        let is_padded = call.effective_fill().is_some();
+        let output_rows = |name, pitch| {
+            checked_output_rows(segment_count, self.k as u64, segment_length, name, pitch, is_padded)
+        };
+        let output = output_rows(ArgumentName::OutputPitch, call.output_pitch)?;
+        let keys_output = output_rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
             check_buffer_len(BufferName::KeysOut, keys_output.required_elements, M::view_mut_len::<K>(out))?;
         }
@@ -212,22 +240,26 @@ impl CandidateLayout {
         }
     }
 
-    /// The selection from this rank's shard. `keys` begins at this rank's first column of the first row, and
-    /// so does the payload's output; with samples they are rows of this rank alone.
+    /// Builds the selection from this rank's shard, which writes this rank's lists to `keys_out` and
+    /// `payload`.
+    ///
+    /// Without samples, both outputs must be parts of the candidate buffer that start at
+    /// [`first_local_slot`](Self::first_local_slot). With samples, they are separate buffers that hold only
+    /// this rank's lists.
     pub(super) fn local_selection_call<'i, 's, K: Key, M: Memory>(
         &self,
         call: &Call<'i, '_, K, M>,
-        keys: M::ViewMut<'s, K>,
+        keys_out: M::ViewMut<'s, K>,
         payload: PayloadOut<'i, 's, M>,
     ) -> Call<'i, 's, K, M> {
         Call {
             element_stride: call.element_stride,
-            keys_out: Some(keys),
+            keys_out: Some(keys_out),
             payload,
             index_map: match self.samples {
                 Some(_) if self.payload.is_index() => {
-                    let first = ArgSource::Immediate(self.first_index() as i128);
-                    IndexMap { offset: Some(LoweredArg::unbounded(first)), ..IndexMap::NONE }
+                    let shard_offset = ArgSource::Immediate(self.first_index() as i128);
+                    IndexMap { offset: Some(LoweredArg::unbounded(shard_offset)), ..IndexMap::NONE }
                 }
                 _ => IndexMap::NONE,
             },
@@ -241,8 +273,10 @@ impl CandidateLayout {
         }
     }
 
-    /// The selection from all candidates into the outputs of `call`. Payloads are copied as bytes. With
-    /// samples `counts` has the number of each segment's candidates.
+    /// Builds the selection from the candidates of all ranks into the outputs of `call`. Indices are treated
+    /// as opaque values, so that they are copied from `payload`.
+    ///
+    /// With samples, `counts` must hold the number of candidates of each segment.
     pub(super) fn merge_call<'s, 'o, K: Key, M: Memory>(
         &self,
         call: Call<'_, 'o, K, M>,
@@ -250,7 +284,7 @@ impl CandidateLayout {
         payload: M::View<'s, u8>,
         counts: Option<M::View<'s, u32>>,
     ) -> Call<'s, 'o, K, M> {
-        let number = |value: usize| {
+        let immediate = |value: usize| {
             let source = ArgSource::Immediate(value as i128);
             LoweredArg { source, lo: 0, hi: LIMIT.into() }
         };
@@ -259,14 +293,14 @@ impl CandidateLayout {
                 let source = ArgSource::Sequence(IntView::U32(counts));
                 LoweredArg { source, lo: 0, hi: self.row_len() as i128 }
             }
-            None => number(self.row_len()),
+            None => immediate(self.row_len()),
         };
         let (width, input) = (self.payload.bytes(), payload);
         let values = |output| PayloadOut::Values { width, input, output };
         let is_index = self.payload.is_index();
         let fill =
             call.effective_fill().map(|fill| if is_index { index_fill_as_value(fill, width) } else { fill });
-        let form = SegmentLayout::Rows {
+        let layout = SegmentLayout::Rows {
             count: self.segment_count as i128,
             size,
             pitch: Some(self.row_len()),
@@ -286,12 +320,13 @@ impl CandidateLayout {
             keys_pitch: call.keys_pitch,
             fill_mode: fill.into(),
             eligibility: EligibilityOptions::with_nan_order(call.eligibility.nan_order),
-            ..Call::new(keys, form, call.direction, number(self.k))
+            ..Call::new(keys, layout, call.direction, immediate(self.k))
         }
     }
 }
 
-/// The fill of an index output, as that of values of the same width.
+/// Converts the padding of an index output into the padding of a value output that has `width` bytes per
+/// value.
 fn index_fill_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
     let mut value = [0; 16];
     if width == 4 {
@@ -302,23 +337,26 @@ fn index_fill_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
     Fill { value, ..fill }
 }
 
-/// The contract of the selection from all candidates. Each rank runs it, so it must be fully deterministic.
-pub(super) fn merge_contract(asked: Contract) -> Contract {
-    let tie_break = match asked.tie_break {
+/// Returns the contract of the merge. Every rank runs the merge and must get the same result, so the contract
+/// is fully deterministic.
+pub(super) fn merge_contract(requested: Contract) -> Contract {
+    let tie_break = match requested.tie_break {
         TieBreak::Unspecified => TieBreak::PreferSmallerIndex,
-        pinned => pinned,
+        tie_break => tie_break,
     };
     Contract { determinism: Determinism::GpuToGpu, tie_break, ordering: OutputOrdering::StableSorted }
 }
 
-/// The contract of the selection from one shard. Its output is stable-sorted, so that equal candidates are in
-/// the order of their indices. It may be unsorted only without samples, and if neither the set nor the order
-/// of equal keys matters.
-pub(super) fn local_contract(asked: Contract, has_samples: bool) -> Contract {
-    let stable = asked.ordering == OutputOrdering::StableSorted;
-    if asked.determinism == Determinism::NotGuaranteed && !stable && !has_samples {
+/// Returns the contract of the selection from one shard.
+///
+/// This is normally the merge's contract, so that the lists are sorted and equal keys are in index order. The
+/// weakest contract is enough if there are no samples, and the caller cares neither which ties are selected
+/// nor about their order.
+pub(super) fn local_contract(requested: Contract, has_samples: bool) -> Contract {
+    let is_stable_sorted = requested.ordering == OutputOrdering::StableSorted;
+    if requested.determinism == Determinism::NotGuaranteed && !is_stable_sorted && !has_samples {
         Contract::WEAKEST
     } else {
-        merge_contract(asked)
+        merge_contract(requested)
     }
 }

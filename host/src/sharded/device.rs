@@ -1,5 +1,5 @@
-//! Sharded calls on buffers in device memory.
-#![allow(unsafe_code, reason = "addresses that callers vouch for")]
+//! Sharded calls on buffers in device memory, and the communicators that support them.
+#![allow(unsafe_code, reason = "all-reduces take raw device addresses")]
 
 use super::candidates::CandidateLayout;
 use super::device_steps::{enqueue, load_kernels, selection_scratch_bytes};
@@ -19,17 +19,22 @@ use crate::key::Key;
     note = "for buffers in device memory use `Nccl`, or `ThroughHost` around this communicator"
 )]
 pub trait DeviceCommunicator: Communicator {
-    /// Enqueues the sum on the engine's stream, as [`Communicator::all_reduce_sum`] for words in device
-    /// memory.
+    /// Enqueues an all-reduce like [`Communicator::all_reduce_sum`] on the engine's stream, for the
+    /// `word_count` words at `address` in device memory.
     ///
     /// # Safety
     ///
-    /// There are as many words of the engine's device at the address, which nobody else uses until the stream
-    /// has done it.
+    /// The words must be live memory of the engine's device, which nothing else uses until the all-reduce has
+    /// completed.
     #[doc(hidden)]
-    unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error>;
+    unsafe fn all_reduce_sum_on_device(
+        &self,
+        gpu: &Gpu,
+        address: u64,
+        word_count: usize,
+    ) -> Result<(), Error>;
 
-    /// Refuses an engine for which no sum can be enqueued.
+    /// Returns an error if this communicator cannot enqueue an all-reduce for the given engine.
     #[doc(hidden)]
     fn check_engine(&self, _gpu: &Gpu) -> Result<(), Error> {
         Ok(())
@@ -37,9 +42,14 @@ pub trait DeviceCommunicator: Communicator {
 }
 
 impl<C: DeviceCommunicator + ?Sized> DeviceCommunicator for &C {
-    unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
-        // SAFETY: the caller's promise.
-        unsafe { (**self).all_reduce_sum_on_device(gpu, address, words) }
+    unsafe fn all_reduce_sum_on_device(
+        &self,
+        gpu: &Gpu,
+        address: u64,
+        word_count: usize,
+    ) -> Result<(), Error> {
+        // SAFETY: this method has the same conditions as the one that it forwards to.
+        unsafe { (**self).all_reduce_sum_on_device(gpu, address, word_count) }
     }
     fn check_engine(&self, gpu: &Gpu) -> Result<(), Error> {
         (**self).check_engine(gpu)
@@ -92,60 +102,62 @@ impl<C: Communicator> Communicator for ThroughHost<C> {
 }
 
 impl<C: Communicator> DeviceCommunicator for ThroughHost<C> {
-    unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
-        let mut sums = try_filled_vec(0, words)?;
-        // SAFETY: the caller's promise.
+    unsafe fn all_reduce_sum_on_device(
+        &self,
+        gpu: &Gpu,
+        address: u64,
+        word_count: usize,
+    ) -> Result<(), Error> {
+        let mut sums = try_filled_vec(0, word_count)?;
+        // SAFETY: the caller guarantees that the words are live, and that nothing else uses them.
         unsafe { gpu.read_words(address, &mut sums) }?;
         self.0.all_reduce_sum(&mut sums)?;
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that the words are live, and that nothing else uses them.
         unsafe { gpu.write_words(&sums, address) }
     }
 }
 
 impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn workspace_bytes<K: Key>(
         gpu: &Gpu,
         call: &Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
+        layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<usize, Error> {
-        Ok(ShardWorkspaceLayout::new(
-            candidates,
-            selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?,
-        )
-        .total_bytes())
+        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, u64::MAX)?;
+        Ok(ShardWorkspaceLayout::new(layout, scratch_bytes).total_bytes())
     }
 
-    /// Loads the kernels, so that calls can be captured, and puts the table on the device.
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    /// Loads the kernels, so that calls can be captured, and uploads the state's `device_table`.
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn prepare<K: Key>(
         gpu: &Gpu,
         call: &Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
+        layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<ShardState, Error> {
-        let scratch = selection_scratch_bytes(gpu, call, candidates, specs, u64::MAX)?;
-        // Calls may come with less workspace than they ask for.
-        load_kernels(gpu, call, candidates, specs, scratch, Gpu::prepare_with_fallback)?;
-        let table = if candidates.samples().is_some() {
-            Some(candidates.list_lengths())
+        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, u64::MAX)?;
+        // Also load the fallback kernels, because a later call may pass a smaller workspace than it asks for.
+        load_kernels(gpu, call, layout, specs, scratch_bytes, Gpu::prepare_with_fallback)?;
+        let table = if layout.samples().is_some() {
+            Some(layout.list_lengths())
         } else {
-            candidates.shard_offset_words()?
+            layout.shard_offset_words()?
         };
         Ok(ShardState::for_device(table.map(|words| gpu.upload(&words)).transpose()?))
     }
 
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn run<K: Key>(
         communicator: &C,
         gpu: &Gpu,
         call: Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
-        prepared: &ShardState,
+        layout: &CandidateLayout,
+        state: &ShardState,
         specs: &ShardSpecs,
     ) -> Result<(), Error> {
-        // SAFETY: nothing is captured.
-        unsafe { enqueue(communicator, gpu, call, candidates, prepared, specs, LaunchMode::Eager) }
+        // SAFETY: `enqueue` has conditions only for captured calls, and this call is eager.
+        unsafe { enqueue(communicator, gpu, call, layout, state, specs, LaunchMode::Eager) }
     }
 }

@@ -1,5 +1,6 @@
-//! The steps of a sharded call on a GPU.
-#![allow(unsafe_code, reason = "parts of the workspace are addresses; see the arguments there")]
+//! Plans and enqueues the steps of a sharded call on a GPU: the local selection, the all-reduces, and the
+//! merge. [`candidates`](super::candidates) defines these terms, and the *lists* that a rank selects.
+#![allow(unsafe_code, reason = "addresses parts of the workspace by raw device pointers")]
 
 use super::candidates::CandidateLayout;
 use super::device::DeviceCommunicator;
@@ -14,226 +15,262 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::params::RegularSamples;
 
-/// A buffer of that length, for calls that are planned and never launched.
+/// Returns an output view of `len` elements at address 0, for a call that is planned but never launched.
 const fn placeholder_buffer<'a, T>(len: usize) -> DeviceViewMut<'a, T> {
-    // SAFETY: no kernel gets the address.
+    // SAFETY: the view is never passed to a kernel.
     unsafe { DeviceViewMut::from_raw(0, len) }
 }
 
-/// Has `each` look at both selections, which are complete as far as planning goes: it does not depend on
-/// payloads.
+/// Returns an input view of `len` elements at address 0, for a call that is planned but never launched.
+const fn placeholder_input<'a, T>(len: usize) -> DeviceView<'a, T> {
+    // SAFETY: the view is never passed to a kernel.
+    unsafe { DeviceView::from_raw(0, len) }
+}
+
+/// Calls `visit` with the local selection and then with the merge, each with `scratch_bytes` of workspace.
+///
+/// The two calls have placeholder buffers, so they may only be planned. The local selection also lacks its
+/// payload, which does not affect its plan.
 fn for_each_planned_selection<K: Key>(
     call: &Call<'_, '_, K, DeviceMemory>,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     specs: &ShardSpecs,
-    scratch: usize,
-    mut each: impl FnMut(&Call<'_, '_, K, DeviceMemory>, &EnvSpec) -> Result<(), Error>,
+    scratch_bytes: usize,
+    mut visit: impl FnMut(&Call<'_, '_, K, DeviceMemory>, &EnvSpec) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let with_scratch = |call| Call { workspace: Some(placeholder_buffer(scratch)), ..call };
-    let own =
-        candidates.local_selection_call(call, placeholder_buffer(candidates.total_slots()), PayloadOut::None);
-    each(&with_scratch(own), &specs.local)?;
-    let longest = isize::MAX as usize;
-    // SAFETY: as for `placeholder_buffer`.
-    let no_values = unsafe { DeviceView::from_raw(0, 0) };
-    let outputs = Call {
-        keys_out: Some(placeholder_buffer(longest)),
-        payload: match candidates.payload().bytes() {
+    let local = layout.local_selection_call(call, placeholder_buffer(layout.total_slots()), PayloadOut::None);
+    visit(&Call { workspace: Some(placeholder_buffer(scratch_bytes)), ..local }, &specs.local)?;
+
+    // `merge_call` takes over the outputs of the call that it is given, but `call` is only borrowed. So it
+    // gets a stand-in with the same output layout, whose buffers are long enough for any result.
+    let max_len = isize::MAX as usize;
+    let stand_in = Call {
+        keys_out: Some(placeholder_buffer(max_len)),
+        payload: match layout.payload().bytes() {
             0 => PayloadOut::None,
-            width => PayloadOut::Values { width, input: no_values, output: placeholder_buffer(longest) },
+            width => {
+                PayloadOut::Values { width, input: placeholder_input(0), output: placeholder_buffer(max_len) }
+            }
         },
         output_pitch: call.output_pitch,
         keys_pitch: call.keys_pitch,
         fill_mode: call.effective_fill().into(),
-        ..candidates.local_selection_call(call, placeholder_buffer(0), PayloadOut::None)
+        ..layout.local_selection_call(call, placeholder_buffer(0), PayloadOut::None)
     };
-    // SAFETY: as for `placeholder_buffer`.
-    let keys = unsafe { DeviceView::from_raw(0, candidates.total_slots()) };
-    // SAFETY: as above.
-    let payload = unsafe { DeviceView::from_raw(0, candidates.total_slots() * candidates.payload().bytes()) };
-    // SAFETY: as above.
-    let counts = candidates.samples().map(|_| unsafe { DeviceView::from_raw(0, candidates.segment_count()) });
-    let merging = candidates.merge_call(outputs, keys, payload, counts);
-    each(&Call { workspace: Some(placeholder_buffer(scratch)), ..merging }, &specs.merge)
+    let keys = placeholder_input(layout.total_slots());
+    let payload = placeholder_input(layout.total_slots() * layout.payload().bytes());
+    let counts = layout.samples().map(|_| placeholder_input(layout.segment_count()));
+    let merge = layout.merge_call(stand_in, keys, payload, counts);
+    visit(&Call { workspace: Some(placeholder_buffer(scratch_bytes)), ..merge }, &specs.merge)
 }
 
-/// The bytes that the two selections need, one after the other. They take slower kernels if only these fit a
-/// whole workspace of `given` bytes.
+/// Returns the bytes of scratch memory that the two selections need. They run one after the other, so they
+/// share that memory.
+///
+/// `workspace_bytes` is the size of the sharded call's whole workspace. The selections use slower kernels if
+/// the fastest ones do not fit in it.
 pub(super) fn selection_scratch_bytes<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     specs: &ShardSpecs,
-    given: u64,
+    workspace_bytes: u64,
 ) -> Result<usize, Error> {
-    let room = given.saturating_sub(ShardWorkspaceLayout::new(candidates, 0).total_bytes() as u64);
-    let mut scratch = 0;
-    for_each_planned_selection(call, candidates, specs, 0, |call, spec| {
-        scratch = gpu.workspace_bytes_with_limit(call, spec, room)?.max(scratch);
+    let available_bytes =
+        workspace_bytes.saturating_sub(ShardWorkspaceLayout::new(layout, 0).total_bytes() as u64);
+    let mut scratch_bytes = 0;
+    for_each_planned_selection(call, layout, specs, 0, |call, spec| {
+        scratch_bytes = gpu.workspace_bytes_with_limit(call, spec, available_bytes)?.max(scratch_bytes);
         Ok(())
     })?;
-    Ok(usize::try_from(scratch).unwrap_or(usize::MAX))
+    Ok(usize::try_from(scratch_bytes).unwrap_or(usize::MAX))
 }
 
-/// Loads the kernels of a call whose selections have `scratch` bytes, each of these by `prepare`.
+/// Loads all kernels of a sharded call whose selections have `scratch_bytes` of scratch memory. `prepare` is
+/// called to load the kernels of each selection.
 pub(super) fn load_kernels<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     specs: &ShardSpecs,
-    scratch: usize,
+    scratch_bytes: usize,
     prepare: impl Fn(&Gpu, &Call<'_, '_, K, DeviceMemory>, &EnvSpec) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    for_each_planned_selection(call, candidates, specs, scratch, |call, spec| prepare(gpu, call, spec))?;
-    candidates.samples().map_or(Ok(()), |_| gpu.prepare_shard_candidates::<K>())
+    for_each_planned_selection(call, layout, specs, scratch_bytes, |call, spec| prepare(gpu, call, spec))?;
+    layout.samples().map_or(Ok(()), |_| gpu.prepare_shard_candidates::<K>())
 }
 
-/// Enqueues the two selections and what is between them.
+/// Enqueues a whole sharded call: the local selection, the exchange between the ranks, and the merge.
 ///
 /// # Safety
 ///
-/// That of [`Gpu::capture`], where the lifetimes say so; it holds for the communicator and for what is
-/// prepared, too.
+/// If `mode` is [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply. In that case
+/// `communicator` and `state` must also stay alive until the last launch of the graph has completed.
 pub(super) unsafe fn enqueue<K: Key>(
     communicator: &impl DeviceCommunicator,
     gpu: &Gpu,
     mut call: Call<'_, '_, K, DeviceMemory>,
     layout: &CandidateLayout,
-    prepared: &ShardState,
+    state: &ShardState,
     specs: &ShardSpecs,
-    lifetimes: LaunchMode,
+    mode: LaunchMode,
 ) -> Result<(), Error> {
-    if !prepared.is_on_device {
+    if !state.is_on_device {
         let (agreed, given) = ("the host's".into(), "the device's".into());
         return Err(ShardError::NotAgreed { term: ShardTerm::Memory, agreed, given }.into());
     }
-    let given =
+    let workspace_bytes =
         call.workspace.as_ref().map_or(u64::MAX, |workspace| DeviceMemory::view_mut_len(workspace) as u64);
-    let parts = ShardWorkspaceLayout::new(layout, selection_scratch_bytes(gpu, &call, layout, specs, given)?);
-    let required = parts.total_bytes();
-    // Whatever can be refused is refused here: behind an all-reduce the other ranks have gone on, and the
-    // call cannot be repeated.
+    let scratch_bytes = selection_scratch_bytes(gpu, &call, layout, specs, workspace_bytes)?;
+    let sizes = ShardWorkspaceLayout::new(layout, scratch_bytes);
+    let required_bytes = sizes.total_bytes();
+    // Make every possible check now. After the first all-reduce the other ranks have moved on, so a call that
+    // fails later cannot be repeated.
     communicator.check_engine(gpu)?;
-    gpu.check_buffers(&mut call, required as u64, lifetimes)?;
-    load_kernels(gpu, &call, layout, specs, parts.scratch_bytes, Gpu::prepare)?;
+    gpu.check_buffers(&mut call, required_bytes as u64, mode)?;
+    load_kernels(gpu, &call, layout, specs, scratch_bytes, Gpu::prepare)?;
 
-    // Without one there are no candidates, and at most rows to fill.
+    // If no workspace is required, there are no candidates, and the merge at most pads the output rows.
     let mut workspace =
-        call.workspace.take().filter(|_| required > 0).unwrap_or_else(|| placeholder_buffer(0));
-    gpu.with_workspace(&mut workspace, prepared.device_table.as_ref(), lifetimes, |address, table| {
-        // SAFETY: the workspace belongs to this call, and is as long and aligned; `with_workspace` orders
-        // what follows with all else that is done to it.
-        let workspace = unsafe { WorkspaceRegion::new(address, required) };
-        let (all, rest) = workspace.split_at(parts.candidate_bytes);
-        let (counts, rest) = rest.split_at(parts.count_bytes);
-        let (lists, rest) = rest.split_at(parts.list_bytes);
-        let (sampled, scratch) = rest.split_at(parts.sample_bytes);
-        let width = layout.payload().bytes();
-        let items = DeviceItemBuffer::new::<K>(all, layout.total_slots(), width);
-        if layout.total_slots() > 0 {
-            // SAFETY: the workspace is this call's, and a multiple of 16 bytes.
-            unsafe { gpu.fill_zero(all.address, all.bytes as u64) }?;
-            if let (Some(samples), Some(table)) = (layout.samples(), table) {
-                let own = layout.segment_count() * layout.list_len(layout.rank());
-                let lists = DeviceItemBuffer::new::<K>(lists, own, width);
-                // SAFETY: the caller's promise; the workspace is one of the call's buffers.
-                unsafe { select_from_shard(gpu, &call, layout, specs, lists, scratch, lifetimes) }?;
-                // SAFETY: as above.
-                unsafe { gpu.fill_zero(sampled.address, sampled.bytes as u64) }?;
-                let copying = LocalListCopier {
-                    gpu,
-                    layout,
-                    samples,
-                    direction: call.direction,
-                    nans: call.eligibility.nan_order,
-                    lifetimes,
-                };
-                // SAFETY: the caller's promise.
-                unsafe { copying.copy_samples::<K>(lists, sampled) }?;
-                prepared.begin_exchange();
-                // SAFETY: the workspace is this call's.
-                unsafe { communicator.all_reduce_sum_on_device(gpu, sampled.address, sampled.bytes / 4) }?;
-                // SAFETY: the caller's promise.
-                unsafe { copying.copy_candidates::<K>(lists, sampled, table, counts, items) }?;
-            } else {
-                if let Some(offsets) = table {
-                    // SAFETY: as above; there is one offset for each index.
-                    unsafe { gpu.copy_on_device(offsets, items.payload.address, items.payload.bytes) }?;
+        call.workspace.take().filter(|_| required_bytes > 0).unwrap_or_else(|| placeholder_buffer(0));
+    gpu.with_workspace(
+        &mut workspace,
+        state.device_table.as_ref(),
+        mode,
+        |workspace_address, table_address| {
+            // SAFETY: this call borrows the workspace exclusively, and `check_buffers` has checked its length
+            // and alignment. `with_workspace` orders the work below with all other uses of the workspace.
+            let workspace = unsafe { WorkspaceRegion::new(workspace_address, required_bytes) };
+            let (candidate_region, rest) = workspace.split_at(sizes.candidate_bytes);
+            let (counts, rest) = rest.split_at(sizes.count_bytes);
+            let (list_region, rest) = rest.split_at(sizes.list_bytes);
+            let (sampled, scratch) = rest.split_at(sizes.sample_bytes);
+            let payload_bytes = layout.payload().bytes();
+            let candidates =
+                DeviceItemBuffer::new::<K>(candidate_region, layout.total_slots(), payload_bytes);
+            if layout.total_slots() > 0 {
+                // SAFETY: only this call uses the region, and its address and size are multiples of 16.
+                unsafe { gpu.fill_zero(candidate_region.address, candidate_region.bytes as u64) }?;
+                if let (Some(samples), Some(list_lengths_address)) = (layout.samples(), table_address) {
+                    let local_items = layout.segment_count() * layout.list_len(layout.rank());
+                    let lists = DeviceItemBuffer::new::<K>(list_region, local_items, payload_bytes);
+                    // SAFETY: the caller guarantees the conditions for a capture, which also cover the
+                    // workspace.
+                    unsafe { select_from_shard(gpu, &call, layout, specs, lists, scratch, mode) }?;
+                    // SAFETY: only this call uses the region, and its address and size are multiples of 16.
+                    unsafe { gpu.fill_zero(sampled.address, sampled.bytes as u64) }?;
+                    let copier = LocalListCopier {
+                        gpu,
+                        layout,
+                        samples,
+                        direction: call.direction,
+                        nan_order: call.eligibility.nan_order,
+                        mode,
+                    };
+                    // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
+                    // has sized the regions for `layout`.
+                    unsafe { copier.copy_samples::<K>(lists, sampled) }?;
+                    state.begin_exchange();
+                    // SAFETY: the region is part of the workspace, which only this call uses.
+                    unsafe {
+                        communicator.all_reduce_sum_on_device(gpu, sampled.address, sampled.bytes / 4)
+                    }?;
+                    // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
+                    // has sized the regions for `layout`. With samples, the state's table holds the list
+                    // lengths.
+                    unsafe {
+                        copier.copy_candidates::<K>(lists, sampled, list_lengths_address, counts, candidates)
+                    }?;
+                } else {
+                    // Without samples, only rank 0 can have a table. It holds the shard offsets, which the
+                    // all-reduce adds to the other ranks' indices.
+                    if let Some(offsets_address) = table_address {
+                        let indices = candidates.payload;
+                        // SAFETY: only this call uses the workspace. The table is never written, and has one
+                        // offset for each index, so it is as long as `indices`.
+                        unsafe { gpu.copy_on_device(offsets_address, indices.address, indices.bytes) }?;
+                    }
+                    let local_slots = candidates.skip_items::<K>(layout.first_local_slot(), payload_bytes);
+                    // SAFETY: the caller guarantees the conditions for a capture, which also cover the
+                    // workspace.
+                    unsafe { select_from_shard(gpu, &call, layout, specs, local_slots, scratch, mode) }?;
                 }
-                let own = items.skip_items::<K>(layout.first_local_slot(), width);
-                // SAFETY: the caller's promise; the workspace is one of the call's buffers.
-                unsafe { select_from_shard(gpu, &call, layout, specs, own, scratch, lifetimes) }?;
+                state.begin_exchange();
+                let word_count = candidate_region.bytes / 4;
+                // SAFETY: the region is part of the workspace, which only this call uses.
+                unsafe { communicator.all_reduce_sum_on_device(gpu, candidate_region.address, word_count) }?;
             }
-            prepared.begin_exchange();
-            // SAFETY: the workspace is this call's.
-            unsafe { communicator.all_reduce_sum_on_device(gpu, all.address, all.bytes / 4) }?;
-        }
-        let counts = layout.samples().map(|_| counts.view());
-        let merging = layout.merge_call(call, items.keys.view(), items.payload.view(), counts);
-        let merging = Call { workspace: Some(scratch.view_mut()), ..merging };
-        // SAFETY: as for the selection before.
-        unsafe { gpu.enqueue_selection(merging, &specs.merge, lifetimes) }
-    })
+            let counts = layout.samples().map(|_| counts.view());
+            let merge = layout.merge_call(call, candidates.keys.view(), candidates.payload.view(), counts);
+            let merge = Call { workspace: Some(scratch.view_mut()), ..merge };
+            // SAFETY: the caller guarantees the conditions for a capture, which also cover the workspace.
+            unsafe { gpu.enqueue_selection(merge, &specs.merge, mode) }
+        },
+    )
 }
 
-/// Enqueues the selection from this rank's shard.
+/// Enqueues the selection from this rank's shard, which writes its items to `destination`.
 ///
 /// # Safety
 ///
-/// That of [`enqueue`].
+/// If `mode` is [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to the inputs of `call`,
+/// and to `destination` and `scratch`.
 unsafe fn select_from_shard<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     specs: &ShardSpecs,
-    to: DeviceItemBuffer,
+    destination: DeviceItemBuffer,
     scratch: WorkspaceRegion,
-    lifetimes: LaunchMode,
+    mode: LaunchMode,
 ) -> Result<(), Error> {
-    let width = candidates.payload().bytes();
-    let output = match &call.payload {
+    let width = layout.payload().bytes();
+    let payload = match &call.payload {
         PayloadOut::None => PayloadOut::None,
         PayloadOut::Values { input, .. } => {
-            PayloadOut::Values { width, input: *input, output: to.payload.view_mut() }
+            PayloadOut::Values { width, input: *input, output: destination.payload.view_mut() }
         }
-        PayloadOut::Index(IndexOut::I64(_)) => PayloadOut::Index(IndexOut::I64(to.payload.view_mut())),
-        PayloadOut::Index(_) => PayloadOut::Index(IndexOut::U32(to.payload.view_mut())),
+        PayloadOut::Index(IndexOut::I64(_)) => {
+            PayloadOut::Index(IndexOut::I64(destination.payload.view_mut()))
+        }
+        PayloadOut::Index(_) => PayloadOut::Index(IndexOut::U32(destination.payload.view_mut())),
     };
-    let own = candidates.local_selection_call(call, to.keys.view_mut(), output);
-    // SAFETY: the caller's promise.
+    let local = layout.local_selection_call(call, destination.keys.view_mut(), payload);
+    // SAFETY: the caller guarantees the conditions for a capture.
     unsafe {
-        gpu.enqueue_selection(Call { workspace: Some(scratch.view_mut()), ..own }, &specs.local, lifetimes)
+        gpu.enqueue_selection(Call { workspace: Some(scratch.view_mut()), ..local }, &specs.local, mode)
     }
 }
 
-/// The copies out of this rank's sorted lists.
+/// Copies samples and candidates out of this rank's sorted lists, when the ranks exchange samples.
 #[derive(Clone, Copy)]
 struct LocalListCopier<'a> {
     gpu: &'a Gpu,
     layout: &'a CandidateLayout,
     samples: RegularSamples,
     direction: Direction,
-    nans: NanOrder,
-    lifetimes: LaunchMode,
+    nan_order: NanOrder,
+    mode: LaunchMode,
 }
 
 impl LocalListCopier<'_> {
-    /// Copies every `step`-th item of the lists.
+    /// Builds the call that describes a copy to [`Gpu::copy_shard_candidates`]. Its segments consist of every
+    /// `step`-th item of each list, starting with the first element of `keys`.
     fn copy_call<'a, K: Key>(
         self,
         keys: DeviceView<'a, K>,
         step: usize,
         keys_out: DeviceViewMut<'a, K>,
         payload: PayloadOut<'a, 'a, DeviceMemory>,
-        pitch: usize,
+        output_pitch: usize,
     ) -> Call<'a, 'a, K, DeviceMemory> {
-        let own = self.layout.list_len(self.layout.rank());
-        let items =
-            LoweredArg { source: ArgSource::Immediate((own / step) as i128), lo: 0, hi: LIMIT.into() };
-        let form = SegmentLayout::Rows {
+        let list_len = self.layout.list_len(self.layout.rank());
+        let item_count =
+            LoweredArg { source: ArgSource::Immediate((list_len / step) as i128), lo: 0, hi: LIMIT.into() };
+        let rows = SegmentLayout::Rows {
             count: self.layout.segment_count() as i128,
-            size: items,
-            pitch: Some(own),
+            size: item_count,
+            pitch: Some(list_len),
             starts: None,
             size_rule: crate::call::SizeRule::PLAIN,
         };
@@ -241,59 +278,82 @@ impl LocalListCopier<'_> {
             element_stride: step,
             keys_out: Some(keys_out),
             payload,
-            output_pitch: Some(pitch),
-            eligibility: EligibilityOptions::with_nan_order(self.nans),
-            ..Call::new(keys, form, self.direction, items)
+            output_pitch: Some(output_pitch),
+            eligibility: EligibilityOptions::with_nan_order(self.nan_order),
+            ..Call::new(keys, rows, self.direction, item_count)
         }
     }
 
-    /// Copies this rank's samples to its part of `to`.
+    /// Enqueues a copy of this rank's samples to this rank's slots in each row of `sampled`.
     ///
     /// # Safety
     ///
-    /// That of [`enqueue`].
-    unsafe fn copy_samples<K: Key>(self, lists: DeviceItemBuffer, to: WorkspaceRegion) -> Result<(), Error> {
+    /// `sampled` must have space for the samples of all ranks and segments. If `self.mode` is
+    /// [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to all regions.
+    unsafe fn copy_samples<K: Key>(
+        self,
+        lists: DeviceItemBuffer,
+        sampled: WorkspaceRegion,
+    ) -> Result<(), Error> {
         let RegularSamples { lists: ranks, step, max_per_list, .. } = self.samples;
         let (step, max_per_list) = (step as usize, max_per_list as usize);
         if self.samples.count_in_list(self.layout.list_len(self.layout.rank()) as u32) == 0 {
             return Ok(());
         }
-        let to = to.skip_bytes(self.layout.rank() * max_per_list * size_of::<K>());
+        let local_slots = sampled.skip_bytes(self.layout.rank() * max_per_list * size_of::<K>());
+        // Each sample is the last of `step` items.
         let keys = lists.keys.skip_bytes((step - 1) * size_of::<K>());
         let pitch = ranks as usize * max_per_list;
-        let call = self.copy_call::<K>(keys.view(), step, to.view_mut(), PayloadOut::None, pitch);
-        // SAFETY: the caller's promise; a row of samples is as long as the pitch.
-        unsafe { self.gpu.copy_shard_candidates(call, None, self.lifetimes) }
+        let call = self.copy_call::<K>(keys.view(), step, local_slots.view_mut(), PayloadOut::None, pitch);
+        // SAFETY: each output row has `max_per_list` slots for this rank, and no list has more samples. The
+        // caller guarantees the conditions for a capture.
+        unsafe { self.gpu.copy_shard_candidates(call, None, self.mode) }
     }
 
-    /// Copies this rank's candidates to their place among all, which the `sampled` keys tell. `table` is the
-    /// address of [`CandidateLayout::lists`].
+    /// Enqueues a copy of this rank's candidates to their slots in `candidates`. The kernel computes their
+    /// number and position from `sampled`, which holds the samples of all ranks. It also writes each
+    /// segment's total number of candidates to `counts`.
     ///
     /// # Safety
     ///
-    /// That of [`enqueue`].
+    /// * The regions must have the sizes that [`ShardWorkspaceLayout`] gives them.
+    /// * `list_lengths_address` must point to a device copy of [`CandidateLayout::list_lengths`], which stays
+    ///   live until the copy has completed.
+    /// * If `self.mode` is [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to all these
+    ///   buffers.
     unsafe fn copy_candidates<K: Key>(
         self,
         lists: DeviceItemBuffer,
         sampled: WorkspaceRegion,
-        table: u64,
+        list_lengths_address: u64,
         counts: WorkspaceRegion,
-        to: DeviceItemBuffer,
+        candidates: DeviceItemBuffer,
     ) -> Result<(), Error> {
         let payload = match self.layout.payload().bytes() {
             0 => PayloadOut::None,
-            width => PayloadOut::Values { width, input: lists.payload.view(), output: to.payload.view_mut() },
+            width => PayloadOut::Values {
+                width,
+                input: lists.payload.view(),
+                output: candidates.payload.view_mut(),
+            },
         };
-        let call =
-            self.copy_call::<K>(lists.keys.view(), 1, to.keys.view_mut(), payload, self.layout.row_len());
-        let sampled = ShardSamples {
+        let call = self.copy_call::<K>(
+            lists.keys.view(),
+            1,
+            candidates.keys.view_mut(),
+            payload,
+            self.layout.row_len(),
+        );
+        let shard_samples = ShardSamples {
             samples: self.samples,
             rank: self.layout.rank(),
             sample_keys: sampled.address,
-            list_lengths: table,
+            list_lengths: list_lengths_address,
             candidate_counts: counts.address,
         };
-        // SAFETY: the caller's promise; a row has places for the candidates of all ranks.
-        unsafe { self.gpu.copy_shard_candidates(call, Some(sampled), self.lifetimes) }
+        // SAFETY: each output row has `row_len` slots, which is enough for the candidates of all ranks. The
+        // caller guarantees that the addresses in `shard_samples` are valid, and the conditions for a
+        // capture.
+        unsafe { self.gpu.copy_shard_candidates(call, Some(shard_samples), self.mode) }
     }
 }

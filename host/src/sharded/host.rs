@@ -1,4 +1,4 @@
-//! Sharded calls on buffers in host memory.
+//! Runs sharded calls on buffers in host memory.
 
 use super::Communicator;
 use super::candidates::{BUFFER_ALIGN, CandidateLayout, aligned_array_bytes};
@@ -13,19 +13,21 @@ use crate::payload::IndexOut;
 use cluster_topk_abi::key_order::{KeyBits, Ranking};
 use cluster_topk_abi::params::RegularSamples;
 
-/// Items: their keys, then their payloads, aligned for every type.
+/// A host buffer that holds the keys of some items, followed by their payloads (values or indices).
 struct HostItemBuffer {
+    /// The storage. Its elements are `u128`s, so that it is aligned for every key and index type.
     words: Vec<u128>,
+    /// The offset of the payloads, in bytes.
     payload_offset: usize,
-    /// Bytes of keys, without what aligns the payload.
+    /// The size of the keys in bytes, without the padding that aligns the payloads.
     keys_len_bytes: usize,
 }
 
 impl HostItemBuffer {
-    /// `count` zeros with `width` bytes beside each key.
-    fn zeroed<K: Key>(count: usize, width: usize) -> Result<Self, Error> {
+    /// Allocates `count` zeroed items, each with a payload of `payload_bytes` bytes.
+    fn zeroed<K: Key>(count: usize, payload_bytes: usize) -> Result<Self, Error> {
         let payload_offset = aligned_array_bytes(count, size_of::<K>());
-        let words = try_filled_vec(0, (payload_offset + count * width).div_ceil(BUFFER_ALIGN))?;
+        let words = try_filled_vec(0, (payload_offset + count * payload_bytes).div_ceil(BUFFER_ALIGN))?;
         Ok(Self { words, payload_offset, keys_len_bytes: count * size_of::<K>() })
     }
 
@@ -43,90 +45,95 @@ impl HostItemBuffer {
         (bytemuck::cast_slice_mut(&mut keys[..self.keys_len_bytes]), payload)
     }
 
+    /// Replaces the buffer's contents with their sum over all ranks.
     fn all_reduce(&mut self, communicator: &impl Communicator) -> Result<(), Error> {
         communicator.all_reduce_sum(bytemuck::must_cast_slice_mut(&mut self.words))
     }
 }
 
 impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn workspace_bytes<K: Key>(
         _engine: &E,
         _call: &Call<'_, '_, K, Self>,
-        _candidates: &CandidateLayout,
+        _layout: &CandidateLayout,
         _specs: &ShardSpecs,
     ) -> Result<usize, Error> {
         Ok(0)
     }
 
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn prepare<K: Key>(
         _engine: &E,
         _call: &Call<'_, '_, K, Self>,
-        _candidates: &CandidateLayout,
+        _layout: &CandidateLayout,
         _specs: &ShardSpecs,
     ) -> Result<ShardState, Error> {
         Ok(ShardState::default())
     }
 
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn run<K: Key>(
         communicator: &C,
         engine: &E,
         call: Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
-        prepared: &ShardState,
+        layout: &CandidateLayout,
+        state: &ShardState,
         specs: &ShardSpecs,
     ) -> Result<(), Error> {
-        let width = candidates.payload().bytes();
-        let mut all = HostItemBuffer::zeroed::<K>(candidates.total_slots(), width)?;
-        let mut counts = None;
-        if candidates.total_slots() > 0 {
-            if let Some(samples) = candidates.samples() {
-                let own = candidates.list_len(candidates.rank());
-                let mut lists = HostItemBuffer::zeroed::<K>(candidates.segment_count() * own, width)?;
+        let payload_bytes = layout.payload().bytes();
+        let mut candidates = HostItemBuffer::zeroed::<K>(layout.total_slots(), payload_bytes)?;
+        let mut candidate_counts = None;
+        if layout.total_slots() > 0 {
+            if let Some(samples) = layout.samples() {
+                let list_len = layout.list_len(layout.rank());
+                let mut lists =
+                    HostItemBuffer::zeroed::<K>(layout.segment_count() * list_len, payload_bytes)?;
                 let (keys, payload) = lists.keys_and_payload_mut::<K>();
-                select_from_shard(engine, &call, candidates, &specs.local, keys, payload)?;
-                prepared.begin_exchange();
-                let sampled = exchange_samples::<K>(communicator, candidates, samples, &lists)?;
-                let of_ranks = candidates.list_lengths();
+                select_from_shard(engine, &call, layout, &specs.local, keys, payload)?;
+                state.begin_exchange();
+                let sampled = exchange_samples::<K>(communicator, layout, samples, &lists)?;
+                let list_lengths = layout.list_lengths();
                 let ranking = Ranking::of(K::TYPE, call.direction, call.eligibility.nan_order);
-                let row = (samples.lists * samples.max_per_list) as usize;
-                let mut best = try_filled_vec(0, candidates.segment_count() * of_ranks.len())?;
-                for (row, best) in sampled.keys::<K>().chunks_exact(row).zip(best.chunks_mut(of_ranks.len()))
-                {
-                    count_best_samples(row, samples, &of_ranks, ranking, best)?;
+                let samples_per_segment = (samples.lists * samples.max_per_list) as usize;
+                let mut best_samples = try_filled_vec(0, layout.segment_count() * list_lengths.len())?;
+                let sample_rows = sampled.keys::<K>().chunks_exact(samples_per_segment);
+                for (sample_row, counts) in sample_rows.zip(best_samples.chunks_mut(list_lengths.len())) {
+                    count_best_samples(sample_row, samples, &list_lengths, ranking, counts)?;
                 }
-                counts = Some(copy_candidates::<K>(candidates, samples, &best, &mut lists, &mut all)?);
+                candidate_counts =
+                    Some(copy_candidates::<K>(layout, samples, &best_samples, &mut lists, &mut candidates)?);
             } else {
-                let (keys, payload) = all.keys_and_payload_mut::<K>();
-                if let Some(offsets) = candidates.shard_offset_words()? {
+                let (keys, payload) = candidates.keys_and_payload_mut::<K>();
+                if let Some(offsets) = layout.shard_offset_words()? {
                     payload[..offsets.len() * 4].copy_from_slice(bytemuck::must_cast_slice(&offsets));
                 }
-                let own = candidates.first_local_slot();
-                let (keys, payload) = (&mut keys[own..], &mut payload[own * width..]);
-                select_from_shard(engine, &call, candidates, &specs.local, keys, payload)?;
+                let first_slot = layout.first_local_slot();
+                let (keys, payload) = (&mut keys[first_slot..], &mut payload[first_slot * payload_bytes..]);
+                select_from_shard(engine, &call, layout, &specs.local, keys, payload)?;
             }
-            prepared.begin_exchange();
-            all.all_reduce(communicator)?;
+            state.begin_exchange();
+            candidates.all_reduce(communicator)?;
         }
-        let merging = candidates.merge_call(call, all.keys(), all.payload(), counts.as_deref());
-        engine.run(merging, &specs.merge)
+        let merge =
+            layout.merge_call(call, candidates.keys(), candidates.payload(), candidate_counts.as_deref());
+        engine.run(merge, &specs.merge)
     }
 }
 
-/// Selects the items of this rank's shard.
+/// Selects the best items of this rank's shard, and writes their keys to `keys_out` and their payloads to
+/// `payload_out`.
 fn select_from_shard<K: Key>(
     engine: &impl Engine<HostMemory>,
     call: &Call<'_, '_, K, HostMemory>,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     spec: &EnvSpec,
-    keys: &mut [K],
-    output: &mut [u8],
+    keys_out: &mut [K],
+    payload_out: &mut [u8],
 ) -> Result<(), Error> {
-    let width = candidates.payload().bytes();
-    // Without what aligns the end of the buffer.
-    let output = &mut output[..keys.len() * width];
+    let width = layout.payload().bytes();
+    // Cut off the padding at the end of the buffer.
+    let output = &mut payload_out[..keys_out.len() * width];
     let payload = match &call.payload {
         PayloadOut::None => PayloadOut::None,
         PayloadOut::Values { input, .. } => PayloadOut::Values { width, input: *input, output },
@@ -135,24 +142,25 @@ fn select_from_shard<K: Key>(
         }
         PayloadOut::Index(_) => PayloadOut::Index(IndexOut::U32(bytemuck::cast_slice_mut(output))),
     };
-    engine.run(candidates.local_selection_call(call, keys, payload), spec)
+    engine.run(layout.local_selection_call(call, keys_out, payload), spec)
 }
 
-/// The samples of all ranks' lists, of which `lists` are this rank's: for each segment
-/// [`RegularSamples::max_per_list`] places for each rank.
+/// Samples this rank's sorted `lists`, and exchanges the samples with the other ranks. The result has one row
+/// per segment, with [`RegularSamples::max_per_list`] slots for each rank.
 fn exchange_samples<K: Key>(
     communicator: &impl Communicator,
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     samples: RegularSamples,
     lists: &HostItemBuffer,
 ) -> Result<HostItemBuffer, Error> {
-    let (rank, max_per_list, step) =
-        (candidates.rank(), samples.max_per_list as usize, samples.step as usize);
-    let row = samples.lists as usize * max_per_list;
-    let mut sampled = HostItemBuffer::zeroed::<K>(candidates.segment_count() * row, 0)?;
-    // An empty list has no samples.
-    let lists = lists.keys::<K>().chunks_exact(candidates.list_len(rank).max(1));
-    for (row, list) in sampled.keys_and_payload_mut::<K>().0.chunks_exact_mut(row).zip(lists) {
+    let rank = layout.rank();
+    let max_per_list = samples.max_per_list as usize;
+    let step = samples.step as usize;
+    let row_len = samples.lists as usize * max_per_list;
+    let mut sampled = HostItemBuffer::zeroed::<K>(layout.segment_count() * row_len, 0)?;
+    // `chunks_exact` rejects a size of 0. If the lists are empty, a size of 1 yields no chunks either.
+    let lists = lists.keys::<K>().chunks_exact(layout.list_len(rank).max(1));
+    for (row, list) in sampled.keys_and_payload_mut::<K>().0.chunks_exact_mut(row_len).zip(lists) {
         let keys = list.iter().skip(step - 1).step_by(step);
         row[rank * max_per_list..].iter_mut().zip(keys).for_each(|(sample, key)| *sample = *key);
     }
@@ -160,60 +168,67 @@ fn exchange_samples<K: Key>(
     Ok(sampled)
 }
 
-/// Adds to `best` how many of each list's samples are among the best of a segment. Of equal ones those of the
-/// lower rank come first, since their items have the lower indices.
+/// Finds the [`RegularSamples::samples_for_k`] best samples of one segment, and adds to `counts[rank]` how
+/// many of them came from each rank.
+///
+/// Among equal samples, those of the lower rank are preferred, because their items have the lower indices.
 fn count_best_samples<K: Key>(
-    row: &[K],
+    sample_row: &[K],
     samples: RegularSamples,
-    lists: &[u32],
+    list_lengths: &[u32],
     ranking: Ranking,
-    best: &mut [u32],
+    counts: &mut [u32],
 ) -> Result<(), Error> {
-    let rank_of = move |key: &K| {
+    // Maps a key to an unsigned integer, such that the best key is the smallest.
+    let ordered_key = move |key: &K| {
         let directed = key.to_ordered_bits().to_u64() ^ ranking.direction.mask();
         directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
     };
-    let places = row.chunks_exact(samples.max_per_list as usize).zip(lists).enumerate();
-    let mut all = Vec::new();
-    try_reserve(&mut all, row.len())?;
-    for (rank, (keys, &items)) in places {
-        all.extend(keys[..samples.count_in_list(items) as usize].iter().map(|key| (rank_of(key), rank)));
+    let slots_by_rank = sample_row.chunks_exact(samples.max_per_list as usize).zip(list_lengths).enumerate();
+    let mut keys_and_ranks = Vec::new();
+    try_reserve(&mut keys_and_ranks, sample_row.len())?;
+    for (rank, (slots, &list_len)) in slots_by_rank {
+        let used_slots = &slots[..samples.count_in_list(list_len) as usize];
+        keys_and_ranks.extend(used_slots.iter().map(|key| (ordered_key(key), rank)));
     }
-    let wanted = samples.samples_for_k as usize;
-    // There are as many, or the ranks exchange no samples.
-    all.select_nth_unstable(wanted - 1);
-    all[..wanted].iter().for_each(|(_, rank)| best[*rank] += 1);
+    let needed = samples.samples_for_k as usize;
+    // There are enough samples, because `CandidateLayout` would not have chosen to exchange them otherwise.
+    keys_and_ranks.select_nth_unstable(needed - 1);
+    keys_and_ranks[..needed].iter().for_each(|(_, rank)| counts[*rank] += 1);
     Ok(())
 }
 
-/// Copies the candidates among this rank's `lists` to its part of each row; returns the number of all ranks'
-/// candidates for each segment. `best` has, for each segment, the samples of each list that are among the
-/// best.
+/// Copies the prefix of each of this rank's `lists` that can be in the result to this rank's part of
+/// `candidates`. Returns each segment's total number of candidates, over all ranks.
+///
+/// `best_samples` holds the counts from [`count_best_samples`] for each segment in turn.
 fn copy_candidates<K: Key>(
-    candidates: &CandidateLayout,
+    layout: &CandidateLayout,
     samples: RegularSamples,
-    best: &[u32],
+    best_samples: &[u32],
     lists: &mut HostItemBuffer,
-    all: &mut HostItemBuffer,
+    candidates: &mut HostItemBuffer,
 ) -> Result<Vec<u32>, Error> {
-    let (own, row, width) =
-        (candidates.list_len(candidates.rank()), candidates.row_len(), candidates.payload().bytes());
+    let local_list_len = layout.list_len(layout.rank());
+    let row_len = layout.row_len();
+    let payload_bytes = layout.payload().bytes();
     let (from_keys, from_payload) = lists.keys_and_payload_mut::<K>();
-    let (to_keys, to_payload) = all.keys_and_payload_mut::<K>();
-    let segment = |(segment, best): (usize, &[u32])| {
-        let parts = candidates
+    let (to_keys, to_payload) = candidates.keys_and_payload_mut::<K>();
+    let copy_segment = |(segment, best_samples): (usize, &[u32])| {
+        let counts_by_rank: Vec<u32> = layout
             .list_lengths()
             .into_iter()
-            .zip(best)
-            .map(|(items, &best)| samples.candidates_in_list(items, best));
-        let parts: Vec<u32> = parts.collect();
-        let before: u32 = parts[..candidates.rank()].iter().sum();
-        let (from, to) = (segment * own, segment * row + before as usize);
-        let items = parts[candidates.rank()] as usize;
-        to_keys[to..][..items].copy_from_slice(&from_keys[from..][..items]);
-        to_payload[to * width..][..items * width]
-            .copy_from_slice(&from_payload[from * width..][..items * width]);
-        parts.iter().sum()
+            .zip(best_samples)
+            .map(|(list_len, &best_in_list)| samples.candidates_in_list(list_len, best_in_list))
+            .collect();
+        let offset_in_row: u32 = counts_by_rank[..layout.rank()].iter().sum();
+        let from = segment * local_list_len;
+        let to = segment * row_len + offset_in_row as usize;
+        let count = counts_by_rank[layout.rank()] as usize;
+        to_keys[to..][..count].copy_from_slice(&from_keys[from..][..count]);
+        to_payload[to * payload_bytes..][..count * payload_bytes]
+            .copy_from_slice(&from_payload[from * payload_bytes..][..count * payload_bytes]);
+        counts_by_rank.iter().sum()
     };
-    try_collect_vec(best.chunks(samples.lists as usize).enumerate().map(segment))
+    try_collect_vec(best_samples.chunks(samples.lists as usize).enumerate().map(copy_segment))
 }

@@ -1,4 +1,5 @@
-//! What a communicator does for the engines of one kind of memory.
+//! [`ShardMemory`], which has the steps of a sharded call that differ between host and device memory, and the
+//! settings and state that are passed to those steps.
 
 use super::Communicator;
 use super::candidates::{CandidateLayout, local_contract, merge_contract};
@@ -9,50 +10,60 @@ use crate::key::Key;
 use crate::memory::Memory;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-/// The contracts of the two selections.
+/// The contract and backend of each of the two selections of a sharded call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShardSpecs {
+    /// For the selection from this rank's shard.
     pub(super) local: EnvSpec,
+    /// For the selection from the candidates of all ranks.
     pub(super) merge: EnvSpec,
 }
 
 impl ShardSpecs {
-    pub(super) fn new(asked: &EnvSpec, candidates: &CandidateLayout) -> Self {
-        let own = local_contract(asked.contract, candidates.samples().is_some());
+    pub(super) fn new(requested: &EnvSpec, layout: &CandidateLayout) -> Self {
+        let contract = local_contract(requested.contract, layout.samples().is_some());
         Self {
-            local: EnvSpec { contract: own, ..*asked },
-            // A forced backend is meant for the shards' lengths.
-            merge: EnvSpec { contract: merge_contract(asked.contract), backend: BackendOverride::Automatic },
+            local: EnvSpec { contract, ..*requested },
+            // A forced backend was chosen for the shard's length, and may not support the merge's row length.
+            merge: EnvSpec {
+                contract: merge_contract(requested.contract),
+                backend: BackendOverride::Automatic,
+            },
         }
     }
 }
 
-/// What is made once and used by every call.
+/// The state that [`Sharded::agree`](super::Sharded::agree) creates, and that all later calls share.
 #[derive(Debug, Default)]
 pub(crate) struct ShardState {
-    /// Whether it is for buffers in device memory, which need the table and loaded kernels.
+    /// Whether the state was prepared for buffers in device memory. Calls on such buffers need `device_table`
+    /// and the loaded kernels.
     #[cfg(feature = "gpu")]
     pub(super) is_on_device: bool,
-    /// [`CandidateLayout::offsets`] in device memory, or with samples [`CandidateLayout::lists`].
+    /// A device copy of [`CandidateLayout::list_lengths`] if the ranks exchange samples, and otherwise of
+    /// [`CandidateLayout::shard_offset_words`], if there are any.
     #[cfg(feature = "gpu")]
     pub(super) device_table: Option<cudarc::driver::CudaSlice<u32>>,
-    /// Set from the first exchange of a call until the call has succeeded.
+    /// Whether a call has begun its first all-reduce, and has not succeeded yet. It stays set if that call
+    /// fails.
     is_exchanging: AtomicBool,
 }
 
 impl ShardState {
-    /// For buffers in device memory.
+    /// Creates the state for calls on buffers in device memory.
     #[cfg(feature = "gpu")]
     pub(super) fn for_device(device_table: Option<cudarc::driver::CudaSlice<u32>>) -> Self {
         Self { is_on_device: true, device_table, is_exchanging: AtomicBool::new(false) }
     }
 
-    /// Called before each all-reduce: from here on the call cannot be repeated.
+    /// Must be called before each all-reduce. From this point on, a call that fails cannot be repeated.
     pub(super) fn begin_exchange(&self) {
         self.is_exchanging.store(true, Ordering::Relaxed);
     }
 
-    /// Makes a call, unless an earlier one has ended between its first exchange and its success.
+    /// Runs `call`, unless this rank is *out of step* with the others. A rank is out of step once one of its
+    /// calls has failed after [`begin_exchange`](Self::begin_exchange), because its next all-reduce could be
+    /// paired with the wrong all-reduce of another rank.
     pub(super) fn run_if_in_step(
         &self,
         communicator: &impl Communicator,
@@ -61,20 +72,21 @@ impl ShardState {
         if self.is_exchanging.load(Ordering::Relaxed) {
             return Err(ShardError::OutOfStep.into());
         }
-        let done = call();
-        if done.is_ok() {
+        let result = call();
+        if result.is_ok() {
             self.is_exchanging.store(false, Ordering::Relaxed);
         } else if self.is_exchanging.load(Ordering::Relaxed) {
             communicator.leave();
         }
-        done
+        result
     }
 }
 
 #[cfg(feature = "gpu")]
 impl Drop for ShardState {
     fn drop(&mut self) {
-        // cudarc may free the table in whichever context is current. An error has nowhere to go.
+        // cudarc may free the table in whichever context is current, so make the table's own context current.
+        // An error cannot be returned from here, so it is recorded in the context.
         if let Some(table) = &self.device_table {
             table.context().record_err(table.context().bind_to_thread());
         }
@@ -86,32 +98,36 @@ impl Drop for ShardState {
 /// Host memory works with every [`Communicator`], and device memory with the communicators that support it.
 /// The trait is implemented on the memory type, so that the request determines which implementation is used.
 pub trait ShardMemory<C: Communicator, E: Engine<Self>>: Memory {
+    /// Returns the size of the workspace that [`run`](Self::run) needs.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn workspace_bytes<K: Key>(
         engine: &E,
         call: &Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
+        layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<usize, Error>;
 
+    /// Does the work that is needed only once, such as loading kernels, and returns the state for later
+    /// calls.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn prepare<K: Key>(
         engine: &E,
         call: &Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
+        layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<ShardState, Error>;
 
+    /// Selects from this rank's shard, exchanges the candidates, and merges them into the call's outputs.
     #[doc(hidden)]
-    #[allow(private_interfaces, reason = "a sealed link between modules")]
+    #[allow(private_interfaces, reason = "only this crate uses this hidden method")]
     fn run<K: Key>(
         communicator: &C,
         engine: &E,
         call: Call<'_, '_, K, Self>,
-        candidates: &CandidateLayout,
-        prepared: &ShardState,
+        layout: &CandidateLayout,
+        state: &ShardState,
         specs: &ShardSpecs,
     ) -> Result<(), Error>;
 }

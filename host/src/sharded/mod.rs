@@ -17,13 +17,13 @@
 //!
 //! let search = |rank: Threads, shard: &[i32]| {
 //!     let env = Env::cpu();
-//!     let (mut best, mut place) = ([0; 4], [0u32; 4]);
-//!     let request = max_keys_and_indices(shard, 4, &mut best, &mut place);
-//!     // Once: the ranks find out whether they ask for the same, and how long the shards are.
+//!     let (mut best, mut indices) = ([0; 4], [0u32; 4]);
+//!     let request = max_keys_and_indices(shard, 4, &mut best, &mut indices);
+//!     // Once: check that all ranks make the same request, and exchange the shard lengths.
 //!     let sharded = Sharded::agree(rank, &request, &env)?;
-//!     // Then for this request and any other that differs in its buffers only.
+//!     // Then run this request, or any other that differs only in its buffers.
 //!     sharded.run(request, &env)?;
-//!     Ok::<_, Error>((best, place))
+//!     Ok::<_, Error>((best, indices))
 //! };
 //! std::thread::scope(|scope| {
 //!     let ranks = Threads::group(shards.len()).into_iter().zip(shards);
@@ -57,9 +57,10 @@
 //! outputs can be keys, indices and payloads. Padding values, `nan_order` and an output pitch are also
 //! supported.
 //!
-//! The following are rejected: masks, `always_first`, `always_last`, `skip_negative_infinity`, k-th keys,
-//! `item_counts`, index offsets, page tables, `raw_indices`, `starts`, `fill_to_pitch`, `SortedByIndex`, and
-//! `Segments::axis` with any axis but the last.
+//! The following are rejected: masks, `always_first`, `always_last`, `skip_negative_infinity`,
+//! `by_magnitude`, k-th keys and their counts, `item_counts`, index offsets, page tables, `raw_indices`,
+//! `starts`, `ends`, `next_n`, `fill_to_pitch`, `SortedByIndex`, and `Segments::axis` with any axis but the
+//! last.
 //!
 //! `k` and the shard length must each be a scalar that the host knows, because the other ranks need them. `k`
 //! may exceed the length of a shard, or of the whole segment. The whole segment may have at most 2^31 − 1
@@ -93,6 +94,9 @@
 //! The second method is used if it saves more bytes than [`Communicator::bandwidth_delay`], and never with
 //! `PreferLargerIndex`.
 
+// `terms` checks that the ranks agree, and `candidates` lays out the buffer that they exchange. `memory`
+// defines the steps that depend on the kind of memory, and `host` and `device` implement them. `threads` and
+// `nccl` are the communicators.
 mod candidates;
 #[cfg(feature = "gpu")]
 mod device;
@@ -190,10 +194,11 @@ impl<C: Communicator + ?Sized> Communicator for &C {
 #[derive(Debug)]
 pub struct Sharded<C> {
     communicator: C,
+    /// The parameters of this rank's request. Every later request must match them.
     terms: ShardTerms,
     layout: CandidateLayout,
-    /// In a box, so that this type has no interior mutability of its own.
-    prepared: Box<ShardState>,
+    /// The state is boxed, so that this type does not directly contain an atomic (interior mutability).
+    state: Box<ShardState>,
 }
 
 impl<C: Communicator> Sharded<C> {
@@ -237,15 +242,17 @@ impl<C: Communicator> Sharded<C> {
         }
         let spec = Request::<K, M, S, O>::spec(env);
         let (engine, call) = (&env.engine, &request.call);
-        // The engine checks the request for the same errors as if it ran.
-        let mine = engine.workspace_bytes(call, &spec).and_then(|_| ShardTerms::from_call(call, &spec));
-        let (all, worth) = terms::exchange_terms(&communicator, place, mine)?;
-        let layout = CandidateLayout::new::<K>(rank, &all, worth)?;
+        // `workspace_bytes` is called only to validate the request, as running it would. An error is not
+        // returned yet, because the other ranks are waiting for this one to take part in the exchange.
+        let local_terms =
+            engine.workspace_bytes(call, &spec).and_then(|_| ShardTerms::from_call(call, &spec));
+        let (all_terms, bandwidth_delay) = terms::exchange_terms(&communicator, place, local_terms)?;
+        let layout = CandidateLayout::new::<K>(rank, &all_terms, bandwidth_delay)?;
         let prepared = layout
             .check_output_lengths(call)
             .and_then(|()| M::prepare(engine, call, &layout, &ShardSpecs::new(&spec, &layout)));
-        let prepared = Box::new(terms::check_all_ranks_ready(&communicator, place, prepared)?);
-        Ok(Self { terms: all[rank], communicator, layout, prepared })
+        let state = Box::new(terms::check_all_ranks_ready(&communicator, place, prepared)?);
+        Ok(Self { terms: all_terms[rank], communicator, layout, state })
     }
 
     /// Selects the best `k` items of each whole segment, and writes them on every rank.
@@ -287,11 +294,9 @@ impl<C: Communicator> Sharded<C> {
         let spec = Request::<K, M, S, O>::spec(env);
         let call = request.call;
         self.check_call(&call, &spec)?;
-        let Self { communicator, layout, prepared, .. } = self;
+        let Self { communicator, layout, state, .. } = self;
         let specs = ShardSpecs::new(&spec, layout);
-        prepared.run_if_in_step(communicator, || {
-            M::run(communicator, &env.engine, call, layout, prepared, &specs)
-        })
+        state.run_if_in_step(communicator, || M::run(communicator, &env.engine, call, layout, state, &specs))
     }
 
     /// Returns the size in bytes of the workspace that [`run`](Self::run) needs.
@@ -324,7 +329,7 @@ impl<C: Communicator> Sharded<C> {
         M::workspace_bytes(&env.engine, &request.call, &self.layout, &ShardSpecs::new(&spec, &self.layout))
     }
 
-    /// Refuses a call that was not agreed on, or whose outputs are too short.
+    /// Rejects a call that differs from the agreed one, or whose outputs are too short.
     fn check_call<K: Key, M: Memory>(&self, call: &Call<'_, '_, K, M>, spec: &EnvSpec) -> Result<(), Error> {
         ShardTerms::from_call(call, spec)?.check_matches(&self.terms)?;
         self.layout.check_output_lengths(call)

@@ -1,4 +1,5 @@
-//! What a rank asks for, in numbers that other ranks can read.
+//! Checks that all ranks make the same request. The *terms* of a request are its parameters, such as the key
+//! type and `k`. Each term is encoded as one `u32`, so that the ranks can exchange them with an all-reduce.
 
 use super::{Communicator, Place};
 use crate::args::{ArgSource, LoweredArg};
@@ -10,11 +11,12 @@ use crate::payload::IndexOut;
 use crate::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use crate::validate::{checked_k, checked_segment_count, checked_segment_size};
 
-/// How many numbers describe a request.
 const TERM_COUNT: usize = 8;
 
-/// What a number means, and how an error shows it.
+/// The meaning of a term, and a function that formats the term's value for an error message.
 type TermDescriptor = (ShardTerm, fn(u32) -> String);
+/// The descriptors, in the order in which [`ShardTerms`] stores the terms. The shard length must be last,
+/// because it is the only term that may differ between ranks.
 const TERM_DESCRIPTORS: [TermDescriptor; TERM_COUNT] = [
     (ShardTerm::KeyType, |code| display_or_unknown(KeyType::ALL.get(code as usize))),
     (ShardTerm::Direction, |code| display_or_unknown(Direction::ALL.get(code as usize))),
@@ -32,12 +34,15 @@ fn display_or_unknown(value: Option<&impl ToString>) -> String {
     value.map_or_else(|| "something unknown".into(), ToString::to_string)
 }
 
-/// A rank's request. All its numbers but the length are the same on every rank.
+/// The terms of one rank's request, in the order of [`TERM_DESCRIPTORS`]. All ranks must have the same terms,
+/// except for the shard length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ShardTerms([u32; TERM_COUNT]);
 
-/// What is exchanged beside each key: nothing (0), a value of 1 to 16 bytes, or an index of `INDEX_FLAG` + 4 or 8
-/// bytes.
+/// The type of the payload that is exchanged with each key, encoded as a term.
+///
+/// The code is the payload's size in bytes: 0 for no payload, 1 to 16 for a value, and 4 or 8 for an index.
+/// For an index, [`INDEX_FLAG`](Self::INDEX_FLAG) is added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PayloadCode(u32);
 
@@ -53,7 +58,7 @@ impl PayloadCode {
         })
     }
 
-    /// Its width in bytes.
+    /// Returns the size of one payload in bytes.
     pub(super) const fn bytes(self) -> usize {
         (self.0 % Self::INDEX_FLAG) as usize
     }
@@ -73,11 +78,12 @@ impl core::fmt::Display for PayloadCode {
     }
 }
 
-/// The place of `value` in `all`, which has it.
-fn encode_variant<T: PartialEq>(all: &[T], value: &T) -> u32 {
-    all.iter().position(|other| other == value).unwrap_or(all.len()) as u32
+/// Encodes an enum's `value` as its position in `variants`, which must contain it.
+fn encode_variant<T: PartialEq>(variants: &[T], value: &T) -> u32 {
+    variants.iter().position(|variant| variant == value).unwrap_or(variants.len()) as u32
 }
 
+/// Decodes a contract from three base-3 digits, which are its determinism, tie-break and ordering.
 fn decode_contract(code: u32) -> Option<Contract> {
     let code = code as usize;
     Some(Contract {
@@ -87,21 +93,23 @@ fn decode_contract(code: u32) -> Option<Contract> {
     })
 }
 
-/// An argument that the host knows; it stands for all segments.
+/// Validates an argument with `check`, and returns its value. The argument must be a single scalar that the
+/// host knows.
 fn checked_immediate<M: Memory>(
     argument: ArgumentName,
-    number: &LoweredArg<'_, M>,
+    lowered: &LoweredArg<'_, M>,
     check: fn(Option<usize>, i128, i128, i128) -> Result<usize, Error>,
 ) -> Result<u32, Error> {
-    match number.source {
-        // Both checks keep to 2^31 − 1, if the bounds do.
-        ArgSource::Immediate(value) => Ok(check(None, value, number.lo, number.hi)? as u32),
+    match lowered.source {
+        // The cast is lossless, because `check` enforces the declared bounds, which are at most 2^31 − 1.
+        ArgSource::Immediate(value) => Ok(check(None, value, lowered.lo, lowered.hi)? as u32),
         _ => Err(ShardError::NotOneNumber { argument }.into()),
     }
 }
 
 impl ShardTerms {
-    /// Those of a call that the engine has found valid.
+    /// Encodes the terms of a call, and rejects options that sharded calls do not support. The engine must
+    /// have validated the call.
     pub(super) fn from_call<K: Key, M: Memory>(
         call: &Call<'_, '_, K, M>,
         spec: &EnvSpec,
@@ -116,7 +124,7 @@ impl ShardTerms {
             mask,
             always_first,
             always_last,
-            nan_order: nans,
+            nan_order,
             skips_negative_infinity,
             by_magnitude,
         } = &call.eligibility;
@@ -144,6 +152,7 @@ impl ShardTerms {
             }
         }
         let Contract { determinism, tie_break, ordering } = spec.contract;
+        // Three base-3 digits, which `decode_contract` takes apart.
         let contract = encode_variant(&Determinism::ALL, &determinism) * 9
             + encode_variant(&TieBreak::ALL, &tie_break) * 3
             + encode_variant(&OutputOrdering::ALL, &ordering);
@@ -154,12 +163,13 @@ impl ShardTerms {
             PayloadCode::from_payload_out(&call.payload).0,
             checked_segment_count(*count, 1)? as u32,
             checked_immediate(ArgumentName::K, &call.k, checked_k)?,
-            encode_variant(&NanOrder::ALL, nans),
+            encode_variant(&NanOrder::ALL, nan_order),
             checked_immediate(ArgumentName::SegmentSize, size, checked_segment_size)?,
         ]))
     }
 
-    /// The contract that was asked for. No rank says any but one that it has encoded.
+    /// Returns the requested contract. Terms always come from [`from_call`](Self::from_call), so decoding
+    /// cannot fail.
     pub(super) fn contract(&self) -> Contract {
         decode_contract(self.0[2]).unwrap_or(Contract::DEFAULT)
     }
@@ -176,19 +186,20 @@ impl ShardTerms {
         self.0[5] as usize
     }
 
-    /// The keys that the rank has of each segment.
+    /// Returns the number of keys that this rank holds of each segment.
     pub(super) const fn shard_length(&self) -> usize {
         self.0[7] as usize
     }
 
-    /// The first of the `count` first numbers that differs: its meaning, the other's and this one's.
+    /// Compares the first `count` terms. For the first one that differs, returns its meaning, its value in
+    /// `other` and its value in `self`, with both values formatted for an error message.
     fn first_difference(&self, other: &Self, count: usize) -> Option<(ShardTerm, String, String)> {
         let pairs = TERM_DESCRIPTORS.iter().zip(other.0.iter().zip(&self.0)).take(count);
-        let mut different = pairs.filter(|(_, (theirs, ours))| theirs != ours);
-        different.next().map(|((term, show), (&theirs, &ours))| (*term, show(theirs), show(ours)))
+        let mut differences = pairs.filter(|(_, (theirs, ours))| theirs != ours);
+        differences.next().map(|((term, format), (&theirs, &ours))| (*term, format(theirs), format(ours)))
     }
 
-    /// Refuses a call that is not the one agreed on.
+    /// Returns an error unless these terms equal the `agreed` ones.
     pub(super) fn check_matches(&self, agreed: &Self) -> Result<(), Error> {
         match self.first_difference(agreed, TERM_COUNT) {
             None => Ok(()),
@@ -197,54 +208,60 @@ impl ShardTerms {
     }
 }
 
-/// The terms of all ranks, the same but for the lengths, and the bytes that an additional exchange is worth,
-/// which the first rank decides. Every rank finds out if one refuses its request, or asks for something else.
+/// Exchanges the terms of all ranks. Returns each rank's terms, and the
+/// [bandwidth-delay product](Communicator::bandwidth_delay) of rank 0.
+///
+/// A rank whose `local_terms` are an error still takes part. So if any rank has an invalid or different
+/// request, every rank returns an error.
 pub(super) fn exchange_terms(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,
-    mine: Result<ShardTerms, Error>,
+    local_terms: Result<ShardTerms, Error>,
 ) -> Result<(Vec<ShardTerms>, usize), Error> {
-    // A word that says whether there are terms, and these.
-    const WORDS: usize = 1 + TERM_COUNT;
-    let mut words = vec![0; ranks * WORDS + 1];
-    if let (Ok(terms), Some(slot)) = (&mine, words.as_chunks_mut::<WORDS>().0.get_mut(rank)) {
+    // Each rank has a slot that holds a validity flag and then its terms. One last word follows the slots,
+    // for the bandwidth-delay product.
+    const WORDS_PER_RANK: usize = 1 + TERM_COUNT;
+    let mut words = vec![0; ranks * WORDS_PER_RANK + 1];
+    if let (Ok(terms), Some(slot)) = (&local_terms, words.as_chunks_mut::<WORDS_PER_RANK>().0.get_mut(rank)) {
         slot[0] = 1;
         slot[1..].copy_from_slice(&terms.0);
     }
     if rank == 0 {
-        words[ranks * WORDS] = u32::try_from(communicator.bandwidth_delay()).unwrap_or(u32::MAX);
+        words[ranks * WORDS_PER_RANK] = u32::try_from(communicator.bandwidth_delay()).unwrap_or(u32::MAX);
     }
     communicator.all_reduce_sum(&mut words)?;
-    let mine = mine?;
-    let worth = words[ranks * WORDS] as usize;
-    let all = words.as_chunks::<WORDS>().0.iter().enumerate().map(|(rank, slot)| {
+    let local_terms = local_terms?;
+    let bandwidth_delay = words[ranks * WORDS_PER_RANK] as usize;
+    let all_terms = words.as_chunks::<WORDS_PER_RANK>().0.iter().enumerate().map(|(rank, slot)| {
         let mut terms = ShardTerms([0; TERM_COUNT]);
         terms.0.copy_from_slice(&slot[1..]);
         if slot[0] != 1 {
             return Err(ShardError::Refused { rank }.into());
         }
-        match mine.first_difference(&terms, TERM_COUNT - 1) {
+        // Compare all terms except the last, which is the shard length.
+        match local_terms.first_difference(&terms, TERM_COUNT - 1) {
             None => Ok(terms),
             Some((term, theirs, ours)) => Err(ShardError::Disagreement { rank, term, theirs, ours }.into()),
         }
     });
-    Ok((all.collect::<Result<_, Error>>()?, worth))
+    Ok((all_terms.collect::<Result<_, Error>>()?, bandwidth_delay))
 }
 
-/// Has every rank know whether all are ready: its own error, or who else has one.
+/// Tells all ranks whether each of them has succeeded. Returns `local_result`, unless that is `Ok` and
+/// another rank has failed. The error then names the first rank that failed.
 pub(super) fn check_all_ranks_ready<T>(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,
-    mine: Result<T, Error>,
+    local_result: Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut refused = vec![0; ranks];
-    if let (Err(_), Some(slot)) = (&mine, refused.get_mut(rank)) {
-        *slot = 1;
+    let mut failure_flags = vec![0; ranks];
+    if let (Err(_), Some(flag)) = (&local_result, failure_flags.get_mut(rank)) {
+        *flag = 1;
     }
-    communicator.all_reduce_sum(&mut refused)?;
-    let mine = mine?;
-    match refused.iter().position(|&refused| refused != 0) {
-        None => Ok(mine),
+    communicator.all_reduce_sum(&mut failure_flags)?;
+    let value = local_result?;
+    match failure_flags.iter().position(|&flag| flag != 0) {
+        None => Ok(value),
         Some(rank) => Err(ShardError::Refused { rank }.into()),
     }
 }

@@ -1,4 +1,4 @@
-//! Ranks that are threads of one process.
+//! The communicator for ranks that are threads of one process.
 
 use super::{Communicator, Place};
 use crate::cpu::try_reserve;
@@ -32,30 +32,32 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 pub struct Threads {
     place: Place,
     rendezvous: Arc<Rendezvous>,
-    /// Two threads of one rank would add their words to the same sum. This makes the type `!Sync`.
+    /// Makes the type `!Sync`. If two threads shared one rank, they could both add their words to the same
+    /// sum.
     not_sync: PhantomData<Cell<()>>,
 }
 static_assertions::assert_impl_all!(Threads: Send);
 static_assertions::assert_not_impl_any!(Threads: Sync);
 
+/// The state that all ranks of a group share, and the condition variable on which they wait for each other.
 #[derive(Debug, Default)]
 struct Rendezvous {
     state: Mutex<AllReduceState>,
     state_changed: Condvar,
 }
 
-/// One sum after the other: ranks add their words, then read the result, and only then does the next sum
-/// begin.
+/// The progress of the current all-reduce. First every rank adds its words to the sums, and then every rank
+/// reads the sums. The next all-reduce begins only after the last rank has read them.
 #[derive(Debug, Default)]
 struct AllReduceState {
     sums: Vec<u32>,
-    /// Ranks that have added their words.
+    /// The number of ranks that have added their words. It is reset to 0 when the last rank has done so.
     arrived_ranks: usize,
-    /// Ranks that have yet to read the result; not 0 only when all have added.
+    /// The number of ranks that have yet to read the sums. It is 0 until all ranks have added their words.
     pending_readers: usize,
-    /// The number of words of a rank that has another number than the first.
+    /// If a rank has passed a different number of words than the first rank to arrive, this is that number.
     mismatched_len: Option<usize>,
-    /// Whether a rank has been dropped.
+    /// Whether any rank has been dropped, or has called [`Communicator::leave`].
     has_rank_left: bool,
 }
 
@@ -63,10 +65,13 @@ impl Threads {
     /// Creates a group of `ranks` connected ranks, in rank order. Give one to each thread.
     #[must_use]
     pub fn group(ranks: usize) -> Vec<Self> {
-        let meeting = Arc::<Rendezvous>::default();
-        let rank =
-            |rank| Self { place: Place { rank, ranks }, rendezvous: meeting.clone(), not_sync: PhantomData };
-        (0..ranks).map(rank).collect()
+        let rendezvous = Arc::<Rendezvous>::default();
+        let new_rank = |rank| Self {
+            place: Place { rank, ranks },
+            rendezvous: rendezvous.clone(),
+            not_sync: PhantomData,
+        };
+        (0..ranks).map(new_rank).collect()
     }
 }
 
@@ -75,13 +80,13 @@ impl Rendezvous {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `ready` holds; fails if it does not, and a rank is gone.
+    /// Waits until `is_ready` returns true. Returns an error instead of waiting if a rank has left.
     fn wait_until<'m>(
         &self,
         mut state: MutexGuard<'m, AllReduceState>,
-        ready: impl Fn(&AllReduceState) -> bool,
+        is_ready: impl Fn(&AllReduceState) -> bool,
     ) -> Result<MutexGuard<'m, AllReduceState>, Error> {
-        while !ready(&state) {
+        while !is_ready(&state) {
             if state.has_rank_left {
                 return Err(ShardError::Left.into());
             }
@@ -97,10 +102,11 @@ impl Communicator for Threads {
     }
 
     fn all_reduce_sum(&self, words: &mut [u32]) -> Result<(), Error> {
-        let meeting = &*self.rendezvous;
-        // Slower ranks may still read the sum before. Without all ranks there is no other.
-        let mut state =
-            meeting.wait_until(meeting.lock(), |state| state.pending_readers == 0 && !state.has_rank_left)?;
+        let rendezvous = &*self.rendezvous;
+        // Wait until slower ranks have read the previous sums. If a rank has left, no further all-reduce can
+        // complete, so this returns an error.
+        let mut state = rendezvous
+            .wait_until(rendezvous.lock(), |state| state.pending_readers == 0 && !state.has_rank_left)?;
         if state.arrived_ranks == 0 {
             state.sums.clear();
             try_reserve(&mut state.sums, words.len())?;
@@ -114,22 +120,22 @@ impl Communicator for Threads {
         state.arrived_ranks += 1;
         if state.arrived_ranks == self.place.ranks {
             (state.arrived_ranks, state.pending_readers) = (0, self.place.ranks);
-            meeting.state_changed.notify_all();
+            rendezvous.state_changed.notify_all();
         } else {
-            state = meeting.wait_until(state, |state| state.pending_readers > 0)?;
+            state = rendezvous.wait_until(state, |state| state.pending_readers > 0)?;
         }
         state.pending_readers -= 1;
         if state.pending_readers == 0 {
-            meeting.state_changed.notify_all();
+            rendezvous.state_changed.notify_all();
         }
         match state.mismatched_len {
             None => {
                 words.copy_from_slice(&state.sums);
                 Ok(())
             }
-            Some(other) => {
-                let (first, ours) = (state.sums.len(), words.len());
-                let theirs = if first == ours { other } else { first };
+            Some(mismatched_len) => {
+                let (first_len, ours) = (state.sums.len(), words.len());
+                let theirs = if first_len == ours { mismatched_len } else { first_len };
                 Err(ShardError::UnequalWords { theirs, ours }.into())
             }
         }
@@ -158,7 +164,7 @@ mod tests {
     use super::*;
     use std::thread;
 
-    /// What each rank answers, by its number.
+    /// Runs `work` on one thread per rank, and returns the results in rank order.
     fn run_on_each_rank<T: Send>(ranks: usize, work: impl Fn(Threads) -> T + Sync) -> Vec<T> {
         thread::scope(|scope| {
             let work = &work;
@@ -169,9 +175,9 @@ mod tests {
     }
 
     #[test]
-    fn sums_follow_each_other() {
+    fn consecutive_all_reduces_do_not_mix() {
         for ranks in [1, 2, 5] {
-            let all = run_on_each_rank(ranks, |communicator| {
+            let results = run_on_each_rank(ranks, |communicator| {
                 let rank = communicator.place().rank as u32;
                 let sum = |i| {
                     let mut words = vec![rank + i, u32::MAX, i];
@@ -182,31 +188,32 @@ mod tests {
             let n = ranks as u32;
             let expected = (0..200).map(|i| vec![n * (n - 1) / 2 + n * i, 0u32.wrapping_sub(n), n * i]);
             let expected: Vec<_> = expected.collect();
-            assert!(all.into_iter().all(|sums| sums.as_ref() == Ok(&expected)));
+            assert!(results.into_iter().all(|sums| sums.as_ref() == Ok(&expected)));
         }
     }
 
     #[test]
-    fn ranks_notice_what_others_do() {
-        let left = run_on_each_rank(3, |communicator| match communicator.place().rank {
+    fn dropped_ranks_and_unequal_lengths_are_reported() {
+        // Rank 0 is dropped without taking part.
+        let after_drop = run_on_each_rank(3, |communicator| match communicator.place().rank {
             0 => Ok(()),
             _ => {
-                let first = communicator.all_reduce_sum(&mut [1]);
-                // Another call does not complete the sum that has failed.
-                assert_eq!(communicator.all_reduce_sum(&mut [1]), first);
-                first
+                let first_result = communicator.all_reduce_sum(&mut [1]);
+                // A second call must fail too, and must not count as the missing rank of the first.
+                assert_eq!(communicator.all_reduce_sum(&mut [1]), first_result);
+                first_result
             }
         });
-        assert_eq!(left, [Ok(()), Err(ShardError::Left.into()), Err(ShardError::Left.into())]);
+        assert_eq!(after_drop, [Ok(()), Err(ShardError::Left.into()), Err(ShardError::Left.into())]);
 
-        let unequal = run_on_each_rank(2, |communicator| {
+        let with_unequal_lengths = run_on_each_rank(2, |communicator| {
             let rank = communicator.place().rank;
-            let first = communicator.all_reduce_sum(&mut vec![0; 3 + rank]);
-            // The next sum is a new one.
+            let first_result = communicator.all_reduce_sum(&mut vec![0; 3 + rank]);
+            // The mismatch must not affect the next all-reduce.
             communicator.all_reduce_sum(&mut [0]).unwrap();
-            first
+            first_result
         });
-        let refused = |theirs, ours| Err(ShardError::UnequalWords { theirs, ours }.into());
-        assert_eq!(unequal, [refused(4, 3), refused(3, 4)]);
+        let unequal_words = |theirs, ours| Err(ShardError::UnequalWords { theirs, ours }.into());
+        assert_eq!(with_unequal_lengths, [unequal_words(4, 3), unequal_words(3, 4)]);
     }
 }

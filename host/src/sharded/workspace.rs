@@ -1,44 +1,47 @@
-//! The workspace of a sharded call on a GPU, and how its steps share it.
-#![allow(unsafe_code, reason = "parts of the workspace are addresses; see the arguments there")]
+//! Divides the workspace of a sharded call on a GPU into regions.
+#![allow(unsafe_code, reason = "addresses parts of the workspace by raw device pointers")]
 
 use super::candidates::{BUFFER_ALIGN, CandidateLayout, aligned_array_bytes};
 use crate::gpu::{DeviceView, DeviceViewMut};
 use crate::key::Key;
 
-/// The parts of the workspace in their order, in bytes; each is a multiple of [`ALIGN`].
+/// The size in bytes of each region of the workspace, in the order in which they are stored. Every region
+/// starts at a multiple of [`BUFFER_ALIGN`].
+///
+/// The counts, lists and samples are empty unless the ranks [exchange samples](super#how-it-works).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardWorkspaceLayout {
-    /// The candidates of all ranks.
+    /// The candidate buffer, which holds the candidates of all ranks.
     pub(super) candidate_bytes: usize,
-    /// With samples: the number of candidates of each segment.
+    /// The number of candidates of each segment, as `u32`s.
     pub(super) count_bytes: usize,
-    /// With samples: this rank's sorted lists.
+    /// The sorted lists of items that this rank has selected from its shard.
     pub(super) list_bytes: usize,
-    /// With samples: the samples of all ranks.
+    /// The keys that all ranks have sampled from their lists.
     pub(super) sample_bytes: usize,
-    /// What the two selections need, one after the other.
+    /// The workspace of the two selections, which use it one after the other.
     pub(super) scratch_bytes: usize,
 }
 
 impl ShardWorkspaceLayout {
-    pub(super) fn new(candidates: &CandidateLayout, scratch_bytes: usize) -> Self {
-        let all = Self {
-            candidate_bytes: candidates.buffer_bytes(),
+    pub(super) fn new(layout: &CandidateLayout, scratch_bytes: usize) -> Self {
+        let without_samples = Self {
+            candidate_bytes: layout.buffer_bytes(),
             count_bytes: 0,
             list_bytes: 0,
             sample_bytes: 0,
             scratch_bytes,
         };
-        let Some(samples) = candidates.samples() else { return all };
-        let (segments, key_bytes) = (candidates.segment_count(), candidates.key_bytes());
-        let lists = segments * candidates.list_len(candidates.rank());
-        let sampled = segments * samples.lists as usize * samples.max_per_list as usize;
+        let Some(samples) = layout.samples() else { return without_samples };
+        let (segment_count, key_bytes) = (layout.segment_count(), layout.key_bytes());
+        let list_items = segment_count * layout.list_len(layout.rank());
+        let sample_count = segment_count * samples.lists as usize * samples.max_per_list as usize;
         Self {
-            count_bytes: aligned_array_bytes(segments, 4),
-            list_bytes: aligned_array_bytes(lists, key_bytes)
-                + aligned_array_bytes(lists, candidates.payload().bytes()),
-            sample_bytes: aligned_array_bytes(sampled, key_bytes),
-            ..all
+            count_bytes: aligned_array_bytes(segment_count, 4),
+            list_bytes: aligned_array_bytes(list_items, key_bytes)
+                + aligned_array_bytes(list_items, layout.payload().bytes()),
+            sample_bytes: aligned_array_bytes(sample_count, key_bytes),
+            ..without_samples
         }
     }
 
@@ -48,7 +51,7 @@ impl ShardWorkspaceLayout {
     }
 }
 
-/// A part of the workspace.
+/// A range of bytes within the workspace.
 #[derive(Clone, Copy)]
 pub(super) struct WorkspaceRegion {
     pub(super) address: u64,
@@ -56,42 +59,46 @@ pub(super) struct WorkspaceRegion {
 }
 
 impl WorkspaceRegion {
+    /// Creates a region that covers the `bytes` bytes at `address`.
+    ///
     /// # Safety
     ///
-    /// It is memory of the engine's device, aligned to 16 bytes, and nobody else uses it until the engine's
-    /// stream has done all that is enqueued with its views.
+    /// The range must be live memory of the engine's device, and aligned to 16 bytes. Nothing else may use it
+    /// until all work on views of this region, or of its parts, has completed.
     pub(super) const unsafe fn new(address: u64, bytes: usize) -> Self {
         Self { address, bytes }
     }
 
-    /// The first `bytes` bytes, and the others.
+    /// Splits the region after `bytes` bytes, or at its end if it is shorter.
     pub(super) fn split_at(self, bytes: usize) -> (Self, Self) {
         let bytes = bytes.min(self.bytes);
         let rest = Self { address: self.address + bytes as u64, bytes: self.bytes - bytes };
         (Self { bytes, ..self }, rest)
     }
 
-    /// Without the first `bytes` bytes.
+    /// Returns the region without its first `bytes` bytes.
     pub(super) fn skip_bytes(self, bytes: usize) -> Self {
         self.split_at(bytes).1
     }
 
-    /// All of it as elements that a call reads. They are initialised: a step before has written them, or set
-    /// them to zero.
+    /// Returns the region as an input of a call. An earlier step on the stream must have written or zeroed
+    /// the elements that the call reads.
     pub(super) const fn view<'a, T>(self) -> DeviceView<'a, T> {
-        // SAFETY: the promise of `new`; parts begin at multiples of their elements' size, which divides 16
-        // where alignment matters.
+        // SAFETY: the caller of `new` guarantees that the memory is live and not otherwise used. The
+        // workspace is aligned to 16 bytes, and is only split at multiples of the size of the following
+        // region's elements.
         unsafe { DeviceView::from_raw(self.address, self.bytes / size_of::<T>()) }
     }
 
-    /// All of it as elements that a call writes.
+    /// Returns the region as an output of a call.
     pub(super) const fn view_mut<'a, T>(self) -> DeviceViewMut<'a, T> {
-        // SAFETY: as above. A call refuses outputs that overlap.
+        // SAFETY: the memory is live and aligned, as explained in `view`. A call rejects outputs that
+        // overlap, so it cannot get two mutable views of the same bytes.
         unsafe { DeviceViewMut::from_raw(self.address, self.bytes / size_of::<T>()) }
     }
 }
 
-/// Items: their keys, then their payloads.
+/// The regions of the workspace that hold the keys of some items, and their payloads (values or indices).
 #[derive(Clone, Copy)]
 pub(super) struct DeviceItemBuffer {
     pub(super) keys: WorkspaceRegion,
@@ -99,20 +106,24 @@ pub(super) struct DeviceItemBuffer {
 }
 
 impl DeviceItemBuffer {
-    /// `count` items with `width` bytes beside each key, in memory of that size.
-    pub(super) fn new<K: Key>(memory: WorkspaceRegion, count: usize, width: usize) -> Self {
+    /// Lays out `count` items in `memory`, which must be large enough. Each has a payload of `payload_bytes`
+    /// bytes.
+    pub(super) fn new<K: Key>(memory: WorkspaceRegion, count: usize, payload_bytes: usize) -> Self {
         let (keys, payload) = memory.split_at(aligned_array_bytes(count, size_of::<K>()));
-        Self { keys: keys.split_at(count * size_of::<K>()).0, payload: payload.split_at(count * width).0 }
+        Self {
+            keys: keys.split_at(count * size_of::<K>()).0,
+            payload: payload.split_at(count * payload_bytes).0,
+        }
     }
 
-    /// Without the first `count` items.
-    pub(super) fn skip_items<K: Key>(self, count: usize, width: usize) -> Self {
+    /// Returns the buffer without its first `count` items.
+    pub(super) fn skip_items<K: Key>(self, count: usize, payload_bytes: usize) -> Self {
         Self {
             keys: self.keys.skip_bytes(count * size_of::<K>()),
-            payload: self.payload.skip_bytes(count * width),
+            payload: self.payload.skip_bytes(count * payload_bytes),
         }
     }
 }
 
-// Every call checks its workspace for this alignment.
+// The regions need this alignment, and `Gpu::check_buffers` checks the workspace for `SortWorkspace::ALIGN`.
 const _: () = assert!(BUFFER_ALIGN == cluster_topk_abi::policy::SortWorkspace::ALIGN as usize);

@@ -1,46 +1,51 @@
-//! Work in NCCL that its caller cannot wait for to the end.
+//! Runs NCCL calls that may block indefinitely on a detached thread, so that the caller can stop waiting for
+//! them.
 
 use core::ffi::c_int;
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a process waits for such work when it exits. Work that takes longer is blocked, by a graph or by
-/// another rank.
+/// How long an exiting process waits for the detached threads. A thread that takes longer is assumed to be
+/// blocked by a CUDA graph or by another rank.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Each channel closes when its work has ended.
+/// One channel for each thread that was still running when its caller stopped waiting. Nothing is ever sent
+/// on these channels. Each one disconnects when its thread has finished the work.
 static PENDING_WORK: Mutex<Vec<mpsc::Receiver<()>>> = Mutex::new(Vec::new());
 
-// SAFETY: this is the C library's function, and takes any handler.
+// SAFETY: this declaration matches the C library's `atexit`, which is safe to call with any handler.
 unsafe extern "C" {
     safe fn atexit(handler: extern "C" fn()) -> c_int;
 }
 
-/// Starts `work` on a thread of its own, if there is one to be had, and waits for it up to `limit`.
+/// Starts `work` on a new thread, and waits at most `limit` for it. If no thread can be started, `work` never
+/// runs.
 pub(super) fn spawn_and_wait(limit: Duration, work: impl FnOnce() + Send + 'static) {
-    let (done, has_ended) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let _detached = thread::Builder::new().spawn(move || {
         work();
-        drop(done);
+        drop(sender);
     });
-    if has_ended.recv_timeout(limit) == Err(mpsc::RecvTimeoutError::Timeout) {
-        let mut under_way = PENDING_WORK.lock().unwrap_or_else(PoisonError::into_inner);
-        under_way.retain(|has_ended| has_ended.try_recv() == Err(mpsc::TryRecvError::Empty));
-        under_way.push(has_ended);
-        // A thread in NCCL crashes the process when NCCL's own handlers run. They are older than this one, so
-        // they run after it.
+    if receiver.recv_timeout(limit) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let mut pending = PENDING_WORK.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.retain(|receiver| receiver.try_recv() == Err(mpsc::TryRecvError::Empty));
+        pending.push(receiver);
+        // The process would crash if a thread were still inside NCCL when NCCL's own exit handlers run.
+        // Handlers run in reverse order of registration, so this one runs before those of NCCL.
         atexit(wait_for_pending_work);
     }
 }
 
+/// The exit handler, which waits up to [`EXIT_TIMEOUT`] for the threads in [`PENDING_WORK`].
 extern "C" fn wait_for_pending_work() {
     let started = Instant::now();
-    // A forked process can have inherited the lock.
-    let Ok(mut under_way) = PENDING_WORK.try_lock() else { return };
-    for has_ended in under_way.drain(..) {
-        // Not `recv_timeout`, which needs the thread's local storage. That is gone by now.
-        while has_ended.try_recv() == Err(mpsc::TryRecvError::Empty) && started.elapsed() < EXIT_TIMEOUT {
+    // Do not block on the lock. A forked process may have inherited it in the locked state.
+    let Ok(mut pending) = PENDING_WORK.try_lock() else { return };
+    for receiver in pending.drain(..) {
+        // Poll instead of calling `recv_timeout`, which needs thread-local storage that has already been
+        // destroyed.
+        while receiver.try_recv() == Err(mpsc::TryRecvError::Empty) && started.elapsed() < EXIT_TIMEOUT {
             thread::sleep(Duration::from_millis(1));
         }
     }

@@ -1,7 +1,8 @@
-//! NCCL's C interface, loaded when it is first used.
+//! Bindings to NCCL's C interface. The library is loaded when it is first used.
 //!
-//! cudarc's bindings of it are not used: they find the library only by the name `libnccl.so`, which NVIDIA's
-//! packages for running do not have, and they link it where another crate in the build asks cudarc to link.
+//! We do not use cudarc's NCCL bindings, for two reasons. They look only for `libnccl.so`, which NVIDIA's
+//! runtime packages do not contain. And they link NCCL at build time if any crate in the build asks cudarc to
+//! link its libraries.
 
 use super::NcclId;
 use crate::error::{Error, ShardError};
@@ -13,11 +14,11 @@ use std::sync::OnceLock;
 pub(super) const NCCL_UINT32: c_int = 3;
 /// `ncclSum` of `ncclRedOp_t`.
 pub(super) const NCCL_SUM: c_int = 0;
-/// `ncclInProgress` of `ncclResult_t`: a communicator that does not block has accepted the call, and is still
+/// `ncclInProgress` of `ncclResult_t`: a non-blocking communicator has accepted the call, and is still
 /// working on it.
 pub(super) const NCCL_IN_PROGRESS: c_int = 7;
 
-/// `ncclConfig_t` as NCCL 2.14 has it. Later versions take their defaults for the fields that it lacks.
+/// `ncclConfig_t` with the layout of NCCL 2.14. Later versions use their defaults for the fields added since.
 #[repr(C)]
 pub(super) struct NcclConfig {
     size: usize,
@@ -27,18 +28,21 @@ pub(super) struct NcclConfig {
 }
 
 impl NcclConfig {
+    /// The configuration of a non-blocking communicator. The other fields are as in
+    /// `NCCL_CONFIG_INITIALIZER`.
     pub(super) const NON_BLOCKING: Self =
         Self { size: size_of::<Self>(), magic: 0xcafe_beef, version: 21_400, blocking: 0 };
 }
 
+/// `ncclComm_t`.
 type NcclCommHandle = *mut c_void;
 
-/// NCCL's functions, with the types of `nccl.h`; enumerations are integers there.
+/// Pointers to NCCL's functions, with the signatures of `nccl.h`. C enums are declared as `c_int`.
 #[derive(Debug)]
 pub(super) struct NcclFunctions {
     pub(super) get_unique_id: unsafe extern "C" fn(*mut NcclId) -> c_int,
     pub(super) comm_init_rank: unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int) -> c_int,
-    /// None before NCCL 2.14.
+    /// This function exists only in NCCL 2.14 and later.
     pub(super) comm_init_rank_config:
         Option<unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int, *mut NcclConfig) -> c_int>,
     pub(super) comm_get_async_error: unsafe extern "C" fn(NcclCommHandle, *mut c_int) -> c_int,
@@ -54,20 +58,21 @@ pub(super) struct NcclFunctions {
         *mut c_void,
     ) -> c_int,
     get_error_string: unsafe extern "C" fn(c_int) -> *const c_char,
-    /// Never unloaded: NCCL has threads of its own.
+    /// Keeps the library loaded. It is never unloaded, because NCCL runs threads of its own.
     _library: Library,
 }
 
 impl NcclFunctions {
     fn load() -> Result<Self, ShardError> {
         let mut names = ["libnccl.so.2", "libnccl.so"].into_iter();
-        // SAFETY: opens NCCL, which runs no more than its initialisers.
+        // SAFETY: loading NCCL only runs its initialisers, which have no preconditions.
         let library = names.find_map(|name| unsafe { Library::new(name) }.ok()).ok_or(ShardError::NoNccl)?;
         macro_rules! load_symbol {
             ($name:literal) => {
-                // SAFETY: the field has the function's type.
+                // SAFETY: the symbol's type is inferred from the field that it is assigned to, and each field
+                // has the signature that `nccl.h` declares.
                 unsafe { library.get($name) }
-                    .map(|found| *found)
+                    .map(|symbol| *symbol)
                     .map_err(|_| ShardError::NcclTooOld { function: $name })
             };
         }
@@ -84,22 +89,24 @@ impl NcclFunctions {
         })
     }
 
+    /// Returns NCCL's functions, and loads the library on the first call.
     pub(super) fn get() -> Result<&'static Self, Error> {
         static FUNCTIONS: OnceLock<Result<NcclFunctions, ShardError>> = OnceLock::new();
         FUNCTIONS.get_or_init(Self::load).as_ref().map_err(|error| error.clone().into())
     }
 
-    /// Turns NCCL's answer into the library's. [`NCCL_IN_PROGRESS`] is no failure.
+    /// Converts the result `code` of the NCCL function `call` into a `Result`. [`NCCL_IN_PROGRESS`] counts as
+    /// success.
     pub(super) fn check_result(&self, call: &'static str, code: c_int) -> Result<(), Error> {
         if code == 0 || code == NCCL_IN_PROGRESS {
             return Ok(());
         }
-        // SAFETY: the function takes any number.
+        // SAFETY: `ncclGetErrorString` accepts any code.
         let text = unsafe { (self.get_error_string)(code) };
         let message = if text.is_null() {
             "unknown".into()
         } else {
-            // SAFETY: NCCL's messages are constants that end in a zero byte.
+            // SAFETY: NCCL's error messages are static, NUL-terminated strings.
             unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
         };
         Err(ShardError::Nccl { call, code, message }.into())

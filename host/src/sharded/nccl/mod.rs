@@ -1,4 +1,4 @@
-//! Ranks that NCCL connects.
+//! The communicator for GPUs that are connected by NCCL.
 #![allow(unsafe_code, reason = "calls NCCL's C interface")]
 
 mod detached;
@@ -24,8 +24,9 @@ use library::{NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32, NcclConfig, NcclFunctions
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a communicator without a time limit waits for its stream when it is dropped. Generous, since an
-/// abort spoils the calls under way.
+/// How long dropping a communicator without a time limit waits for its stream, and then for NCCL to free it.
+/// The time is generous, because the communicator is aborted afterwards, which ruins any call that is still
+/// running.
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An NCCL unique id, which identifies a group of ranks.
@@ -44,7 +45,7 @@ impl NcclId {
     pub fn new() -> Result<Self, Error> {
         let nccl = NcclFunctions::get()?;
         let mut id = Self([0; 128]);
-        // SAFETY: `ncclUniqueId` is a structure of 128 bytes.
+        // SAFETY: `id` is valid for writes, and has the same 128 bytes as an `ncclUniqueId`.
         let code = unsafe { (nccl.get_unique_id)(&raw mut id) };
         nccl.check_result("ncclGetUniqueId", code)?;
         Ok(id)
@@ -75,9 +76,9 @@ impl NcclId {
 /// let sharded = Sharded::agree(communicator, &request, &env)?;
 /// let bytes = sharded.workspace_bytes(&request, &env)?;
 /// let mut workspace = stream.alloc_zeros::<u8>(bytes)?;
-/// // For every token; enqueued, not waited for.
+/// // For every token. The call is only enqueued.
 /// sharded.run(max_indices(shard, 50, &mut best).workspace(&mut workspace), &env)?;
-/// sharded.communicator().wait()?; // unlike a wait for the stream, it ends if another rank has failed
+/// sharded.communicator().wait()?; // unlike a stream synchronisation, this returns if another rank fails
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
@@ -90,8 +91,8 @@ impl NcclId {
 /// exit, the process waits up to five seconds for this.
 #[derive(Debug)]
 pub struct Nccl {
-    /// Null once it is aborted. What changes lies in boxes, so that this type has no interior mutability of
-    /// its own.
+    /// The NCCL handle, or null once the communicator has been aborted. It is boxed, as are the two flags
+    /// below, so that this type does not directly contain an atomic (interior mutability).
     communicator: Box<AtomicPtr<c_void>>,
     nccl: &'static NcclFunctions,
     place: Place,
@@ -99,13 +100,14 @@ pub struct Nccl {
     time_limit: Option<Duration>,
     /// Whether [`Communicator::leave`] was called.
     has_left: Box<AtomicBool>,
-    /// Whether a graph may hold a call.
+    /// Whether a call on this communicator may have been captured into a CUDA graph.
     is_captured: Box<AtomicBool>,
-    /// NCCL lets a communicator be used by any thread, but by one at a time.
+    /// Makes the type `!Sync`. NCCL allows any thread to use a communicator, but only one thread at a time.
     not_sync: PhantomData<*mut ()>,
 }
 
-// SAFETY: see `not_sync`.
+// SAFETY: an NCCL communicator is not tied to the thread that created it. The type stays `!Sync`, so only one
+// thread can use it at a time.
 unsafe impl Send for Nccl {}
 
 impl Nccl {
@@ -137,29 +139,37 @@ impl Nccl {
 
     fn connect(gpu: &Gpu, place: Place, id: NcclId, time_limit: Option<Duration>) -> Result<Self, Error> {
         let Place { rank, ranks } = place;
-        let (Ok(count), true) = (c_int::try_from(ranks), rank < ranks) else {
+        let (Ok(rank_count), true) = (c_int::try_from(ranks), rank < ranks) else {
             return Err(ShardError::NoSuchRank { rank, ranks }.into());
         };
         let nccl = NcclFunctions::get()?;
         gpu.make_current()?;
-        let (mut communicator, mut config) = (core::ptr::null_mut(), NcclConfig::NON_BLOCKING);
+        let mut handle = core::ptr::null_mut();
+        let mut config = NcclConfig::NON_BLOCKING;
         let code = if time_limit.is_some() {
             let init = nccl
                 .comm_init_rank_config
                 .ok_or(ShardError::NcclTooOld { function: "ncclCommInitRankConfig" })?;
-            // SAFETY: the place is there to be written, and NCCL copies the configuration.
-            unsafe { init(&raw mut communicator, count, id, rank as c_int, &raw mut config) }
+            // SAFETY: `handle` is valid for writes. NCCL copies `config`, so it need not outlive the call.
+            unsafe { init(&raw mut handle, rank_count, id, rank as c_int, &raw mut config) }
         } else {
-            // SAFETY: the place is there to be written.
-            unsafe { (nccl.comm_init_rank)(&raw mut communicator, count, id, rank as c_int) }
+            // SAFETY: `handle` is valid for writes.
+            unsafe { (nccl.comm_init_rank)(&raw mut handle, rank_count, id, rank as c_int) }
         };
         nccl.check_result("ncclCommInitRank", code)?;
-        let (has_left, is_captured) = Default::default();
-        let (communicator, gpu) = (Box::new(AtomicPtr::new(communicator)), gpu.clone());
-        let new =
-            Self { communicator, nccl, place, gpu, time_limit, has_left, is_captured, not_sync: PhantomData };
-        new.poll_until_done("ncclCommInitRank", time_limit, || Ok(true))?;
-        Ok(new)
+        let connected = Self {
+            communicator: Box::new(AtomicPtr::new(handle)),
+            nccl,
+            place,
+            gpu: gpu.clone(),
+            time_limit,
+            has_left: Box::default(),
+            is_captured: Box::default(),
+            not_sync: PhantomData,
+        };
+        // A non-blocking communicator may still be connecting.
+        connected.wait_for_nccl("ncclCommInitRank")?;
+        Ok(connected)
     }
 
     /// Waits until the engine's stream has finished all its work, and aborts the communicator on failure.
@@ -188,13 +198,20 @@ impl Nccl {
         self.release(self.nccl.comm_abort);
     }
 
+    /// Returns the NCCL handle, or an error if the communicator has been aborted.
     fn handle(&self) -> Result<*mut c_void, Error> {
         Some(self.communicator.load(Relaxed))
             .filter(|handle| !handle.is_null())
             .ok_or(ShardError::OutOfStep.into())
     }
 
-    /// Waits until NCCL is done with `call` and `is_done` holds. Aborts the communicator if that fails.
+    /// Waits until NCCL has finished processing the function `call`, but not for any work on the stream.
+    fn wait_for_nccl(&self, call: &'static str) -> Result<(), Error> {
+        self.poll_until_done(call, self.time_limit, || Ok(true))
+    }
+
+    /// Waits until NCCL has finished processing the function `call`, and `is_done` returns true. If an error
+    /// occurs or `limit` expires, this aborts the communicator.
     fn poll_until_done(
         &self,
         call: &'static str,
@@ -203,9 +220,10 @@ impl Nccl {
     ) -> Result<(), Error> {
         let (handle, started) = (self.handle()?, Instant::now());
         let has_ended = || {
-            // First, so that a failure which ends the work is seen.
-            let (is_done, mut state) = (is_done()?, 0);
-            // SAFETY: the communicator is alive, and the place is there to be written.
+            // Check this before NCCL's state. If a failure is what ended the work, the state then shows it.
+            let is_done = is_done()?;
+            let mut state = 0;
+            // SAFETY: the communicator is alive, and `state` is valid for writes.
             self.nccl.check_result("ncclCommGetAsyncError", unsafe {
                 (self.nccl.comm_get_async_error)(handle, &raw mut state)
             })?;
@@ -217,7 +235,7 @@ impl Nccl {
             }
         };
         while !has_ended().inspect_err(|_| self.abort())? {
-            // Most waits are shorter than a sleep.
+            // Most waits are shorter than the shortest sleep, so only yield at first.
             match started.elapsed() {
                 waited if waited < Duration::from_millis(1) => thread::yield_now(),
                 waited => thread::sleep((waited / 16).min(Duration::from_millis(10))),
@@ -226,19 +244,24 @@ impl Nccl {
         Ok(())
     }
 
-    /// Frees the communicator by `end`, on another thread: NCCL waits there until every graph that holds a
-    /// call is destroyed, and may wait for other ranks. If no thread can be started, the communicator
-    /// stays.
-    fn release(&self, end: unsafe extern "C" fn(*mut c_void) -> c_int) {
+    /// Frees the communicator with `free`, which is `ncclCommAbort` or `ncclCommDestroy`.
+    ///
+    /// That function runs on another thread, because it blocks until every graph that contains a call on the
+    /// communicator has been destroyed, and may also wait for other ranks. If no thread can be started, the
+    /// communicator is leaked.
+    fn release(&self, free: unsafe extern "C" fn(*mut c_void) -> c_int) {
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
         let gpu = self.gpu.clone();
+        // If a graph contains a call, do not wait at all. The caller may only destroy that graph later.
         let limit = if self.is_captured.load(Relaxed) { Some(Duration::ZERO) } else { self.time_limit };
         detached::spawn_and_wait(limit.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT), move || {
-            // NCCL ends by restoring the thread's device. Without one it would make a context on device 0.
+            // NCCL restores the thread's current device when it finishes. If the thread had none, that would
+            // create a context on device 0.
             let _ = gpu.make_current();
-            // SAFETY: nobody else has the communicator any more. Errors have nowhere to go.
-            unsafe { end(handle.into_inner()) };
+            // SAFETY: the handle was live, and `self` has given it up, so nothing else uses it. An error
+            // cannot be returned from here.
+            unsafe { free(handle.into_inner()) };
         });
     }
 }
@@ -253,14 +276,16 @@ impl Communicator for Nccl {
         if words.is_empty() {
             return Ok(());
         }
-        // Copies from and to ordinary memory may wait for the stream, without a limit.
+        // A copy to or from pageable host memory may block on the stream without a time limit. So before each
+        // copy, wait for the stream with the limit.
         self.wait()?;
         let copy = self.gpu.upload(words)?;
         let address = copy.device_ptr(self.gpu.stream()).0;
-        // SAFETY: the copy is as long, and is freed in the order of the stream.
+        // SAFETY: `copy` has `words.len()` words, nothing else uses it, and it is freed in the order of the
+        // stream.
         unsafe { self.all_reduce_sum_on_device(&self.gpu, address, words.len()) }?;
         self.wait()?;
-        // SAFETY: as above.
+        // SAFETY: `copy` has `words.len()` words and is still alive, and the all-reduce has completed.
         unsafe { self.gpu.read_words(address, words) }
     }
 
@@ -277,16 +302,24 @@ impl Communicator for Nccl {
 }
 
 impl DeviceCommunicator for Nccl {
-    unsafe fn all_reduce_sum_on_device(&self, gpu: &Gpu, address: u64, words: usize) -> Result<(), Error> {
+    unsafe fn all_reduce_sum_on_device(
+        &self,
+        gpu: &Gpu,
+        address: u64,
+        word_count: usize,
+    ) -> Result<(), Error> {
         self.check_engine(gpu)?;
         gpu.make_current()?;
-        let at = core::ptr::without_provenance_mut::<c_void>(address as usize);
+        let buffer = core::ptr::without_provenance_mut::<c_void>(address as usize);
         let (handle, stream) = (self.handle()?, gpu.stream().cu_stream().cast());
-        // SAFETY: the communicator is alive, and by the caller's promise the words are. In place is allowed.
-        let code = unsafe { (self.nccl.all_reduce)(at, at, words, NCCL_UINT32, NCCL_SUM, handle, stream) };
+        // SAFETY: the communicator is alive, and the caller guarantees that the words are live and not
+        // otherwise used. NCCL allows the input and the output to be the same buffer.
+        let code = unsafe {
+            (self.nccl.all_reduce)(buffer, buffer, word_count, NCCL_UINT32, NCCL_SUM, handle, stream)
+        };
         self.nccl.check_result("ncclAllReduce", code).inspect_err(|_| self.abort())?;
-        // Until NCCL is done with the call, the sum is not on the stream.
-        self.poll_until_done("ncclAllReduce", self.time_limit, || Ok(true))
+        // A non-blocking communicator may not have enqueued the all-reduce on the stream yet.
+        self.wait_for_nccl("ncclAllReduce")
     }
 
     fn check_engine(&self, gpu: &Gpu) -> Result<(), Error> {
@@ -314,7 +347,7 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
     ///
     /// # Errors
     ///
-    /// Returns the errors of [`spawn_and_wait`](Self::spawn_and_wait) and of [`Request::capture`].
+    /// Returns the errors of [`run`](Self::run) and of [`Request::capture`].
     ///
     /// # Safety
     ///
@@ -338,11 +371,12 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
         let call = request.call;
         self.check_call(&call, &spec)?;
         let (gpu, specs) = (env.engine(), ShardSpecs::new(&spec, &self.layout));
-        let Self { communicator, layout, prepared, .. } = self;
+        let Self { communicator, layout, state, .. } = self;
         communicator.borrow().is_captured.store(true, Relaxed);
-        // SAFETY: the caller's promise.
-        prepared.run_if_in_step(communicator, || unsafe {
-            enqueue(communicator, gpu, call, layout, prepared, &specs, LaunchMode::Captured)
+        // SAFETY: the caller guarantees the conditions of `Request::capture`, and keeps `self` alive, which
+        // owns the state and the communicator or a reference to it.
+        state.run_if_in_step(communicator, || unsafe {
+            enqueue(communicator, gpu, call, layout, state, &specs, LaunchMode::Captured)
         })
     }
 }
@@ -351,9 +385,9 @@ impl<C: Borrow<Nccl> + DeviceCommunicator> Sharded<C> {
 mod tests {
     use super::*;
 
-    /// Whether there is NCCL here or not, nothing panics.
+    /// The test passes with or without NCCL installed, as long as nothing panics.
     #[test]
-    fn nccl_that_is_missing_is_an_error() {
+    fn creating_an_id_succeeds_or_returns_a_shard_error() {
         match NcclId::new() {
             Ok(id) => assert_ne!(id, NcclId([0; 128])),
             Err(Error::Shard(error)) => println!("{error}"),
