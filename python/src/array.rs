@@ -1,4 +1,4 @@
-//! An array that DLPack has described, and how its elements lie.
+//! An array imported through DLPack, and the arithmetic on its shape and strides.
 
 use crate::buffer::Buffer;
 use crate::dtype;
@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use smallvec::SmallVec;
 use std::fmt;
 
-/// A number for each dimension.
+/// One value for each dimension of an array, such as its shape.
 pub(crate) type Dims<T = usize> = SmallVec<T, 4>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,31 +29,34 @@ impl fmt::Display for Device {
     }
 }
 
-/// Boxed, since a call moves it often enough to show in the benchmark.
+/// A boxed [`ImportedArray`]. A call moves its arrays often enough that copying the struct would be
+/// measurable.
 pub(crate) type Array<'py> = Box<ImportedArray<'py>>;
 
+/// A framework's array, together with the layout that DLPack reports for it.
 pub(crate) struct ImportedArray<'py> {
-    /// The argument that errors name.
+    /// The name of the argument, for error messages.
     pub(crate) name: &'static str,
     pub(crate) object: Bound<'py, PyAny>,
     pub(crate) device: Device,
     pub(crate) dtype: KeyType,
     pub(crate) shape: Dims,
-    /// In elements.
+    /// The strides, in elements.
     pub(crate) strides: Dims<i64>,
-    /// That of the first element.
+    /// The address of the first element.
     pub(crate) address: usize,
-    /// The memory, unless it is unaligned or a stride is negative.
+    /// The memory from the first element to the last. `None` if it is unaligned or a stride is negative.
     pub(crate) buffer: Option<Buffer>,
-    /// The same, if it holds the elements in row-major order and nothing else.
+    /// A copy of `buffer` if the array is contiguous in row-major order, and otherwise `None`.
     pub(crate) contiguous_buffer: Option<Buffer>,
-    /// The export, if it came in a capsule. Else `object` keeps the memory alive.
+    /// The DLPack tensor that keeps the memory alive, if the array was exported in a capsule. Otherwise
+    /// `object` keeps the memory alive.
     pub(crate) dlpack_export: Option<ImportedDlpack>,
     pub(crate) is_read_only: bool,
 }
 
 impl<'py> ImportedArray<'py> {
-    /// `object`, which has described itself by `view`, if its elements have one of the `allowed` types.
+    /// Imports `object`, given its DLPack description `view`. Its dtype must be one of `allowed`.
     pub(crate) fn new(
         name: &'static str,
         object: &Bound<'py, PyAny>,
@@ -93,7 +96,7 @@ impl<'py> ImportedArray<'py> {
             dlpack_export: None,
             is_read_only: false,
         });
-        // In place: to move numbers that were just written shows in the benchmark.
+        // Fill the shape and strides in place. Building them first and moving them here is measurably slower.
         for (&length, &stride) in view.shape().iter().zip(&*view.strides_or_compact().map_err(invalid)?) {
             array.shape.push(length as usize);
             array.strides.push(stride);
@@ -106,7 +109,7 @@ impl<'py> ImportedArray<'py> {
         Ok(array)
     }
 
-    /// Refuses any other shape.
+    /// Raises `ValueError` unless the array has the shape `required`.
     pub(crate) fn check_shape(&self, required: &[usize]) -> PyResult<()> {
         if *self.shape == *required {
             return Ok(());
@@ -115,8 +118,8 @@ impl<'py> ImportedArray<'py> {
         Err(PyValueError::new_err(format!("{name} has the shape {shape:?}: it must be {required:?}")))
     }
 
-    /// The distance between the rows along the last dimension, if these are evenly spaced, have no gaps
-    /// within, and do not overlap.
+    /// Returns the distance in elements between the rows along the last dimension. Returns `None` unless the
+    /// rows are contiguous, evenly spaced and disjoint.
     pub(crate) fn row_pitch(&self) -> Option<usize> {
         let last = self.shape.len().checked_sub(1)?;
         if self.contiguous_buffer.is_some() {
@@ -126,12 +129,12 @@ impl<'py> ImportedArray<'py> {
             .filter(|&pitch| pitch >= self.shape[last] && self.merged_stride(last..=last) == Some(1))
     }
 
-    /// See [`StridedView::step`].
+    /// See [`StridedView::merged_stride`].
     pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         merged_stride(&self.shape, &self.strides, dims)
     }
 
-    /// None if the memory is unaligned or a stride is negative.
+    /// Returns the array's layout, or `None` if the memory is unaligned or a stride is negative.
     #[inline]
     pub(crate) fn view(&self) -> Option<StridedView<'_>> {
         let is_contiguous = self.contiguous_buffer.is_some();
@@ -139,18 +142,18 @@ impl<'py> ImportedArray<'py> {
     }
 }
 
-/// How the elements of an array lie in its memory, without the object that owns them.
+/// The layout and memory of an array, without the object that owns them.
 #[derive(Clone, Copy)]
 pub(crate) struct StridedView<'a> {
     pub(crate) shape: &'a [usize],
-    /// In elements.
+    /// The strides, in elements.
     strides: &'a [i64],
     pub(crate) buffer: Buffer,
     pub(crate) is_contiguous: bool,
 }
 
 impl<'a> StridedView<'a> {
-    /// None if the memory is unaligned or a stride is negative.
+    /// Returns `None` if the memory is unaligned or a stride is negative.
     pub(crate) fn new(
         address: usize,
         dtype: KeyType,
@@ -161,13 +164,14 @@ impl<'a> StridedView<'a> {
         Some(Self { shape, strides, buffer, is_contiguous })
     }
 
-    /// The distance between the elements of the dimensions `dims`, taken as one, if it is the same
-    /// everywhere.
+    /// Treats the dimensions `dims`, outermost first, as one flattened dimension, and returns its stride.
+    /// Returns `None` if its elements are not evenly spaced, or if a stride is negative.
     pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         merged_stride(self.shape, self.strides, dims)
     }
 }
 
+/// Implements [`StridedView::merged_stride`].
 fn merged_stride(
     shape: &[usize],
     strides: &[i64],
@@ -176,21 +180,21 @@ fn merged_stride(
     if shape.contains(&0) {
         return Some(1);
     }
-    let mut step = None;
-    let mut count = 1;
-    // The stride of a dimension of one element means nothing.
+    let mut innermost_stride = None;
+    let mut inner_count = 1;
+    // The stride of a dimension of length 1 is arbitrary, so ignore it.
     for dim in dims.rev().filter(|&dim| shape[dim] != 1) {
         let stride = usize::try_from(strides[dim]).ok()?;
-        if step.get_or_insert(stride).checked_mul(count)? != stride {
+        if innermost_stride.get_or_insert(stride).checked_mul(inner_count)? != stride {
             return None;
         }
-        count *= shape[dim];
+        inner_count *= shape[dim];
     }
-    Some(step.unwrap_or(1))
+    Some(innermost_stride.unwrap_or(1))
 }
 
-/// The memory of an array, unless it is unaligned or a stride is negative, and whether the array is
-/// contiguous.
+/// Returns an array's memory, and whether the array is contiguous. Returns `None` if the memory is unaligned
+/// or a stride is negative.
 fn buffer_and_contiguity(
     address: usize,
     dtype: KeyType,
@@ -202,21 +206,24 @@ fn buffer_and_contiguity(
     }
     let size = dtype::size(dtype);
     let (len, is_contiguous) = element_span(shape, strides)?;
-    // CuPy divides strides without their sign, so that a negative one arrives as a huge one.
+    // CuPy converts byte strides to elements with an unsigned division, so a negative stride arrives as a
+    // huge positive one.
     isize::try_from(len.checked_mul(size)?).ok()?;
     address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
 }
 
-/// How many elements lie from the first of an array that has some to its last, and whether the array is
-/// contiguous. None if a stride is negative, or if no memory has so many.
+/// Returns the *span* of a non-empty array, and whether the array is contiguous. The span is the number of
+/// elements from the first to the last, including any gaps.
+///
+/// Returns `None` if a stride is negative or the span overflows.
 #[inline]
 pub(crate) fn element_span(shape: &[usize], strides: &[i64]) -> Option<(usize, bool)> {
-    let mut len = 1usize;
+    let mut span = 1usize;
     let mut is_contiguous = true;
     for (&length, &stride) in shape.iter().zip(strides).rev().filter(|(length, _)| **length > 1) {
         let stride = usize::try_from(stride).ok()?;
-        is_contiguous &= stride == len;
-        len = len.checked_add(stride.checked_mul(length - 1)?)?;
+        is_contiguous &= stride == span;
+        span = span.checked_add(stride.checked_mul(length - 1)?)?;
     }
-    Some((len, is_contiguous))
+    Some((span, is_contiguous))
 }

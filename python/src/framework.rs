@@ -1,5 +1,8 @@
-//! The arrays of one call. They are of one framework and on one device; `_frameworks/base.py` has the methods
-//! that are called here.
+//! Imports, allocates and copies the arrays of one call. All of them belong to the same framework (torch,
+//! NumPy or CuPy) and are on the same device.
+//!
+//! Most of the work is done by the framework's *adapter*, a Python object whose methods `_frameworks/base.py`
+//! documents.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, ImportedArray};
@@ -19,32 +22,34 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
 
-/// What errors call an array that the framework has made for the call.
+/// The name in error messages of an array that was allocated during the call.
 const NEW_ARRAY_NAME: &str = "a new array";
 
+/// The framework, device and stream of one call.
 pub(crate) struct Framework<'py> {
     importer: ArrayImporter<'py>,
-    /// The first array of the call. New ones are made on its device.
+    /// The call's first array argument. New arrays are allocated on its device.
     first_array: Bound<'py, PyAny>,
     pub(crate) device: Device,
-    /// The handle of the framework's current stream on that device.
+    /// The handle of the framework's current stream on `device`, or 0 on the CPU.
     pub(crate) stream: usize,
 }
 
-/// How arrays get here, in either case without a synchronisation.
+/// Imports a framework's arrays through DLPack, without synchronising any stream.
 struct ArrayImporter<'py> {
     adapter: Bound<'py, PyAny>,
-    /// The class of the framework's arrays.
+    /// The framework's array class, such as `torch.Tensor`.
     array_class: Bound<'py, PyAny>,
     export_method: ExportMethod<'py>,
-    /// Only torch has arrays whose memory a program can take away.
+    /// Checks that an array still has its memory. Only torch needs this, because its storages can be freed.
     storages: Option<Bound<'py, Storages>>,
 }
 
+/// How a framework exports its arrays.
 enum ExportMethod<'py> {
-    /// That of the class.
+    /// Through the array class's DLPack C exchange API.
     ExchangeApi(ExchangeApi),
-    /// A function that returns a capsule.
+    /// Through a Python function that returns a DLPack capsule.
     Capsule(Bound<'py, PyAny>),
 }
 
@@ -82,7 +87,7 @@ impl<'py> ArrayImporter<'py> {
         object: &Bound<'py, PyAny>,
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
-        // Not `isinstance`, which believes a mock's `__class__`.
+        // Avoid `isinstance`, which trusts the `__class__` attribute. A mock object can fake that attribute.
         let (given, required) = (object.get_type(), &self.array_class);
         if !given.is(required) {
             if !given.is_subclass(required)? {
@@ -93,16 +98,18 @@ impl<'py> ArrayImporter<'py> {
                 return self.import_without_storage_check(name, &inner, allowed);
             }
         }
-        // The framework's own error names no argument, and may come with kilobytes of C++ frames.
-        let explained = |error: PyErr| match self.adapter.call_method1("refusal", (name, object, error)) {
-            Ok(refusal) => PyErr::from_value(refusal),
+        // Replace the framework's error, which does not name the argument and may hold a long C++ backtrace.
+        let explain_error = |error: PyErr| match self.adapter.call_method1("refusal", (name, object, error)) {
+            Ok(exception) => PyErr::from_value(exception),
             Err(error) => error,
         };
         match &self.export_method {
             ExportMethod::ExchangeApi(exchange) => {
-                // SAFETY: it is an instance of the class.
-                let tensor = unsafe { exchange.describe(object) }.map_err(explained)?;
-                // SAFETY: shape and strides are copied before Python code runs.
+                // SAFETY: the check above has shown that `object` is an instance of `array_class`, which is
+                // the class that `exchange` was created for.
+                let tensor = unsafe { exchange.describe(object) }.map_err(explain_error)?;
+                // SAFETY: the shape and strides stay valid until Python code runs, and `ImportedArray::new`
+                // copies them before that.
                 ImportedArray::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
             ExportMethod::Capsule(export) => {
@@ -110,7 +117,7 @@ impl<'py> ArrayImporter<'py> {
                     Ok(capsule) => (capsule, false),
                     Err(error) => match self.adapter.call_method1("export_read_only", (object,)) {
                         Ok(capsule) if !capsule.is_none() => (capsule, true),
-                        _ => return Err(explained(error)),
+                        _ => return Err(explain_error(error)),
                     },
                 };
                 let export = from_dlpack(capsule.as_borrowed(), None, None)?;
@@ -123,14 +130,15 @@ impl<'py> ArrayImporter<'py> {
     }
 }
 
-/// An array with the memory that the engine uses for it.
+/// A contiguous array and its memory.
 pub(crate) struct ContiguousArray<'py> {
     pub(crate) array: Array<'py>,
     pub(crate) buffer: Buffer,
 }
 
 impl<'py> Framework<'py> {
-    /// The framework of a call, and its first array, which `adapter` was chosen for.
+    /// Imports `first`, the call's first array, and returns it together with its framework. `adapter` must be
+    /// the adapter for `first`, and the dtype must be one of `allowed`.
     pub(crate) fn from_first_array(
         adapter: &Bound<'py, PyAny>,
         name: &'static str,
@@ -143,7 +151,7 @@ impl<'py> Framework<'py> {
         let stream = match (array.device, &importer.export_method) {
             (Device::Cpu, _) => 0,
             (Device::Gpu(ordinal), ExportMethod::ExchangeApi(exchange)) => {
-                // The ordinal came from DLPack, so it fits.
+                // The cast is lossless, because the ordinal came from a DLPack `device_id`.
                 exchange.current_stream(
                     py,
                     DLDevice { device_type: DLDeviceType::CUDA, device_id: ordinal as i32 },
@@ -168,7 +176,8 @@ impl<'py> Framework<'py> {
         self.importer.adapter.call_method1(method, arguments)
     }
 
-    /// A further array of the call, whose elements have one of the `allowed` types.
+    /// Imports another array of the call. It must be on the call's device, and its dtype must be one of
+    /// `allowed`.
     pub(crate) fn import(
         &self,
         name: &'static str,
@@ -183,7 +192,7 @@ impl<'py> Framework<'py> {
         Ok(array)
     }
 
-    /// An array that the caller has given for a result.
+    /// Imports an array that will receive a result. It must be writable, and have the given `shape`.
     pub(crate) fn import_output(
         &self,
         name: &'static str,
@@ -193,27 +202,28 @@ impl<'py> Framework<'py> {
     ) -> PyResult<Array<'py>> {
         let array = self.import(name, object, allowed)?;
         array.check_shape(shape)?;
-        let repeats = shape.iter().zip(&array.strides).any(|(&length, &stride)| length > 1 && stride == 0);
-        if array.is_read_only || repeats && !shape.contains(&0) {
+        let is_broadcast =
+            shape.iter().zip(&array.strides).any(|(&length, &stride)| length > 1 && stride == 0);
+        if array.is_read_only || is_broadcast && !shape.contains(&0) {
             return Err(PyValueError::new_err(format!("{name} is read-only or broadcast")));
         }
         Ok(array)
     }
 
-    /// The one of `allowed` that a dtype of the framework stands for.
+    /// Converts one of the framework's dtype objects to a [`KeyType`], which must be one of `allowed`.
     pub(crate) fn parse_dtype(&self, given: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
         let name = self.call_adapter(intern!(self.py(), "dtype_name"), (&given.value,));
         let value = name.map_err(|_| given.wrong_type_error("a dtype of the framework of the arrays"))?;
         Argument { value, ..given }.parse_choice(allowed, dtype::name)
     }
 
-    /// A copy with elements of another type.
+    /// Returns a contiguous copy of `array`, converted to the dtype `to`.
     pub(crate) fn convert_dtype(&self, array: &Array<'py>, to: KeyType) -> PyResult<Array<'py>> {
         let copy = self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(to)))?;
         self.import(array.name, copy, &[to])
     }
 
-    /// Ids of uint32 as int64, with −1 for their empty places.
+    /// Converts uint32 ids to int64. The padding id `u32::MAX` becomes −1.
     pub(crate) fn to_signed_ids(&self, ids: &Array<'py>) -> PyResult<Array<'py>> {
         self.import(
             ids.name,
@@ -222,18 +232,25 @@ impl<'py> Framework<'py> {
         )
     }
 
-    /// What `clamp_to_page_table` of `_arguments/rows.py` returns.
+    /// Shortens each row so that its indices, plus `index_offsets`, stay below `slots`, the number of keys
+    /// that its page table covers. The work is done by `rows_in_pages` in `_arguments/rows.py`.
+    ///
+    /// Returns `(Some(begins), ends)` for ragged rows, and `(None, lengths)` for other rows.
     pub(crate) fn clamp_to_page_table(
         &self,
         options: &Bound<'py, PyDict>,
-        rows: &[usize],
+        batch_shape: &[usize],
         slots: usize,
     ) -> PyResult<(Option<Object<'py>>, Object<'py>)> {
-        self.call_adapter(intern!(self.py(), "rows_in_pages"), (&self.first_array, options, rows, slots))?
-            .extract()
+        self.call_adapter(
+            intern!(self.py(), "rows_in_pages"),
+            (&self.first_array, options, batch_shape, slots),
+        )?
+        .extract()
     }
 
-    /// What `row_starts` of `_arguments/rows.py` returns.
+    /// Returns an array with the position of each row's first key in a strided view. `dimensions` has the
+    /// `(count, pitch)` of each batch dimension, innermost first.
     pub(crate) fn row_starts(&self, dimensions: &[(usize, usize)], dtype: KeyType) -> PyResult<Array<'py>> {
         let starts = self.call_adapter(
             intern!(self.py(), "row_starts"),
@@ -242,7 +259,7 @@ impl<'py> Framework<'py> {
         self.import(NEW_ARRAY_NAME, starts, &[dtype])
     }
 
-    /// An array of the numbers in a list.
+    /// Converts a Python list or tuple to an array on the call's device.
     pub(crate) fn array_from_list(&self, list: &Argument<'py>, dtype: KeyType) -> PyResult<Object<'py>> {
         self.call_adapter(
             intern!(self.py(), "listed"),
@@ -250,33 +267,38 @@ impl<'py> Framework<'py> {
         )
     }
 
-    /// The contract that was `asked` for, or a stronger one if the framework needs a second call to give the
-    /// same items in the same order. The CPU engine gives that under any contract. `for_unsorted` takes the
-    /// place of an order that is left open.
+    /// Strengthens the `requested` contract if the framework needs a repeated call to return the same items
+    /// in the same order, as torch's activation checkpointing does. Unsorted output then gets the order
+    /// `order_if_unsorted`.
+    ///
+    /// The CPU engine is reproducible under every contract, so on the CPU this returns `requested`.
     pub(crate) fn reproducible_contract(
         &self,
-        asked: Contract,
-        for_unsorted: OutputOrdering,
+        requested: Contract,
+        order_if_unsorted: OutputOrdering,
     ) -> PyResult<Contract> {
-        let mut repeating = asked;
-        if asked.determinism == Determinism::NotGuaranteed && asked.tie_break == TieBreak::Unspecified {
-            repeating.determinism = Determinism::RunToRun;
+        let mut reproducible = requested;
+        if requested.determinism == Determinism::NotGuaranteed && requested.tie_break == TieBreak::Unspecified
+        {
+            reproducible.determinism = Determinism::RunToRun;
         }
-        repeating.ordering = match asked.ordering {
-            OutputOrdering::Unsorted => for_unsorted,
+        reproducible.ordering = match requested.ordering {
+            OutputOrdering::Unsorted => order_if_unsorted,
             OutputOrdering::Sorted => OutputOrdering::StableSorted,
             fixed => fixed,
         };
-        if repeating == asked || self.device == Device::Cpu {
-            return Ok(asked);
+        if reproducible == requested || self.device == Device::Cpu {
+            return Ok(requested);
         }
-        let must_repeat =
+        let must_be_reproducible =
             self.call_adapter(intern!(self.py(), "must_repeat"), (&self.first_array,))?.is_truthy()?;
-        Ok(if must_repeat { repeating } else { asked })
+        Ok(if must_be_reproducible { reproducible } else { requested })
     }
 
-    /// A mask that is not known to be right: the words for booleans, or the mask itself if it has the words
-    /// that its rows need.
+    /// Converts a mask to packed 32-bit words, with `mask_words` in `_arguments/masks.py`. Booleans are
+    /// packed. A mask that is already packed is checked for its width, and returned unchanged.
+    ///
+    /// If rows share words, the result is an `Overlapping` tuple instead of an array.
     pub(crate) fn mask_words(
         &self,
         mask: &Object<'py>,
@@ -289,7 +311,8 @@ impl<'py> Framework<'py> {
         )
     }
 
-    /// The array that is `given` for a result of booleans, or a new one.
+    /// Returns the array for a boolean result: `given` if the caller has passed one, and otherwise a new
+    /// array.
     pub(crate) fn boolean_output(
         &self,
         given: Option<Argument<'py>>,
@@ -306,24 +329,28 @@ impl<'py> Framework<'py> {
         }
     }
 
-    /// A view of booleans as uint8.
+    /// Returns a uint8 view of a boolean array.
     pub(crate) fn view_bools_as_bytes(&self, flags: &Argument<'py>) -> PyResult<Object<'py>> {
         self.call_adapter(intern!(self.py(), "bytes_of_flags"), (&self.first_array, flags.name, &flags.value))
     }
 
-    /// A new array from the framework's allocator, full of `value` if there is one.
+    /// Allocates a contiguous array with the framework's allocator, and fills it with `fill` if that is
+    /// given.
     pub(crate) fn allocate(
         &self,
         shape: &[usize],
         dtype: KeyType,
-        value: Option<&Bound<'py, PyAny>>,
+        fill: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<ContiguousArray<'py>> {
         let py = self.py();
         let lengths = PyTuple::new(py, shape)?;
-        let new = match (value, self.device, &self.importer.export_method) {
+        let object = match (fill, self.device, &self.importer.export_method) {
+            // Such a framework may have a faster way to allocate, which needs explicit strides and a device.
             (None, device, ExportMethod::ExchangeApi(_)) => {
                 let stride = |dim: usize| {
-                    shape[dim + 1..].iter().fold(1usize, |all, &one| all.saturating_mul(one.max(1)))
+                    shape[dim + 1..]
+                        .iter()
+                        .fold(1usize, |product, &length| product.saturating_mul(length.max(1)))
                 };
                 let strides = PyTuple::new(py, (0..shape.len()).map(stride))?;
                 let gpu = if let Device::Gpu(ordinal) = device { Some(ordinal) } else { None };
@@ -334,31 +361,30 @@ impl<'py> Framework<'py> {
             }
             _ => self.call_adapter(
                 intern!(py, "allocate"),
-                (&self.first_array, lengths, dtype::name(dtype), value),
+                (&self.first_array, lengths, dtype::name(dtype), fill),
             ),
         };
-        self.import_new_array(new?, shape, dtype)
+        self.import_new_array(object?, shape, dtype)
     }
 
-    /// Allocates a result with the shape of `array` and the dtype of the given name. In torch, the result also
-    /// has the memory format of `array`.
+    /// Allocates a result with the shape of `array` and the dtype of the given name. In torch, the result
+    /// also has the memory format of `array`.
     pub(crate) fn allocate_like(&self, array: &Array<'py>, dtype: &str) -> PyResult<Object<'py>> {
         self.call_adapter(intern!(self.py(), "allocate_like"), (&array.object, dtype))
     }
 
-    /// A contiguous copy.
     pub(crate) fn contiguous_copy(&self, array: &Array<'py>) -> PyResult<ContiguousArray<'py>> {
         let copy =
             self.call_adapter(intern!(self.py(), "converted"), (&array.object, dtype::name(array.dtype)))?;
         self.import_new_array(copy, &array.shape, array.dtype)
     }
 
-    /// A copy whose rows have this `length`, and end in `value`.
+    /// Returns a copy of `array` whose rows are padded with `value` to `length` elements.
     pub(crate) fn pad_rows(&self, array: &Object<'py>, length: usize, value: i32) -> PyResult<Object<'py>> {
         self.call_adapter(intern!(self.py(), "padded"), (array, length, value))
     }
 
-    /// The array if it is contiguous, else a copy.
+    /// Returns `array` itself if it is contiguous, and otherwise a contiguous copy.
     pub(crate) fn make_contiguous(&self, array: Array<'py>) -> PyResult<ContiguousArray<'py>> {
         match array.contiguous_buffer {
             Some(buffer) => Ok(ContiguousArray { array, buffer }),
@@ -366,22 +392,23 @@ impl<'py> Framework<'py> {
         }
     }
 
-    /// A view in which dimension `dim` is the last.
+    /// Returns a view of `array` with dimension `dim` moved to the end.
     pub(crate) fn move_dim_last(&self, array: &Array<'py>, dim: usize) -> PyResult<Array<'py>> {
         let view = self.call_adapter(intern!(self.py(), "moved_last"), (&array.object, dim))?;
         self.import(array.name, view, &[array.dtype])
     }
 
-    /// A view of the first row along the last dimension. The array is not empty.
+    /// Returns a view of the first row along the last dimension. `array` must not be empty.
     pub(crate) fn first_row(&self, array: &Array<'py>) -> PyResult<Array<'py>> {
         let view = self.call_adapter(intern!(self.py(), "first_row"), (&array.object,))?;
         let row = self.import(array.name, view, &[array.dtype])?;
-        // A subclass or a mode of torch can change what indexing does.
+        // A tensor subclass or a torch mode can change what indexing returns.
         row.check_shape(&array.shape[array.shape.len() - 1..])?;
         Ok(row)
     }
 
-    /// A view of a new array of one dimension, which keeps that alive. The `strides` count elements.
+    /// Returns a strided view of `array`, which must be newly allocated and one-dimensional. The view keeps
+    /// `array` alive. `strides` are in elements.
     pub(crate) fn as_strided(
         &self,
         array: &Array<'py>,
@@ -397,8 +424,8 @@ impl<'py> Framework<'py> {
         self.call_adapter(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }
 
-    /// Checks an array that the framework has made, since a subclass or a mode of torch can change what it
-    /// does.
+    /// Imports an array that the framework has just allocated. Its shape, dtype and layout are still checked,
+    /// because a tensor subclass or a torch mode can change what an allocation returns.
     fn import_new_array(
         &self,
         object: Bound<'py, PyAny>,

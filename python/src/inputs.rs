@@ -1,5 +1,5 @@
-//! The arrays that a call reads beside its keys: converted and copied where need be, and kept until the call
-//! has been made.
+//! The input arrays of a call other than its keys, such as lengths, masks and page tables. They are converted
+//! or copied if necessary, and kept alive until the call has been made.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, Dims};
@@ -12,14 +12,14 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyInt, PyList, PyTuple};
 
-/// The elements of an argument.
+/// The dtypes that an array argument may have, and which of them must be converted.
 #[derive(Clone, Copy)]
 pub(crate) struct DtypeRule {
-    /// The types that are accepted.
+    /// The dtypes that the user may pass.
     accepted: &'static [KeyType],
-    /// Those of them that the engine reads.
+    /// The dtypes that the engine reads without a conversion.
     engine_readable: &'static [KeyType],
-    /// What the others, and lists, become.
+    /// The dtype to which lists, and arrays that the engine cannot read, are converted.
     convert_to: KeyType,
 }
 
@@ -29,10 +29,10 @@ impl DtypeRule {
         engine_readable: dtype::INTEGER_DTYPES,
         convert_to: KeyType::I64,
     };
-    /// 64 bits, whatever their sign.
+    /// Integers that are read as 64-bit patterns, such as seeds, so their signedness does not matter.
     pub(crate) const RAW_64_BITS: Self =
         Self { engine_readable: &[KeyType::I64, KeyType::U64], ..Self::INTEGERS };
-    /// Not from uint64, which would wrap around.
+    /// Integers that are read as int64. uint64 is rejected, because the conversion could wrap around.
     pub(crate) const INT64: Self = Self {
         accepted: &[
             KeyType::I64,
@@ -46,8 +46,8 @@ impl DtypeRule {
         engine_readable: &[KeyType::I64],
         convert_to: KeyType::I64,
     };
-    /// Places in an array. Each further type would be compiled for each type of key, but uint64 would wrap
-    /// around in a conversion.
+    /// Positions in an array. The engine reads only three dtypes, because each one is compiled for every key
+    /// type. uint64 is one of them, because converting it to int64 could wrap around.
     pub(crate) const OFFSETS: Self =
         Self { engine_readable: &[KeyType::I64, KeyType::I32, KeyType::U64], ..Self::INTEGERS };
     pub(crate) const INDICES: Self = Self { accepted: dtype::INDEX_DTYPES, ..Self::INTEGERS };
@@ -55,24 +55,25 @@ impl DtypeRule {
         Self { accepted: &KeyType::ALL, engine_readable: &[KeyType::F32], convert_to: KeyType::F32 };
 }
 
-/// The types of a mask's words.
+/// The dtypes of a packed mask, in which each *word* holds the bits of 32 keys.
 const MASK_WORD_DTYPES: &[KeyType] = &[KeyType::I32, KeyType::U32];
 
-/// The keys that a mask is for.
+/// Describes the keys that a mask applies to: an array of this `shape`, with rows along `dim`.
 #[derive(Clone, Copy)]
 pub(crate) struct MaskedKeys<'s, 'py> {
     pub(crate) shape: &'s [usize],
     pub(crate) dim: usize,
-    /// Those of a selection, which may say where its rows begin. They have been checked.
+    /// The call's keyword arguments, already checked. They may say where each row begins.
     pub(crate) options: Option<&'s Bound<'py, PyDict>>,
 }
 
 impl MaskedKeys<'_, '_> {
-    /// Whether rows begin elsewhere than the keys do. Their words may then have any width, which bounds them.
+    /// Returns whether an option says where each row begins. A packed mask may then have any width, and that
+    /// width limits the length of the rows.
     fn has_row_starts(self) -> PyResult<bool> {
         for name in ["starts", "offsets", "begins"] {
             if let Some(options) = self.options
-                && options.get_item(name)?.is_some_and(|begins| !begins.is_none())
+                && options.get_item(name)?.is_some_and(|option| !option.is_none())
             {
                 return Ok(true);
             }
@@ -81,25 +82,25 @@ impl MaskedKeys<'_, '_> {
     }
 }
 
-/// A mask or a page table.
+/// A mask or a page table: a two-dimensional array with one row for each row of keys, unless rows are shared.
 #[derive(Clone, Copy)]
 pub(crate) struct RowTable {
     elements: Buffer,
-    /// The elements of a row.
+    /// The number of elements in a row of the table.
     width: usize,
-    /// Those from one row to the next, unless all rows of the keys share the only one.
+    /// The distance in elements between the table's rows. `None` if all rows of keys share a single row.
     pitch: Option<usize>,
-    /// Its row for each row of the keys.
+    /// For each row of keys, the index of its row in the table.
     row_map: Option<Buffer>,
 }
 
 impl RowTable {
-    /// See [`Buffer::unbounded`].
+    /// Returns a placeholder table for any number of rows. See [`Buffer::unbounded`].
     pub(crate) fn unbounded(self) -> Self {
         Self { elements: self.elements.unbounded(), row_map: self.row_map.map(Buffer::unbounded), ..self }
     }
 
-    /// That of the keys behind so many of their `rows`.
+    /// Returns the table for the rows of keys that follow the first `rows`.
     pub(crate) fn skip_rows(self, rows: usize) -> Self {
         match self.row_map {
             Some(map) => Self { row_map: Some(map.skip(rows)), ..self },
@@ -111,83 +112,89 @@ impl RowTable {
         self.width
     }
 
-    /// For how many keys a row of a mask has bits.
+    /// Returns the number of keys that one row of this mask has bits for.
     pub(crate) fn max_masked_keys(self) -> usize {
         self.width.saturating_mul(32).min(LIMIT as usize)
     }
 
-    /// An endless table with at least so many `elements` in a row.
-    pub(crate) fn with_min_width(self, elements: usize) -> Self {
-        let width = self.width.max(elements);
+    /// Widens the rows to at least `min_width` elements. The table must be [unbounded](Self::unbounded).
+    pub(crate) fn with_min_width(self, min_width: usize) -> Self {
+        let width = self.width.max(min_width);
         Self { width, pitch: self.pitch.map(|pitch| pitch.max(width)), ..self }
     }
 
+    /// Borrows the table as a mask.
+    ///
     /// # Safety
     ///
-    /// The buffers are as [`BorrowableMemory::read`] requires.
+    /// The table's elements and its row map must meet the conditions of [`BorrowableMemory::borrow_input`].
     pub(crate) unsafe fn as_mask<'a, M: BorrowableMemory>(self) -> Mask<'a, M> {
-        // SAFETY: the caller's promise; words with a sign have the same bits.
+        // SAFETY: the caller guarantees that the words stay readable in `M`. int32 words can be read as
+        // `u32`.
         let words = unsafe { M::borrow_input::<u32>(self.elements) };
         let mask = match self.pitch {
             Some(pitch) => Mask::rows_with_pitch(words, self.width, pitch),
             None => Mask::shared(words),
         };
         let Some(map) = self.row_map else { return mask };
-        // SAFETY: the caller's promise; the buffer has chosen the type.
+        // SAFETY: the caller guarantees that the row map stays readable in `M`, and `T` is its dtype.
         with_type!(map.dtype, T in integers => mask.row_map(unsafe { M::borrow_input::<T>(map) }))
     }
 
+    /// Borrows the table as a page table.
+    ///
     /// # Safety
     ///
-    /// As above.
+    /// The table's elements and its row map must meet the conditions of [`BorrowableMemory::borrow_input`].
     pub(crate) unsafe fn as_page_table<'a, M: BorrowableMemory>(self) -> PageTable<'a, M> {
         let Self { elements, width, row_map, .. } = self;
         let table = with_type!(elements.dtype, T in integers => {
-            // SAFETY: the caller's promise; the buffer has chosen the type.
+            // SAFETY: the caller guarantees that the elements stay readable in `M`, and `T` is their dtype.
             PageTable::rows(unsafe { M::borrow_input::<T>(elements) }, width)
         });
         let Some(map) = row_map else { return table };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that the row map stays readable in `M`, and `T` is its dtype.
         with_type!(map.dtype, T in integers => table.row_map(unsafe { M::borrow_input::<T>(map) }))
     }
 }
 
-/// A number for each row that is at most `most`, or that number for all.
+/// Lowers an argument such as `k` or the row length to the library's form. If `per_row` is given, it has one
+/// value of at most `max` for each row. Otherwise every row gets the value `max`.
 ///
 /// # Safety
 ///
-/// The buffer is as [`BorrowableMemory::read`] requires.
+/// `per_row` must meet the conditions of [`BorrowableMemory::borrow_input`].
 pub(crate) unsafe fn lower_with_max<'a, M: BorrowableMemory>(
-    each: Option<Buffer>,
-    most: usize,
+    per_row: Option<Buffer>,
+    max: usize,
 ) -> LoweredArg<'a, M> {
-    // SAFETY: the caller's promise.
-    unsafe { lower_with_bounds(each, 0, most) }
+    // SAFETY: the caller guarantees that `per_row` stays readable in `M`.
+    unsafe { lower_with_bounds(per_row, 0, max) }
 }
 
-/// The same with a lower bound.
+/// Works like [`lower_with_max`], but the values in `per_row` must also be at least `min`.
 ///
 /// # Safety
 ///
-/// That of [`lower_with_max`].
+/// `per_row` must meet the conditions of [`BorrowableMemory::borrow_input`].
 pub(crate) unsafe fn lower_with_bounds<'a, M: BorrowableMemory>(
-    each: Option<Buffer>,
-    least: usize,
-    most: usize,
+    per_row: Option<Buffer>,
+    min: usize,
+    max: usize,
 ) -> LoweredArg<'a, M> {
-    let Some(each) = each else { return most.lower() };
-    with_type!(each.dtype, T in integers => {
-        // SAFETY: the caller's promise; the buffer has chosen the type.
-        DeferredSequence::new(unsafe { M::borrow_input::<T>(each) }).bounds(least..=most).lower()
+    let Some(per_row) = per_row else { return max.lower() };
+    with_type!(per_row.dtype, T in integers => {
+        // SAFETY: the caller guarantees that `per_row` stays readable in `M`, and `T` is its dtype.
+        DeferredSequence::new(unsafe { M::borrow_input::<T>(per_row) }).bounds(min..=max).lower()
     })
 }
 
-/// The shape of `rows` with `length` elements each.
-pub(crate) fn append_dim(rows: &[usize], length: usize) -> Dims {
-    rows.iter().copied().chain([length]).collect()
+/// Returns `batch_shape` with a last dimension of `length` appended.
+pub(crate) fn append_dim(batch_shape: &[usize], length: usize) -> Dims {
+    batch_shape.iter().copied().chain([length]).collect()
 }
 
-/// The number of elements in an array of this shape, or `usize::MAX` if there are more.
+/// Returns the number of elements in an array of this shape, saturating at `usize::MAX`.
 pub(crate) fn element_count(shape: &[usize]) -> usize {
     shape.iter().fold(1, |count, &length| count.saturating_mul(length))
 }
@@ -196,33 +203,39 @@ fn is_list_or_tuple(object: &Object<'_>) -> bool {
     object.is_instance_of::<PyList>() || object.is_instance_of::<PyTuple>()
 }
 
-/// The numbers of a list or a tuple of so many `int`. A framework takes longer to make an array of a few than
-/// the CPU takes for a small call.
-fn extract_int_list(given: &Object<'_>, count: usize) -> Option<Vec<i64>> {
-    if !is_list_or_tuple(given) || given.len().ok()? != count {
+/// Reads a list or tuple of exactly `count` Python `int`s, or returns `None` for anything else.
+///
+/// This avoids creating an array, which for a short list takes a framework longer than a small call on the
+/// CPU.
+fn extract_int_list(list: &Object<'_>, count: usize) -> Option<Vec<i64>> {
+    if !is_list_or_tuple(list) || list.len().ok()? != count {
         return None;
     }
     let mut numbers = try_filled_vec(0, count).ok()?;
-    for (nth, number) in numbers.iter_mut().enumerate() {
-        *number = given.get_item(nth).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
+    for (i, number) in numbers.iter_mut().enumerate() {
+        *number = list.get_item(i).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
     }
     Some(numbers)
 }
 
-/// Whether an argument that may be a number is none. An array of one element is a number to Python, too, by a
-/// copy from its device.
+/// Returns whether an argument is an array or a list, rather than a scalar.
+///
+/// Trying to read a scalar would not tell them apart, because Python also converts an array of one element to
+/// a scalar, by copying it from its device.
 pub(crate) fn is_array(argument: &Argument<'_>) -> PyResult<bool> {
     let value = &argument.value;
-    // From NumPy 2.6 on its numbers have `__dlpack__`, too. Only arrays have `__len__`.
+    // Since NumPy 2.6, NumPy's scalars have `__dlpack__` too. Only arrays have `__len__`.
     Ok(is_list_or_tuple(value)
         || value.hasattr(pyo3::intern!(value.py(), "__dlpack__"))?
             && value.hasattr(pyo3::intern!(value.py(), "__len__"))?)
 }
 
+/// Imports the input arrays of one call, and keeps them alive. The buffers that its methods return are valid
+/// until it is dropped.
 pub(crate) struct CallInputs<'f, 'py> {
     pub(crate) framework: &'f Framework<'py>,
     arrays: Vec<Array<'py>>,
-    /// The numbers of lists for which the framework has made no array.
+    /// The contents of lists that [`extract_int_list`] has read without creating an array.
     int_lists: Vec<Vec<i64>>,
 }
 
@@ -235,97 +248,108 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         self.arrays.push(array);
     }
 
+    /// Returns whether `output` overlaps any array that has been imported so far.
     pub(crate) fn overlaps(&self, output: Buffer) -> bool {
         self.arrays.iter().filter_map(|array| array.buffer).any(|input| input.overlaps(output))
     }
 
+    /// Keeps `array` alive, or a copy if it is not contiguous, and returns its memory.
     pub(crate) fn keep_contiguous(&mut self, array: Array<'py>) -> PyResult<Buffer> {
         let ContiguousArray { array, buffer } = self.framework.make_contiguous(array)?;
         self.keep_alive(array);
         Ok(buffer)
     }
 
-    /// An array, or that of a list. A broadcast is not copied yet, so that its shape can be refused first.
+    /// Imports an array, or converts a list to one. A broadcast array is not expanded yet, so that the caller
+    /// can reject a wrong shape before a large copy is made.
     pub(crate) fn import_array_or_list(
         &self,
         argument: &Argument<'py>,
-        elements: DtypeRule,
+        dtypes: DtypeRule,
     ) -> PyResult<Array<'py>> {
-        let given = if is_list_or_tuple(&argument.value) {
-            self.framework.array_from_list(argument, elements.convert_to)?
+        let array = if is_list_or_tuple(&argument.value) {
+            self.framework.array_from_list(argument, dtypes.convert_to)?
         } else {
             argument.value.clone()
         };
-        self.framework.import(argument.name, given, elements.accepted)
+        self.framework.import(argument.name, array, dtypes.accepted)
     }
 
-    /// Its elements as the engine reads them.
-    pub(crate) fn convert_for_engine(&mut self, array: Array<'py>, elements: DtypeRule) -> PyResult<Buffer> {
-        let is_read = elements.engine_readable.contains(&array.dtype);
-        self.keep_contiguous(if is_read {
+    /// Returns the elements of `array` in a contiguous buffer of a dtype that the engine reads, copying them
+    /// if necessary.
+    pub(crate) fn convert_for_engine(&mut self, array: Array<'py>, dtypes: DtypeRule) -> PyResult<Buffer> {
+        let is_readable = dtypes.engine_readable.contains(&array.dtype);
+        self.keep_contiguous(if is_readable {
             array
         } else {
-            self.framework.convert_dtype(&array, elements.convert_to)?
+            self.framework.convert_dtype(&array, dtypes.convert_to)?
         })
     }
 
+    /// Imports an array or list that must have the given `shape`, and converts it for the engine.
     pub(crate) fn import_with_shape(
         &mut self,
         argument: Argument<'py>,
         shape: &[usize],
-        elements: DtypeRule,
+        dtypes: DtypeRule,
     ) -> PyResult<Buffer> {
-        if let (Device::Cpu, KeyType::I64, &[count]) = (self.framework.device, elements.convert_to, shape)
+        if let (Device::Cpu, KeyType::I64, &[count]) = (self.framework.device, dtypes.convert_to, shape)
             && let Some(numbers) = extract_int_list(&argument.value, count)
         {
             let address = numbers.as_ptr().expose_provenance();
             self.int_lists.push(numbers);
             return Ok(Buffer { address, len: count, dtype: KeyType::I64 });
         }
-        let array = self.import_array_or_list(&argument, elements)?;
+        let array = self.import_array_or_list(&argument, dtypes)?;
         array.check_shape(shape)?;
-        self.convert_for_engine(array, elements)
+        self.convert_for_engine(array, dtypes)
     }
 
-    /// Booleans of the shape `rows`, as bytes.
-    pub(crate) fn import_flags(&mut self, argument: Argument<'py>, rows: &[usize]) -> PyResult<Buffer> {
+    /// Imports a boolean array with one flag for each row, and returns the flags as bytes.
+    pub(crate) fn import_flags(
+        &mut self,
+        argument: Argument<'py>,
+        batch_shape: &[usize],
+    ) -> PyResult<Buffer> {
         let value = self.framework.view_bools_as_bytes(&argument)?;
         let bytes = self.framework.import(argument.name, value, &[KeyType::U8])?;
-        bytes.check_shape(rows)?;
+        bytes.check_shape(batch_shape)?;
         self.keep_contiguous(bytes)
     }
 
-    /// An array of the shape `rows`, or one without dimensions for all rows, and whether it is that.
+    /// Imports an array with one value for each row, or a zero-dimensional array whose value all rows share.
+    /// Returns the buffer, and whether the value is shared.
     pub(crate) fn import_per_row_or_shared(
         &mut self,
         argument: Argument<'py>,
-        rows: &[usize],
-        elements: DtypeRule,
+        batch_shape: &[usize],
+        dtypes: DtypeRule,
     ) -> PyResult<(Buffer, bool)> {
-        let array = self.import_array_or_list(&argument, elements)?;
+        let array = self.import_array_or_list(&argument, dtypes)?;
         let is_shared = array.shape.is_empty();
-        array.check_shape(if is_shared { &[] } else { rows })?;
-        Ok((self.convert_for_engine(array, elements)?, is_shared))
+        array.check_shape(if is_shared { &[] } else { batch_shape })?;
+        Ok((self.convert_for_engine(array, dtypes)?, is_shared))
     }
 
+    /// Imports a mask and its optional row map, and packs the mask if it consists of booleans.
     pub(crate) fn import_mask(
         &mut self,
         (mask, row_map): (Argument<'py>, Option<Argument<'py>>),
-        rows: &[usize],
+        batch_shape: &[usize],
         keys: MaskedKeys<'_, 'py>,
     ) -> PyResult<RowTable> {
         let words = match self.try_import_packed_mask(&mask, keys)? {
             Some(words) => words,
             None => {
-                let made = self.framework.mask_words(&mask.value, keys, row_map.is_some())?;
-                if made.is_instance_of::<PyTuple>() {
-                    return self.import_overlapping_mask(made.extract()?, rows);
+                let packed = self.framework.mask_words(&mask.value, keys, row_map.is_some())?;
+                if packed.is_instance_of::<PyTuple>() {
+                    return self.import_overlapping_mask(packed.extract()?, batch_shape);
                 }
-                self.framework.import(mask.name, made, MASK_WORD_DTYPES)?
+                self.framework.import(mask.name, packed, MASK_WORD_DTYPES)?
             }
         };
         let is_shared = words.shape.len() == 1;
-        let row_map = self.import_row_map(&words, is_shared, row_map, rows)?;
+        let row_map = self.import_row_map(&words, is_shared, row_map, batch_shape)?;
         let width = words.shape.last().copied().unwrap_or(1);
         // A slice of a wider buffer is read in place.
         if let (false, Some(elements), Some(pitch)) = (is_shared, words.buffer, words.row_pitch()) {
@@ -340,7 +364,7 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         })
     }
 
-    /// A mask that needs no step in Python: words of a width that its rows take.
+    /// Imports `mask` if it is already packed and has a valid width, so that no Python code needs to run.
     fn try_import_packed_mask(
         &self,
         mask: &Argument<'py>,
@@ -354,14 +378,15 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok((width == needed || keys.has_row_starts()?).then_some(words))
     }
 
-    /// The mask that `Overlapping` of `_arguments/shifted.py` describes. A row of it begins at every word.
+    /// Imports the `Overlapping` mask of `_arguments/shifted.py`, in which a row may begin at any word. It
+    /// becomes a table with a pitch of one word, and `first_words` becomes its row map.
     fn import_overlapping_mask(
         &mut self,
         (words, first_words, width): (Object<'py>, Object<'py>, usize),
-        rows: &[usize],
+        batch_shape: &[usize],
     ) -> PyResult<RowTable> {
         let row_map =
-            self.import_with_shape(Argument::new("mask", first_words), rows, DtypeRule::INTEGERS)?;
+            self.import_with_shape(Argument::new("mask", first_words), batch_shape, DtypeRule::INTEGERS)?;
         let elements = self.keep_contiguous(self.framework.import("mask", words, MASK_WORD_DTYPES)?)?;
         Ok(RowTable { elements, width, pitch: Some(1), row_map: Some(row_map) })
     }
@@ -369,25 +394,27 @@ impl<'f, 'py> CallInputs<'f, 'py> {
     pub(crate) fn import_page_table(
         &mut self,
         (table, row_map): (Argument<'py>, Option<Argument<'py>>),
-        rows: &[usize],
+        batch_shape: &[usize],
     ) -> PyResult<RowTable> {
         let table = self.import_array_or_list(&table, DtypeRule::INTEGERS)?;
-        let row_map = self.import_row_map(&table, false, row_map, rows)?;
+        let row_map = self.import_row_map(&table, false, row_map, batch_shape)?;
         let width = table.shape.last().copied().unwrap_or(1);
         Ok(RowTable { elements: self.keep_contiguous(table)?, width, pitch: Some(width), row_map })
     }
 
-    /// Refuses a `table` whose shape does not go with its row map, or without one with the `rows` of the keys.
+    /// Imports the row map of `table`, if there is one, and checks the table's shape. With a row map the
+    /// table must have two dimensions. Without one, it must have a row for each row of keys, unless it
+    /// `is_shared`.
     fn import_row_map(
         &mut self,
         table: &Array<'py>,
         is_shared: bool,
         row_map: Option<Argument<'py>>,
-        rows: &[usize],
+        batch_shape: &[usize],
     ) -> PyResult<Option<Buffer>> {
         match &row_map {
             _ if is_shared => {}
-            None => table.check_shape(&append_dim(rows, table.shape.last().copied().unwrap_or(1)))?,
+            None => table.check_shape(&append_dim(batch_shape, table.shape.last().copied().unwrap_or(1)))?,
             Some(_) if table.shape.len() == 2 => {}
             Some(map) => {
                 let name = table.name;
@@ -397,6 +424,6 @@ impl<'f, 'py> CallInputs<'f, 'py> {
                 return Err(PyValueError::new_err(text));
             }
         }
-        row_map.map(|map| self.import_with_shape(map, rows, DtypeRule::INTEGERS)).transpose()
+        row_map.map(|map| self.import_with_shape(map, batch_shape, DtypeRule::INTEGERS)).transpose()
     }
 }

@@ -1,5 +1,5 @@
-//! Masks from booleans, and on the CPU from ids and from lists of words. A framework's own functions take many times as long.
-//! `_functions/masks.py` has checked the arguments.
+//! Builds packed masks, in which each 32-bit *word* holds the bits of 32 keys. A framework's own functions
+//! would take many times as long. `_functions/masks.py` has already checked the arguments.
 
 use crate::argument::Object;
 use crate::array::{Array, Device};
@@ -19,17 +19,18 @@ use pyo3::prelude::*;
 use pyo3::types::{PyByteArray, PyInt, PyList, PySequence};
 use std::ptr;
 
-/// The words for booleans, which are given as `bytes`.
+/// Packs booleans on the CPU into a mask. `bytes` is a uint8 view of the booleans.
 #[pyfunction]
 pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyResult<Object<'py>> {
     build_mask_on_cpu(adapter, ("allowed", bytes), None, |bytes, length, words| {
-        // SAFETY: as `build_mask_on_cpu` says; the caller has made them bytes.
+        // SAFETY: `build_mask_on_cpu` passes the memory of a live uint8 array on the CPU, and the GIL is
+        // held.
         let bytes = unsafe { HostMemory::borrow_input::<u8>(bytes) }.into_view();
         pack_on_cpu(bytes, length, words);
     })
 }
 
-/// Writes the words of rows of `length` booleans.
+/// Packs rows of `length` one-byte booleans into `words`. Each row starts a new word.
 pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
     dispatch!(Level::new(), simd => pack_rows(simd, bytes, length, words));
 }
@@ -37,18 +38,20 @@ pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
 #[inline(always)]
 fn pack_rows<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     for (row, words) in bytes.chunks(length).zip(words.chunks_mut(length.div_ceil(32))) {
-        let (whole, rest) = row.as_chunks::<32>();
-        for (word, bytes) in words.iter_mut().zip(whole) {
+        let (full_chunks, tail) = row.as_chunks::<32>();
+        for (word, bytes) in words.iter_mut().zip(full_chunks) {
             *word = !u8x32::from_slice(simd, bytes).simd_eq(0).to_bitmask() as u32;
         }
-        if let Some(last) = words.get_mut(whole.len()) {
-            *last = rest.iter().rev().fold(0, |bits, &byte| bits << 1 | u32::from(byte != 0));
+        if let Some(last) = words.get_mut(full_chunks.len()) {
+            *last = tail.iter().rev().fold(0, |bits, &byte| bits << 1 | u32::from(byte != 0));
         }
     }
 }
 
-/// The same on a GPU, in one launch. None where the kernel cannot run: on a GPU, driver or stream that no
-/// engine serves, and in a capture that comes before it is loaded.
+/// Packs booleans on a GPU into a mask, in one launch. `bytes` is a uint8 view of the booleans.
+///
+/// Returns `None` if the kernel cannot run: if the library does not support the GPU, driver or stream, or if
+/// the stream is being captured and the kernel is not loaded yet.
 #[pyfunction]
 pub(crate) fn pack_mask_on_gpu<'py>(
     adapter: &Object<'py>,
@@ -59,7 +62,7 @@ pub(crate) fn pack_mask_on_gpu<'py>(
         let gpu = match Engine::for_call(&framework) {
             Ok(Engine::Gpu(gpu)) => gpu,
             Ok(Engine::Cpu(_)) => panic!("allowed is not on a GPU"),
-            // A selection would report the cause. A mask can be made without an engine.
+            // The caller falls back to the framework's functions. A selection will report the error later.
             Err(error) if error.is_instance_of::<PyException>(framework.py()) => return Ok(None),
             Err(interruption) => return Err(interruption),
         };
@@ -67,17 +70,19 @@ pub(crate) fn pack_mask_on_gpu<'py>(
             array = framework.contiguous_copy(&array)?.array;
         }
         let (booleans, layout) = boolean_rows(&array).expect("a copy is contiguous");
-        let (&length, rows) = array.shape.split_last().expect("it has a dimension");
-        let words = framework.allocate(&append_dim(rows, length.div_ceil(32)), KeyType::I32, None)?;
+        let (&length, batch_shape) = array.shape.split_last().expect("it has a dimension");
+        let words = framework.allocate(&append_dim(batch_shape, length.div_ceil(32)), KeyType::I32, None)?;
         let output = words.buffer;
         let launch = || {
-            // SAFETY: the array holds bytes on this GPU. The framework uses and frees its arrays in the order
-            // of its current stream, which is the engine's.
+            // SAFETY: `array` is a live uint8 array on the engine's GPU. The framework writes and frees its
+            // arrays in the order of its current stream, which is the engine's stream.
             let booleans = unsafe { DeviceMemory::borrow_input::<u8>(booleans) };
-            // SAFETY: likewise, and the array is new. Words with a sign have the same bits.
+            // SAFETY: `words` is a new array on the engine's GPU, and is freed in the order of the engine's
+            // stream. Its int32 elements can be written as `u32`.
             let output = unsafe { DeviceMemory::borrow_output::<u32>(output) };
-            // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph, as
-            // for the framework's kernels.
+            // SAFETY: during a capture, the graph needs the engine and the arrays to outlive it. The engine
+            // is never dropped, and the framework and the user keep a graph's arrays alive, as for the
+            // framework's own kernels.
             unsafe { gpu.pack_mask(booleans, layout, output) }
         };
         match framework.py().detach(|| with_context_restored(launch)) {
@@ -93,19 +98,22 @@ pub(crate) fn pack_mask_on_gpu<'py>(
     })
 }
 
-/// The memory of an array and its rows, if two strides give the begin of each. So they do for a contiguous
-/// array of which any dimension was moved to the end.
+/// Returns the memory and layout of `array`, if its batch dimensions can be merged into two, which is all
+/// that the kernel supports. That is always possible for a contiguous array with any one dimension moved to
+/// the end.
 fn boolean_rows(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
     let (buffer, last) = (array.buffer?, array.shape.len() - 1);
     (0..=last).rev().find_map(|split| {
-        let [outer, inner, along] = [0..split, split..last, last..last + 1];
-        let shape = [&outer, &inner, &along].map(|dims| array.shape[dims.clone()].iter().product());
-        let strides = [array.merged_stride(outer)?, array.merged_stride(inner)?, array.merged_stride(along)?];
+        let [outer, inner, row_dim] = [0..split, split..last, last..last + 1];
+        let shape = [&outer, &inner, &row_dim].map(|dims| array.shape[dims.clone()].iter().product());
+        let strides =
+            [array.merged_stride(outer)?, array.merged_stride(inner)?, array.merged_stride(row_dim)?];
         Some((buffer, BooleanRows { shape, strides }))
     })
 }
 
-/// The words for rows of `length` keys, of which the `tokens` are `allowed` or the others are.
+/// Builds a mask on the CPU for rows of `length` keys, from each row's token ids. If `allowed` is true, only
+/// those tokens are allowed. Otherwise all the other tokens are. Ids outside the row are ignored.
 #[pyfunction]
 pub(crate) fn token_mask<'py>(
     adapter: &Object<'py>,
@@ -113,15 +121,17 @@ pub(crate) fn token_mask<'py>(
     length: usize,
     allowed: bool,
 ) -> PyResult<Object<'py>> {
-    build_mask_on_cpu(adapter, ("tokens", tokens), Some(length), |tokens, count, words| {
+    build_mask_on_cpu(adapter, ("tokens", tokens), Some(length), |tokens, tokens_per_row, words| {
         let pitch = length.div_ceil(32);
-        let others = if allowed { 0 } else { u32::MAX };
+        let background = if allowed { 0 } else { u32::MAX };
         for (row, words) in words.chunks_mut(pitch).enumerate() {
-            words.fill(others);
+            words.fill(background);
+            // Clear the bits past the end of the row.
             words[pitch - 1] >>= 32 * pitch - length;
             with_type!(tokens.dtype, T in integers => {
-                // SAFETY: as `build_mask_on_cpu` says; the buffer has chosen the type.
-                let tokens = &unsafe { HostMemory::borrow_input::<T>(tokens) }.into_view()[row * count..][..count];
+                // SAFETY: `build_mask_on_cpu` passes the memory of a live array on the CPU, and the GIL is
+                // held. `T` is the array's dtype.
+                let tokens = &unsafe { HostMemory::borrow_input::<T>(tokens) }.into_view()[row * tokens_per_row..][..tokens_per_row];
                 let indices = tokens.iter().filter_map(|&token| usize::try_from(i128::from(token)).ok());
                 for index in indices.filter(|&index| index < length) {
                     let bit = 1 << (index % 32);
@@ -136,51 +146,61 @@ pub(crate) fn token_mask<'py>(
     })
 }
 
-/// The int32 in nested lists of this `shape`, which has a dimension. None if they have another, or hold
-/// anything else.
+/// Flattens nested lists of int32 words into a `bytearray`. `shape` must have at least one dimension. Returns
+/// `None` if the lists have a different shape, or contain anything else.
 #[pyfunction]
 pub(crate) fn bytes_of_words<'py>(
     words: &Object<'py>,
     shape: Vec<usize>,
 ) -> PyResult<Option<Bound<'py, PyByteArray>>> {
     let bytes = element_count(&shape).saturating_mul(size_of::<i32>());
-    let mut is_whole = false;
+    let mut is_valid = false;
     let elements = PyByteArray::new_with(words.py(), bytes.min(isize::MAX as usize), |bytes| {
-        is_whole = copy_words(words, &shape, bytes.as_chunks_mut().0).is_some();
+        is_valid = copy_words(words, &shape, bytes.as_chunks_mut().0).is_some();
         Ok(())
     })?;
-    Ok(is_whole.then_some(elements))
+    Ok(is_valid.then_some(elements))
 }
 
+/// Copies the nested lists `words` to `out`, recursively. Returns `None` if they are not int32 of this
+/// `shape`.
 fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Option<()> {
-    let (&count, inner) = shape.split_first()?;
-    if !inner.is_empty() {
-        let mut outs = out.chunks_mut(element_count(inner).max(1));
+    let (&count, inner_shape) = shape.split_first()?;
+    if !inner_shape.is_empty() {
+        let mut out_chunks = out.chunks_mut(element_count(inner_shape).max(1));
         let parts = words.cast::<PySequence>().ok().filter(|parts| parts.len().ok() == Some(count))?;
-        return (0..count).try_for_each(|nth| copy_words(&parts.get_item(nth).ok()?, inner, outs.next()?));
+        return (0..count)
+            .try_for_each(|i| copy_words(&parts.get_item(i).ok()?, inner_shape, out_chunks.next()?));
     }
     let row = words.cast::<PyList>().ok().filter(|row| row.len() == count)?;
-    // Nearly all words of a row are one object, which is read once.
-    let mut before = (ptr::null_mut(), [0; 4]);
-    for (nth, to) in out.iter_mut().enumerate() {
-        // SAFETY: it is a list. Unlike an iterator, this counts no reference, which would take most of the time.
-        let word = unsafe { ffi::PyList_GetItem(row.as_ptr(), nth as ffi::Py_ssize_t) };
-        if word != before.0 {
-            let number: i32 = row.get_item(nth).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
-            before = (word, number.to_ne_bytes());
+    // Nearly all words of a row are the same Python object, so convert a word only if its object differs from
+    // the previous one.
+    let mut previous_object = ptr::null_mut();
+    let mut word_bytes = [0; 4];
+    for (i, out_word) in out.iter_mut().enumerate() {
+        // An iterator would update each object's reference count, which would take most of the time.
+        // SAFETY: `row` is a live list, and the GIL is held. The borrowed pointer is only compared.
+        let object = unsafe { ffi::PyList_GetItem(row.as_ptr(), i as ffi::Py_ssize_t) };
+        if object != previous_object {
+            let word: i32 = row.get_item(i).ok()?.cast_exact::<PyInt>().ok()?.extract().ok()?;
+            previous_object = object;
+            word_bytes = word.to_ne_bytes();
         }
-        *to = before.1;
+        *out_word = word_bytes;
     }
     Some(())
 }
 
-/// A mask with a row for each of an array's, and a bit for each of its elements or for `keys` keys. Unless it
-/// is empty, `write` gets the array as live and contiguous host memory, the length of its rows, and the
-/// words.
+/// Allocates a mask with one row for each row of `array`, and has `write` fill it unless it is empty.
+///
+/// If `key_count` is given, `array` holds token ids, and each row of the mask has that many bits. Otherwise
+/// `array` holds booleans as uint8, and the mask has one bit for each.
+///
+/// `write` receives the contiguous host memory of `array`, the length of its rows, and the mask's words.
 fn build_mask_on_cpu<'py>(
     adapter: &Object<'py>,
     (name, array): (&'static str, &Object<'py>),
-    keys: Option<usize>,
+    key_count: Option<usize>,
     write: impl FnOnce(Buffer, usize, &mut [u32]),
 ) -> PyResult<Object<'py>> {
     catch_panic(|| {
@@ -188,20 +208,20 @@ fn build_mask_on_cpu<'py>(
             adapter,
             name,
             array,
-            if keys.is_some() { dtype::INTEGER_DTYPES } else { &[KeyType::U8] },
+            if key_count.is_some() { dtype::INTEGER_DTYPES } else { &[KeyType::U8] },
         )?;
         assert!(framework.device == Device::Cpu, "{name} is not on the CPU");
-        let given = framework.make_contiguous(array)?;
-        let (&length, rows) = given.array.shape.split_last().expect("it has a dimension");
-        let words =
-            framework.allocate(&append_dim(rows, keys.unwrap_or(length).div_ceil(32)), KeyType::I32, None)?;
+        let input = framework.make_contiguous(array)?;
+        let (&length, batch_shape) = input.array.shape.split_last().expect("it has a dimension");
+        let words = framework.allocate(
+            &append_dim(batch_shape, key_count.unwrap_or(length).div_ceil(32)),
+            KeyType::I32,
+            None,
+        )?;
         if words.buffer.len > 0 {
-            // SAFETY: a new array on the CPU; words with a sign have the same bits.
-            write(
-                given.buffer,
-                length,
-                unsafe { HostMemory::borrow_output::<u32>(words.buffer) }.into_view_mut(),
-            );
+            // SAFETY: `words` is a new array on the CPU. Its int32 elements can be written as `u32`.
+            let output = unsafe { HostMemory::borrow_output::<u32>(words.buffer) }.into_view_mut();
+            write(input.buffer, length, output);
         }
         Ok(words.array.object)
     })

@@ -1,4 +1,4 @@
-//! What stands in the results behind the items of a short row.
+//! The padding of the results, for rows that have fewer than `k` items or no k-th key.
 
 use super::keys::SelectionKeys;
 use super::options::Options;
@@ -10,13 +10,15 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-/// What a call puts where it has no item, or no k-th key.
+/// The values that a call writes wherever it has no item or no k-th key.
 pub(super) struct OutputFills<'py> {
-    /// The value and the index, if there may be such places.
+    /// The padding value and the padding index. `None` if the call cannot need padding.
     value_and_index: Option<[FillElement<'py>; 2]>,
-    /// Whether rows have a `k` of their own on a GPU, which fills a row only up to that.
-    has_ks: bool,
-    /// The count of a row without a k-th key, if there may be one. The engine writes nothing of such a key.
+    /// Whether the item outputs must be filled in advance. That is the case with per-row `ks` on a GPU, which
+    /// pads each row only up to its own `k`.
+    needs_item_prefill: bool,
+    /// The Python integer 0, if a row may have no k-th key. The engine writes neither the k-th value nor its
+    /// counts for such a row, so those outputs are filled in advance.
     zero_count: Option<Object<'py>>,
 }
 
@@ -26,57 +28,59 @@ impl<'py> OutputFills<'py> {
         py: Python<'py>,
         options: &Options<'py>,
         keys: &SelectionKeys<'py>,
-        (direction, index): (Direction, KeyType),
+        (direction, index_dtype): (Direction, KeyType),
         has_kth: bool,
     ) -> PyResult<Self> {
-        let [first, last] = keys.row_options.always_selected;
-        let may_lack_kth = has_kth && (keys.may_have_short_rows || keys.k <= first.saturating_add(last));
+        let [always_first, always_last] = keys.row_options.always_selected;
+        let may_lack_kth =
+            has_kth && (keys.may_have_short_rows || keys.k <= always_first.saturating_add(always_last));
         let mut value_and_index = None;
         if keys.may_have_short_rows || may_lack_kth {
             let is_largest = direction == Direction::Largest;
             let zero = Argument::new("fill_value", 0.into_bound_py_any(py)?);
             let is_zero_worst = keys.row_options.by_magnitude && is_largest;
-            let given = options.fill_value.as_ref().or(is_zero_worst.then_some(&zero));
-            let value = FillElement::for_values(py, given, keys.buffer.dtype, is_largest)?;
+            let fill_value = options.fill_value.as_ref().or(is_zero_worst.then_some(&zero));
+            let value = FillElement::for_values(py, fill_value, keys.buffer.dtype, is_largest)?;
             value_and_index =
-                Some([value, FillElement::for_indices(py, options.fill_index.as_ref(), index)?]);
+                Some([value, FillElement::for_indices(py, options.fill_index.as_ref(), index_dtype)?]);
         }
         let zero_count = may_lack_kth.then(|| 0.into_bound_py_any(py)).transpose()?;
         Ok(Self {
             value_and_index,
-            has_ks: keys.row_options.ks.is_some() && !keys.row_options.fills_to_pitch,
+            needs_item_prefill: keys.row_options.ks.is_some() && !keys.row_options.fills_to_pitch,
             zero_count,
         })
     }
 
-    /// The value and the index for the engine.
+    /// Returns the padding value and the padding index for the engine. [`element_from_bytes`] decodes them.
     pub(super) fn bytes(&self) -> Option<[[u8; 8]; 2]> {
         self.value_and_index.as_ref().map(|fills| fills.each_ref().map(|fill| fill.bytes))
     }
 
-    /// What the values, the indices, the k-th values and their counts must hold before the engine runs.
+    /// Returns what the framework must fill the outputs with before the engine runs, or `None` where it need
+    /// not. The entries are for the values, the indices, the k-th values, and the counts of better and tied
+    /// keys.
     pub(super) fn prefill_values(&self) -> [Option<&Object<'py>>; 4] {
-        let number = |which: usize, is_needed| {
-            self.value_and_index.as_ref().filter(|_| is_needed).map(|fills| &fills[which].py_scalar)
-        };
+        let value = self.value_and_index.as_ref().map(|[value, _]| &value.py_scalar);
+        let index = self.value_and_index.as_ref().map(|[_, index]| &index.py_scalar);
         [
-            number(0, self.has_ks),
-            number(1, self.has_ks),
-            number(0, self.zero_count.is_some()),
+            value.filter(|_| self.needs_item_prefill),
+            index.filter(|_| self.needs_item_prefill),
+            value.filter(|_| self.zero_count.is_some()),
             self.zero_count.as_ref(),
         ]
     }
 }
 
-/// An element of a result, as the engine and as the framework take it.
+/// One padding element, as bytes for the engine and as a Python scalar for the framework.
 struct FillElement<'py> {
-    /// The element is at the front.
+    /// The element's bytes, followed by zeros.
     bytes: [u8; 8],
     py_scalar: Bound<'py, PyAny>,
 }
 
 impl<'py> FillElement<'py> {
-    /// `fill_value`; by default the worst number of the type.
+    /// Parses `fill_value`. The default is the worst value of the dtype, which for floats is an infinity.
     fn for_values(
         py: Python<'py>,
         given: Option<&Argument<'py>>,
@@ -95,7 +99,7 @@ impl<'py> FillElement<'py> {
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
         let value = given.map_or(Ok(worst), Argument::to_f64)?;
-        // Rounded here, so that the framework writes the same as the engine.
+        // Round the value here, so that the framework and the engine write the same bits.
         in_default_float_mode(|| match dtype {
             KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
             KeyType::BF16 => Self::new::<_, f64>(py, bf16::from_f64(value)),
@@ -104,18 +108,19 @@ impl<'py> FillElement<'py> {
         })
     }
 
-    /// `fill_index`; by default all bits are set.
+    /// Parses `fill_index`. The default has all bits set.
     fn for_indices(py: Python<'py>, given: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
         let default = if dtype == KeyType::U32 { u32::MAX.into() } else { -1 };
         Self::from_integer(py, "fill_index", given.map_or(Ok(default), Argument::to_integer)?, dtype)
     }
 
     fn from_integer(py: Python<'py>, name: &str, value: i128, dtype: KeyType) -> PyResult<Self> {
-        let outside =
+        let overflow_error =
             |_| PyValueError::new_err(format!("{name} is {value}: {} cannot hold it", dtype::name(dtype)));
-        with_type!(dtype, T in integers => Self::new::<_, T>(py, T::try_from(value).map_err(outside)?))
+        with_type!(dtype, T in integers => Self::new::<_, T>(py, T::try_from(value).map_err(overflow_error)?))
     }
 
+    /// Stores `value`, which is converted to the Rust type `N` on its way to Python.
     fn new<T: bytemuck::Pod, N: From<T> + IntoPyObject<'py>>(py: Python<'py>, value: T) -> PyResult<Self> {
         let mut bytes = [0; 8];
         bytes[..size_of::<T>()].copy_from_slice(bytemuck::bytes_of(&value));
@@ -123,7 +128,7 @@ impl<'py> FillElement<'py> {
     }
 }
 
-/// The element at the front of [`OutputFills::bytes`].
+/// Decodes one of the elements that [`OutputFills::bytes`] returns.
 pub(super) fn element_from_bytes<T: bytemuck::Pod>(bytes: [u8; 8]) -> T {
     bytemuck::pod_read_unaligned(&bytes[..size_of::<T>()])
 }

@@ -1,4 +1,4 @@
-//! The keys of a call, and the shapes of its results.
+//! The keys of a selection: how the engine reads `x`, and the shapes of the results.
 
 use super::options::{IndexOffsets, Options, RowLengths, RowOptions};
 use super::ragged::RaggedRows;
@@ -15,44 +15,46 @@ use cluster_topk::partial_checks::{self, LayoutToCheck, check_shape_limits};
 use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;
 
+/// The input `x` of a selection, as the engine reads it.
 pub(super) struct SelectionKeys<'py> {
     pub(super) buffer: Buffer,
     pub(super) rows: RowLayout,
-    /// What else it takes to read them, if those of `x` are not evenly spaced. Boxed, since few calls have
-    /// it.
+    /// How the rows are read if they are not evenly spaced. It is boxed because few calls need it.
     pub(super) uneven: Option<Box<UnevenStrategy>>,
-    /// How the only row is cut, if it is.
+    /// The ragged rows into which a one-dimensional `x` is divided, if any.
     pub(super) ragged: Option<RaggedRows>,
     pub(super) row_options: RowOptions,
-    /// The array of the buffer, if that is not `x`.
+    /// The copy of `x` that owns `buffer`, if `x` had to be copied.
     pub(super) copy: Option<Array<'py>>,
-    /// The dimension of the results that has the `k` items of a row.
+    /// The dimension of the results along which a row's `k` items are stored.
     pub(super) dim: usize,
     pub(super) k: usize,
-    /// That of the results with items.
+    /// The shape of the results that have `k` items per row.
     pub(super) item_shape: Dims,
-    /// That of the results with an element for each row.
+    /// The shape of the results that have one element per row.
     pub(super) batch_shape: Dims,
     /// Whether a row may have fewer than `k` items.
     pub(super) may_have_short_rows: bool,
-    /// Whether the engine writes `dim` as the last dimension, which it is not.
+    /// Whether the engine writes the items along the last dimension although `dim` is not the last. They must
+    /// then be copied into the results.
     pub(super) is_dim_moved_last: bool,
-    /// Whether the caller has given the rows lengths, in any form.
+    /// Whether the caller has given row lengths in any form, including ends and offsets.
     pub(super) has_lengths: bool,
-    /// Whether the framework's kernels have cut the rows to their page table.
+    /// Whether [`clamp_to_page_table`] has shortened the rows, with kernels of the framework.
     pub(super) is_clamped_by_framework: bool,
 }
 
-/// What the function and its results mean for the keys.
+/// The properties of a call that affect how its keys are imported.
 pub(super) struct CallProperties {
     /// Whether `k` may exceed the length of the rows.
     pub(super) allows_large_k: bool,
-    /// See [`UnevenCall`].
+    /// Whether any result has one element per row.
     pub(super) has_row_results: bool,
 }
 
 impl<'py> SelectionKeys<'py> {
-    /// Takes the options that say where the rows are, and which of their keys count.
+    /// Determines how the engine reads `x`, and copies `x` if necessary. Consumes the `options` that say
+    /// where the rows are, which keys are eligible, and how indices are mapped.
     #[inline]
     pub(super) fn import(
         inputs: &mut CallInputs<'_, 'py>,
@@ -62,49 +64,52 @@ impl<'py> SelectionKeys<'py> {
         CallProperties { allows_large_k, has_row_results }: CallProperties,
     ) -> PyResult<Self> {
         let mut ragged = RaggedRows::from_options(options, inputs, x)?;
-        let large = if allows_large_k || ragged.is_some() {
+        let large_k_policy = if allows_large_k || ragged.is_some() {
             LargeKPolicy::Pad
         } else {
             LargeKPolicy::RejectAndSuggestSelect
         };
-        let (dim, k) = checked_dim_and_k(&x.shape, dim, k, large)?;
+        let (dim, k) = checked_dim_and_k(&x.shape, dim, k, large_k_policy)?;
         let (mut item_shape, mut batch_shape) = (Dims::new(), Dims::new());
         if let Some(ragged) = ragged {
             item_shape.push(ragged.row_count());
             batch_shape.push(ragged.row_count());
         }
-        for (other, &length) in x.shape.iter().enumerate() {
-            item_shape.push(if other == dim { k } else { length });
-            if other != dim {
+        for (axis, &length) in x.shape.iter().enumerate() {
+            item_shape.push(if axis == dim { k } else { length });
+            if axis != dim {
                 batch_shape.push(length);
             }
         }
-        let longest = match (ragged, &options.max_length) {
-            // Their offsets decide, and the library checks those.
+        let max_row_length = match (ragged, &options.max_length) {
+            // The offsets determine the lengths of ragged rows, and the library checks the offsets.
             (Some(_), _) => 0,
-            (None, Some(most)) => most.to_usize()?.min(outer_length_inner(&x.shape, dim)[1]),
+            (None, Some(max_length)) => max_length.to_usize()?.min(outer_length_inner(&x.shape, dim)[1]),
             (None, None) => outer_length_inner(&x.shape, dim)[1],
         };
-        check_shape_limits(element_count(&batch_shape), longest).map_err(to_py_err)?;
+        check_shape_limits(element_count(&batch_shape), max_row_length).map_err(to_py_err)?;
         let mut row_options =
             options.import_row_options(inputs, &batch_shape, (&x.shape, dim), ragged.is_some())?;
         let has_lengths = row_options.lengths.is_some() || ragged.is_some();
         let [_, length, inner] = outer_length_inner(&x.shape, dim);
         let mut is_clamped_by_framework = false;
         if x.device == Device::Cpu {
-            // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
+            // SAFETY: `inputs` keeps the starts and lengths alive, they are on the CPU like `x`, and the GIL
+            // is held.
             unsafe { check_starts(&row_options, &batch_shape, length) }?;
         } else {
             is_clamped_by_framework =
                 clamp_to_page_table(inputs, options, &batch_shape, (&mut row_options, &mut ragged))?;
-            // The CPU refuses a row that leaves its mask.
-            if let Some(keys) = row_options.mask.map(RowTable::max_masked_keys) {
-                row_options.lengths =
-                    row_options.lengths.map(|all| RowLengths { max_length: all.max_length.min(keys), ..all });
-                ragged = ragged.map(|rows| rows.clamp_length(keys));
+            // A kernel cannot reject a row that is longer than its mask, as the CPU engine does, so limit the
+            // length.
+            if let Some(mask_length) = row_options.mask.map(RowTable::max_masked_keys) {
+                row_options.lengths = row_options
+                    .lengths
+                    .map(|lengths| RowLengths { max_length: lengths.max_length.min(mask_length), ..lengths });
+                ragged = ragged.map(|rows| rows.clamp_length(mask_length));
             }
         }
-        let reading = if row_options.starts.is_some() || row_options.lengths.is_some() {
+        let allowed_layouts = if row_options.starts.is_some() || row_options.lengths.is_some() {
             AllowedLayouts::PitchedOnly
         } else {
             AllowedLayouts::Any
@@ -115,24 +120,26 @@ impl<'py> SelectionKeys<'py> {
             || row_options.skips_negative_infinity
             || ragged.is_some()
             || k > length;
-        // What an option has for each row would have to follow the rows of each call.
+        // Uneven rows may be split into several calls, or read with extra rows. Per-row options would not
+        // match those rows, so only calls without such options read uneven rows in place.
         let is_plain = !may_have_short_rows
             && k > 0
             && row_options.index_offsets.is_none()
             && row_options.pages.is_none();
-        let demand = UnevenCall { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
-        let (rows, buffer, uneven, copy) =
-            if let Some((rows, buffer)) = x.view().and_then(|x| RowLayout::try_from_view(x, dim, reading)) {
-                (rows, buffer, None, None)
-            } else if let Some(view) = x.view().filter(|_| is_plain)
-                && let Some((rows, uneven)) = UnevenStrategy::choose(view, demand)
-            {
-                (rows, view.buffer, Some(Box::new(uneven)), None)
-            } else {
-                let (rows, buffer, copy) = RowLayout::view_or_copy(inputs.framework, x, dim, reading)?;
-                (rows, buffer, None, copy)
-            };
-        // The results of ragged rows have one more dimension in front.
+        let uneven_call = UnevenCall { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
+        let (rows, buffer, uneven, copy) = if let Some((rows, buffer)) =
+            x.view().and_then(|x| RowLayout::try_from_view(x, dim, allowed_layouts))
+        {
+            (rows, buffer, None, None)
+        } else if let Some(view) = x.view().filter(|_| is_plain)
+            && let Some((rows, uneven)) = UnevenStrategy::choose(view, uneven_call)
+        {
+            (rows, view.buffer, Some(Box::new(uneven)), None)
+        } else {
+            let (rows, buffer, copy) = RowLayout::view_or_copy(inputs.framework, x, dim, allowed_layouts)?;
+            (rows, buffer, None, copy)
+        };
+        // The results of ragged rows have an extra leading dimension, which numbers the rows.
         let dim = if ragged.is_some() { dim + 1 } else { dim };
         let is_dim_moved_last = inner > 1
             && matches!(rows, RowLayout::Pitched { .. })
@@ -155,102 +162,109 @@ impl<'py> SelectionKeys<'py> {
         })
     }
 
-    pub(super) fn row_names(&self) -> RowLabels<'_> {
-        self.row_options.row_names(&self.batch_shape)
+    pub(super) fn row_labels(&self) -> RowLabels<'_> {
+        self.row_options.row_labels(&self.batch_shape)
     }
 
+    /// Returns the larger set of rows that the engine processes, if `x` is read as a [`RowSuperset`].
     pub(super) fn superset(&self) -> Option<&RowSuperset> {
         self.uneven.as_ref()?.as_superset()
     }
 }
 
-/// Refuses a row that leaves the `length` of the array, before the array or its mask is copied.
+/// Rejects a row with a start that extends beyond `length`, the row length of the array. The library would
+/// reject it too, but only after the array had been copied.
 ///
 /// # Safety
 ///
-/// The buffers are those of live arrays in host memory, which nothing writes meanwhile.
-unsafe fn check_starts(tables: &RowOptions, rows: &[usize], length: usize) -> PyResult<()> {
-    let (Some(starts), Some(RowLengths { sizes, are_ends: sizes_are_ends, next_n, max_length: most })) =
-        (tables.starts, tables.lengths)
+/// The starts and lengths in `row_options` must be in live host memory that nothing writes during the call.
+unsafe fn check_starts(row_options: &RowOptions, batch_shape: &[usize], length: usize) -> PyResult<()> {
+    let (Some(starts), Some(RowLengths { sizes, are_ends: sizes_are_ends, next_n, max_length })) =
+        (row_options.starts, row_options.lengths)
     else {
         return Ok(());
     };
-    // SAFETY: the caller's promise.
-    let [starts, sizes] = [starts, sizes].map(|each| unsafe { each.as_integers() });
+    // SAFETY: the caller guarantees that both buffers are in live host memory that nothing writes.
+    let [starts, sizes] = [starts, sizes].map(|buffer| unsafe { buffer.as_integers() });
     let layout = LayoutToCheck::Padded { sizes, starts: Some(starts), sizes_are_ends, next_n };
-    let checked =
-        partial_checks::RowsToCheck { count: element_count(rows), length, max_length: Some(most), layout }
-            .check();
-    checked.map_err(|error| to_py_err_with_rows(&error, tables.row_names(rows)))
+    let count = element_count(batch_shape);
+    let rows = partial_checks::RowsToCheck { count, length, max_length: Some(max_length), layout };
+    rows.check().map_err(|error| to_py_err_with_rows(&error, row_options.row_labels(batch_shape)))
 }
 
-/// Ends each row where its page table does, if an array has its offset, and says whether that is so. The
-/// library cuts all other rows itself, without a launch.
+/// If `index_offsets` is an array, shortens each row to the keys that its page table covers, and returns
+/// true.
+///
+/// This takes extra launches. With a scalar offset or none, the library shortens the rows itself at no cost.
 fn clamp_to_page_table<'py>(
     inputs: &mut CallInputs<'_, 'py>,
     options: &Options<'py>,
-    rows: &[usize],
-    (tables, ragged): (&mut RowOptions, &mut Option<RaggedRows>),
+    batch_shape: &[usize],
+    (row_options, ragged): (&mut RowOptions, &mut Option<RaggedRows>),
 ) -> PyResult<bool> {
-    let (Some((table, page_size)), Some(IndexOffsets::Shared(_) | IndexOffsets::PerRow(_)), Some(given)) =
-        (tables.pages, tables.index_offsets, &options.given)
+    let (Some((table, page_size)), Some(IndexOffsets::Shared(_) | IndexOffsets::PerRow(_)), Some(kwargs)) =
+        (row_options.pages, row_options.index_offsets, &options.kwargs)
     else {
         return Ok(false);
     };
     let slots = table.width().saturating_mul(page_size).min(i64::MAX as usize);
-    let (begins, sizes) = inputs.framework.clamp_to_page_table(given, rows, slots)?;
-    let mut imported =
-        |each| inputs.import_with_shape(Argument::new("lengths", each), rows, DtypeRule::OFFSETS);
-    let sizes = imported(sizes)?;
+    // `sizes` holds the ends of ragged rows, and the lengths of other rows.
+    let (begins, sizes) = inputs.framework.clamp_to_page_table(kwargs, batch_shape, slots)?;
+    let mut import_positions = |positions| {
+        inputs.import_with_shape(Argument::new("lengths", positions), batch_shape, DtypeRule::OFFSETS)
+    };
+    let sizes = import_positions(sizes)?;
     if let (Some(ragged), Some(begins)) = (ragged, begins) {
-        *ragged = ragged.with_windows(imported(begins)?, sizes);
+        *ragged = ragged.with_windows(import_positions(begins)?, sizes);
     } else {
-        let most = tables.lengths.map_or(usize::MAX, |lengths| lengths.max_length);
-        tables.lengths = Some(RowLengths { sizes, are_ends: false, next_n: 1, max_length: most });
+        let max_length = row_options.lengths.map_or(usize::MAX, |lengths| lengths.max_length);
+        row_options.lengths = Some(RowLengths { sizes, are_ends: false, next_n: 1, max_length });
     }
     Ok(true)
 }
 
-/// What a function makes of a `k` above the length of the rows.
+/// How a function treats a `k` that exceeds the row length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LargeKPolicy {
+    /// Accept it, and pad the results.
     Pad,
-    /// It is refused, but `select` would take the call.
+    /// Reject it, with a message that suggests `select`.
     RejectAndSuggestSelect,
     Reject,
 }
 
-/// The dimension, counted from the front, and `k`.
+/// Validates `dim` and `k` for an array of this `shape`, and returns them. A negative `dim` counts from the
+/// end.
 pub(crate) fn checked_dim_and_k(
     shape: &[usize],
     dim: i128,
     k: i128,
-    large: LargeKPolicy,
+    large_k_policy: LargeKPolicy,
 ) -> PyResult<(usize, usize)> {
-    let dims = shape.len().max(1) as i128;
-    if !(-dims..dims).contains(&dim) {
+    let ndim = shape.len().max(1) as i128;
+    if !(-ndim..ndim).contains(&dim) {
         return Err(PyIndexError::new_err(format!(
             "dim is {dim}: it must be from {} to {}",
-            -dims,
-            dims - 1
+            -ndim,
+            ndim - 1
         )));
     }
-    let dim = if dim < 0 { dim + dims } else { dim } as usize;
+    let dim = if dim < 0 { dim + ndim } else { dim } as usize;
     if k < 0 {
         return Err(PyValueError::new_err(format!("k is {k}: it must not be negative")));
     }
-    // A result without dimensions has no room for padding.
-    let large = if shape.is_empty() { LargeKPolicy::Reject } else { large };
-    let (most, why) = match large {
+    // A zero-dimensional result has no space for padding.
+    let large_k_policy = if shape.is_empty() { LargeKPolicy::Reject } else { large_k_policy };
+    let (max_k, explanation) = match large_k_policy {
         LargeKPolicy::Pad => (LIMIT as usize, ""),
         LargeKPolicy::RejectAndSuggestSelect => {
             (shape[dim], ", the length of a row. select takes a larger k, and pads its results")
         }
         LargeKPolicy::Reject => (outer_length_inner(shape, dim)[1], ", the length of a row"),
     };
-    if k > most as i128 {
-        return Err(PyValueError::new_err(format!("k is {k}: it must be at most {most}{why}")));
+    if k > max_k as i128 {
+        return Err(PyValueError::new_err(format!("k is {k}: it must be at most {max_k}{explanation}")));
     }
-    // As in torch: a result without dimensions has an element even if k is 0.
+    // As in torch, a zero-dimensional result has one element even if `k` is 0.
     Ok((dim, if shape.is_empty() { 1 } else { k as usize }))
 }

@@ -1,4 +1,19 @@
-//! `topk`, `select` and `plan`: from the arguments to buffers that the library takes, and back.
+//! `topk`, `select` and `plan`: turns their Python arguments into a request for the library, and its outputs
+//! into arrays.
+//!
+//! | module | subject |
+//! | --- | --- |
+//! | `options` | the keyword arguments |
+//! | `keys` | the input `x`, and the shapes of the results |
+//! | `rows` | the layout of evenly spaced rows |
+//! | `uneven` | rows of a strided view that are not evenly spaced |
+//! | `ragged` | rows of different lengths in a one-dimensional array |
+//! | `windows` | splitting a call with overlapping ragged rows, to limit its workspace |
+//! | `results`, `fill` | the output arrays; the padding of short rows |
+//! | `request` | the call as plain data, and the library's request for it |
+//! | `run` | running, planning or tuning the request on an engine |
+//! | `prepare` | loading kernels in advance |
+//! | `plain` | `topk` without options, for torch's `aten::topk` |
 
 mod fill;
 pub(crate) mod keys;
@@ -38,7 +53,8 @@ use request::RawSelection;
 use results::{OutputRequest, Outputs};
 use run::{EngineOperation, OperationResult};
 
-/// The arguments of `torch.topk` from `x` to `sorted`, and the options.
+/// The arguments `x`, `k`, `dim`, `largest` and `sorted`, as in `torch.topk`, followed by the keyword
+/// options.
 type TopkArguments<'py> =
     (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
 
@@ -58,23 +74,26 @@ pub(crate) fn topk<'py>(
     })
 }
 
-/// Returns all results, with `None` for those that are not wanted.
+/// Returns all seven results, with `None` for those that were not requested. `outputs` has a flag or an array
+/// for each result.
 #[pyfunction]
 pub(crate) fn select<'py>(
     adapter: &Object<'py>,
     arguments: TopkArguments<'py>,
     outputs: [Object<'py>; 7],
 ) -> PyResult<Vec<Option<Object<'py>>>> {
-    let wanted = Outputs::for_select(outputs)?;
-    let is_wanted = wanted.each().map(|wanted| !wanted.is_omitted());
-    with_checked_call(adapter, arguments, wanted, EntryPoint::Select, |call| {
+    let requests = Outputs::for_select(outputs)?;
+    let is_requested = requests.each_ref().map(|request| !request.is_omitted());
+    with_checked_call(adapter, arguments, requests, EntryPoint::Select, |call| {
         call.run(EngineOperation::Run, None)?;
-        let result = |(outcome, is_wanted)| if is_wanted { call.finish_output(outcome) } else { Ok(None) };
-        call.prepared_outputs.each().into_iter().zip(is_wanted).map(result).collect()
+        let finish =
+            |(output, is_requested)| if is_requested { call.finish_output(output) } else { Ok(None) };
+        call.prepared_outputs.each_ref().into_iter().zip(is_requested).map(finish).collect()
     })
 }
 
-/// Returns the text of the plan: that of `select` if there are `outputs`, else that of `topk`.
+/// Returns the plan as text. It describes a call of `select` if `outputs` is given, and otherwise a call of
+/// `topk`.
 #[pyfunction]
 pub(crate) fn plan<'py>(
     adapter: &Object<'py>,
@@ -82,18 +101,18 @@ pub(crate) fn plan<'py>(
     out: Option<&Object<'py>>,
     outputs: Option<[Object<'py>; 7]>,
 ) -> PyResult<String> {
-    let (wanted, of) = match outputs {
+    let (requests, entry_point) = match outputs {
         Some(outputs) => (Outputs::for_select(outputs)?, EntryPoint::Select),
         None => (Outputs::for_topk(out)?, EntryPoint::TopK),
     };
-    with_checked_call(adapter, arguments, wanted, of, |call| {
-        let (plan, groups) = match call.run(EngineOperation::Plan, None)? {
+    with_checked_call(adapter, arguments, requests, entry_point, |call| {
+        let (plan, group_count) = match call.run(EngineOperation::Plan, None)? {
             OperationResult::Plan(plan) => (plan, 0),
-            OperationResult::GroupedPlan(plan, groups) => (plan, groups),
-            _ => unreachable!("it was the goal"),
+            OperationResult::GroupedPlan(plan, group_count) => (plan, group_count),
+            _ => unreachable!("planning returns a plan"),
         };
-        let note = call.plan_notes(plan.max_segment_size, groups);
-        // The first line ends in the type of the keys.
+        let note = call.plan_notes(plan.max_segment_size, group_count);
+        // The plan's first line ends with the Rust name of the key type. Replace it with the dtype's name.
         let key_type = plan.key_type;
         let text =
             plan.to_string().replacen(&format!("{key_type}\n"), &format!("{}\n", dtype::name(key_type)), 1);
@@ -101,8 +120,8 @@ pub(crate) fn plan<'py>(
     })
 }
 
-/// Loads the kernels that this call of `select` would need if `x` had each of the `shapes`: so many rows of
-/// such a length. That is done again for every later tuning table.
+/// Loads the kernels that this call of `select` would need for each `[row_count, row_length]` in `shapes`.
+/// The loading is repeated whenever the tuning table or a launch limit changes.
 #[pyfunction]
 pub(crate) fn prepare_select<'py>(
     adapter: &Object<'py>,
@@ -120,7 +139,7 @@ pub(crate) fn prepare_select<'py>(
     })
 }
 
-/// Returns where this call of `select` stands with the tuning table; `None` on the CPU.
+/// Returns how the tuning table applies to this call of `select`, or `None` on the CPU.
 #[pyfunction]
 pub(crate) fn tuning_status<'py>(
     adapter: &Object<'py>,
@@ -135,8 +154,8 @@ pub(crate) fn tuning_status<'py>(
     })
 }
 
-/// Returns the selecting kernel of each launch that the tuner would try for this call of `select`. The
-/// launches of the kernel `to_load` are loaded.
+/// Returns the name of the selection kernel of each variant that the tuner would try for this call of
+/// `select`. Also loads the variants whose kernel has the name `to_load`.
 #[pyfunction]
 pub(crate) fn variants<'py>(
     adapter: &Object<'py>,
@@ -146,10 +165,10 @@ pub(crate) fn variants<'py>(
 ) -> PyResult<Vec<&'static str>> {
     with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
         let mut kernels = Vec::new();
-        let OperationResult::Variants(all) = call.run(EngineOperation::ListVariants, None)? else {
+        let OperationResult::Variants(variants) = call.run(EngineOperation::ListVariants, None)? else {
             return Ok(kernels);
         };
-        for variant in all {
+        for variant in variants {
             if let OperationResult::Plan(plan) = call.run(EngineOperation::Plan, Some(variant))?
                 && let EnginePlan::Gpu(plan) = &plan.engine
             {
@@ -163,14 +182,14 @@ pub(crate) fn variants<'py>(
     })
 }
 
-/// Only the `k` of `select` may exceed the length.
+/// The Python function that was called. Only `select` allows `k` to exceed the row length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EntryPoint {
     TopK,
     Select,
 }
 
-/// A checked call, all of whose arrays exist.
+/// A call whose arguments have been checked, and whose arrays have all been imported or allocated.
 struct CheckedCall<'c, 'py> {
     framework: &'c Framework<'py>,
     selection: RawSelection<'c>,
@@ -179,19 +198,26 @@ struct CheckedCall<'c, 'py> {
 }
 
 impl<'py> CheckedCall<'_, 'py> {
-    fn run(&self, goal: EngineOperation<'_>, variant: Option<Variant>) -> PyResult<OperationResult> {
+    /// Performs `operation` on the call's engine. On a GPU, `variant` overrides the choice of kernel.
+    fn run(&self, operation: EngineOperation<'_>, variant: Option<Variant>) -> PyResult<OperationResult> {
         let Self { framework, selection, keys, .. } = self;
         match &keys.uneven {
-            // SAFETY: the arrays outlive the call. An output is new, or has been found to overlap nothing.
-            None => unsafe { run::execute(framework, (selection, keys.row_names()), goal, variant) },
-            // SAFETY: as above.
-            Some(uneven) => unsafe { run::execute_uneven(framework, (selection, uneven), goal, variant) },
+            // SAFETY: `with_checked_call` keeps all arrays alive while `self` exists. Each output buffer is
+            // new, or has been checked to overlap no other buffer.
+            None => unsafe { run::execute(framework, (selection, keys.row_labels()), operation, variant) },
+            // SAFETY: the arrays are alive and the outputs are disjoint, for the reasons in the other arm.
+            // `uneven` was chosen for these keys.
+            Some(uneven) => unsafe {
+                run::execute_uneven(framework, (selection, uneven), operation, variant)
+            },
         }
     }
 
-    /// The lines of a plan that tell what the binding does around the library's call. The plan is for rows of at
-    /// most so many `keys`, and for one of so many `groups` of windows, if there are any.
-    fn plan_notes(&self, keys: u64, groups: usize) -> String {
+    /// Returns extra lines for the plan, which describe the work that this module adds to the library's call.
+    ///
+    /// `planned_length` is the maximum row length in the library's plan. `group_count` is the number of
+    /// [groups](windows::WindowGroup) into which the rows are split, or 0 if they are not split.
+    fn plan_notes(&self, planned_length: u64, group_count: usize) -> String {
         let mut notes = match (&self.keys.copy, &self.keys.uneven) {
             (Some(_), _) => "\nx is copied first, for its layout".into(),
             (_, Some(uneven)) => uneven.plan_note(),
@@ -200,33 +226,33 @@ impl<'py> CheckedCall<'_, 'py> {
         let may_be_cut = self.framework.device != Device::Cpu && self.keys.row_options.pages.is_some();
         if self.keys.is_clamped_by_framework {
             notes += "\neach row is cut to its page_table first, by further launches, since index_offsets is an array";
-        } else if may_be_cut && groups == 0 && keys < self.selection.max_row_length() as u64 {
-            notes += &format!("\nrows are cut to the {keys} keys that page_table covers");
+        } else if may_be_cut && group_count == 0 && planned_length < self.selection.max_row_length() as u64 {
+            notes += &format!("\nrows are cut to the {planned_length} keys that page_table covers");
         }
-        if groups > 0 {
+        if group_count > 0 {
             notes += &format!(
-                "\nthe call waits for the lengths, and takes the rows in {groups} groups: this is the plan of the longest row's"
+                "\nthe call waits for the lengths, and takes the rows in {group_count} groups: this is the plan of the longest row's"
             );
         }
         notes
     }
 
-    fn finish_output(&self, outcome: &Option<PreparedOutput<'py>>) -> PyResult<Option<Object<'py>>> {
-        outcome.as_ref().map(|outcome| outcome.finish(self.framework)).transpose()
+    fn finish_output(&self, output: &Option<PreparedOutput<'py>>) -> PyResult<Option<Object<'py>>> {
+        output.as_ref().map(|output| output.finish(self.framework)).transpose()
     }
 }
 
-/// Checks the arguments, imports and allocates the arrays, and keeps them while `then` runs.
+/// Checks the arguments, imports and allocates the arrays, and keeps them alive while `action` runs.
 fn with_checked_call<'py, T>(
     adapter: &Object<'py>,
-    (x, k, dim, largest, sorted, given): TopkArguments<'py>,
-    wanted: Outputs<OutputRequest<'py>>,
-    of: EntryPoint,
-    then: impl FnOnce(&CheckedCall<'_, 'py>) -> PyResult<T>,
+    (x, k, dim, largest, sorted, kwargs): TopkArguments<'py>,
+    requests: Outputs<OutputRequest<'py>>,
+    entry_point: EntryPoint,
+    action: impl FnOnce(&CheckedCall<'_, 'py>) -> PyResult<T>,
 ) -> PyResult<T> {
     catch_panic(|| {
         let options = &mut Options::default();
-        options.read(&given)?;
+        options.parse(&kwargs)?;
         let k = Argument::new("k", k).to_integer()?;
         let dim = Argument::new("dim", dim).to_integer()?;
         let direction = if Argument::new("largest", largest).to_bool()? {
@@ -236,26 +262,26 @@ fn with_checked_call<'py, T>(
         };
         let contract = options.take_contract(Argument::new("sorted", sorted).to_bool()?)?;
         let nans = take_option(&mut options.nans, parse_nan_order)?.unwrap_or(NanOrder::Largest);
-        check_index_options(options, &wanted)?;
+        check_index_options(options, &requests)?;
 
         let (framework, x) = &Framework::from_first_array(adapter, "x", &x, &KeyType::ALL)?;
         let inputs = &mut CallInputs::new(framework);
-        let terms = CallProperties {
-            allows_large_k: of == EntryPoint::Select,
-            has_row_results: wanted.has_row_results(),
+        let properties = CallProperties {
+            allows_large_k: entry_point == EntryPoint::Select,
+            has_row_results: requests.has_row_results(),
         };
-        let keys = &SelectionKeys::import(inputs, x, options, [dim, k], terms)?;
-        let named =
-            take_option(&mut options.index_dtype, |given| framework.parse_dtype(given, INDEX_DTYPES))?;
-        let has_kth = wanted.has_kth();
-        let (targets, index) = wanted.import(framework, keys, named)?;
-        let filling = &OutputFills::new(framework.py(), options, keys, (direction, index), has_kth)?;
+        let keys = &SelectionKeys::import(inputs, x, options, [dim, k], properties)?;
+        let requested_index_dtype =
+            take_option(&mut options.index_dtype, |dtype| framework.parse_dtype(dtype, INDEX_DTYPES))?;
+        let has_kth = requests.has_kth();
+        let (targets, index_dtype) = requests.import(framework, keys, requested_index_dtype)?;
+        let fills = &OutputFills::new(framework.py(), options, keys, (direction, index_dtype), has_kth)?;
         let output_pitch = targets.item_pitch(inputs, keys);
-        let fill = filling.bytes();
-        let outcomes = targets.prepare(inputs, keys, (index, output_pitch), filling)?;
+        let fill = fills.bytes();
+        let prepared_outputs = targets.prepare(inputs, keys, (index_dtype, output_pitch), fills)?;
 
         let &SelectionKeys { buffer, rows, ragged, k, ref row_options, .. } = keys;
-        let outputs = &outcomes.buffers()?;
+        let outputs = &prepared_outputs.buffers()?;
         let selection = RawSelection {
             direction,
             contract: framework.reproducible_contract(contract, cheapest_fixed_order(keys))?,
@@ -269,14 +295,16 @@ fn with_checked_call<'py, T>(
             outputs,
             output_pitch,
         };
-        then(&CheckedCall { framework, selection, prepared_outputs: &outcomes, keys })
+        action(&CheckedCall { framework, selection, prepared_outputs: &prepared_outputs, keys })
     })
 }
 
-/// The kernels for rows with lengths make indices ascend on their fast path, and leave it to sort by
-/// value. For all other calls it is the ascending order that takes slower kernels, or more.
+/// Returns the fastest reproducible order for a call that has asked for unsorted output.
 ///
-/// `_torch/calls/reproducible_contract.py` has the same rule.
+/// Rows with lengths use the serving kernel, which orders items by index faster than it sorts them by value.
+/// For all other calls, ordering by index needs slower kernels or more launches than sorting by value.
+///
+/// `_torch/calls/repeating.py` applies the same rule.
 fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
     const MAX_K_FOR_INDEX_ORDER: usize = 4096;
     if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MAX_K_FOR_INDEX_ORDER
@@ -287,12 +315,12 @@ fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
     }
 }
 
-/// Refuses what needs indices, if there are none.
-fn check_index_options(options: &Options<'_>, wanted: &Outputs<OutputRequest<'_>>) -> PyResult<()> {
-    let has_indices = !wanted.indices.is_omitted();
+/// Rejects options that need the indices, if the call does not return indices.
+fn check_index_options(options: &Options<'_>, requests: &Outputs<OutputRequest<'_>>) -> PyResult<()> {
+    let has_indices = !requests.indices.is_omitted();
     check_prerequisite(&options.index_offsets, has_indices, "indices")?;
     check_prerequisite(&options.page_table, has_indices, "indices")?;
-    if !has_indices && !wanted.raw_indices.is_omitted() {
+    if !has_indices && !requests.raw_indices.is_omitted() {
         return Err(PyValueError::new_err("raw_indices needs indices"));
     }
     Ok(())

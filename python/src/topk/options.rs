@@ -1,4 +1,4 @@
-//! The keyword arguments. `Options` in `_options.py` describes them.
+//! The keyword options of `topk` and `select`. `Options` in `_options.py` documents them.
 
 use crate::argument::Argument;
 use crate::array::{Device, Dims};
@@ -13,18 +13,20 @@ use pyo3::types::{PyDict, PyString};
 
 macro_rules! declare_options {
     ($($name:ident)*) => {
-        /// Those that are given, and not `None`.
+        /// The keyword arguments of a call. A field is `None` if the argument is missing or is Python's
+        /// `None`.
         #[derive(Default)]
         pub(super) struct Options<'py> {
             $(pub(super) $name: Option<Argument<'py>>,)*
-            /// All of them, if there are any.
-            pub(super) given: Option<Bound<'py, PyDict>>,
+            /// The dictionary of all keyword arguments, unless it is empty.
+            pub(super) kwargs: Option<Bound<'py, PyDict>>,
         }
 
         impl<'py> Options<'py> {
-            pub(super) fn read(&mut self, given: &Bound<'py, PyDict>) -> PyResult<()> {
-                self.given = (!given.is_empty()).then(|| given.clone());
-                for (name, value) in given {
+            /// Fills the fields from `kwargs`, and rejects unknown keywords.
+            pub(super) fn parse(&mut self, kwargs: &Bound<'py, PyDict>) -> PyResult<()> {
+                self.kwargs = (!kwargs.is_empty()).then(|| kwargs.clone());
+                for (name, value) in kwargs {
                     let value = Some(value).filter(|value| !value.is_none());
                     match name.cast::<PyString>()?.to_str()? {
                         $(stringify!($name) => self.$name = value.map(|value| Argument::new(stringify!($name), value)),)*
@@ -43,56 +45,60 @@ declare_options! {
     determinism tie_break order
 }
 
-/// What is added to the indices.
+/// The offsets that are added to the selected indices.
 #[derive(Clone, Copy)]
 pub(super) enum IndexOffsets {
     Scalar(i64),
+    /// An array with a single offset for all rows.
     Shared(Buffer),
     PerRow(Buffer),
 }
 
-/// How far each row reaches.
+/// The lengths of the rows, or their ends.
 #[derive(Clone, Copy)]
 pub(super) struct RowLengths {
     pub(super) sizes: Buffer,
-    /// Whether they count from the front of a row, and not from its start.
+    /// Whether `sizes` holds ends, which count from position 0 of a row, instead of lengths, which count from
+    /// the row's start.
     pub(super) are_ends: bool,
-    /// So many rows share one.
+    /// The number of consecutive rows that share one entry of `sizes`.
     pub(super) next_n: usize,
-    /// No row has more keys.
+    /// An upper bound on the row lengths.
     pub(super) max_length: usize,
 }
 
-/// The options that say which keys are selected, and what becomes of their indices.
+/// The imported options that say which keys are selected, and how their indices are mapped.
 #[derive(Default)]
 pub(super) struct RowOptions {
     pub(super) lengths: Option<RowLengths>,
     pub(super) starts: Option<Buffer>,
     pub(super) ks: Option<Buffer>,
-    /// Whether the engine fills the rows behind their `ks`, too. On a GPU that would leave the fast path.
+    /// Whether the engine also pads the slots between a row's entry in `ks` and `k`. It is false on a GPU,
+    /// where that would rule out the fast path, so the outputs are filled in advance instead.
     pub(super) fills_to_pitch: bool,
     pub(super) mask: Option<RowTable>,
     pub(super) skips_negative_infinity: bool,
     pub(super) by_magnitude: bool,
-    /// The keys at the front and at the end of a row that are always selected.
+    /// The numbers of keys at the beginning and at the end of a row that are always selected.
     pub(super) always_selected: [usize; 2],
     pub(super) index_offsets: Option<IndexOffsets>,
-    /// With the size of a page.
+    /// The page table and the page size.
     pub(super) pages: Option<(RowTable, usize)>,
 }
 
 impl RowOptions {
-    /// For rows of this `shape`.
-    pub(super) fn row_names<'a>(&self, shape: &'a [usize]) -> RowLabels<'a> {
+    /// Returns what error messages need to name a row of a batch of this `shape`.
+    pub(super) fn row_labels<'a>(&self, shape: &'a [usize]) -> RowLabels<'a> {
         let are_lengths_given = self.lengths.is_some_and(|lengths| !lengths.are_ends && lengths.next_n == 1);
         RowLabels { shape, are_lengths_given }
     }
 
-    /// Those of ragged rows, behind so many of the `rows`.
+    /// Returns the options for the rows that follow the first `rows`. It supports only ragged rows, which
+    /// have no `lengths` or `starts`.
     pub(super) fn skip_rows(&self, rows: usize) -> Self {
-        let of_offsets = |offsets| {
-            if let IndexOffsets::PerRow(each) = offsets {
-                IndexOffsets::PerRow(each.skip(rows))
+        let skip_offsets = |offsets| {
+            if let IndexOffsets::PerRow(buffer) = offsets {
+                IndexOffsets::PerRow(buffer.skip(rows))
             } else {
                 offsets
             }
@@ -100,17 +106,18 @@ impl RowOptions {
         Self {
             ks: self.ks.map(|ks| ks.skip(rows)),
             mask: self.mask.map(|mask| mask.skip_rows(rows)),
-            index_offsets: self.index_offsets.map(of_offsets),
+            index_offsets: self.index_offsets.map(skip_offsets),
             pages: self.pages.map(|(table, size)| (table.skip_rows(rows), size)),
             ..*self
         }
     }
 
-    /// The same for any number of rows, up to the `longest_row`. See [`Buffer::unbounded`].
-    pub(super) fn unbounded(&self, longest_row: usize) -> Self {
-        let of_offsets = |offsets| {
-            if let IndexOffsets::PerRow(each) = offsets {
-                IndexOffsets::PerRow(each.unbounded())
+    /// Returns placeholder options for any number of rows of up to `max_row_length` keys. See
+    /// [`Buffer::unbounded`].
+    pub(super) fn unbounded(&self, max_row_length: usize) -> Self {
+        let unbounded_offsets = |offsets| {
+            if let IndexOffsets::PerRow(buffer) = offsets {
+                IndexOffsets::PerRow(buffer.unbounded())
             } else {
                 offsets
             }
@@ -124,37 +131,39 @@ impl RowOptions {
             starts: self.starts.map(Buffer::unbounded),
             ks: self.ks.map(Buffer::unbounded),
             mask: self.mask.map(RowTable::unbounded),
-            index_offsets: self.index_offsets.map(of_offsets),
-            pages: self.pages.map(|(table, size)| (table.unbounded().with_min_width(longest_row), size)),
+            index_offsets: self.index_offsets.map(unbounded_offsets),
+            pages: self.pages.map(|(table, size)| (table.unbounded().with_min_width(max_row_length), size)),
             ..*self
         }
     }
 }
 
-/// Refuses an option without another that it needs.
+/// If `option` is given and `is_met` is false, raises an error that says that the option needs
+/// `prerequisite`.
 pub(super) fn check_prerequisite(
     option: &Option<Argument<'_>>,
-    has_other: bool,
-    other: &str,
+    is_met: bool,
+    prerequisite: &str,
 ) -> PyResult<()> {
     match option {
-        Some(Argument { name, .. }) if !has_other => {
-            Err(PyValueError::new_err(format!("{name} needs {other}")))
+        Some(Argument { name, .. }) if !is_met => {
+            Err(PyValueError::new_err(format!("{name} needs {prerequisite}")))
         }
         _ => Ok(()),
     }
 }
 
-/// Reads an option, if it is given.
+/// Removes an option and parses it, if it is given.
 pub(super) fn take_option<'py, T>(
     option: &mut Option<Argument<'py>>,
-    read: impl FnOnce(Argument<'py>) -> PyResult<T>,
+    parse: impl FnOnce(Argument<'py>) -> PyResult<T>,
 ) -> PyResult<Option<T>> {
-    option.take().map(read).transpose()
+    option.take().map(parse).transpose()
 }
 
 impl<'py> Options<'py> {
-    /// What is not named is as strong as the rest allows.
+    /// Consumes the options that make up the contract. Each missing option gets the strongest guarantee that
+    /// is compatible with the given ones.
     pub(super) fn take_contract(&mut self, is_sorted: bool) -> PyResult<Contract> {
         let determinism = take_option(&mut self.determinism, |word| {
             word.parse_choice(&Determinism::ALL, Determinism::word)
@@ -179,12 +188,13 @@ impl<'py> Options<'py> {
         Ok(Contract { determinism, tie_break, ordering })
     }
 
-    /// `lengths`, or `ends` beside `starts`, and what says more about them. Ragged rows have taken their
-    /// options.
+    /// Imports `lengths` or `ends`, together with `next_n` and `max_length`. For ragged rows,
+    /// [`RaggedRows::from_options`](super::ragged::RaggedRows::from_options) has already consumed `ends` and
+    /// `max_length`.
     fn import_lengths(
         &mut self,
         inputs: &mut CallInputs<'_, 'py>,
-        rows: &[usize],
+        batch_shape: &[usize],
     ) -> PyResult<Option<RowLengths>> {
         check_prerequisite(
             &self.ends,
@@ -197,9 +207,9 @@ impl<'py> Options<'py> {
         check_prerequisite(&self.next_n, sizes.is_some(), "lengths, or starts and ends")?;
         check_prerequisite(&self.max_length, sizes.is_some(), "offsets, ends or lengths")?;
         let Some(sizes) = sizes else { return Ok(None) };
-        let next_n = take_option(&mut self.next_n, |rows| rows.to_usize())?.unwrap_or(1);
-        let mut shape = Dims::from(rows);
-        let last = rows.last().copied().unwrap_or(1);
+        let next_n = take_option(&mut self.next_n, |next_n| next_n.to_usize())?.unwrap_or(1);
+        let mut shape = Dims::from(batch_shape);
+        let last = batch_shape.last().copied().unwrap_or(1);
         if next_n == 0 || !last.is_multiple_of(next_n) {
             let text = format!("next_n is {next_n}: it must divide the last dimension of the rows, {last}");
             return Err(PyValueError::new_err(text));
@@ -207,25 +217,24 @@ impl<'py> Options<'py> {
         if let Some(last) = shape.last_mut() {
             *last /= next_n;
         }
-        let most = take_option(&mut self.max_length, |most| most.to_usize())?.unwrap_or(usize::MAX);
+        let max_length = take_option(&mut self.max_length, |length| length.to_usize())?.unwrap_or(usize::MAX);
         Ok(Some(RowLengths {
             sizes: inputs.import_with_shape(sizes, &shape, DtypeRule::INTEGERS)?,
             are_ends,
             next_n,
-            max_length: most,
+            max_length,
         }))
     }
 
-    /// Imports the arrays. `rows` is the shape of the rows, which lie along `dim` of an array of this
-    /// `shape`.
+    /// Consumes and imports the [`RowOptions`]. The keys are an array of this `shape`, with rows along `dim`.
     pub(super) fn import_row_options(
         &mut self,
         inputs: &mut CallInputs<'_, 'py>,
-        rows: &[usize],
+        batch_shape: &[usize],
         (shape, dim): (&[usize], usize),
         is_ragged: bool,
     ) -> PyResult<RowOptions> {
-        let Some(given) = self.given.clone() else { return Ok(RowOptions::default()) };
+        let Some(kwargs) = self.kwargs.clone() else { return Ok(RowOptions::default()) };
         check_prerequisite(
             &self.lengths,
             !is_ragged,
@@ -233,33 +242,36 @@ impl<'py> Options<'py> {
         )?;
         check_prerequisite(&self.mask_rows, self.mask.is_some(), "a mask")?;
         check_prerequisite(&self.page_rows, self.page_table.is_some(), "a page_table")?;
-        let lengths = self.import_lengths(inputs, rows)?;
-        let mut numbers =
-            |option| take_option(option, |each| inputs.import_with_shape(each, rows, DtypeRule::INTEGERS));
-        let starts = numbers(&mut self.starts)?;
-        let ks = numbers(&mut self.ks)?;
-        let keys = MaskedKeys { shape, dim, options: Some(&given) };
+        let lengths = self.import_lengths(inputs, batch_shape)?;
+        let mut import_per_row = |option| {
+            take_option(option, |array| inputs.import_with_shape(array, batch_shape, DtypeRule::INTEGERS))
+        };
+        let starts = import_per_row(&mut self.starts)?;
+        let ks = import_per_row(&mut self.ks)?;
+        let keys = MaskedKeys { shape, dim, options: Some(&kwargs) };
         let mask = take_option(&mut self.mask, |mask| {
-            inputs.import_mask((mask, self.mask_rows.take()), rows, keys)
+            inputs.import_mask((mask, self.mask_rows.take()), batch_shape, keys)
         })?;
         let pages = match (self.page_table.take(), take_option(&mut self.page_size, |size| size.to_usize())?)
         {
             (None, None) => None,
             (Some(table), Some(size)) => {
-                Some((inputs.import_page_table((table, self.page_rows.take()), rows)?, size))
+                Some((inputs.import_page_table((table, self.page_rows.take()), batch_shape)?, size))
             }
             _ => return Err(PyValueError::new_err("page_table and a positive page_size go together")),
         };
         let index_offsets = take_option(&mut self.index_offsets, |offsets| {
             if !is_array(&offsets)? {
-                let outside = |_| PyValueError::new_err("index_offsets is too large: int64 cannot hold it");
-                return offsets.to_integer()?.try_into().map(IndexOffsets::Scalar).map_err(outside);
+                let overflow_error =
+                    |_| PyValueError::new_err("index_offsets is too large: int64 cannot hold it");
+                return offsets.to_integer()?.try_into().map(IndexOffsets::Scalar).map_err(overflow_error);
             }
-            let (buffer, is_shared) = inputs.import_per_row_or_shared(offsets, rows, DtypeRule::INTEGERS)?;
+            let (buffer, is_shared) =
+                inputs.import_per_row_or_shared(offsets, batch_shape, DtypeRule::INTEGERS)?;
             Ok(if is_shared { IndexOffsets::Shared(buffer) } else { IndexOffsets::PerRow(buffer) })
         })?;
         let count = |option| take_option(option, |count| count.to_usize()).map(Option::unwrap_or_default);
-        let always = [count(&mut self.always_first)?, count(&mut self.always_last)?];
+        let always_selected = [count(&mut self.always_first)?, count(&mut self.always_last)?];
         let flag = |option| take_option(option, |flag| flag.to_bool()).map(Option::unwrap_or_default);
         let skips_negative_infinity = flag(&mut self.skip_negative_infinity)?;
         let by_magnitude = flag(&mut self.by_magnitude)?;
@@ -271,7 +283,7 @@ impl<'py> Options<'py> {
             mask,
             skips_negative_infinity,
             by_magnitude,
-            always_selected: always,
+            always_selected,
             index_offsets,
             pages,
         })

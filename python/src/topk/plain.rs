@@ -1,4 +1,4 @@
-//! A `topk` without options, for callers that have no Python objects and may lack the GIL.
+//! `topk` without options, for the `aten` kernel, which has no Python objects and may not hold the GIL.
 
 use super::options::RowOptions;
 use super::request::RawSelection;
@@ -13,12 +13,13 @@ use cluster_topk::gpu::DeviceMemory;
 use cluster_topk::requirement::Contract;
 use cluster_topk::{Direction, Env, Error, Gpu, NanOrder};
 
+/// A call of `topk` without options, on raw buffers.
 pub(crate) struct PlainTopk<'r> {
     pub(crate) direction: Direction,
     pub(crate) contract: Contract,
     pub(crate) keys: Buffer,
     pub(crate) rows: RowLayout,
-    /// What else it takes to read the rows, on the engine of the call.
+    /// How the rows are read if they are not evenly spaced. It must have been chosen for the call's engine.
     pub(crate) uneven: Option<&'r UnevenStrategy>,
     pub(crate) k: usize,
     pub(crate) values: Buffer,
@@ -26,25 +27,33 @@ pub(crate) struct PlainTopk<'r> {
 }
 
 impl PlainTopk<'_> {
+    /// Runs the call on the CPU.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in the host's memory, and are as [`BorrowableMemory`] requires.
+    /// The buffers must be in host memory. `keys` must meet the conditions of
+    /// [`BorrowableMemory::borrow_input`], and `values` and `indices` those of
+    /// [`BorrowableMemory::borrow_output`].
     pub(crate) unsafe fn run_on_cpu(&self, cpu: Cpu) -> Result<(), Error> {
         let env = Env::new(cpu).require_contract(self.contract)?;
         self.with_selection(|selection| match self.uneven.and_then(UnevenStrategy::as_multi_dim) {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the keys are readable, and the outputs writable, in host
+            // memory.
             None => unsafe { selection.apply(CpuAction(env, EngineOperation::Run)) }.map(drop),
-            // SAFETY: as above.
-            Some(grid) => unsafe { selection.apply(CpuMultiDimAction(env, grid)) },
+            // SAFETY: the caller guarantees that the keys are readable, and the outputs writable, in host
+            // memory.
+            Some(batch_dims) => unsafe { selection.apply(CpuMultiDimAction(env, batch_dims)) },
         })
     }
 
-    /// Enqueues or captures the call. `allocate` gives a workspace of so many bytes, with its owner.
+    /// Enqueues the call on the engine's stream, or adds it to the graph that is being captured.
+    /// `allocate(bytes)` returns the owner and the memory of a workspace.
     ///
     /// # Safety
     ///
-    /// The buffers and the workspace lie in the memory of the engine's device, are as [`BorrowableMemory`] requires,
-    /// and are freed in the order of its stream.
+    /// The buffers and the workspace must be on the engine's device, and be freed only in the order of its
+    /// stream. `keys` must meet the conditions of [`BorrowableMemory::borrow_input`]. `values`, `indices` and
+    /// the workspace must meet those of [`BorrowableMemory::borrow_output`].
     pub(crate) unsafe fn run_on_gpu<Owner, E: From<Error>>(
         &self,
         gpu: Gpu,
@@ -52,17 +61,21 @@ impl PlainTopk<'_> {
     ) -> Result<(), E> {
         let env = Env::gpu(gpu).require_contract(self.contract)?;
         let runs = self.uneven.and_then(UnevenStrategy::as_runs);
-        // SAFETY: the caller's promise.
-        let bytes =
-            self.with_selection(|all| unsafe { all.first_run(runs).apply(WorkspaceBytesAction(&env)) })?;
-        let held = (bytes > 0).then(|| allocate(bytes)).transpose()?;
-        let one = |each: &RawSelection<'_>| {
-            // SAFETY: as above. Runs use it one after another, in the order of the stream.
-            let workspace = held.as_ref().map(|&(_, buffer)| unsafe { DeviceMemory::borrow_output(buffer) });
-            // SAFETY: as above.
-            unsafe { each.apply(GpuAction(&env, workspace, EngineOperation::Run)) }.map(drop)
+        let bytes = self.with_selection(|selection| {
+            // SAFETY: computing the workspace size accesses no device memory.
+            unsafe { selection.first_run(runs).apply(WorkspaceBytesAction(&env)) }
+        })?;
+        let allocation = (bytes > 0).then(|| allocate(bytes)).transpose()?;
+        let launch = |selection: &RawSelection<'_>| {
+            // SAFETY: the caller guarantees that the workspace is writable on this device. The runs share it,
+            // but execute one after another on the stream.
+            let workspace =
+                allocation.as_ref().map(|&(_, buffer)| unsafe { DeviceMemory::borrow_output(buffer) });
+            // SAFETY: the caller guarantees that the keys are readable, and the outputs writable, on this
+            // device. Each run uses a part of those buffers.
+            unsafe { selection.apply(GpuAction(&env, workspace, EngineOperation::Run)) }.map(drop)
         };
-        with_context_restored(|| self.with_selection(|all| all.for_each_run(runs, one)))?;
+        with_context_restored(|| self.with_selection(|selection| selection.for_each_run(runs, launch)))?;
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! Kernels that are loaded ahead of their calls, and again when a table or a limit calls for others.
+//! Loads kernels before the calls that need them, and again whenever the tuning table or a launch limit
+//! changes.
 
 use super::options::RowOptions;
 use super::request::RawSelection;
@@ -13,15 +14,16 @@ use cluster_topk::{Direction, Gpu, NanOrder};
 use pyo3::prelude::*;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// All that were made, with the number of their GPU.
+/// Every preparation so far, with the ordinal of its GPU.
 static PREPARATIONS: Mutex<Vec<(usize, Arc<KernelPreparation>)>> = Mutex::new(Vec::new());
 
-/// Only under the GIL, as the engines are.
+/// Locks [`PREPARATIONS`]. It requires the GIL, so that no thread holds the lock when another thread forks.
 fn lock_preparations(_: Python<'_>) -> MutexGuard<'static, Vec<(usize, Arc<KernelPreparation>)>> {
     PREPARATIONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A call with rows of many shapes. Its buffers are never accessed, so it keeps no array alive.
+/// A selection whose kernels are loaded for several shapes. Its buffers are placeholders that are never
+/// accessed, so it keeps no array alive.
 pub(super) struct KernelPreparation {
     direction: Direction,
     contract: Contract,
@@ -31,29 +33,30 @@ pub(super) struct KernelPreparation {
     row_options: RowOptions,
     fill: Option<[[u8; 8]; 2]>,
     outputs: Outputs<Option<Buffer>>,
-    pitch: Option<usize>,
-    /// So many rows of such a length.
+    output_pitch: Option<usize>,
+    /// The `[row_count, row_length]` of each call to prepare for.
     shapes: Vec<[usize; 2]>,
 }
 
 impl KernelPreparation {
     pub(super) fn new(call: &RawSelection<'_>, shapes: Vec<[usize; 2]>) -> Self {
-        let longest = shapes.iter().map(|&[_, length]| length).max().unwrap_or(0);
+        let max_row_length = shapes.iter().map(|&[_, length]| length).max().unwrap_or(0);
         Self {
             direction: call.direction,
             contract: call.contract,
             nans: call.nans,
             keys: call.keys.unbounded(),
             k: call.k,
-            row_options: call.row_options.unbounded(longest),
+            row_options: call.row_options.unbounded(max_row_length),
             fill: call.fill,
             outputs: call.outputs.unbounded(),
-            pitch: call.output_pitch,
+            output_pitch: call.output_pitch,
             shapes,
         }
     }
 
-    /// Loads the kernels, and remembers to do so for later tables. `gpu` is an engine of device `ordinal`.
+    /// Loads the kernels, and registers the preparation for [`repeat_preparations`]. `gpu` is an engine on
+    /// the device `ordinal`.
     pub(super) fn load_and_register(self, py: Python<'_>, gpu: &Gpu, ordinal: usize) -> PyResult<()> {
         self.load_kernels(py, gpu)?;
         lock_preparations(py).push((ordinal, self.into()));
@@ -72,25 +75,26 @@ impl KernelPreparation {
             row_options: &self.row_options,
             fill: self.fill,
             outputs: &self.outputs,
-            output_pitch: self.pitch,
+            output_pitch: self.output_pitch,
         };
         let load = |&shape: &[usize; 2]| {
-            // The planner chooses otherwise for rows that are not aligned, since the fast path does not take
-            // them.
-            let aligned = shape[1].next_multiple_of(16);
-            run::load_kernels(gpu, &selection(shape, aligned))?;
-            run::load_kernels(gpu, &selection(shape, aligned + 1))
+            // The fast path needs aligned rows, so the planner chooses other kernels for unaligned rows. Load
+            // both.
+            let aligned_pitch = shape[1].next_multiple_of(16);
+            run::load_kernels(gpu, &selection(shape, aligned_pitch))?;
+            run::load_kernels(gpu, &selection(shape, aligned_pitch + 1))
         };
         py.detach(|| self.shapes.iter().try_for_each(load)).map_err(to_py_err)
     }
 }
 
-/// Repeats all preparations for the table and the limit that the engines now follow. The next call may be
-/// captured into a graph, and could then load nothing.
+/// Repeats all preparations for the current tuning table and launch limits. This cannot be left to the next
+/// call, which may be captured into a graph, where no kernel can be loaded.
 pub(crate) fn repeat_preparations(py: Python<'_>) {
-    let all = lock_preparations(py).clone();
-    for (ordinal, preparation) in all {
-        // The table is followed in any case. What fails here fails again in the call that needs it.
+    let preparations = lock_preparations(py).clone();
+    for (ordinal, preparation) in preparations {
+        // Ignore errors, because the new setting applies regardless. The call that needs the kernel will
+        // report them.
         let _ = default_stream_gpu(py, ordinal).and_then(|gpu| preparation.load_kernels(py, &gpu));
     }
 }

@@ -1,4 +1,4 @@
-//! Rows of any length in an array of one dimension.
+//! Ragged rows: rows of different lengths in a one-dimensional array.
 
 use super::options::{Options, check_prerequisite};
 use crate::argument::Argument;
@@ -15,16 +15,18 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use std::ops::Range;
 
+/// The boundaries of ragged rows, given either as offsets or as *windows* (pairs of a begin and an end).
 #[derive(Clone, Copy)]
 pub(crate) struct RaggedRows {
-    /// Without `ends`, each row ends where the next begins.
+    /// The position of each row's first key. If `ends` is `None`, these are offsets: each row ends where the
+    /// next one begins, and there is one more entry than there are rows.
     begins: Buffer,
     ends: Option<Buffer>,
     max_length: Option<usize>,
 }
 
 impl RaggedRows {
-    /// The rows that the options name, if they do.
+    /// Consumes the options that describe ragged rows. Returns `None` if the call has no ragged rows.
     pub(super) fn from_options<'py>(
         options: &mut Options<'py>,
         inputs: &mut CallInputs<'_, 'py>,
@@ -42,7 +44,7 @@ impl RaggedRows {
             .transpose()
     }
 
-    /// Without `ends`, the `begins` are offsets.
+    /// Imports the boundaries of ragged rows in `x`. If `ends` is `None`, `begins` holds offsets.
     pub(crate) fn new<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
@@ -67,13 +69,14 @@ impl RaggedRows {
             ends: ends
                 .map(|ends| inputs.import_with_shape(ends, &[count], DtypeRule::OFFSETS))
                 .transpose()?,
-            max_length: max_length.map(|most| most.to_usize()).transpose()?,
+            max_length: max_length.map(|length| length.to_usize()).transpose()?,
         };
-        // The selection would refuse them, too, but only after a broadcast had been copied, a mask packed, and
-        // the results allocated.
+        // The library would reject invalid rows too, but only after a broadcast `x` had been copied, the mask
+        // had been packed and the results had been allocated.
         if x.device == Device::Cpu {
-            // SAFETY: they are live arrays on the CPU, and this thread has the GIL.
-            let integers = |each: Buffer| unsafe { each.as_integers() };
+            // SAFETY: `inputs` keeps the begins and ends alive, they are on the CPU like `x`, and the GIL is
+            // held.
+            let integers = |buffer: Buffer| unsafe { buffer.as_integers() };
             let (begins, count) = (integers(ragged.begins), ragged.row_count());
             let layout = ragged.ends.map_or(LayoutToCheck::Ragged { offsets: begins }, |ends| {
                 LayoutToCheck::Windows { begins, ends: integers(ends) }
@@ -89,25 +92,25 @@ impl RaggedRows {
         Ok(ragged)
     }
 
-    /// Other rows under the same bound.
+    /// Replaces the rows with the given windows, and keeps `max_length`.
     pub(super) const fn with_windows(self, begins: Buffer, ends: Buffer) -> Self {
         Self { begins, ends: Some(ends), ..self }
     }
 
-    /// The same rows, each cut to so many `keys`.
-    pub(crate) fn clamp_length(self, keys: usize) -> Self {
-        Self { max_length: Some(self.max_length.map_or(keys, |most| most.min(keys))), ..self }
+    /// Limits each row to at most `limit` keys.
+    pub(crate) fn clamp_length(self, limit: usize) -> Self {
+        Self { max_length: Some(self.max_length.map_or(limit, |length| length.min(limit))), ..self }
     }
 
-    /// The begins and the ends, unless the rows have offsets.
+    /// Returns the begins and the ends, or `None` if the rows are given by offsets.
     pub(super) fn windows(self) -> Option<[Buffer; 2]> {
         Some([self.begins, self.ends?])
     }
 
-    /// Some of the [windows](Self::windows).
+    /// Returns a subrange of the rows, which must be [windows](Self::windows).
     pub(super) fn slice_rows(self, rows: Range<usize>) -> Self {
-        let own = |all: Buffer| Buffer { len: rows.len(), ..all.skip(rows.start) };
-        Self { begins: own(self.begins), ends: self.ends.map(own), ..self }
+        let slice = |buffer: Buffer| Buffer { len: rows.len(), ..buffer.skip(rows.start) };
+        Self { begins: slice(self.begins), ends: self.ends.map(slice), ..self }
     }
 
     pub(super) const fn max_length(self) -> Option<usize> {
@@ -118,26 +121,30 @@ impl RaggedRows {
         if self.ends.is_some() { self.begins.len } else { self.begins.len.saturating_sub(1) }
     }
 
+    /// Borrows `keys` as the library's segments, with one segment for each row.
+    ///
     /// # Safety
     ///
-    /// The buffers are as [`BorrowableMemory::borrow_input`] requires, and the keys are `K`s.
+    /// `keys` and the rows' begins and ends must meet the conditions of [`BorrowableMemory::borrow_input`],
+    /// and the keys must be of type `K`.
     pub(crate) unsafe fn as_segments<'a, K: Key, M: BorrowableMemory>(
         self,
         keys: Buffer,
     ) -> Segments<'a, K, M, WholeBuffer> {
-        // SAFETY: the caller's promise, here and below. The other buffers choose their types.
+        // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
         let keys = unsafe { M::borrow_input::<K>(keys) };
         let segments = with_type!(self.begins.dtype, B in [I64 i64, I32 i32, U64 u64] => {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the begins stay readable in `M`, and `B` is their dtype.
             let begins = unsafe { M::borrow_input::<B>(self.begins) };
             match self.ends {
                 None => Segments::ragged(keys, begins),
                 Some(ends) => with_type!(ends.dtype, E in [I64 i64, I32 i32, U64 u64] => {
-                    // SAFETY: as above.
+                    // SAFETY: the caller guarantees that the ends stay readable in `M`, and `E` is their
+                    // dtype.
                     Segments::windows(keys, begins, unsafe { M::borrow_input::<E>(ends) })
                 }),
             }
         });
-        self.max_length.map_or(segments, |most| segments.max_length(most))
+        self.max_length.map_or(segments, |length| segments.max_length(length))
     }
 }

@@ -1,4 +1,6 @@
-//! A call in plain numbers, and the request that it becomes.
+//! A selection as plain data, and the conversion to the library's typed [`Request`].
+//!
+//! The `unsafe` functions here need *valid buffers*, which [`RawSelection::apply`] defines.
 
 use super::fill::element_from_bytes;
 use super::options::{IndexOffsets, RowLengths, RowOptions};
@@ -14,49 +16,54 @@ use cluster_topk::request::WithIndices;
 use cluster_topk::requirement::Contract;
 use cluster_topk::{Key, NanOrder, Request, Segments};
 
+/// A selection whose arrays are untyped [`Buffer`]s. It does not keep the arrays alive.
 pub(super) struct RawSelection<'t> {
     pub(super) direction: cluster_topk::Direction,
     pub(super) contract: Contract,
     pub(super) nans: NanOrder,
     pub(super) keys: Buffer,
     pub(super) rows: RowLayout,
-    /// How the only row is cut, if it is.
+    /// The ragged rows into which the single row of `rows` is divided, if any.
     pub(super) ragged: Option<RaggedRows>,
     pub(super) k: usize,
     pub(super) row_options: &'t RowOptions,
-    /// The value and the index.
+    /// The bytes of the padding value and of the padding index, if the call may need padding.
     pub(super) fill: Option<[[u8; 8]; 2]>,
     pub(super) outputs: &'t Outputs<Option<Buffer>>,
-    /// The distance between their rows of items, if it is not `k`.
+    /// The distance in elements between the rows of the item outputs. `None` means `k`.
     pub(super) output_pitch: Option<usize>,
 }
 
-/// What is done with a request. It is no closure, since the request's type depends on the arrays.
+/// An operation on a [`Request`]. A closure would not do, because the request's type depends on the arrays'
+/// dtypes, and closures cannot be generic.
 pub(super) trait RequestAction<'a, M: BorrowableMemory> {
     type Output;
     fn perform<K: Key, S: Argument<'a, M>, O>(self, request: Request<'a, 'a, K, M, S, O>) -> Self::Output;
 }
 
-/// Borrows an input in memory `M`, in a function whose caller has promised that it may. The buffer has chosen
-/// the type, or the import has checked it.
+/// Borrows an input buffer in memory `M`, as elements of type `$T`.
+///
+/// Use it only in an `unsafe fn` that requires valid buffers, and only if `$T` matches the buffer's dtype.
 macro_rules! borrow_input {
     ($buffer:expr, $T:ty) => {
-        // SAFETY: see the macro.
+        // SAFETY: the enclosing function's caller guarantees that the buffer stays readable in `M`, and `$T`
+        // matches its dtype.
         unsafe { M::borrow_input::<$T>($buffer) }
     };
 }
 
-/// The same for an output.
+/// Borrows an output buffer in memory `M`, under the same rules as `borrow_input!`.
 macro_rules! borrow_output {
     ($buffer:expr, $T:ty) => {
-        // SAFETY: see the macro.
+        // SAFETY: the enclosing function's caller guarantees exclusive access to the buffer in `M`, and `$T`
+        // matches its dtype.
         unsafe { M::borrow_output::<$T>($buffer) }
     };
 }
 
 impl RawSelection<'_> {
-    /// Calls `work` with the selection of each of the `runs`, whose rows are those of this one. Without runs
-    /// it gets this one.
+    /// Calls `work` with one selection for each of the `runs`, or once with `self` if `runs` is `None`.
+    /// `self.rows` must be the layout of a single run.
     #[inline]
     pub(super) fn for_each_run<E>(
         &self,
@@ -65,13 +72,13 @@ impl RawSelection<'_> {
     ) -> Result<(), E> {
         let Some(runs) = runs else { return work(self) };
         let pitch = self.output_pitch.unwrap_or(self.k);
-        runs.starts().try_for_each(|(element, row)| {
-            let outputs = &self.outputs.skip_rows(row, pitch);
-            work(&RawSelection { keys: self.keys.skip(element), outputs, ..self.first_run(Some(runs)) })
+        runs.starts().try_for_each(|(key_offset, output_row)| {
+            let outputs = &self.outputs.skip_rows(output_row, pitch);
+            work(&RawSelection { keys: self.keys.skip(key_offset), outputs, ..self.first_run(Some(runs)) })
         })
     }
 
-    /// That of the first of the `runs`. All have its plan, and its size of workspace.
+    /// Returns the selection for the first of the `runs`. All runs have the same plan and workspace size.
     pub(super) fn first_run(&self, runs: Option<&RowRuns>) -> Self {
         let pitch = runs
             .map(|runs| runs.output_row_stride * self.output_pitch.unwrap_or(self.k))
@@ -79,35 +86,44 @@ impl RawSelection<'_> {
         Self { output_pitch: pitch, ..*self }
     }
 
+    /// Builds the library's request for this selection, and passes it to `action`.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs.
+    /// The selection must have *valid buffers*: each input must meet the conditions of
+    /// [`BorrowableMemory::borrow_input`] for `M`, and each output those of
+    /// [`BorrowableMemory::borrow_output`].
+    ///
+    /// In device memory, placeholders also count as valid if `action` accesses no buffer, for example if it
+    /// only loads kernels.
     pub(super) unsafe fn apply<'a, M: BorrowableMemory, A: RequestAction<'a, M>>(
         &self,
         action: A,
     ) -> A::Output {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees valid buffers, and `K` is the keys' dtype.
         with_type!(self.keys.dtype, K => unsafe { self.with_segments::<K, M, A>(action) })
     }
 
+    /// Builds the request's segments, and continues with [`with_outputs`](Self::with_outputs).
+    ///
     /// # Safety
     ///
-    /// As for [`apply`](Self::apply), here and in the functions below; the keys are `K`s.
+    /// The buffers must be [valid](Self::apply), and the keys must be of type `K`.
     unsafe fn with_segments<'a, K: Key, M: BorrowableMemory, A: RequestAction<'a, M>>(
         &self,
         action: A,
     ) -> A::Output {
         let segments = match (self.rows, self.ragged) {
-            (RowLayout::Pitched { count, length: length_of_array, pitch, stride }, None) => {
+            (RowLayout::Pitched { count, length: array_length, pitch, stride }, None) => {
                 let lengths = self.row_options.lengths;
-                let most = lengths.map_or(length_of_array, |lengths| lengths.max_length.min(length_of_array));
-                // SAFETY: the caller's promise.
-                let length = unsafe { lower_with_max(lengths.map(|lengths| lengths.sizes), most) };
+                let max_length = lengths.map_or(array_length, |lengths| lengths.max_length.min(array_length));
+                // SAFETY: the caller guarantees that the lengths stay readable in `M`.
+                let length = unsafe { lower_with_max(lengths.map(|lengths| lengths.sizes), max_length) };
                 let mut rows = Segments::rows(borrow_input!(self.keys, K), count, length)
                     .pitch(pitch)
                     .element_stride(stride);
                 if let Some(starts) = self.row_options.starts {
-                    rows = with_type!(starts.dtype, T in integers => rows.starts(borrow_input!(starts, T)).starts_within(length_of_array));
+                    rows = with_type!(starts.dtype, T in integers => rows.starts(borrow_input!(starts, T)).starts_within(array_length));
                 }
                 if let Some(RowLengths { sizes, are_ends, next_n, .. }) = lengths {
                     rows = rows.next_n(next_n);
@@ -115,34 +131,40 @@ impl RawSelection<'_> {
                         rows = with_type!(sizes.dtype, T in integers => rows.ends(borrow_input!(sizes, T)));
                     }
                 }
-                // SAFETY: as above.
+                // SAFETY: the caller guarantees valid buffers, and keys of type `K`.
                 return unsafe { self.with_outputs(rows, action) };
             }
             (RowLayout::Pitched { stride, .. }, Some(ragged)) => {
-                // SAFETY: as above.
+                // SAFETY: the caller guarantees that the keys and the row boundaries stay readable in `M`,
+                // and that the keys are of type `K`.
                 unsafe { ragged.as_segments(self.keys) }.element_stride(stride)
             }
             (RowLayout::Axis { shape, stride }, _) => {
                 Segments::axis(borrow_input!(self.keys, K), shape).element_stride(stride)
             }
         };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees valid buffers, and keys of type `K`.
         unsafe { self.with_outputs(segments, action) }
     }
 
-    /// Chooses the entry point by the outputs.
+    /// Builds the kind of request that has the selection's outputs, adds the options, and passes it to
+    /// `action`.
+    ///
+    /// # Safety
+    ///
+    /// The buffers must be [valid](Self::apply), and the keys must be of type `K`.
     unsafe fn with_outputs<'a, K: Key, M: BorrowableMemory, S: Argument<'a, M>, A: RequestAction<'a, M>>(
         &self,
         segments: Segments<'a, K, M, S>,
         action: A,
     ) -> A::Output {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `ks` stays readable in `M`.
         let k = unsafe { lower_with_max::<M>(self.row_options.ks, self.k) };
         let selection = cluster_topk::select(self.direction, segments, k);
         macro_rules! fill_and_perform {
             ($request:expr, $fill:pat => $($element:ident),*) => {{
                 let request = if let Some($fill) = self.fill { $request.fill_with($(element_from_bytes($element)),*) } else { $request };
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller of `with_outputs` guarantees valid buffers, and keys of type `K`.
                 action.perform(unsafe { self.with_options(request) })
             }};
         }
@@ -152,7 +174,7 @@ impl RawSelection<'_> {
                 if let Some(raw) = self.outputs.raw_indices {
                     request = request.raw_indices(borrow_output!(raw, $I));
                 }
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller of `with_outputs` guarantees valid buffers.
                 unsafe { self.with_index_map(request) }
             }};
         }
@@ -175,30 +197,39 @@ impl RawSelection<'_> {
             (None, None, kth) => {
                 let kth = kth.expect("a call without items gets an output for its k-th keys");
                 let request = selection.kth(borrow_output!(kth, K));
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller guarantees valid buffers, and keys of type `K`.
                 action.perform(unsafe { self.with_options(request) })
             }
         }
     }
 
+    /// Adds the index offsets and the page table to `request`.
+    ///
+    /// # Safety
+    ///
+    /// The buffers must be [valid](Self::apply).
     #[inline(always)]
     unsafe fn with_index_map<'a, K: Key, M: BorrowableMemory, S, O: WithIndices>(
         &self,
         mut request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
         if let Some(offsets) = self.row_options.index_offsets {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the offsets stay readable in `M`.
             request = request.index_offsets(unsafe { lower_index_offsets(offsets) });
         }
         if let Some((table, page_size)) = self.row_options.pages {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the page table and its row map stay readable in `M`.
             request = request.paged(unsafe { table.as_page_table() }, page_size);
         }
         request
     }
 
-    /// Adds what every request takes. A request is hundreds of bytes, so it is moved only for the options
-    /// that are given.
+    /// Adds the options that every kind of request supports. Each builder call moves the request, which has
+    /// hundreds of bytes, so most calls are made only if their option is given.
+    ///
+    /// # Safety
+    ///
+    /// The buffers must be [valid](Self::apply), and the keys must be of type `K`.
     #[inline(always)]
     unsafe fn with_options<'a, K: Key, M: BorrowableMemory, S: Argument<'a, M>, O>(
         &self,
@@ -216,7 +247,7 @@ impl RawSelection<'_> {
             request = request.fill_to_pitch();
         }
         if let Some(mask) = mask {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the mask and its row map stay readable in `M`.
             request = request.mask(unsafe { mask.as_mask() });
         }
         if skips_negative_infinity {
@@ -225,11 +256,11 @@ impl RawSelection<'_> {
         if by_magnitude {
             request = request.by_magnitude();
         }
-        // Without items the entry point has borrowed it.
+        // If the call has neither values nor indices, `with_outputs` has already added the k-th values.
         if let Some(kth) = outputs.kth_values.filter(|_| outputs.values.or(outputs.indices).is_some()) {
             request = request.kth_keys(borrow_output!(kth, K));
         }
-        // Counts are below 2^31, so int32 has the same bits.
+        // The counts are below 2^31, so the int32 outputs can be written as `u32`.
         if let Some(counts) = outputs.item_counts {
             request = request.item_counts(borrow_output!(counts, u32));
         }
@@ -243,17 +274,19 @@ impl RawSelection<'_> {
     }
 }
 
+/// Lowers the index offsets to the library's form.
+///
 /// # Safety
 ///
-/// The buffer is as [`BorrowableMemory::borrow_input`] requires.
+/// The buffer in `offsets`, if any, must meet the conditions of [`BorrowableMemory::borrow_input`].
 unsafe fn lower_index_offsets<'a, M: BorrowableMemory>(offsets: IndexOffsets) -> LoweredArg<'a, M> {
     match offsets {
-        IndexOffsets::Scalar(number) => number.lower_offset(),
-        IndexOffsets::Shared(one) => {
-            with_type!(one.dtype, T in integers => Deferred::new(borrow_input!(one, T)).lower_offset())
+        IndexOffsets::Scalar(offset) => offset.lower_offset(),
+        IndexOffsets::Shared(buffer) => {
+            with_type!(buffer.dtype, T in integers => Deferred::new(borrow_input!(buffer, T)).lower_offset())
         }
-        IndexOffsets::PerRow(each) => {
-            with_type!(each.dtype, T in integers => DeferredSequence::new(borrow_input!(each, T)).lower_offset())
+        IndexOffsets::PerRow(buffer) => {
+            with_type!(buffer.dtype, T in integers => DeferredSequence::new(borrow_input!(buffer, T)).lower_offset())
         }
     }
 }

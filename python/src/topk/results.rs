@@ -1,4 +1,4 @@
-//! The arrays that a call returns, and those that the engine writes.
+//! The outputs of a selection: the arrays that the call returns, and the buffers that the engine writes.
 
 use super::fill::OutputFills;
 use super::keys::SelectionKeys;
@@ -15,16 +15,16 @@ use pyo3::types::PyBool;
 
 macro_rules! declare_outputs {
     ($count:literal: $($name:ident)*) => {
-        /// Something for each result of `select`, in the order of `Selected`.
+        /// One `T` for each result of `select`, in the order of the Python class `Selected`.
         #[derive(Default)]
         pub(super) struct Outputs<T> {
             $(pub(super) $name: T,)*
         }
 
-        const NAMES: [&str; $count] = [$(stringify!($name)),*];
+        const OUTPUT_NAMES: [&str; $count] = [$(stringify!($name)),*];
 
         impl<T> Outputs<T> {
-            pub(super) const fn each(&self) -> [&T; $count] {
+            pub(super) const fn each_ref(&self) -> [&T; $count] {
                 [$(&self.$name),*]
             }
 
@@ -36,10 +36,11 @@ macro_rules! declare_outputs {
 }
 declare_outputs!(7: values indices raw_indices item_counts kth_values better_counts tie_counts);
 
-/// So many results, the first, have `k` items for each row. The others have one element.
+/// The number of results that have `k` items per row. They come first in [`Outputs`], and the remaining
+/// results have one element per row.
 const ITEM_OUTPUT_COUNT: usize = 3;
 
-/// What the caller has said about a result.
+/// Whether the caller wants a result, and where.
 #[derive(Default)]
 pub(super) enum OutputRequest<'py> {
     #[default]
@@ -49,7 +50,7 @@ pub(super) enum OutputRequest<'py> {
 }
 
 impl<'py> Outputs<OutputRequest<'py>> {
-    /// Those of `topk`.
+    /// Returns the outputs of `topk`: the values and the indices, written to the pair `out` if it is given.
     pub(super) fn for_topk(out: Option<&Object<'py>>) -> PyResult<Self> {
         let Some(out) = out else {
             return Ok(Self {
@@ -68,20 +69,20 @@ impl<'py> Outputs<OutputRequest<'py>> {
         })
     }
 
-    /// Those of `select`: a flag or an array for each.
-    pub(super) fn for_select(given: [Object<'py>; 7]) -> PyResult<Self> {
-        let mut all = Self::default();
-        for ((wanted, name), value) in all.each_mut().into_iter().zip(NAMES).zip(given) {
-            *wanted = match value.cast::<PyBool>().map(|flag| flag.is_true()) {
+    /// Returns the outputs of `select`. For each result, `arguments` has a boolean or the array to write to.
+    pub(super) fn for_select(arguments: [Object<'py>; 7]) -> PyResult<Self> {
+        let mut requests = Self::default();
+        for ((request, name), value) in requests.each_mut().into_iter().zip(OUTPUT_NAMES).zip(arguments) {
+            *request = match value.cast::<PyBool>().map(|flag| flag.is_true()) {
                 Ok(true) => OutputRequest::Allocate,
                 Ok(false) => OutputRequest::Omit,
                 Err(_) => OutputRequest::WriteTo(Argument::new(name, value)),
             };
         }
-        if all.each().into_iter().all(OutputRequest::is_omitted) {
+        if requests.each_ref().into_iter().all(OutputRequest::is_omitted) {
             return Err(PyValueError::new_err("no result is wanted: values and indices are False"));
         }
-        Ok(all)
+        Ok(requests)
     }
 }
 
@@ -92,148 +93,156 @@ impl OutputRequest<'_> {
 }
 
 impl<'py> Outputs<OutputRequest<'py>> {
-    /// Whether anything is wanted of the k-th keys.
+    /// Returns whether the call asks for the k-th values, or for the counts of better or tied keys.
     pub(super) const fn has_kth(&self) -> bool {
         !(self.kth_values.is_omitted() && self.better_counts.is_omitted() && self.tie_counts.is_omitted())
     }
 
-    /// Whether a result has one element for each row.
+    /// Returns whether any requested result has one element per row.
     pub(super) const fn has_row_results(&self) -> bool {
         self.has_kth() || !self.item_counts.is_omitted()
     }
 
-    /// Imports the caller's arrays. Also returns the type of the indices, which these choose unless it is
-    /// `named`.
+    /// Imports the output arrays that the caller has provided. Also returns the dtype of the indices, which
+    /// is `requested_index_dtype`, or else the dtype of a provided index array, or else int64.
     #[inline]
     pub(super) fn import(
         self,
         framework: &Framework<'py>,
         keys: &SelectionKeys<'py>,
-        named: Option<KeyType>,
+        requested_index_dtype: Option<KeyType>,
     ) -> PyResult<(Outputs<Option<OutputTarget<'py>>>, KeyType)> {
-        let import = |wanted, shape: &[usize], allowed: &[KeyType]| match wanted {
+        let import = |request, shape: &[usize], allowed: &[KeyType]| match request {
             OutputRequest::Omit => Ok(None),
             OutputRequest::Allocate => Ok(Some(OutputTarget::New)),
             OutputRequest::WriteTo(Argument { name, value }) => framework
                 .import_output(name, value, shape, allowed)
                 .map(|array| Some(OutputTarget::Provided(array))),
         };
-        let mut index = named;
-        let key = [keys.buffer.dtype];
-        let mut of_indices = |wanted| {
-            let target =
-                import(wanted, &keys.item_shape, index.as_ref().map_or(INDEX_DTYPES, core::slice::from_ref))?;
-            index = provided_array(&target).map(|array| array.dtype).or(index);
+        let mut index_dtype = requested_index_dtype;
+        let key_dtypes = [keys.buffer.dtype];
+        let mut import_indices = |request| {
+            let target = import(
+                request,
+                &keys.item_shape,
+                index_dtype.as_ref().map_or(INDEX_DTYPES, core::slice::from_ref),
+            )?;
+            index_dtype = provided_array(&target).map(|array| array.dtype).or(index_dtype);
             PyResult::Ok(target)
         };
-        // A request has items or k-th keys.
+        // The library needs values, indices or k-th keys as an output. If the caller wants only counts,
+        // allocate the k-th values too.
         let kth_values = match self.kth_values {
             OutputRequest::Omit if self.values.is_omitted() && self.indices.is_omitted() => {
                 OutputRequest::Allocate
             }
-            wanted => wanted,
+            request => request,
         };
         let targets = Outputs {
-            values: import(self.values, &keys.item_shape, &key)?,
-            indices: of_indices(self.indices)?,
-            raw_indices: of_indices(self.raw_indices)?,
+            values: import(self.values, &keys.item_shape, &key_dtypes)?,
+            indices: import_indices(self.indices)?,
+            raw_indices: import_indices(self.raw_indices)?,
             item_counts: import(self.item_counts, &keys.batch_shape, &[KeyType::I32])?,
-            kth_values: import(kth_values, &keys.batch_shape, &key)?,
+            kth_values: import(kth_values, &keys.batch_shape, &key_dtypes)?,
             better_counts: import(self.better_counts, &keys.batch_shape, &[KeyType::I32])?,
             tie_counts: import(self.tie_counts, &keys.batch_shape, &[KeyType::I32])?,
         };
-        Ok((targets, index.unwrap_or(KeyType::I64)))
+        Ok((targets, index_dtype.unwrap_or(KeyType::I64)))
     }
 }
 
 impl<'py> Outputs<Option<OutputTarget<'py>>> {
-    /// The distance between the rows of items, if the engine writes them into slices of wider arrays.
+    /// Returns the row pitch of the item outputs, if they are slices of wider arrays that the engine can
+    /// write in place.
     #[inline]
     pub(super) fn item_pitch(
         &self,
         inputs: &CallInputs<'_, 'py>,
         keys: &SelectionKeys<'py>,
     ) -> Option<usize> {
-        let all = self.each();
-        let is_as_written = keys.dim + 1 == keys.item_shape.len() && keys.row_options.ks.is_none();
-        let (with_items, others) = all.split_at(ITEM_OUTPUT_COUNT);
-        common_pitch(with_items, others, inputs, keys.buffer)
-            .filter(|_| is_as_written && keys.superset().is_none())
+        let targets = self.each_ref();
+        let supports_pitch = keys.dim + 1 == keys.item_shape.len() && keys.row_options.ks.is_none();
+        let (item_targets, row_targets) = targets.split_at(ITEM_OUTPUT_COUNT);
+        common_pitch(item_targets, row_targets, inputs, keys.buffer)
+            .filter(|_| supports_pitch && keys.superset().is_none())
     }
 
-    /// Allocates what is missing.
+    /// Allocates the outputs that the caller has not provided, and any temporary buffers.
     #[inline]
     pub(super) fn prepare(
         self,
         inputs: &CallInputs<'_, 'py>,
         keys: &SelectionKeys<'py>,
-        (index, pitch): (KeyType, Option<usize>),
-        filling: &OutputFills<'py>,
+        (index_dtype, pitch): (KeyType, Option<usize>),
+        fills: &OutputFills<'py>,
     ) -> PyResult<Outputs<Option<PreparedOutput<'py>>>> {
-        let moved = keys.is_dim_moved_last.then(|| append_dim(&keys.batch_shape, keys.k));
-        let mut items = OutputLayout {
+        let moved_shape = keys.is_dim_moved_last.then(|| append_dim(&keys.batch_shape, keys.k));
+        let mut item_layout = OutputLayout {
             shape: &keys.item_shape,
-            moved_dim: moved.as_deref().map(|moved| (keys.dim, moved)),
+            moved_dim: moved_shape.as_deref().map(|moved_shape| (keys.dim, moved_shape)),
             pitch,
             superset: None,
         };
         let mut row_layout =
             OutputLayout { shape: &keys.batch_shape, moved_dim: None, pitch: None, superset: None };
         let strides;
-        if let Some(cover) = keys.superset() {
-            strides = [cover.item_output_strides(keys.k), cover.row_output_strides()];
-            items.superset = Some((cover.row_count * keys.k, &strides[0]));
-            row_layout.superset = Some((cover.row_count, &strides[1]));
+        if let Some(superset) = keys.superset() {
+            strides = [superset.item_output_strides(keys.k), superset.row_output_strides()];
+            item_layout.superset = Some((superset.row_count * keys.k, &strides[0]));
+            row_layout.superset = Some((superset.row_count, &strides[1]));
         }
-        let prepare = |target: Option<_>, layout, dtype, ahead| {
+        let prepare = |target: Option<_>, layout, dtype, prefill| {
             target
-                .map(|target| PreparedOutput::prepare(inputs, target, (layout, dtype), ahead, keys.buffer))
+                .map(|target| PreparedOutput::prepare(inputs, target, (layout, dtype), prefill, keys.buffer))
                 .transpose()
         };
-        let ([no_value, no_index, no_kth, zero], key) = (filling.prefill_values(), keys.buffer.dtype);
+        let [value_fill, index_fill, kth_fill, count_fill] = fills.prefill_values();
+        let key_dtype = keys.buffer.dtype;
         Ok(Outputs {
-            values: prepare(self.values, items, key, no_value)?,
-            indices: prepare(self.indices, items, index, no_index)?,
-            raw_indices: prepare(self.raw_indices, items, index, no_index)?,
+            values: prepare(self.values, item_layout, key_dtype, value_fill)?,
+            indices: prepare(self.indices, item_layout, index_dtype, index_fill)?,
+            raw_indices: prepare(self.raw_indices, item_layout, index_dtype, index_fill)?,
             item_counts: prepare(self.item_counts, row_layout, KeyType::I32, None)?,
-            kth_values: prepare(self.kth_values, row_layout, key, no_kth)?,
-            better_counts: prepare(self.better_counts, row_layout, KeyType::I32, zero)?,
-            tie_counts: prepare(self.tie_counts, row_layout, KeyType::I32, zero)?,
+            kth_values: prepare(self.kth_values, row_layout, key_dtype, kth_fill)?,
+            better_counts: prepare(self.better_counts, row_layout, KeyType::I32, count_fill)?,
+            tie_counts: prepare(self.tie_counts, row_layout, KeyType::I32, count_fill)?,
         })
     }
 }
 
 impl Outputs<Option<Buffer>> {
-    /// The parts behind so many `rows`, whose items lie at this `pitch`.
+    /// Returns the outputs for the rows that follow the first `rows`. `pitch` is the row pitch of the item
+    /// outputs.
     pub(super) fn skip_rows(&self, rows: usize, pitch: usize) -> Self {
-        let mut all = Self::default();
-        for (place, (to, buffer)) in all.each_mut().into_iter().zip(self.each()).enumerate() {
-            *to =
-                buffer.map(|buffer| buffer.skip(if place < ITEM_OUTPUT_COUNT { rows * pitch } else { rows }));
+        let mut remaining = Self::default();
+        for (i, (target, buffer)) in remaining.each_mut().into_iter().zip(self.each_ref()).enumerate() {
+            let elements = if i < ITEM_OUTPUT_COUNT { rows * pitch } else { rows };
+            *target = buffer.map(|buffer| buffer.skip(elements));
         }
-        all
+        remaining
     }
 
-    /// See [`Buffer::unbounded`].
+    /// Returns placeholder outputs for any number of rows. See [`Buffer::unbounded`].
     pub(super) fn unbounded(&self) -> Self {
-        let mut all = Self::default();
-        all.each_mut()
+        let mut placeholders = Self::default();
+        placeholders
+            .each_mut()
             .into_iter()
-            .zip(self.each())
-            .for_each(|(to, buffer)| *to = buffer.map(Buffer::unbounded));
-        all
+            .zip(self.each_ref())
+            .for_each(|(target, buffer)| *target = buffer.map(Buffer::unbounded));
+        placeholders
     }
 }
 
 impl Outputs<Option<PreparedOutput<'_>>> {
-    /// What the engine writes. Refuses results that share memory.
+    /// Returns the buffers that the engine writes, and rejects outputs that share memory.
     pub(super) fn buffers(&self) -> PyResult<Outputs<Option<Buffer>>> {
         let mut buffers = Outputs::default();
-        let all = self.each();
-        for (place, (to, outcome)) in buffers.each_mut().into_iter().zip(all).enumerate() {
-            let Some(outcome) = outcome else { continue };
-            all[..place].iter().copied().flatten().try_for_each(|other| other.check_disjoint(outcome))?;
-            *to = Some(outcome.buffer);
+        let outputs = self.each_ref();
+        for (i, (buffer, output)) in buffers.each_mut().into_iter().zip(outputs).enumerate() {
+            let Some(output) = output else { continue };
+            outputs[..i].iter().copied().flatten().try_for_each(|earlier| earlier.check_disjoint(output))?;
+            *buffer = Some(output.buffer);
         }
         Ok(buffers)
     }

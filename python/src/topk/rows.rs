@@ -1,4 +1,4 @@
-//! Where the rows of `x` are, in a form that the library takes.
+//! The layouts of evenly spaced rows that the library can read in place.
 
 use crate::array::{Array, StridedView};
 use crate::buffer::Buffer;
@@ -6,32 +6,35 @@ use crate::framework::{ContiguousArray, Framework};
 use crate::inputs::element_count;
 use pyo3::PyResult;
 
+/// Where the rows of `x` are in its buffer.
 #[derive(Clone, Copy)]
 pub(crate) enum RowLayout {
-    /// Key `j` of row `i` is element `i × pitch + j × stride`. The results are rows, too, whichever dimension
-    /// was asked for.
+    /// Key `j` of row `i` is element `i × pitch + j × stride`. The engine writes each row's items along the
+    /// last dimension, even if the call selects along another one.
     Pitched { count: usize, length: usize, pitch: usize, stride: usize },
-    /// Along the middle dimension of `shape`, as the results are.
+    /// The rows run along the middle dimension of `shape`, in both the keys and the results. `stride` is the
+    /// distance between consecutive elements of the flattened array.
     Axis { shape: [usize; 3], stride: usize },
 }
 
-/// The forms that a call can read.
+/// The variants of [`RowLayout`] that a call supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AllowedLayouts {
     Any,
-    /// The library takes no lengths along an axis.
+    /// For calls such as those with row lengths, which the library does not support with [`RowLayout::Axis`].
     PitchedOnly,
 }
 
 impl RowLayout {
-    /// The rows along `dim`, their memory, and the copy of `x` that it belongs to, if one is needed.
+    /// Returns the layout and memory of the rows along `dim`. If `x` cannot be read in place, they describe a
+    /// contiguous copy, which is returned too.
     pub(crate) fn view_or_copy<'py>(
         framework: &Framework<'py>,
         x: &Array<'py>,
         dim: usize,
-        reading: AllowedLayouts,
+        allowed_layouts: AllowedLayouts,
     ) -> PyResult<(Self, Buffer, Option<Array<'py>>)> {
-        if let Some((rows, buffer)) = x.view().and_then(|x| Self::try_from_view(x, dim, reading)) {
+        if let Some((rows, buffer)) = x.view().and_then(|x| Self::try_from_view(x, dim, allowed_layouts)) {
             return Ok((rows, buffer, None));
         }
         let moved = (dim + 1 < x.shape.len()).then(|| framework.move_dim_last(x, dim)).transpose()?;
@@ -40,36 +43,36 @@ impl RowLayout {
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }
 
-    /// None if the rows are not evenly spaced.
+    /// Returns the layout and memory of the rows along `dim`, or `None` if the rows are not evenly spaced.
     pub(crate) fn try_from_view(
         x: StridedView<'_>,
         dim: usize,
-        reading: AllowedLayouts,
+        allowed_layouts: AllowedLayouts,
     ) -> Option<(Self, Buffer)> {
         let buffer = x.buffer;
-        let all = 0..x.shape.len();
+        let all_dims = 0..x.shape.len();
         let shape @ [outer, length, inner] = outer_length_inner(x.shape, dim);
-        // The usual case, without a look at each stride.
+        // Handle the most common case without examining the strides.
         if inner == 1 && x.is_contiguous {
             return Some((Self::Pitched { count: outer, length, pitch: length, stride: 1 }, buffer));
         }
-        let forward = |stride: &usize| *stride > 0;
+        let is_positive = |stride: &usize| *stride > 0;
         if let Some(stride) = x
-            .merged_stride(all.clone())
-            .filter(|stride| forward(stride) && inner > 1 && reading == AllowedLayouts::Any)
+            .merged_stride(all_dims.clone())
+            .filter(|stride| is_positive(stride) && inner > 1 && allowed_layouts == AllowedLayouts::Any)
         {
             return Some((Self::Axis { shape, stride }, buffer));
         }
-        let stride = x.merged_stride(all.clone().filter(|&other| other == dim)).filter(forward)?;
+        let stride = x.merged_stride(all_dims.clone().filter(|&axis| axis == dim)).filter(is_positive)?;
         let count = outer.saturating_mul(inner);
-        let row = length.saturating_mul(stride);
-        let pitch = if count > 1 { x.merged_stride(all.filter(|&other| other != dim))? } else { row };
+        let row_span = length.saturating_mul(stride);
+        let pitch = if count > 1 { x.merged_stride(all_dims.filter(|&axis| axis != dim))? } else { row_span };
         Some((Self::Pitched { count, length, pitch, stride }, buffer))
     }
 }
 
-/// The number of elements before, along and behind a dimension. An array without dimensions is one row of
-/// one.
+/// Returns the product of the dimensions before `dim`, the length of `dim`, and the product of the dimensions
+/// after it. A zero-dimensional array counts as one row of one element.
 pub(crate) fn outer_length_inner(shape: &[usize], dim: usize) -> [usize; 3] {
     match shape.get(dim) {
         Some(&length) => [element_count(&shape[..dim]), length, element_count(&shape[dim + 1..])],

@@ -1,4 +1,4 @@
-//! A selection on the engine of its arrays.
+//! Runs, plans or tunes a selection on the engine for its device.
 
 use super::request::{RawSelection, RequestAction};
 use super::uneven::UnevenStrategy;
@@ -18,165 +18,185 @@ use cluster_topk::{Env, Error, Gpu, Key, KeyType, Plan, Request};
 use cluster_topk_abi::plan::Variant;
 use pyo3::prelude::*;
 
+/// What an engine should do with a selection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EngineOperation<'t> {
     Run,
     Plan,
-    /// To load those that the call needs on a GPU.
+    /// Load the kernels that the call needs on a GPU.
     LoadKernels,
-    /// The launches that the tuner would try.
+    /// List the variants that the tuner would try.
     ListVariants,
-    /// Where the call stands with the tuning table.
+    /// Report how the tuning table applies to the call.
     TuningStatus,
-    /// The results and a report; or neither, during a capture.
+    /// Tune the call, which writes its results and returns a report. During a graph capture this does
+    /// nothing.
     Tune(&'t TuningSettings),
 }
 
-/// Boxed, since most calls have none to move.
+/// The result of an [`EngineOperation`]. Large payloads are boxed, so that the common case is cheap to move.
 pub(super) enum OperationResult {
     None,
     Plan(Box<Plan>),
-    /// That of the group with the longest row, and the number of groups.
+    /// For a call that is split into [groups](super::windows::WindowGroup): the plan of the group with the
+    /// longest row, and the number of groups.
     GroupedPlan(Box<Plan>, usize),
     Variants(Vec<Variant>),
     Status(Box<Status>),
     Report(Box<Report>),
 }
 
-/// Does the work without the GIL. On a GPU a `variant` replaces the launch of the table or the planner.
+/// Performs `operation` on the call's engine, with the GIL released. On a GPU, `variant` overrides the choice
+/// of the tuning table and the planner.
 ///
 /// # Safety
 ///
-/// The buffers are those of live arrays of `framework`, and the outputs overlap no other buffer. For the
-/// kernels alone they may be any.
+/// The selection's buffers must belong to live arrays of `framework`, and each output must overlap no other
+/// buffer. [`EngineOperation::LoadKernels`] accesses no buffer, so it is exempt from these conditions.
 pub(super) unsafe fn execute(
     framework: &Framework<'_>,
-    (selection, rows): (&RawSelection<'_>, RowLabels<'_>),
-    goal: EngineOperation<'_>,
+    (selection, row_labels): (&RawSelection<'_>, RowLabels<'_>),
+    operation: EngineOperation<'_>,
     variant: Option<Variant>,
 ) -> PyResult<OperationResult> {
     let py = framework.py();
     let contract = selection.contract;
-    let done = match Engine::for_call(framework)? {
-        Engine::Cpu(_) if goal == EngineOperation::LoadKernels => Ok(OperationResult::None),
+    let result = match Engine::for_call(framework)? {
+        Engine::Cpu(_) if operation == EngineOperation::LoadKernels => Ok(OperationResult::None),
         Engine::Cpu(cpu) => {
             let action =
-                CpuAction(Env::new(cpu.clone()).require_contract(contract).map_err(to_py_err)?, goal);
-            // SAFETY: the caller's promise. As with the frameworks' own functions, the user's other threads
-            // leave the arrays alone meanwhile.
+                CpuAction(Env::new(cpu.clone()).require_contract(contract).map_err(to_py_err)?, operation);
+            // SAFETY: the caller guarantees that the arrays are alive and that the outputs overlap nothing.
+            // As with the framework's own functions, the user's other threads must not touch the arrays
+            // during the call.
             py.detach(|| unsafe { selection.apply(action) })
         }
         Engine::Gpu(gpu) => {
-            let may_divide = selection.row_options.lengths.is_some() || selection.ragged.is_some();
-            let gpu = if may_divide && goal == EngineOperation::Run {
+            let may_use_divided_launch =
+                selection.row_options.lengths.is_some() || selection.ragged.is_some();
+            let gpu = if may_use_divided_launch && operation == EngineOperation::Run {
                 engine_with_counters(&gpu, framework.device, framework.stream).map_err(to_py_err)?
             } else {
                 Gpu::clone(&gpu)
             };
             let gpu = variant.into_iter().fold(gpu, Gpu::with_variant);
             let env = Env::gpu(gpu).require_contract(contract).map_err(to_py_err)?;
-            let reach = |goal: EngineOperation<'_>, buffer: Option<Buffer>| {
+            let perform = |operation: EngineOperation<'_>, buffer: Option<Buffer>| {
                 py.detach(|| {
-                    // SAFETY: a new array, or nothing is accessed. The framework uses and frees its arrays in
-                    // the order of its current stream, which is the engine's.
+                    // SAFETY: the workspace is a new array, or a placeholder for an operation that accesses
+                    // no memory. The framework frees its arrays in the order of its current stream, which is
+                    // the engine's stream.
                     let workspace = buffer.map(|buffer| unsafe { DeviceMemory::borrow_output(buffer) });
-                    // SAFETY: the caller's promise, and the same order. That with other streams is the
-                    // user's, as for the framework's kernels.
-                    with_context_restored(|| unsafe { selection.apply(GpuAction(&env, workspace, goal)) })
+                    // SAFETY: the caller guarantees that the arrays are alive and that the outputs overlap
+                    // nothing. The framework uses and frees them in the order of the engine's stream. As with
+                    // the framework's own kernels, the user must synchronise any other streams.
+                    with_context_restored(|| unsafe {
+                        selection.apply(GpuAction(&env, workspace, operation))
+                    })
                 })
             };
-            // Without a workspace of the call's, the tuner allocates what each launch needs.
-            if goal == EngineOperation::Run
+            // If this thread is tuning, tune the call instead of running it. The request gets no workspace,
+            // so the tuner allocates what each variant needs.
+            if operation == EngineOperation::Run
                 && let Some(tuner) = Tuner::for_current_thread(py)
                 && let OperationResult::Status(status) =
-                    reach(EngineOperation::TuningStatus, None).map_err(to_py_err)?
-                && let Some(terms) = tuner.settings_for(&status)?
+                    perform(EngineOperation::TuningStatus, None).map_err(to_py_err)?
+                && let Some(settings) = tuner.settings_for(&status)?
                 && let OperationResult::Report(report) =
-                    reach(EngineOperation::Tune(&terms), None).map_err(to_py_err)?
+                    perform(EngineOperation::Tune(&settings), None).map_err(to_py_err)?
             {
                 return tuner.record_report(*status, *report).map(|()| OperationResult::None);
             }
-            // SAFETY: the caller's promise; nothing is accessed.
+            // SAFETY: computing the workspace size accesses no device memory.
             let bytes = unsafe { selection.apply(WorkspaceBytesAction(&env)) }
-                .map_err(|error| to_py_err_with_rows(&error, rows))?;
-            let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
+                .map_err(|error| to_py_err_with_rows(&error, row_labels))?;
+            let placeholder_workspace = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
             let may_group =
-                goal == EngineOperation::Run || goal == EngineOperation::Plan && variant.is_none();
+                operation == EngineOperation::Run || operation == EngineOperation::Plan && variant.is_none();
             if may_group && selection.needs_groups(bytes) && !is_capturing(env.engine()) {
-                // SAFETY: the caller's promise, and a group's buffers lie within those of the whole.
-                let one =
-                    |each: &RawSelection<'_>| unsafe { execute(framework, (each, rows), goal, variant) };
-                // SAFETY: the caller's promise.
+                // SAFETY: a group's buffers are parts of the selection's buffers, which the caller guarantees
+                // to be alive and disjoint.
+                let execute_group = |group_selection: &RawSelection<'_>| unsafe {
+                    execute(framework, (group_selection, row_labels), operation, variant)
+                };
+                // SAFETY: the caller guarantees that the begins and ends are live arrays of the framework, so
+                // they are on the engine's device.
                 let groups = unsafe { selection.split_into_groups(py, env.engine()) }?;
-                if goal == EngineOperation::Plan
+                if operation == EngineOperation::Plan
                     && let Some(longest) = groups.iter().max_by_key(|group| group.max_length)
-                    && let OperationResult::Plan(plan) = selection.with_group(longest, one)?
+                    && let OperationResult::Plan(plan) = selection.with_group(longest, execute_group)?
                 {
                     return Ok(OperationResult::GroupedPlan(plan, groups.len()));
                 }
-                // This call may be the warm-up of a capture, which cannot wait, and so takes all rows at once.
-                reach(EngineOperation::LoadKernels, Some(unused)).map_err(to_py_err)?;
+                // This call may be the warm-up for a graph capture. A captured call cannot wait for the
+                // lengths, so it processes all rows at once. Load the kernels for that case too.
+                perform(EngineOperation::LoadKernels, Some(placeholder_workspace)).map_err(to_py_err)?;
                 return groups
                     .iter()
-                    .try_fold(OperationResult::None, |_, group| selection.with_group(group, one));
+                    .try_fold(OperationResult::None, |_, group| selection.with_group(group, execute_group));
             }
-            let held = (bytes > 0 && goal == EngineOperation::Run)
+            let allocation = (bytes > 0 && operation == EngineOperation::Run)
                 .then(|| framework.allocate(&[bytes], KeyType::U8, None))
                 .transpose()?;
-            reach(goal, (bytes > 0).then(|| held.as_ref().map_or(unused, |held| held.buffer)))
+            let workspace = allocation.as_ref().map_or(placeholder_workspace, |allocation| allocation.buffer);
+            perform(operation, (bytes > 0).then_some(workspace))
         }
     };
-    done.map_err(|error| to_py_err_with_rows(&error, rows))
+    result.map_err(|error| to_py_err_with_rows(&error, row_labels))
 }
 
-/// The same for rows that have no common pitch. In any goal but the results one call stands for all.
+/// Works like [`execute`], for rows that are not evenly spaced. If the rows are split into
+/// [runs](super::uneven::RowRuns), every operation except `Run` looks only at the first run.
 ///
 /// # Safety
 ///
-/// As for [`run`].
+/// The conditions of [`execute`] apply.
 pub(super) unsafe fn execute_uneven(
     framework: &Framework<'_>,
     (selection, uneven): (&RawSelection<'_>, &UnevenStrategy),
-    goal: EngineOperation<'_>,
+    operation: EngineOperation<'_>,
     variant: Option<Variant>,
 ) -> PyResult<OperationResult> {
-    // Such a call has no argument with a number for each row.
-    let rows = RowLabels::default();
-    // SAFETY: the caller's promise.
-    let one = |each: &RawSelection<'_>| unsafe { execute(framework, (each, rows), goal, variant) };
-    if goal != EngineOperation::Run {
-        return one(&selection.first_run(uneven.as_runs()));
+    // A call with uneven rows has no per-row arguments, so its errors never name a row.
+    let row_labels = RowLabels::default();
+    // SAFETY: a run's buffers are parts of the selection's buffers, which the caller guarantees to be alive
+    // and disjoint.
+    let execute_run =
+        |run: &RawSelection<'_>| unsafe { execute(framework, (run, row_labels), operation, variant) };
+    if operation != EngineOperation::Run {
+        return execute_run(&selection.first_run(uneven.as_runs()));
     }
-    if let Some(grid) = uneven.as_multi_dim()
+    if let Some(batch_dims) = uneven.as_multi_dim()
         && let Engine::Cpu(cpu) = Engine::for_call(framework)?
     {
         let env = Env::new(cpu.clone()).require_contract(selection.contract).map_err(to_py_err)?;
-        // SAFETY: as in `run`.
-        framework
-            .py()
-            .detach(|| unsafe { selection.apply(CpuMultiDimAction(env, grid)) })
-            .map_err(to_py_err)?;
+        // SAFETY: the caller guarantees that the arrays are alive and that the outputs overlap nothing. As
+        // with the framework's own functions, the user's other threads must not touch the arrays during the
+        // call.
+        let run = || unsafe { selection.apply(CpuMultiDimAction(env, batch_dims)) };
+        framework.py().detach(run).map_err(to_py_err)?;
     } else {
-        selection.for_each_run(uneven.as_runs(), |each| one(each).map(drop))?;
+        selection.for_each_run(uneven.as_runs(), |run| execute_run(run).map(drop))?;
     }
     Ok(OperationResult::None)
 }
 
-/// Loads the kernels of a selection, whose buffers may be any.
+/// Loads the kernels of a selection. Its buffers are not accessed, so they may be placeholders.
 pub(super) fn load_kernels(gpu: &Gpu, selection: &RawSelection<'_>) -> Result<(), Error> {
     let env = Env::gpu(gpu.clone()).require_contract(selection.contract)?;
-    // SAFETY: nothing is accessed.
+    // SAFETY: computing the workspace size accesses no device memory.
     let bytes = unsafe { selection.apply(WorkspaceBytesAction(&env)) }?;
-    let unused = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
-    // SAFETY: as above.
-    let workspace = (bytes > 0).then(|| unsafe { DeviceMemory::borrow_output(unused) });
-    // SAFETY: as above.
+    let placeholder = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
+    // SAFETY: the workspace is used only to load kernels, which does not access it.
+    let workspace = (bytes > 0).then(|| unsafe { DeviceMemory::borrow_output(placeholder) });
+    // SAFETY: loading kernels accesses none of the selection's buffers.
     with_context_restored(|| unsafe {
         selection.apply(GpuAction(&env, workspace, EngineOperation::LoadKernels))
     })
     .map(drop)
 }
 
+/// Runs or plans a request on the CPU. The other operations do nothing there.
 pub(super) struct CpuAction<'t>(pub(super) Env<Cpu>, pub(super) EngineOperation<'t>);
 
 impl<'a> RequestAction<'a, HostMemory> for CpuAction<'_> {
@@ -196,7 +216,7 @@ impl<'a> RequestAction<'a, HostMemory> for CpuAction<'_> {
     }
 }
 
-/// Gives the results for the rows of an [`UnevenStrategy::Grid`].
+/// Runs a request on the CPU, for rows whose batch dimensions are given as in [`UnevenStrategy::MultiDim`].
 pub(super) struct CpuMultiDimAction<'a>(pub(super) Env<Cpu>, pub(super) &'a [[usize; 2]]);
 
 impl<'a> RequestAction<'a, HostMemory> for CpuMultiDimAction<'a> {
@@ -209,6 +229,7 @@ impl<'a> RequestAction<'a, HostMemory> for CpuMultiDimAction<'a> {
     }
 }
 
+/// Returns the size of the workspace that a request needs on a GPU.
 pub(super) struct WorkspaceBytesAction<'e>(pub(super) &'e Env<Gpu>);
 
 impl<'a> RequestAction<'a, DeviceMemory> for WorkspaceBytesAction<'_> {
@@ -221,6 +242,7 @@ impl<'a> RequestAction<'a, DeviceMemory> for WorkspaceBytesAction<'_> {
     }
 }
 
+/// Performs an operation on a GPU. The second field is the workspace.
 pub(super) struct GpuAction<'a>(
     pub(super) &'a Env<Gpu>,
     pub(super) Option<BorrowedOutput<'a, u8, DeviceMemory>>,
@@ -233,11 +255,11 @@ impl<'a> RequestAction<'a, DeviceMemory> for GpuAction<'a> {
         self,
         mut request: Request<'a, 'a, K, DeviceMemory, S, O>,
     ) -> Self::Output {
-        let Self(env, workspace, goal) = self;
+        let Self(env, workspace, operation) = self;
         if let Some(workspace) = workspace {
             request = request.workspace(workspace);
         }
-        match goal {
+        match operation {
             EngineOperation::Plan => request.plan(env).map(|plan| OperationResult::Plan(plan.into())),
             EngineOperation::LoadKernels => request.prepare(env).map(|()| OperationResult::None),
             EngineOperation::ListVariants => request.variants(env).map(OperationResult::Variants),
@@ -249,8 +271,8 @@ impl<'a> RequestAction<'a, DeviceMemory> for GpuAction<'a> {
                 .tune_among(env, *time_limit, variant_names.as_deref())
                 .map(|report| OperationResult::Report(report.into())),
             EngineOperation::Run if is_capturing(env.engine()) => {
-                // SAFETY: the engine is never dropped. The framework and the user keep the arrays of a graph,
-                // as for the framework's kernels.
+                // SAFETY: the engine and the arrays must outlive the graph. The engine is never dropped, and
+                // the framework and the user keep a graph's arrays alive, as for the framework's own kernels.
                 unsafe { request.capture(env) }.map(|()| OperationResult::None)
             }
             EngineOperation::Run => request.run(env).map(|()| OperationResult::None),

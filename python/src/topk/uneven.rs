@@ -1,5 +1,8 @@
-//! Rows that have no common pitch, as in `x[:, :-1]` or `x.transpose(0, 1)`, and how an engine reads them in
-//! place.
+//! *Uneven* rows are rows that have no common pitch, as in `x[:, :-1]` or `x.transpose(0, 1)` of a
+//! three-dimensional `x`. This module decides whether and how an engine reads them in place.
+//!
+//! The costs on a GPU are estimates of time, expressed as the number of bytes that the GPU could read in that
+//! time.
 
 use super::rows::{RowLayout, outer_length_inner};
 use crate::array::{Dims, StridedView};
@@ -7,82 +10,87 @@ use crate::dtype;
 
 const MIB: usize = 1 << 20;
 
-/// Fewer bytes of keys are copied. The copy stays in a cache, and takes one launch on a GPU.
+/// Inputs smaller than this are always copied. Such a copy stays in a cache, and takes one launch on a GPU.
 const MIN_BYTES_TO_READ_IN_PLACE: usize = MIB;
 
-/// What the launch of a copy, or of a small kernel, adds to a call on a GPU. That is counted in bytes of keys
-/// that the GPU reads meanwhile, and is an estimate.
+/// The estimated cost of launching a copy or a small kernel, as the bytes that a GPU could read in the same
+/// time.
 const LAUNCH_COST_BYTES: usize = 8 * MIB;
 
+/// How an engine reads uneven rows in place.
 pub(crate) enum UnevenStrategy {
-    /// On the CPU: one call, with the count and the pitch of each dimension of the rows, the innermost first.
+    /// One call on the CPU, which takes the `[count, pitch]` of each batch dimension, innermost first.
     MultiDim(Dims<[usize; 2]>),
     Runs(RowRuns),
     Superset(RowSuperset),
 }
 
-/// On a GPU: a call for each *run*, the rows along one dimension, which have a pitch in the keys and in the
-/// results.
+/// A GPU strategy that makes one call for each *run*. A run consists of the rows along one batch dimension,
+/// which are evenly spaced in both the keys and the results.
 pub(crate) struct RowRuns {
-    /// The other dimensions.
+    /// The batch dimensions other than the runs' own. There is one run for each combination of their indices.
     other_dims: Dims<BatchDim>,
-    /// The rows of the results from one row of a run to the next.
+    /// The distance in output rows between consecutive rows of a run.
     pub(super) output_row_stride: usize,
 }
 
-/// On a GPU: one call for evenly spaced rows among which are those of the view. Its results are copied to
-/// their places. So a permuted view, or one that lacks few rows, gets the launch of the whole array.
+/// A GPU strategy that makes one call on a larger set of evenly spaced rows, which includes all rows of the
+/// view. The results of the view's rows are then copied out. It suits a permuted view, or one that omits few
+/// rows.
 pub(crate) struct RowSuperset {
-    /// How many rows the call has.
+    /// The number of rows in the superset.
     pub(crate) row_count: usize,
-    /// For each dimension of the keys, the rows of the call from one element to the next. Along a row it is
-    /// 0.
+    /// The stride of each dimension of the view, in rows of the superset. It is 0 for `dim`.
     row_strides: Dims,
+    /// The dimension along which the call selects.
     dim: usize,
 }
 
-/// The call whose keys are in question.
+/// The properties of a call that determine its [`UnevenStrategy`].
 #[derive(Clone, Copy)]
 pub(crate) struct UnevenCall {
     pub(crate) dim: usize,
     pub(crate) k: usize,
     pub(crate) is_on_gpu: bool,
-    /// Whether a result has one element for each row. The engines write these without gaps.
+    /// Whether any result has one element per row. The engines can write such results only contiguously.
     pub(crate) has_row_results: bool,
 }
 
-/// A dimension of the rows, or neighbouring ones that have a common pitch.
+/// A batch dimension of the view, or several adjacent ones that have been merged because they have a common
+/// pitch.
 #[derive(Clone, Copy)]
 struct BatchDim {
     count: usize,
-    /// In elements of the keys.
+    /// The distance between consecutive rows, in elements of the keys.
     pitch: usize,
-    /// The same in rows of the results.
+    /// The distance between consecutive rows, in rows of the results.
     output_row_stride: usize,
 }
 
-/// All rows of a view.
+/// The layout of all rows of a view.
 struct UnevenRows {
-    /// The innermost is the first.
+    /// The batch dimensions, innermost first.
     batch_dims: Dims<BatchDim>,
     row_count: usize,
     length: usize,
+    /// The distance in elements between consecutive keys of a row.
     stride: usize,
     row_bytes: usize,
 }
 
 impl UnevenStrategy {
-    /// For a view that [`RowLayout::in_place`] has refused: the rows of each call, and what else it takes. None if
-    /// the keys must be copied, or if that is much faster.
+    /// Chooses a strategy for a view that [`RowLayout::try_from_view`] has rejected, and returns it with the
+    /// row layout of each engine call. Returns `None` if the keys must be copied, or if copying is much
+    /// faster.
     #[cold]
-    pub(crate) fn choose(x: StridedView<'_>, demand: UnevenCall) -> Option<(RowLayout, Self)> {
-        let all =
-            UnevenRows::from_view(x, demand.dim).filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
-        if demand.is_on_gpu {
-            return all.choose_gpu_strategy(x, demand);
+    pub(crate) fn choose(x: StridedView<'_>, call: UnevenCall) -> Option<(RowLayout, Self)> {
+        let rows =
+            UnevenRows::from_view(x, call.dim).filter(|rows| rows.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
+        if call.is_on_gpu {
+            return rows.choose_gpu_strategy(x, call);
         }
-        let dimensions = all.batch_dims.iter().map(|level| [level.count, level.pitch]).collect();
-        Some((all.pitched_layout(all.row_count, 0), Self::MultiDim(dimensions)))
+        let dimensions = rows.batch_dims.iter().map(|batch_dim| [batch_dim.count, batch_dim.pitch]).collect();
+        Some((rows.pitched_layout(rows.row_count, 0), Self::MultiDim(dimensions)))
     }
 
     pub(crate) fn as_multi_dim(&self) -> Option<&[[usize; 2]]> {
@@ -94,10 +102,10 @@ impl UnevenStrategy {
     }
 
     pub(crate) const fn as_superset(&self) -> Option<&RowSuperset> {
-        if let Self::Superset(cover) = self { Some(cover) } else { None }
+        if let Self::Superset(superset) = self { Some(superset) } else { None }
     }
 
-    /// What a plan must add, which describes one call of the engine.
+    /// Returns a line to append to the library's plan, which describes only one engine call.
     pub(super) fn plan_note(&self) -> String {
         match self {
             Self::MultiDim(_) => String::new(),
@@ -107,41 +115,45 @@ impl UnevenStrategy {
     }
 }
 
-/// For a job, whose rows have further arguments: one call in which each row has a start. It takes a view that
-/// [`RowLayout::in_place`] has refused along the last dimension, and gives its rows, and the count and the pitch
-/// in keys of each dimension that numbers them, the innermost first.
+/// Describes uneven rows along the last dimension as rows with a pitch of 0 and individual starts. Jobs such
+/// as sampling use this instead of an [`UnevenStrategy`], because their per-row arguments need one call with
+/// exactly the view's rows.
 ///
-/// None if a start would lie between two keys, or if a copy is faster.
+/// Returns the layout, and the `(count, pitch)` of each batch dimension, innermost first, from which the
+/// caller computes the starts. Starts and pitches count keys, so their unit is the stride within a row.
+/// Returns `None` if a pitch is not a multiple of that stride, or if copying is faster.
 #[cold]
 pub(crate) fn layout_with_row_starts(
     x: StridedView<'_>,
     is_on_gpu: bool,
 ) -> Option<(RowLayout, Vec<(usize, usize)>)> {
-    let all = UnevenRows::from_view(x, x.shape.len() - 1)
-        .filter(|all| all.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
-    // The framework counts along each dimension, and adds up.
-    let is_slower = is_on_gpu && 2 * all.batch_dims.len() * LAUNCH_COST_BYTES > all.copy_cost();
-    if is_slower || all.batch_dims.iter().any(|level| level.pitch % all.stride != 0) {
+    let rows = UnevenRows::from_view(x, x.shape.len() - 1)
+        .filter(|rows| rows.bytes() >= MIN_BYTES_TO_READ_IN_PLACE)?;
+    // To compute the starts, the framework launches about two kernels per batch dimension: a range and an
+    // addition.
+    let is_slower = is_on_gpu && 2 * rows.batch_dims.len() * LAUNCH_COST_BYTES > rows.copy_cost();
+    if is_slower || rows.batch_dims.iter().any(|batch_dim| batch_dim.pitch % rows.stride != 0) {
         return None;
     }
-    let dimensions = all.batch_dims.iter().map(|level| (level.count, level.pitch / all.stride)).collect();
-    Some((all.pitched_layout(all.row_count, 0), dimensions))
+    let dimensions =
+        rows.batch_dims.iter().map(|batch_dim| (batch_dim.count, batch_dim.pitch / rows.stride)).collect();
+    Some((rows.pitched_layout(rows.row_count, 0), dimensions))
 }
 
 impl UnevenRows {
-    /// None if it has no rows to step through, or each repeats one key.
+    /// Returns `None` if `x` has only one row, or if the stride within a row is 0.
     fn from_view(x: StridedView<'_>, dim: usize) -> Option<Self> {
         let stride = x.merged_stride(dim..dim + 1).filter(|&stride| stride > 0)?;
         let (mut batch_dims, mut row_count) = (Dims::<BatchDim>::new(), 1usize);
-        for other in (0..x.shape.len()).rev().filter(|&other| other != dim && x.shape[other] > 1) {
-            let pitch = x.merged_stride(other..other + 1)?;
+        for axis in (0..x.shape.len()).rev().filter(|&axis| axis != dim && x.shape[axis] > 1) {
+            let pitch = x.merged_stride(axis..axis + 1)?;
             let output_row_stride = row_count;
-            row_count = row_count.checked_mul(x.shape[other])?;
+            row_count = row_count.checked_mul(x.shape[axis])?;
             match batch_dims.last_mut() {
                 Some(inner) if inner.pitch.checked_mul(inner.count) == Some(pitch) => {
-                    inner.count *= x.shape[other];
+                    inner.count *= x.shape[axis];
                 }
-                _ => batch_dims.push(BatchDim { count: x.shape[other], pitch, output_row_stride }),
+                _ => batch_dims.push(BatchDim { count: x.shape[axis], pitch, output_row_stride }),
             }
         }
         let length = outer_length_inner(x.shape, dim)[1];
@@ -153,7 +165,8 @@ impl UnevenRows {
         self.row_count.saturating_mul(self.row_bytes)
     }
 
-    /// It reads and writes the keys. That counts twice, since it also takes their memory.
+    /// Returns the cost of copying the keys. A copy takes a launch, and reads and writes every key. That cost
+    /// is doubled, as a penalty for the extra memory.
     const fn copy_cost(&self) -> usize {
         self.bytes().saturating_mul(2).saturating_add(LAUNCH_COST_BYTES).saturating_mul(2)
     }
@@ -162,79 +175,92 @@ impl UnevenRows {
         RowLayout::Pitched { count, length: self.length, pitch, stride: self.stride }
     }
 
-    /// The way that adds the least to the time of a dense call. It is counted as [`LAUNCH_COST_BYTES`] is.
+    /// Chooses the cheapest of a superset, runs and a copy, and returns `None` for a copy. Each cost is the
+    /// time that the strategy adds to a call on contiguous keys.
     fn choose_gpu_strategy(
         &self,
         x: StridedView<'_>,
-        demand: UnevenCall,
+        call: UnevenCall,
     ) -> Option<(RowLayout, UnevenStrategy)> {
-        /// A selection also leaves a part of the GPU idle at its start and its end.
+        /// The cost of an extra selection call, which includes leaving part of the GPU idle at its start and
+        /// end.
         const CALL_COST_BYTES: usize = 20 * MIB;
+        /// The typical size of an item in the results: a 32-bit value and a 64-bit index.
         const ITEM_BYTES: usize = 12;
-        // The fast path takes a copy of keys with gaps, but not the keys.
+        // The fast path does not support gaps between the keys of a row, but it does support a contiguous
+        // copy.
         if self.stride != 1 {
             return None;
         }
-        let candidates = if demand.has_row_results { 1 } else { self.batch_dims.len() };
-        // Of equal ones the innermost, whose rows are the nearest in the results.
-        let longest = (0..candidates).rev().max_by_key(|&level| self.batch_dims[level].count)?;
-        let pitch = self.batch_dims.iter().fold(0, |pitch, level| gcd(pitch, level.pitch)).max(1);
-        let row_count =
-            1 + self.batch_dims.iter().map(|level| (level.count - 1) * (level.pitch / pitch)).sum::<usize>();
+        // Results with one element per row are written contiguously, so their runs must use the innermost
+        // dimension.
+        let eligible_dims = if call.has_row_results { 1 } else { self.batch_dims.len() };
+        // The runs use the longest dimension. On a tie, prefer the innermost, whose output rows are closest
+        // together.
+        let run_dim = (0..eligible_dims).rev().max_by_key(|&i| self.batch_dims[i].count)?;
+        // The smallest superset has the largest pitch that divides the pitches of all batch dimensions.
+        let pitch = self.batch_dims.iter().fold(0, |pitch, batch_dim| gcd(pitch, batch_dim.pitch)).max(1);
+        let row_count = 1 + self
+            .batch_dims
+            .iter()
+            .map(|batch_dim| (batch_dim.count - 1) * (batch_dim.pitch / pitch))
+            .sum::<usize>();
 
-        let surplus = row_count.saturating_sub(self.row_count).saturating_mul(self.row_bytes);
-        let results = row_count.saturating_mul(demand.k).saturating_mul(ITEM_BYTES);
-        let by_cover =
-            surplus.saturating_add(results.saturating_mul(2)).saturating_add(2 * LAUNCH_COST_BYTES);
-        let by_runs = (self.row_count / self.batch_dims[longest].count - 1).saturating_mul(CALL_COST_BYTES);
-        let by_copy = self.copy_cost();
-        if by_cover <= by_runs.min(by_copy) && i32::try_from(row_count).is_ok() {
-            let step = |other| {
-                let is_of_rows = other != demand.dim && x.shape[other] > 1;
-                x.merged_stride(other..other + 1).filter(|_| is_of_rows).map_or(0, |step| step / pitch)
+        let extra_key_bytes = row_count.saturating_sub(self.row_count).saturating_mul(self.row_bytes);
+        let result_bytes = row_count.saturating_mul(call.k).saturating_mul(ITEM_BYTES);
+        let superset_cost = extra_key_bytes
+            .saturating_add(result_bytes.saturating_mul(2))
+            .saturating_add(2 * LAUNCH_COST_BYTES);
+        let runs_cost = (self.row_count / self.batch_dims[run_dim].count - 1).saturating_mul(CALL_COST_BYTES);
+        let copy_cost = self.copy_cost();
+        if superset_cost <= runs_cost.min(copy_cost) && i32::try_from(row_count).is_ok() {
+            let row_stride = |axis| {
+                let is_batch_dim = axis != call.dim && x.shape[axis] > 1;
+                x.merged_stride(axis..axis + 1).filter(|_| is_batch_dim).map_or(0, |stride| stride / pitch)
             };
-            let cover = RowSuperset {
+            let superset = RowSuperset {
                 row_count,
-                row_strides: (0..x.shape.len()).map(step).collect(),
-                dim: demand.dim,
+                row_strides: (0..x.shape.len()).map(row_stride).collect(),
+                dim: call.dim,
             };
-            return Some((self.pitched_layout(row_count, pitch), UnevenStrategy::Superset(cover)));
+            return Some((self.pitched_layout(row_count, pitch), UnevenStrategy::Superset(superset)));
         }
-        (by_runs <= by_copy).then(|| self.split_into_runs(longest))
+        (runs_cost <= copy_cost).then(|| self.split_into_runs(run_dim))
     }
 
-    fn split_into_runs(&self, level: usize) -> (RowLayout, UnevenStrategy) {
+    fn split_into_runs(&self, run_dim: usize) -> (RowLayout, UnevenStrategy) {
         let mut other_dims = self.batch_dims.clone();
-        let BatchDim { count, pitch, output_row_stride } = other_dims.remove(level);
+        let BatchDim { count, pitch, output_row_stride } = other_dims.remove(run_dim);
         (self.pitched_layout(count, pitch), UnevenStrategy::Runs(RowRuns { other_dims, output_row_stride }))
     }
 }
 
 impl RowRuns {
     fn count(&self) -> usize {
-        self.other_dims.iter().map(|level| level.count).product()
+        self.other_dims.iter().map(|batch_dim| batch_dim.count).product()
     }
 
-    /// For each run its first element of the keys, and its first row of the results.
+    /// Returns, for each run, the offset of its first key in elements, and the index of its first output row.
     pub(super) fn starts(&self) -> impl Iterator<Item = (usize, usize)> {
-        (0..self.count()).map(|mut rest| {
-            self.other_dims.iter().fold((0, 0), |(element, row), level| {
-                let nth = rest % level.count;
-                rest /= level.count;
-                (element + nth * level.pitch, row + nth * level.output_row_stride)
+        (0..self.count()).map(|mut remaining| {
+            self.other_dims.iter().fold((0, 0), |(key_offset, output_row), batch_dim| {
+                let index = remaining % batch_dim.count;
+                remaining /= batch_dim.count;
+                (key_offset + index * batch_dim.pitch, output_row + index * batch_dim.output_row_stride)
             })
         })
     }
 }
 
 impl RowSuperset {
-    /// The strides at which the results of the view lie among those of the call, which has `k` in a row.
+    /// Returns the strides that select the view's results from the superset's results, which have `k` items
+    /// per row.
     pub(crate) fn item_output_strides(&self, k: usize) -> Dims {
-        let stride = |(dim, &step): (usize, &usize)| if dim == self.dim { 1 } else { step * k };
+        let stride = |(dim, &row_stride): (usize, &usize)| if dim == self.dim { 1 } else { row_stride * k };
         self.row_strides.iter().enumerate().map(stride).collect()
     }
 
-    /// The same for a result with one element for each row.
+    /// Works like [`item_output_strides`](Self::item_output_strides), for a result with one element per row.
     pub(super) fn row_output_strides(&self) -> Dims {
         let mut strides = self.row_strides.clone();
         strides.remove(self.dim);
@@ -242,6 +268,6 @@ impl RowSuperset {
     }
 }
 
-const fn gcd(one: usize, other: usize) -> usize {
-    if other == 0 { one } else { gcd(other, one % other) }
+const fn gcd(a: usize, b: usize) -> usize {
+    if b == 0 { a } else { gcd(b, a % b) }
 }

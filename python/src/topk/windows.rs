@@ -1,7 +1,9 @@
-//! Rows by `begins` and `ends` whose workspace would be far larger than their keys.
+//! Splits a GPU call into groups of rows, if its workspace would otherwise be far larger than its keys.
 //!
-//! Such rows may overlap. So where a GPU copies their keys, each row gets room for the longest that is
-//! allowed. These calls wait for the lengths, and take the rows in groups, each with its own longest row.
+//! This concerns *windows*, the ragged rows that are given by `begins` and `ends`. Windows may overlap, so if
+//! the engine copies their keys to the workspace, it reserves the maximum row length for every row. To avoid
+//! that, the call synchronises to read the actual lengths, and processes each group with that group's own
+//! maximum length.
 
 use super::ragged::RaggedRows;
 use super::request::RawSelection;
@@ -17,32 +19,36 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ops::Range;
 
-/// A group may have room for so many keys however few `x` has. To copy them takes longer than a launch.
+/// The number of keys that a group may always reserve, however small `x` is. Copying that many keys takes
+/// longer than a launch.
 const MIN_GROUP_CAPACITY: usize = 1 << 21;
 
-/// The most bytes that a copy takes for a key and its index.
+/// The maximum size of a key and its index in the workspace.
 const WORKSPACE_BYTES_PER_KEY: usize = 12;
 
-/// Neighbouring rows.
+/// Consecutive rows that are processed by one engine call.
 pub(super) struct WindowGroup {
     pub(super) rows: Range<usize>,
+    /// The length of the group's longest row.
     pub(super) max_length: usize,
 }
 
 impl RawSelection<'_> {
-    /// For how many keys a group has room.
+    /// Returns the maximum number of keys for which one group may reserve workspace.
     fn group_capacity(&self) -> usize {
         MIN_GROUP_CAPACITY.max(2 * self.keys.len)
     }
 
-    /// Whether its rows are windows that exceed the room of one group, and so does their `workspace`.
-    pub(super) fn needs_groups(&self, workspace: usize) -> bool {
+    /// Returns whether the call must be split: its rows are windows, and both their maximum total length and
+    /// `workspace_bytes` exceed the capacity of one group.
+    pub(super) fn needs_groups(&self, workspace_bytes: usize) -> bool {
         let Some(ragged) = self.ragged.filter(|ragged| ragged.windows().is_some()) else { return false };
-        let all_keys = ragged.row_count().saturating_mul(self.max_row_length());
-        all_keys > self.group_capacity() && workspace / WORKSPACE_BYTES_PER_KEY > self.group_capacity()
+        let max_total_keys = ragged.row_count().saturating_mul(self.max_row_length());
+        max_total_keys > self.group_capacity()
+            && workspace_bytes / WORKSPACE_BYTES_PER_KEY > self.group_capacity()
     }
 
-    /// As the call states it.
+    /// Returns the upper bound on the row lengths that follows from the shape of `x` and from `max_length`.
     pub(super) fn max_row_length(&self) -> usize {
         let (RowLayout::Pitched { length, .. } | RowLayout::Axis { shape: [_, length, _], .. }) = self.rows;
         let bound = self
@@ -51,52 +57,58 @@ impl RawSelection<'_> {
         bound.unwrap_or(length).min(length)
     }
 
-    /// The groups of a call that [needs them](Self::needs_groups). It waits for the engine's stream.
+    /// Splits the rows of a call that [needs groups](Self::needs_groups). This synchronises the engine's
+    /// stream.
     ///
     /// # Safety
     ///
-    /// The buffers lie on the engine's device, and are alive.
+    /// The begins and ends must be live buffers on the engine's device.
     pub(super) unsafe fn split_into_groups(&self, py: Python<'_>, gpu: &Gpu) -> PyResult<Vec<WindowGroup>> {
         let [begins, ends] = self.ragged.and_then(RaggedRows::windows).expect("only windows need groups");
-        let read = |buffer: Buffer| {
-            let mut words = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
-            // SAFETY: the caller's promise.
+        // Copies a buffer to the host, and returns a function from a row to its entry.
+        let download_positions = |buffer: Buffer| {
+            let mut host_copy = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
+            // SAFETY: `buffer` holds the begins or the ends, which the caller guarantees to be alive on this
+            // device.
             let copied =
-                py.detach(|| with_context_restored(|| Ok(unsafe { download(gpu, buffer, &mut words) })));
+                py.detach(|| with_context_restored(|| Ok(unsafe { download(gpu, buffer, &mut host_copy) })));
             copied.map_err(to_py_err)?.map_err(|error| {
                 PyRuntimeError::new_err(format!("the lengths of the rows cannot be read: {error}"))
             })?;
             PyResult::Ok(
-                move |row: usize| with_type!(buffer.dtype, T in [I64 i64, I32 i32, U64 u64] => i128::from(cast_slice::<u64, T>(&words)[row])),
+                move |row: usize| with_type!(buffer.dtype, T in [I64 i64, I32 i32, U64 u64] => i128::from(cast_slice::<u64, T>(&host_copy)[row])),
             )
         };
-        let (rows, begin, end) = (begins.len.min(ends.len), read(begins)?, read(ends)?);
-        // As a kernel clamps them, or more.
-        let most = self.max_row_length() as i128;
-        let lengths = (0..rows).map(|row| (end(row) - begin(row)).clamp(0, most) as usize);
+        let row_count = begins.len.min(ends.len);
+        let begin = download_positions(begins)?;
+        let end = download_positions(ends)?;
+        // These lengths are at least as large as those that a kernel computes after clamping.
+        let max_length = self.max_row_length() as i128;
+        let lengths = (0..row_count).map(|row| (end(row) - begin(row)).clamp(0, max_length) as usize);
         Ok(group_rows(lengths, self.group_capacity()))
     }
 
-    /// Calls `work` with the selection of a group's rows.
+    /// Calls `work` with a selection that consists of the rows of `group`.
     pub(super) fn with_group<T>(&self, group: &WindowGroup, work: impl FnOnce(&RawSelection<'_>) -> T) -> T {
-        let first = group.rows.start;
+        let first_row = group.rows.start;
         work(&RawSelection {
             ragged: self
                 .ragged
                 .map(|ragged| ragged.slice_rows(group.rows.clone()).clamp_length(group.max_length)),
-            row_options: &self.row_options.skip_rows(first),
-            outputs: &self.outputs.skip_rows(first, self.output_pitch.unwrap_or(self.k)),
+            row_options: &self.row_options.skip_rows(first_row),
+            outputs: &self.outputs.skip_rows(first_row, self.output_pitch.unwrap_or(self.k)),
             ..*self
         })
     }
 }
 
-/// The fewest groups of which each has at most `room` keys, if all its rows count as its longest.
-fn group_rows(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<WindowGroup> {
+/// Splits the rows into as few groups as possible. In each group of several rows, the number of rows times
+/// the maximum length is at most `capacity`.
+fn group_rows(lengths: impl Iterator<Item = usize>, capacity: usize) -> Vec<WindowGroup> {
     let mut groups = Vec::<WindowGroup>::new();
     for (row, length) in lengths.enumerate() {
         match groups.last_mut() {
-            Some(last) if (last.rows.len() + 1).saturating_mul(last.max_length.max(length)) <= room => {
+            Some(last) if (last.rows.len() + 1).saturating_mul(last.max_length.max(length)) <= capacity => {
                 *last =
                     WindowGroup { rows: last.rows.start..row + 1, max_length: last.max_length.max(length) };
             }
@@ -106,15 +118,16 @@ fn group_rows(lengths: impl Iterator<Item = usize>, room: usize) -> Vec<WindowGr
     groups
 }
 
-/// Copies a buffer to the front of `words`, once the engine's stream has written it.
+/// Copies `buffer` to the beginning of `destination`, after all earlier work on the engine's stream.
 ///
 /// # Safety
 ///
-/// The buffer lies on the engine's device, and is alive.
-unsafe fn download(gpu: &Gpu, buffer: Buffer, words: &mut [u64]) -> Result<(), DriverError> {
+/// `buffer` must be a live buffer on the engine's device.
+unsafe fn download(gpu: &Gpu, buffer: Buffer, destination: &mut [u64]) -> Result<(), DriverError> {
     gpu.stream().context().bind_to_thread()?;
-    let copy = &mut cast_slice_mut::<u64, u8>(words)[..buffer.len * dtype::size(buffer.dtype)];
-    // SAFETY: the caller's promise, and the copy is not touched before the stream has been waited for.
-    unsafe { result::memcpy_dtoh_async(copy, buffer.address as u64, gpu.stream().cu_stream()) }?;
+    let bytes = &mut cast_slice_mut::<u64, u8>(destination)[..buffer.len * dtype::size(buffer.dtype)];
+    // SAFETY: the caller guarantees that `buffer` is alive on this device. `bytes` has the same size, and is
+    // not accessed until the stream has been synchronised.
+    unsafe { result::memcpy_dtoh_async(bytes, buffer.address as u64, gpu.stream().cu_stream()) }?;
     gpu.stream().synchronize()
 }

@@ -1,8 +1,11 @@
-//! The part of XLA's C interface that the handlers use, under the names of `xla/ffi/api/c_api.h`.
+//! The part of XLA's C interface that the handlers use, with the names from `xla/ffi/api/c_api.h`.
 //!
-//! It is declared here so that the package builds without JAX. A test compares [`layout`] with the header in
-//! jaxlib. A structure that XLA fills may end before XLA's does, and a field that begins with `_` stands for
-//! several that are not used. The header's name for `Extension` depends on its version.
+//! The declarations are repeated here so that the package builds without JAX. A test compares [`layout`] with
+//! the header in jaxlib. They differ from the header in three ways:
+//!
+//! * A structure that XLA allocates may omit trailing fields.
+//! * A field whose name starts with `_` stands for several unused fields.
+//! * `Extension` has no prefix, because its name in the header depends on the version.
 #![allow(non_camel_case_types, non_snake_case, non_upper_case_globals, reason = "the names of the header")]
 
 use cluster_topk::KeyType;
@@ -10,12 +13,12 @@ use std::ffi::{c_char, c_int, c_void};
 use std::mem::offset_of;
 use std::ops::RangeInclusive;
 
-/// XLA changes it when it moves or removes a field.
+/// The major version of the interface. XLA increments it when it moves or removes a field.
 pub(super) const MAJOR_VERSION: c_int = 0;
-/// Those whose headers the declarations agree with. A later one only adds fields.
+/// The minor versions whose headers match these declarations. Later minor versions only add fields.
 pub(super) const MINOR_VERSIONS: RangeInclusive<c_int> = 1..=6;
 
-/// An error that XLA has made, or null for success.
+/// A pointer to an error object that XLA has created, or null for success.
 pub(super) type Status = *mut c_void;
 type Function<Arguments> = unsafe extern "C" fn(*mut Arguments) -> Status;
 pub(super) type Handler = Function<XLA_FFI_CallFrame>;
@@ -31,18 +34,18 @@ macro_rules! declare {
             $(pub(super) $field: $type,)*
         })*
 
-        /// Expressions of C, each with the value that it has by the declarations here.
+        /// Returns pairs of a C expression and the value that it has according to these declarations.
         pub(super) fn layout() -> Vec<(String, usize)> {
-            let mut all = vec![$((stringify!($constant).to_owned(), $constant as usize)),*];
+            let mut checks = vec![$((stringify!($constant).to_owned(), $constant as usize)),*];
             $($(
                 let (name, field) = (stringify!($name), stringify!($field).trim_start_matches("r#"));
                 if !field.starts_with('_') {
-                    all.push((format!("offsetof({name}, {field})"), offset_of!($name, $field)));
-                    all.push((format!("sizeof((({name}*)0)->{field})"), size_of::<$type>()));
+                    checks.push((format!("offsetof({name}, {field})"), offset_of!($name, $field)));
+                    checks.push((format!("sizeof((({name}*)0)->{field})"), size_of::<$type>()));
                 }
             )*)*
-            all.extend(DATA_TYPES.map(|(code, name, _)| (format!("XLA_FFI_DataType_{name}"), code as usize)));
-            all
+            checks.extend(DATA_TYPES.map(|(code, name, _)| (format!("XLA_FFI_DataType_{name}"), code as usize)));
+            checks
         }
     };
 }
@@ -133,7 +136,7 @@ declare! {
     }
 }
 
-/// The code and the name that XLA has for each key type.
+/// XLA's code and name for each key type.
 pub(super) const DATA_TYPES: [(c_int, &str, KeyType); 12] = [
     (2, "S8", KeyType::I8),
     (3, "S16", KeyType::I16),

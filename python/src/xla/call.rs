@@ -1,8 +1,10 @@
-//! The buffers of a custom call, checked. It has no attributes: `k` is the last dimension of the results.
+//! Parses and checks the buffers of a custom call. The call has no attributes: `k` is the last dimension of
+//! its results.
 //!
-//! Up to two further results are workspaces, of which the call takes the larger; `jax.py` says why there are
-//! two. So XLA knows of that memory when it orders the work of its streams, and keeps it for as long as a
-//! graph does.
+//! After the values and the indices, there may be up to two more results that serve as workspaces. The call
+//! uses the larger one, and `jax.py` explains why there are two. Because the workspaces are results, XLA
+//! takes them into account when it orders its streams, and keeps them alive as long as any graph that uses
+//! them.
 
 use super::abi::*;
 use super::frame::{CallFrame, HandlerError};
@@ -15,7 +17,7 @@ use smallvec::SmallVec;
 use std::ffi::c_int;
 use std::slice;
 
-/// The `k` largest of each row, in three contiguous buffers.
+/// A selection of the `k` largest keys of each row. All of its buffers are contiguous.
 pub(super) struct CustomCall {
     keys: Buffer,
     values: Buffer,
@@ -26,7 +28,7 @@ pub(super) struct CustomCall {
     k: usize,
 }
 
-/// All that decides which kernels a GPU runs for a call.
+/// Everything that determines which kernels a call runs on a given GPU.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct CallSignature {
     key_type: KeyType,
@@ -52,9 +54,9 @@ fn invalid_argument(text: &str) -> HandlerError {
 impl CustomCall {
     pub(super) fn from_frame(frame: &CallFrame<'_>) -> Result<Self, HandlerError> {
         let XLA_FFI_CallFrame { args, rets, .. } = frame.raw();
-        // SAFETY: XLA's lists have `size` types and as many entries, and live as long as the frame.
+        // SAFETY: XLA's operand list has `args.size` types and entries, which live as long as the frame.
         let operands = unsafe { parse_arrays(args.size, args.types, XLA_FFI_ArgType_BUFFER, args.args) };
-        // SAFETY: as above.
+        // SAFETY: XLA's result list has `rets.size` types and entries, which live as long as the frame.
         let results = unsafe { parse_arrays(rets.size, rets.types, XLA_FFI_RetType_BUFFER, rets.rets) };
         let (keys, values, indices, workspaces) = match (operands.as_deref(), results.as_deref()) {
             (Some(&[keys]), Some(&[values, indices, ref workspaces @ ..])) if workspaces.len() <= 2 => {
@@ -66,7 +68,10 @@ impl CustomCall {
                 ));
             }
         };
-        if !workspaces.iter().all(|each| each.is_some_and(|array| array.buffer.dtype == KeyType::U8)) {
+        if !workspaces
+            .iter()
+            .all(|workspace| workspace.is_some_and(|array| array.buffer.dtype == KeyType::U8))
+        {
             return Err(invalid_argument("the workspace must be an array of uint8"));
         }
         let workspace = workspaces.iter().flatten().map(|array| array.buffer).max_by_key(|buffer| buffer.len);
@@ -117,7 +122,8 @@ impl CustomCall {
         CallSignature { key_type: self.key_type(), rows, length, k, workspace_bytes, limits }
     }
 
-    /// Refuses what a slice must not be. The GPU engine checks the same itself.
+    /// Rejects unaligned or overlapping buffers, which cannot be borrowed as Rust slices. Only the CPU
+    /// handler needs this, because the GPU engine makes the same checks itself.
     pub(super) fn check_addresses(&self) -> Result<(), HandlerError> {
         let Self { keys, values, indices, .. } = *self;
         let is_aligned = |buffer: Buffer| buffer.address.is_multiple_of(dtype::size(buffer.dtype));
@@ -130,17 +136,23 @@ impl CustomCall {
         Ok(())
     }
 
+    /// Builds the library's request for this call, without a workspace.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in `M`, are as [`BorrowableMemory`] requires, and the keys are `K`s.
+    /// The keys must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the values and
+    /// indices those of [`BorrowableMemory::borrow_output`]. `K` must be the call's [key
+    /// type](Self::key_type).
     pub(super) unsafe fn to_request<'a, K: Key, M: BorrowableMemory>(
         &self,
     ) -> Request<'a, 'a, K, M, impl Argument<'a, M> + use<'a, K, M>, impl Sized + use<'a, K, M>> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
         let keys = unsafe { M::borrow_input::<K>(self.keys) };
-        // SAFETY: as above, and `of` has checked the type.
+        // SAFETY: the caller guarantees exclusive access to the values, and `from_frame` has checked that
+        // they have the keys' dtype.
         let values = unsafe { M::borrow_output::<K>(self.values) };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees exclusive access to the indices, and `from_frame` has checked that
+        // they are int32.
         let indices = unsafe { M::borrow_output::<i32>(self.indices) };
         // XLA compares floats by the total order of IEEE 754.
         max_keys_and_indices(Segments::rows(keys, self.rows, self.length), self.k, values, indices)
@@ -148,44 +160,48 @@ impl CustomCall {
     }
 }
 
-/// The operands or the results of a call, if there are some, and all are buffers.
+/// Parses the operand list or the result list of a call. Returns `None` if the list is empty, or if an
+/// entry's type is not `buffer_type`. An element is `None` if [`XlaArray::from_raw`] rejects it.
 ///
 /// # Safety
 ///
-/// Both lists are XLA's, have `count` entries, and live for `'x`.
+/// `types` and `entries` must be XLA's arrays of `count` elements each, and must live for `'x`.
 unsafe fn parse_arrays<'x>(
     count: i64,
     types: *const c_int,
-    of_a_buffer: c_int,
+    buffer_type: c_int,
     entries: *const *const XLA_FFI_Buffer,
 ) -> Option<SmallVec<Option<XlaArray<'x>>, 4>> {
     let count = usize::try_from(count).ok().filter(|&count| count > 0)?;
-    // SAFETY: the caller's promise, and a list with entries is not null.
+    // SAFETY: the caller guarantees that `types` has `count` elements. `count` is positive, so it is not
+    // null.
     let types = unsafe { slice::from_raw_parts(types, count) };
-    if types.iter().any(|&each| each != of_a_buffer) {
+    if types.iter().any(|&entry_type| entry_type != buffer_type) {
         return None;
     }
-    // SAFETY: as above.
+    // SAFETY: the caller guarantees that `entries` has `count` elements. `count` is positive, so it is not
+    // null.
     let entries = unsafe { slice::from_raw_parts(entries, count) };
-    // SAFETY: the type of each entry says that it is a buffer.
+    // SAFETY: the check of `types` has shown that every entry is a buffer, and XLA keeps those alive for
+    // `'x`.
     Some(entries.iter().map(|&entry| unsafe { XlaArray::from_raw(entry) }).collect())
 }
 
 impl<'x> XlaArray<'x> {
-    /// None if it has no dimension, or no key type.
+    /// Returns `None` if the buffer is zero-dimensional, or if the library does not support its dtype.
     ///
     /// # Safety
     ///
-    /// The buffer is XLA's, and lives for `'x`.
+    /// `raw` must point to a buffer from XLA that lives for `'x`.
     unsafe fn from_raw(raw: *const XLA_FFI_Buffer) -> Option<Self> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `raw` points to a buffer that lives for `'x`.
         let raw = unsafe { &*raw };
         let &(.., dtype) = DATA_TYPES.iter().find(|(code, ..)| *code == raw.dtype)?;
         let rank = usize::try_from(raw.rank).ok().filter(|&rank| rank > 0)?;
-        // SAFETY: a buffer has `rank` dimensions, so the pointer is not null.
+        // SAFETY: `dims` has `rank` elements. `rank` is positive, so the pointer is not null.
         let shape = unsafe { slice::from_raw_parts(raw.dims, rank) };
         let (&last, leading_dims) = shape.split_last()?;
-        // Only the sizes of an empty array can have a product that overflows.
+        // The product can overflow only for an empty array, and then the dimension of size 0 resets it to 0.
         let len = shape.iter().fold(1usize, |len, &size| len.saturating_mul(size as usize));
         let buffer = Buffer { address: raw.data.expose_provenance(), len, dtype };
         Some(Self { buffer, leading_dims, last_dim: last as usize })

@@ -1,4 +1,4 @@
-//! The selection of a custom call, on the CPU and on a GPU.
+//! Runs the selection of a custom call, on the CPU or on a GPU.
 
 use super::abi::*;
 use super::call::CustomCall;
@@ -15,11 +15,11 @@ use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Env, Error, Gpu, Key};
 use std::sync::LazyLock;
 
-/// That of `lax.top_k`: the best come first, and of equal keys those with the smaller indices.
+/// The contract of `lax.top_k`: items are sorted best first, and equal keys are ordered by ascending index.
 pub(super) const LAX_TOP_K_CONTRACT: Contract =
     Contract { ordering: OutputOrdering::StableSorted, ..Contract::DEFAULT };
 
-/// Where no pool can be started, XLA's thread does the work.
+/// The engine for all calls on the CPU. If no thread pool can be started, it runs on XLA's calling thread.
 static CPU_ENGINE: LazyLock<Result<Cpu, Error>> =
     LazyLock::new(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
 
@@ -28,9 +28,11 @@ fn unexpected_stage(frame: &CallFrame<'_>) -> HandlerError {
     HandlerError::Message(XLA_FFI_Error_Code_INVALID_ARGUMENT, text)
 }
 
+/// Runs a call on the CPU.
+///
 /// # Safety
 ///
-/// The frame's buffers lie in the host's memory.
+/// The frame's buffers must be in host memory.
 pub(super) unsafe fn handle_cpu_call(frame: &CallFrame<'_>) -> Result<(), HandlerError> {
     if frame.raw().stage != XLA_FFI_ExecutionStage_EXECUTE {
         return Err(unexpected_stage(frame));
@@ -38,29 +40,32 @@ pub(super) unsafe fn handle_cpu_call(frame: &CallFrame<'_>) -> Result<(), Handle
     let call = CustomCall::from_frame(frame)?;
     call.check_addresses()?;
     let env = Env::new(CPU_ENGINE.clone()?).require_contract(LAX_TOP_K_CONTRACT)?;
-    // SAFETY: the caller's promise, and the checks above. XLA leaves the buffers alone until the handler
-    // returns.
+    // SAFETY: the caller guarantees that the buffers are in host memory, and `check_addresses` has shown them
+    // to be aligned and disjoint. XLA does not touch them until the handler returns, and `K` is the call's
+    // key type.
     Ok(with_type!(call.key_type(), K => unsafe { call.to_request::<K, HostMemory>() }.run(&env))?)
 }
 
-/// What a stage of an execution does with a call on a GPU.
+/// What the handler does with a GPU call in one of XLA's execution stages.
 #[derive(Clone, Copy)]
 enum GpuStage {
     LoadKernels,
     Enqueue,
 }
 
-/// Loads the kernels when XLA initialises a program, and enqueues them when it executes or records it.
+/// Loads the kernels when XLA initialises a program, and enqueues them when XLA executes the program or
+/// records it in a graph.
 ///
-/// To load a kernel may wait for the device. In the middle of a program on several GPUs that could be a wait
-/// for a collective, whose other half the wait holds up. And while XLA records, CUDA allows no such wait.
+/// Kernels must be loaded in advance, because loading may synchronise the device. In the middle of a
+/// multi-GPU program, that could deadlock with a collective that waits for this GPU. During a graph capture,
+/// CUDA forbids it.
 ///
 /// # Safety
 ///
-/// The frame's buffers lie in the memory of its stream's device.
+/// The frame's buffers must be on the device of the frame's stream.
 pub(super) unsafe fn handle_cuda_call(frame: &CallFrame<'_>) -> Result<(), HandlerError> {
     #[allow(non_upper_case_globals, reason = "the names of the header")]
-    let work = match frame.raw().stage {
+    let stage = match frame.raw().stage {
         XLA_FFI_ExecutionStage_INITIALIZE => GpuStage::LoadKernels,
         XLA_FFI_ExecutionStage_EXECUTE => GpuStage::Enqueue,
         _ => return Err(unexpected_stage(frame)),
@@ -68,36 +73,43 @@ pub(super) unsafe fn handle_cuda_call(frame: &CallFrame<'_>) -> Result<(), Handl
     let call = CustomCall::from_frame(frame)?;
     let handle = frame.stream()?;
     Ok(with_context_restored(|| {
-        // SAFETY: XLA has just named the stream, and keeps it until the handler returns.
+        // SAFETY: XLA has just returned this stream, and keeps it alive until the handler returns.
         let stream = unsafe { XlaStream::from_handle(handle) }?;
         let limits = LaunchLimits::current()?;
-        let do_it = || {
+        let run_stage = || {
             let gpu = limits.apply(stream.engine()?);
-            // SAFETY: the caller's promise; `engine_cache` keeps the engine, and the buffer has chosen the type.
-            with_type!(call.key_type(), K => unsafe { run_gpu_stage::<K>(work, &call, gpu) })
+            // SAFETY: the caller guarantees that the buffers are on the stream's device. The engine is on
+            // that stream, `engine_cache` never drops it, and `K` is the call's key type.
+            with_type!(call.key_type(), K => unsafe { run_gpu_stage::<K>(stage, &call, gpu) })
         };
-        match work {
-            GpuStage::LoadKernels => stream.prepare_once(call.signature(limits), do_it),
-            GpuStage::Enqueue => do_it(),
+        match stage {
+            GpuStage::LoadKernels => stream.prepare_once(call.signature(limits), run_stage),
+            GpuStage::Enqueue => run_stage(),
         }
     })?)
 }
 
+/// Loads or enqueues the kernels of a call.
+///
 /// # Safety
 ///
-/// As for [`handle_cuda_call`]; the engine is on the frame's stream and is never dropped, and the keys are `K`s.
-unsafe fn run_gpu_stage<K: Key>(work: GpuStage, call: &CustomCall, gpu: Gpu) -> Result<(), Error> {
+/// `gpu` must be an engine on the call's stream that is never dropped. The call's buffers must be on that
+/// engine's device, and `K` must be the call's key type.
+unsafe fn run_gpu_stage<K: Key>(stage: GpuStage, call: &CustomCall, gpu: Gpu) -> Result<(), Error> {
     let env = Env::gpu(gpu).require_contract(LAX_TOP_K_CONTRACT)?;
-    // SAFETY: the caller's promise. XLA writes and frees its buffers in the order of the stream.
+    // SAFETY: the caller guarantees that the buffers are on the engine's device, and that `K` is the key
+    // type. XLA writes and frees its buffers in the order of the stream.
     let mut request = unsafe { call.to_request::<K, DeviceMemory>() };
     if let Some(workspace) = call.workspace() {
-        // SAFETY: as above: it is one of the results.
+        // SAFETY: the workspace is one of the call's results, so it is on the engine's device, and XLA
+        // reserves it for this call in the order of the stream.
         request = request.workspace(unsafe { DeviceMemory::borrow_output::<u8>(workspace) });
     }
-    match work {
+    match stage {
         GpuStage::LoadKernels => request.prepare(&env),
-        // SAFETY: the engine stays. XLA launches the graph only in executions that have the call's buffers at
-        // these addresses, and orders it with their other uses as it would the call.
+        // SAFETY: the caller guarantees that the engine is never dropped. XLA launches the graph only when
+        // the call's buffers are at the captured addresses, and orders the launch with their other uses as it
+        // would the call.
         GpuStage::Enqueue if is_capturing(env.engine()) => unsafe { request.capture(&env) },
         GpuStage::Enqueue => request.run(&env),
     }

@@ -1,17 +1,18 @@
-//! The handlers of the custom call that `cluster_topk/jax.py` registers with XLA's foreign function
+//! The handlers for the custom call that `cluster_topk/jax.py` registers with XLA's foreign function
 //! interface.
 //!
-//! XLA calls them on threads of its own, and they never take the GIL. So they share no engine with the other
-//! functions, whose engines and tuning table the GIL guards. They do share the limit of `cooperation`.
+//! XLA calls the handlers on its own threads, and they never take the GIL. They therefore have their own
+//! engines, and do not use the tuning table, which is loaded under the GIL. They do obey the process-wide
+//! [`limits`](crate::limits).
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `handlers` | the selection on the CPU and on a GPU |
-//! | `engine_cache` | what is kept of a GPU between calls: its engines, and the calls that are prepared |
-//! | `workspace` | the scratch memory that a program reserves for a call |
-//! | `call` | the buffers of a call, checked |
-//! | `frame` | what XLA passes to a handler, and the services that it offers |
-//! | `abi` | XLA's structures |
+//! | `handlers` | running the selection on the CPU or on a GPU |
+//! | `engine_cache` | the GPU engines, and the record of calls whose kernels are loaded |
+//! | `workspace` | the size of the workspace that a compiled program reserves for a call |
+//! | `call` | parsing and checking the buffers of a call |
+//! | `frame` | XLA's call frame, which also gives access to errors and to the stream |
+//! | `abi` | the declarations from XLA's C header |
 
 mod abi;
 mod call;
@@ -35,53 +36,58 @@ pub(crate) fn xla_handlers() -> (usize, usize) {
     (cpu_handler as Handler as usize, cuda_handler as Handler as usize)
 }
 
-/// Returns expressions of C with the values that they must have with XLA's header. For a test.
+/// Returns pairs of a C expression and its expected value, which a test checks against XLA's header.
 #[pyfunction]
 pub(crate) fn xla_layout() -> Vec<(String, usize)> {
     abi::layout()
 }
 
+/// The entry point that XLA calls for the CPU.
+///
 /// # Safety
 ///
-/// XLA calls it, with buffers in the host's memory.
+/// `frame` must be a live call frame from XLA, whose buffers are in host memory.
 unsafe extern "C" fn cpu_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees a live frame with buffers in host memory, as `handle_cpu_call` requires.
     unsafe { dispatch_frame(frame, handlers::handle_cpu_call) }
 }
 
+/// The entry point that XLA calls for CUDA.
+///
 /// # Safety
 ///
-/// XLA calls it, with buffers in the memory of the stream's device.
+/// `frame` must be a live call frame from XLA, whose buffers are on the device of the frame's stream.
 unsafe extern "C" fn cuda_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees a live frame with buffers on its stream's device, as `handle_cuda_call`
+    // requires.
     unsafe { dispatch_frame(frame, handlers::handle_cuda_call) }
 }
 
-/// Answers XLA's question for metadata, or does the `work`. A panic becomes an error.
+/// Answers a metadata query, or else calls `handle_call`. A panic in `handle_call` becomes an XLA error.
 ///
 /// # Safety
 ///
-/// The frame is XLA's, and is as `work` requires.
+/// `frame` must be a live call frame from XLA, and must meet the safety conditions of `handle_call`.
 unsafe fn dispatch_frame(
     frame: *mut XLA_FFI_CallFrame,
-    work: unsafe fn(&CallFrame<'_>) -> Result<(), HandlerError>,
+    handle_call: unsafe fn(&CallFrame<'_>) -> Result<(), HandlerError>,
 ) -> Status {
-    // SAFETY: XLA keeps the frame until the handler returns.
+    // SAFETY: XLA keeps the frame alive until the handler returns.
     let frame = unsafe { &*frame };
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the frame comes from XLA.
     if unsafe { frame::try_answer_metadata_query(frame) } {
         return ptr::null_mut();
     }
-    // SAFETY: the caller's promise, and XLA has not asked for metadata.
+    // SAFETY: the frame comes from XLA, and is not a metadata query, which would have returned above.
     let frame = unsafe { CallFrame::new(frame) };
-    let checked_work = || {
+    let check_and_handle = || {
         frame.check_version()?;
-        // SAFETY: the caller's promise.
-        unsafe { work(&frame) }
+        // SAFETY: the caller guarantees that the frame meets the conditions of `handle_call`.
+        unsafe { handle_call(&frame) }
     };
-    match catch_unwind(AssertUnwindSafe(checked_work)) {
+    match catch_unwind(AssertUnwindSafe(check_and_handle)) {
         Ok(Ok(())) => ptr::null_mut(),
-        Ok(Err(failure)) => frame.error_status(failure),
+        Ok(Err(error)) => frame.error_status(error),
         Err(panic) => frame
             .error_status(HandlerError::Message(XLA_FFI_Error_Code_INTERNAL, panic_message(&*panic).into())),
     }
