@@ -1,5 +1,8 @@
-//! Arguments that are no arrays. Plain numbers and flags are read here. `_arguments/scalars.py` converts or
-//! refuses all others, as it does for the calls that do not get here first.
+//! Parses scalar, boolean and string arguments.
+//!
+//! Ordinary Python values are read here. Anything else goes to `_arguments/scalars.py`, which converts or
+//! rejects it. The call paths that check their arguments in Python use the same code, so all paths behave
+//! alike.
 
 use cluster_topk::in_default_float_mode;
 use pyo3::exceptions::{PyKeyError, PyTypeError, PyValueError};
@@ -9,7 +12,7 @@ use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
 pub(crate) type Object<'py> = Bound<'py, PyAny>;
 
-/// A value that the caller has given for a parameter.
+/// An argument's value, with its name for error messages.
 pub(crate) struct Argument<'py> {
     pub(crate) name: &'static str,
     pub(crate) value: Object<'py>,
@@ -20,7 +23,7 @@ impl<'py> Argument<'py> {
         Self { name, value }
     }
 
-    /// An integer of up to 64 bits, with or without a sign.
+    /// Reads an integer that fits in an `i64` or a `u64`.
     pub(crate) fn to_integer(&self) -> PyResult<i128> {
         let read = |value: &Object<'py>| {
             value.extract::<i64>().map(i128::from).or_else(|_| value.extract::<u64>().map(i128::from))
@@ -33,7 +36,7 @@ impl<'py> Argument<'py> {
         read(&self.convert_in_python("bits")?)
     }
 
-    /// An integer that counts something.
+    /// Reads a non-negative integer.
     pub(crate) fn to_usize(&self) -> PyResult<usize> {
         let name = self.name;
         let value = self.to_integer()?;
@@ -42,7 +45,8 @@ impl<'py> Argument<'py> {
     }
 
     pub(crate) fn to_f64(&self) -> PyResult<f64> {
-        // A NumPy float32 would convert itself in the thread's floating-point mode, so it takes the slow path.
+        // A NumPy float32 would convert itself in the thread's floating-point mode, so it takes the slow
+        // path.
         if self.is_python_number()
             && let Ok(number) = self.value.extract()
         {
@@ -51,7 +55,7 @@ impl<'py> Argument<'py> {
         self.convert_in_python("number")?.extract()
     }
 
-    /// The nearest `f32`.
+    /// Reads a number, and rounds it to the nearest `f32` regardless of the thread's floating-point mode.
     pub(crate) fn to_f32(&self) -> PyResult<f32> {
         let double = self.to_f64()?;
         Ok(in_default_float_mode(|| double as f32))
@@ -61,37 +65,38 @@ impl<'py> Argument<'py> {
         self.value.extract().or_else(|_| self.convert_in_python("flag")?.extract())
     }
 
-    /// Whether it is neither a bool nor an array. Both would pass for a number, even a masked array that hides
-    /// its only element.
+    /// Returns false for booleans and arrays. Python would convert both to a number, even a masked array
+    /// whose only element is masked out.
     fn may_be_scalar(&self) -> PyResult<bool> {
         let value = &self.value;
         Ok(self.is_python_number()
             || value.extract::<bool>().is_err() && !value.hasattr(intern!(value.py(), "__len__"))?)
     }
 
-    /// Whether the value is an `int` or a `to_f64`, and not a `bool`.
+    /// Returns whether the value is an `int` or a `float`, and not a `bool`.
     fn is_python_number(&self) -> bool {
         let value = &self.value;
         value.is_instance_of::<PyInt>() && !value.is_instance_of::<PyBool>()
             || value.is_instance_of::<PyFloat>()
     }
 
+    /// Converts the value with the function of the given name in `_arguments/scalars.py`.
     #[cold]
-    fn convert_in_python(&self, check: &str) -> PyResult<Object<'py>> {
+    fn convert_in_python(&self, function: &str) -> PyResult<Object<'py>> {
         self.value
             .py()
             .import("cluster_topk._arguments.scalars")?
-            .call_method1(check, (self.name, &self.value))
+            .call_method1(function, (self.name, &self.value))
     }
 
-    /// The one of `choices` whose `word` it is.
-    pub(crate) fn parse_choice<T: Copy>(&self, choices: &[T], word: fn(T) -> &'static str) -> PyResult<T> {
+    /// Reads a string, and returns the one of `choices` that has this name according to `name_of`.
+    pub(crate) fn parse_choice<T: Copy>(&self, choices: &[T], name_of: fn(T) -> &'static str) -> PyResult<T> {
         let text = self.value.cast::<PyString>().cloned().or_else(|_| self.value.str())?;
         let name = self.name;
         let given = text.to_str()?;
-        choices.iter().copied().find(|&choice| word(choice) == given).ok_or_else(|| {
-            let words: Vec<_> = choices.iter().copied().map(word).collect();
-            PyValueError::new_err(format!("{name} is '{given}': it must be one of {}", words.join(", ")))
+        choices.iter().copied().find(|&choice| name_of(choice) == given).ok_or_else(|| {
+            let names: Vec<_> = choices.iter().copied().map(name_of).collect();
+            PyValueError::new_err(format!("{name} is '{given}': it must be one of {}", names.join(", ")))
         })
     }
 
@@ -100,7 +105,7 @@ impl<'py> Argument<'py> {
     }
 }
 
-/// The arguments of a function of `_functions`, by name.
+/// The arguments of one of the public functions in `_functions`, as a dictionary.
 pub(crate) struct NamedArguments<'py>(pub(crate) Bound<'py, PyDict>);
 
 impl<'py> NamedArguments<'py> {
@@ -109,12 +114,12 @@ impl<'py> NamedArguments<'py> {
         Ok(Argument { name, value })
     }
 
-    /// Reads an argument, unless it is `None`.
+    /// Parses the argument `name`, or returns `None` if it is Python's `None`.
     pub(crate) fn optional<T>(
         &self,
         name: &'static str,
-        read: impl FnOnce(Argument<'py>) -> PyResult<T>,
+        parse: impl FnOnce(Argument<'py>) -> PyResult<T>,
     ) -> PyResult<Option<T>> {
-        Some(self.get(name)?).filter(|argument| !argument.value.is_none()).map(read).transpose()
+        Some(self.get(name)?).filter(|argument| !argument.value.is_none()).map(parse).transpose()
     }
 }

@@ -1,4 +1,4 @@
-//! The memory of an array, as the library takes it.
+//! The untyped memory of an array, and how it is borrowed as an input or an output of the library.
 
 use crate::dtype::with_type;
 use cluster_topk::KeyType;
@@ -7,36 +7,39 @@ use cluster_topk::memory::{HostMemory, Input, Memory, Output};
 use cluster_topk::partial_checks::MaybeKnownIntegers;
 use std::{ptr, slice};
 
-/// The elements from the first of an array to its last. The address is a multiple of their size, and not null
-/// unless there are none.
+/// The memory from an array's first element to its last, including any gaps. It does not keep the array
+/// alive.
+///
+/// `address` is aligned for `dtype`, and is not null unless `len` is 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Buffer {
     pub(crate) address: usize,
+    /// The length in elements.
     pub(crate) len: usize,
     pub(crate) dtype: KeyType,
 }
 
 impl Buffer {
-    /// One of the same type that is long enough for any call. Only for calls that load kernels, and access
-    /// nothing.
+    /// Returns a placeholder of the same dtype that is long enough for any call. Its memory must never be
+    /// accessed, so it is only for loading kernels.
     pub(crate) const fn unbounded(self) -> Self {
         Self { len: usize::MAX >> 16, ..self }
     }
 
-    /// The part behind so many of its `elements`.
+    /// Returns the buffer without its first `elements` elements.
     pub(crate) const fn skip(self, elements: usize) -> Self {
         assert!(elements <= self.len);
         let address = self.address + elements * crate::dtype::size(self.dtype);
         Self { address, len: self.len - elements, ..self }
     }
 
-    /// Its integers, for the library's check of numbers.
+    /// Borrows a buffer of integers for the library's [`partial_checks`](cluster_topk::partial_checks).
     ///
     /// # Safety
     ///
-    /// It is as [`BorrowableMemory::borrow_input`] requires, in host memory.
+    /// The buffer must meet the conditions of [`BorrowableMemory::borrow_input`] for host memory.
     pub(crate) unsafe fn as_integers<'a>(self) -> MaybeKnownIntegers<'a> {
-        // SAFETY: the caller's promise; the buffer has chosen the type.
+        // SAFETY: the caller guarantees that the buffer stays readable in host memory, and `T` is its dtype.
         with_type!(self.dtype, T in integers => MaybeKnownIntegers::known(unsafe { HostMemory::borrow_input::<T>(self) }.into_view()))
     }
 
@@ -46,24 +49,30 @@ impl Buffer {
     }
 }
 
-/// A kind of memory in which an address can be borrowed.
+/// Host or device memory, in which a [`Buffer`] can be borrowed as a typed view.
 pub(crate) trait BorrowableMemory: Memory {
+    /// Borrows `buffer` for reading.
+    ///
     /// # Safety
     ///
-    /// The buffer lies in this memory and holds `T`s. It is there, and not written, until the work that it is
-    /// given to is done.
+    /// The buffer must be in this kind of memory, and its elements must be valid as `T`s of the same size. It
+    /// must not be freed or written until the work that uses the borrow has finished, which on a GPU includes
+    /// the enqueued kernels.
     unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self>;
 
+    /// Borrows `buffer` for writing.
+    ///
     /// # Safety
     ///
-    /// As for [`borrow_input`](Self::borrow_input), and nothing else reads it either.
+    /// The conditions of [`borrow_input`](Self::borrow_input) apply. In addition, nothing else may read the
+    /// buffer during that time.
     unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self>;
 }
 
-/// An input, in code that is generic over the memory.
+/// A borrowed buffer that implements the library's [`Input`] for any memory `M`.
 pub(crate) struct BorrowedInput<'a, T: Copy + 'a, M: Memory>(M::View<'a, T>);
 
-/// An output, in such code.
+/// A borrowed buffer that implements the library's [`Output`] for any memory `M`.
 pub(crate) struct BorrowedOutput<'a, T: Copy + 'a, M: Memory>(M::ViewMut<'a, T>);
 
 impl<'a, T: Copy + 'a, M: Memory> Input<'a> for BorrowedInput<'a, T, M> {
@@ -82,31 +91,36 @@ impl<'a, T: Copy + 'a, M: Memory> Output<'a> for BorrowedOutput<'a, T, M> {
     }
 }
 
-/// A slice may not begin at null, as an empty array may.
+/// Returns the buffer's address as a pointer for a slice. An empty array may have a null address, but a slice
+/// may not.
 fn non_null_ptr<T>(buffer: Buffer) -> *mut T {
     if buffer.len == 0 { ptr::dangling_mut() } else { ptr::with_exposed_provenance_mut(buffer.address) }
 }
 
 impl BorrowableMemory for HostMemory {
     unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self> {
-        // SAFETY: the caller's promise; a buffer is aligned.
+        // SAFETY: the caller guarantees `len` elements of type `T` in host memory that nothing frees or
+        // writes. The pointer is aligned and not null.
         BorrowedInput(unsafe { slice::from_raw_parts(non_null_ptr(buffer), buffer.len) })
     }
 
     unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self> {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees exclusive access to `len` elements of type `T` in host memory. The
+        // pointer is aligned and not null.
         BorrowedOutput(unsafe { slice::from_raw_parts_mut(non_null_ptr(buffer), buffer.len) })
     }
 }
 
 impl BorrowableMemory for DeviceMemory {
     unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self> {
-        // SAFETY: the caller's promise; a buffer is aligned.
+        // SAFETY: the caller guarantees `len` elements of type `T` in device memory that nothing frees or
+        // writes until the kernels have finished. A `Buffer` is aligned.
         BorrowedInput(unsafe { DeviceView::from_raw(buffer.address as u64, buffer.len) })
     }
 
     unsafe fn borrow_output<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedOutput<'a, T, Self> {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees exclusive access to `len` elements of type `T` in device memory until
+        // the kernels have finished. A `Buffer` is aligned.
         BorrowedOutput(unsafe { DeviceViewMut::from_raw(buffer.address as u64, buffer.len) })
     }
 }

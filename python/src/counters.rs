@@ -1,8 +1,11 @@
-//! `Counters` for the calls with lengths, so that a divided launch need not clear its workspace first.
+//! Provides [`Counters`] to calls with row lengths, so that a divided launch need not clear its workspace
+//! first.
 //!
-//! A stream has its own for eager calls, and each capture gets others, since graphs may run side by side.
-//! They are not the framework's memory: torch refuses a tensor that outlives a recorded function. Those of a
-//! graph serve other calls once it is destroyed.
+//! Each stream has one set of counters for its eager calls. Each graph capture gets another set, because
+//! graphs may run concurrently. When a graph is destroyed, its counters are reused.
+//!
+//! The counters do not come from the framework's allocator, because torch rejects a tensor that is allocated
+//! in a captured function and outlives it.
 
 use crate::array::Device;
 use crate::engine::with_context_restored;
@@ -13,59 +16,68 @@ use cluster_topk::{Error, Gpu};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Counters are made only outside a capture: each call there refills a stock of so many.
+/// The number of spare counters that eager calls keep ready, because counters cannot be allocated during a
+/// capture.
 const SPARES_PER_DEVICE: usize = 5;
 
-/// A stream, and the number of its capture if there is one.
+/// A stream's handle, and the id of its current capture if it is being captured.
 type StreamAndCapture = (usize, Option<u64>);
 
+/// The counters of one device.
 #[derive(Default)]
 struct CounterPool {
     in_use: BTreeMap<StreamAndCapture, Counters>,
     spare: Vec<Counters>,
 }
 
-/// Locked only under the GIL, as the engines are.
+/// The pool of each device. It is locked only under the GIL, so that no thread holds the lock when another
+/// thread forks.
 static POOLS: Mutex<BTreeMap<Device, CounterPool>> = Mutex::new(BTreeMap::new());
 
-/// The captures whose graphs are destroyed. The driver's thread writes it, and so must not wait for `POOLS`,
-/// which is locked during calls of the driver.
+/// The captures whose graphs have been destroyed. A driver thread adds to this list instead of updating
+/// [`POOLS`]. It must not wait for that lock, which other threads hold while they call the driver.
 static DESTROYED_CAPTURES: Mutex<Vec<(Device, StreamAndCapture)>> = Mutex::new(Vec::new());
 
-/// The engine of a call with its counters. Without any it fills the workspace, and gives the same results.
-/// `stream` is the handle by which the engine was found.
+/// Returns a copy of `gpu` that uses the counters of its stream or capture. `stream` is the framework's
+/// handle for the engine's stream.
+///
+/// If no counters are available, the copy has none. It then clears its workspace instead, with the same
+/// results.
 pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, Error> {
     with_context_restored(|| {
-        // Any failure of the driver recurs in the call, which reports it.
+        // If the driver fails here, the call itself will fail too, and report the error.
         let Ok(capture) = current_capture(gpu) else { return Ok(gpu.clone()) };
-        let mut all = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
-        for (device, place) in DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
-            let CounterPool { in_use, spare } = all.entry(device).or_default();
-            spare.extend(in_use.remove(&place));
+        let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        for (device, key) in DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            let CounterPool { in_use, spare } = pools.entry(device).or_default();
+            spare.extend(in_use.remove(&key));
         }
-        let CounterPool { in_use, spare } = all.entry(device).or_default();
-        let place = (stream, capture.map(|capture| capture.id));
-        let is_new = !in_use.contains_key(&place);
+        let CounterPool { in_use, spare } = pools.entry(device).or_default();
+        let key = (stream, capture.map(|capture| capture.id));
+        let is_new = !in_use.contains_key(&key);
         while capture.is_none() && spare.len() < SPARES_PER_DEVICE + usize::from(is_new) {
-            // The framework's cache may hold all memory.
+            // Tolerate a failure, because the framework's caching allocator may hold all device memory.
             let Ok(counters) = Counters::new(gpu) else { break };
             spare.push(counters);
         }
-        let ends =
-            move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, place));
-        // SAFETY: this thread is within a call of that capture.
-        if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(ends) }.is_ok()) {
-            in_use.extend(spare.pop().map(|counters| (place, counters)));
+        let on_destroyed =
+            move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, key));
+        // SAFETY: the capture is still in progress, because this thread is making a call on the captured
+        // stream.
+        if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(on_destroyed) }.is_ok())
+        {
+            in_use.extend(spare.pop().map(|counters| (key, counters)));
         }
-        let Some(counters) = in_use.get(&place) else { return Ok(gpu.clone()) };
-        // SAFETY: only the calls of one stream have them, or those of one graph, whose launches follow one
-        // another.
+        let Some(counters) = in_use.get(&key) else { return Ok(gpu.clone()) };
+        // SAFETY: calls with these counters never run concurrently, because they all belong to one stream, or
+        // to one graph, whose launches execute in order.
         unsafe { gpu.clone().with_counters(counters) }
     })
 }
 
 fn current_capture(gpu: &Gpu) -> Result<Option<GraphCapture>, DriverError> {
     gpu.stream().context().bind_to_thread()?;
-    // SAFETY: an engine has loaded the driver, and the framework has just named the stream.
+    // SAFETY: creating the engine has loaded the driver. The stream is alive, because it is the default
+    // stream or the framework's current one.
     unsafe { GraphCapture::for_stream(gpu.stream().cu_stream()) }
 }

@@ -1,9 +1,12 @@
-//! The types of elements. Every array of a call has one of the library's key types.
+//! The element types of arrays. Every array of a call, not only the keys, is described by a [`KeyType`].
 
 use cluster_topk::KeyType;
 use dlpark::ffi::{DLDataType, DLDataTypeCode};
 
-/// Evaluates `$body` with `$T` as the Rust type of a [`KeyType`]: any of them, or one of those listed.
+/// Evaluates `$body` with `$T` as an alias for the Rust type of the [`KeyType`] `$dtype`.
+///
+/// `$T in integers` and `$T in [Variant type, …]` compile `$body` for only those types, and panic for any
+/// other.
 macro_rules! with_type {
     ($dtype:expr, $T:ident => $body:expr) => {
         with_type!($dtype, $T in [U8 u8, I8 i8, U16 u16, I16 i16, U32 u32, I32 i32, U64 u64, I64 i64, F32 f32, F64 f64,
@@ -19,13 +22,13 @@ macro_rules! with_type {
                 $body
             })*
             #[allow(unreachable_patterns, reason = "the list may hold all types")]
-            other => unreachable!("the import has let {other} pass"),
+            other => unreachable!("{other} should have been rejected when the array was imported"),
         }
     };
 }
 pub(crate) use with_type;
 
-/// What `with_type!` calls `integers`.
+/// The types that `with_type!` supports with `in integers`.
 pub(crate) const INTEGER_DTYPES: &[KeyType] = &[
     KeyType::U8,
     KeyType::I8,
@@ -37,10 +40,10 @@ pub(crate) const INTEGER_DTYPES: &[KeyType] = &[
     KeyType::I64,
 ];
 
-/// The types of indices.
+/// The types that an array of indices may have.
 pub(crate) const INDEX_DTYPES: &[KeyType] = &[KeyType::I64, KeyType::I32, KeyType::U32];
 
-/// The name that all frameworks have for a type, and DLPack's code.
+/// Returns the type's name, which is the same in all frameworks, and its DLPack type code.
 const fn name_and_dlpack_code(dtype: KeyType) -> (&'static str, DLDataTypeCode) {
     match dtype {
         KeyType::U8 => ("uint8", DLDataTypeCode::UINT),
@@ -62,28 +65,29 @@ pub(crate) const fn name(dtype: KeyType) -> &'static str {
     name_and_dlpack_code(dtype).0
 }
 
-/// What a dtype must be to be one of the `allowed`.
+/// Lists the `allowed` dtypes for an error message, for example "float32, float16 or bfloat16".
 pub(crate) fn describe_allowed(allowed: &[KeyType]) -> String {
-    let lacking: Vec<_> = INTEGER_DTYPES.iter().filter(|dtype| !allowed.contains(dtype)).collect();
-    let integers = match lacking[..] {
+    let excluded_integers: Vec<_> = INTEGER_DTYPES.iter().filter(|dtype| !allowed.contains(dtype)).collect();
+    let integers = match excluded_integers[..] {
         [] => Some("an integer dtype".to_owned()),
         [&only] => Some(format!("an integer dtype other than {}", name(only))),
         _ => None,
     };
     let others = allowed.iter().filter(|dtype| integers.is_none() || !INTEGER_DTYPES.contains(dtype));
-    let mut words: Vec<_> = others.map(|&dtype| name(dtype)).chain(integers.as_deref()).collect();
-    let last = words.pop().unwrap_or_default();
-    if words.is_empty() { last.into() } else { format!("{} or {last}", words.join(", ")) }
+    let mut names: Vec<_> = others.map(|&dtype| name(dtype)).chain(integers.as_deref()).collect();
+    let last = names.pop().unwrap_or_default();
+    if names.is_empty() { last.into() } else { format!("{} or {last}", names.join(", ")) }
 }
 
+/// Returns the size of an element in bytes.
 pub(crate) const fn size(dtype: KeyType) -> usize {
     dtype.width().bytes() as usize
 }
 
-/// The one of `allowed` that DLPack describes.
-pub(crate) fn from_dlpack(allowed: &[KeyType], given: DLDataType) -> Option<KeyType> {
-    let is_given = |&dtype: &KeyType| {
-        (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (given.code, given.bits.into())
+/// Returns the type in `allowed` that matches a DLPack data type, if any.
+pub(crate) fn from_dlpack(allowed: &[KeyType], dlpack_type: DLDataType) -> Option<KeyType> {
+    let matches_dlpack = |&dtype: &KeyType| {
+        (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (dlpack_type.code, dlpack_type.bits.into())
     };
-    allowed.iter().copied().find(is_given).filter(|_| given.lanes == 1)
+    allowed.iter().copied().find(matches_dlpack).filter(|_| dlpack_type.lanes == 1)
 }

@@ -3,9 +3,10 @@
 use pyo3::prelude::*;
 use std::env;
 
-/// Whether a variable is set to anything but nothing or 0. For a missing name `os.environ.get` raises and
-/// catches two exceptions, which would show in the time of a call. What is assigned to `os.environ` arrives
-/// here, too.
+/// Returns whether an environment variable is set to anything other than "" or "0". It sees assignments to
+/// `os.environ`.
+///
+/// This is faster than `os.environ.get`, which raises and catches two exceptions for a missing variable.
 #[pyfunction]
 pub(crate) fn is_switched_on(name: &str) -> bool {
     env::var_os(name).is_some_and(|value| !value.is_empty() && value != "0")

@@ -1,4 +1,4 @@
-//! The library's errors as exceptions.
+//! Converts the library's errors, and panics, to Python exceptions.
 
 use crate::messages::{RowLabels, error_message};
 use cluster_topk::Error;
@@ -7,12 +7,13 @@ use pyo3::prelude::*;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// For a call that checks no number of each row.
+/// Converts an error from a call that has no per-row arguments for the message to point to.
 pub(crate) fn to_py_err(error: Error) -> PyErr {
     to_py_err_with_rows(&error, RowLabels::default())
 }
 
-/// `ValueError` if the arguments are at fault, `MemoryError` without memory, else `RuntimeError`.
+/// Converts an error to `ValueError` for invalid arguments, to `MemoryError` for a failed allocation, and
+/// otherwise to `RuntimeError`. The message uses `rows` to name the offending row.
 pub(crate) fn to_py_err_with_rows(error: &Error, rows: RowLabels<'_>) -> PyErr {
     let text = error_message(error, rows);
     match error {
@@ -35,15 +36,15 @@ pub(crate) fn to_py_err_with_rows(error: &Error, rows: RowLabels<'_>) -> PyErr {
     }
 }
 
-/// Runs the body of a function. PyO3 would turn a panic into a `BaseException`, which `except Exception` does
-/// not catch.
+/// Runs `body`, and converts a panic to `RuntimeError`. PyO3 would raise a `BaseException` instead, which
+/// `except Exception` does not catch.
 pub(crate) fn catch_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
         Err(PyRuntimeError::new_err(format!("cluster_topk has failed: {}", panic_message(&*panic))))
     })
 }
 
-/// The message of a panic that was caught.
+/// Returns the message of a caught panic.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("a panic")
 }

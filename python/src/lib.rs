@@ -1,30 +1,35 @@
-//! The native part of the Python package `cluster_topk`.
+//! The native part of the Python package `cluster_topk`. Paths of Python files in this crate's comments are
+//! relative to that package.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `topk` | that function and `select`: their arguments, and the request that they become |
+//! | `topk` | `topk`, `select` and `plan` |
 //! | `jobs` | sampling, filtering, log-probabilities, routing, merging, and sparse and packed rows |
 //! | `xla` | the custom call behind `cluster_topk.jax.top_k` |
-//! | `aten` | our selection as torch's own kernel of `topk` |
-//! | `masks` | masks from booleans and ids |
-//! | `validation` | the numbers in lists: the library's check, and the mode in which they are rounded |
-//! | `trial` | the calls of `python -m cluster_topk` |
-//! | `tuning` | the table that the engines follow, and the tuner's reports |
-//! | `output` | a result, and the memory that the engine writes for it |
-//! | `inputs` | the arrays that a call reads beside its keys |
-//! | `framework` | the arrays of one call: how they are imported, allocated and copied |
-//! | `engine` | the engines that are kept, and how a request gets to one |
-//! | `cooperation` | the share of a GPU that a cooperative kernel may occupy |
-//! | `counters` | the zeroed counters of divided launches, for each stream and graph |
-//! | `graph_capture` | what must live as long as a CUDA graph |
-//! | `array`, `dtype` | an imported array, and the type of its elements |
-//! | `exchange` | how torch describes an array, and names its stream |
-//! | `storage` | whether a tensor's storage holds its elements |
-//! | `buffer` | its memory, as the library takes it |
-//! | `argument` | numbers, flags and words |
-//! | `environment` | variables that are read in every call |
-//! | `error` | the library's errors as exceptions |
-//! | `messages` | its texts in the words of Python |
+//! | `aten` | the kernel that replaces torch's own for `aten::topk` |
+//! | `masks` | building packed masks from booleans or token ids |
+//! | `validation` | checking the values in list arguments before they are copied to a GPU |
+//! | `trial` | the test calls that `python -m cluster_topk` makes |
+//! | `tuning` | the active tuning table, and the interface to the Python tuner |
+//! | `output` | an output array, and the buffer that the engine writes for it |
+//! | `inputs` | the input arrays other than the keys, such as lengths and masks |
+//! | `framework` | importing, allocating and copying the arrays of torch, NumPy or CuPy |
+//! | `engine` | the cached CPU and GPU engines |
+//! | `limits` | the limits on the SMs of a grid kernel and on the width of a cluster |
+//! | `counters` | the zeroed counters that divided launches use, for each stream and graph |
+//! | `graph_capture` | keeping resources alive as long as a CUDA graph |
+//! | `array`, `dtype` | an imported array; the types of its elements |
+//! | `exchange` | DLPack's C exchange API, through which torch describes its tensors and its current stream |
+//! | `storage` | checking that a tensor's storage still holds its elements |
+//! | `buffer` | untyped memory, and borrowing it as an input or output of the library |
+//! | `argument` | scalar, boolean and string arguments |
+//! | `environment` | environment variables that are read in every call |
+//! | `error` | converting the library's errors and panics to Python exceptions |
+//! | `messages` | the library's error messages, reworded for Python users |
+//!
+//! A *batch shape* is the shape of an array without the dimension along which a call selects, so it has one
+//! element per row. An `adapter` parameter is the Python object that implements `_frameworks/base.py` for the
+//! call's arrays.
 
 mod argument;
 mod array;
@@ -51,8 +56,9 @@ mod tuning;
 mod validation;
 mod xla;
 
-// Shapes are read in place while no other Python code runs, and the lock of the engines is not to be held
-// during a fork.
+// The module needs the GIL for two reasons. It reads a tensor's shape in place, which is safe only while no
+// other Python code runs. The GIL also ensures that no thread holds a lock such as the CPU engine's when
+// another thread forks.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]

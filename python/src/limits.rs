@@ -1,8 +1,8 @@
 //! The process-wide limits on how much of a GPU a launch may need at once: the fraction of the SMs for a grid
 //! kernel, and the width of a cluster.
 //!
-//! There is no lock, because torch's and XLA's threads read the limits without the GIL, and a fork may come at
-//! any time.
+//! There is no lock, because torch's and XLA's threads read the limits without the GIL, and a fork may come
+//! at any time.
 
 use crate::argument::{Argument, Object};
 use crate::topk;
@@ -39,7 +39,7 @@ fn encode_width(width: i128) -> Option<u64> {
 /// The limits that apply to one call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct LaunchLimits {
-    /// The bits of an `f64`, which can be hashed.
+    /// The bits of an `f64`. Unlike the `f64` itself, they can be hashed.
     sm_fraction: u64,
     cluster_width: u32,
 }
@@ -56,8 +56,8 @@ impl LaunchLimits {
     }
 }
 
-/// A value, encoded in 64 bits, that comes from a setter function, or else from an environment variable, or else
-/// is the default.
+/// A value, encoded in 64 bits, that comes from a setter function, or else from an environment variable, or
+/// else is the default.
 struct LimitSetting {
     env_var: &'static str,
     /// What the error message says that the variable must be.
@@ -74,13 +74,13 @@ impl LimitSetting {
     const NOT_SET: u64 = u64::MAX;
 
     const fn new(
-        variable: &'static str,
+        env_var: &'static str,
         requirement: &'static str,
         parse: fn(&str) -> Option<u64>,
         default: u64,
     ) -> Self {
         let from_setter = AtomicU64::new(Self::NOT_SET);
-        Self { env_var: variable, requirement, parse, default, from_setter, from_env_var: OnceLock::new() }
+        Self { env_var, requirement, parse, default, from_setter, from_env_var: OnceLock::new() }
     }
 
     fn current(&self) -> Result<u64, InvalidEnvVar> {
@@ -91,11 +91,11 @@ impl LimitSetting {
     }
 
     fn read_env_var(&self) -> Result<u64, InvalidEnvVar> {
-        let Self { env_var: variable, requirement, parse, default, .. } = *self;
-        let Some(text) = env::var_os(variable).filter(|text| !text.is_empty()) else { return Ok(default) };
+        let Self { env_var, requirement, parse, default, .. } = *self;
+        let Some(text) = env::var_os(env_var).filter(|text| !text.is_empty()) else { return Ok(default) };
         let text = text.to_string_lossy();
         parse(text.trim())
-            .ok_or_else(|| InvalidEnvVar(format!("{variable} is '{text}': it must be {requirement}")))
+            .ok_or_else(|| InvalidEnvVar(format!("{env_var} is '{text}': it must be {requirement}")))
     }
 
     /// Stores the setter's value, and returns its previous one.

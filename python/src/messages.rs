@@ -1,13 +1,14 @@
-//! The library's texts in the words of the Python package: its arguments' names, and no syntax of Rust.
+//! Rewords the library's error messages for Python users, with the Python names of the arguments and no Rust
+//! syntax.
 
 use cluster_topk::{ArgumentName, BufferName, Error};
 
-/// What a message needs to point to a row, or to its entry in an argument.
+/// What an error message needs to name a row, or that row's entry in a per-row argument.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct RowLabels<'a> {
-    /// That of an argument with an entry for each row.
+    /// The batch shape, which is the shape of an argument with one entry per row.
     pub(crate) shape: &'a [usize],
-    /// Whether the length of each row is its entry in `lengths`.
+    /// Whether each row's length is exactly its entry in `lengths`, so that a message can name that entry.
     pub(crate) are_lengths_given: bool,
 }
 
@@ -16,17 +17,17 @@ impl<'a> RowLabels<'a> {
         Self { shape, are_lengths_given: false }
     }
 
-    /// The numbers that index a segment, which the library counts in row-major order.
+    /// Converts the library's flat, row-major segment number to an index for each batch dimension.
     fn unravel_index(self, mut segment: usize) -> Vec<usize> {
-        let mut place = vec![0; self.shape.len()];
-        for (index, &length) in place.iter_mut().zip(self.shape).rev() {
+        let mut indices = vec![0; self.shape.len()];
+        for (index, &length) in indices.iter_mut().zip(self.shape).rev() {
             *index = segment % length.max(1);
             segment /= length.max(1);
         }
-        place
+        indices
     }
 
-    /// Such as `lengths[1, 0]`.
+    /// Names a row's entry in the argument `name`, for example `lengths[1, 0]`.
     pub(crate) fn entry_label(self, name: &str, segment: Option<usize>) -> String {
         match segment {
             Some(segment) if !self.shape.is_empty() => format!("{name}{:?}", self.unravel_index(segment)),
@@ -34,7 +35,7 @@ impl<'a> RowLabels<'a> {
         }
     }
 
-    /// Such as "row 3" or "row [1, 0]".
+    /// Names a row, for example "row 3" or "row [1, 0]".
     fn row_label(self, segment: Option<usize>) -> String {
         match segment {
             None => "a row".into(),
@@ -43,6 +44,7 @@ impl<'a> RowLabels<'a> {
         }
     }
 
+    /// Names the value that an error is about, using the Python argument's name where there is one.
     fn argument_label(self, argument: ArgumentName, segment: Option<usize>) -> String {
         let row = self.row_label(segment);
         let name = match argument {
@@ -70,10 +72,11 @@ impl<'a> RowLabels<'a> {
     }
 }
 
+/// Returns the message of the Python exception for `error`.
 pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
     match *error {
         Error::OutOfBounds { argument, segment, lo, hi, value } => {
-            let why = match argument {
+            let explanation = match argument {
                 ArgumentName::SegmentSize if segment.is_some() => ", which x and any max_length allow",
                 ArgumentName::K if segment.is_some() && lo == 1 => {
                     ", which max_k allows. To turn top-k off for a row, leave max_k out"
@@ -83,7 +86,7 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
                 _ => "",
             };
             format!(
-                "{} is {value}: it must be from {lo} to {hi}{why}",
+                "{} is {value}: it must be from {lo} to {hi}{explanation}",
                 rows.argument_label(argument, segment)
             )
         }
@@ -96,7 +99,7 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
         Error::BadParameter { argument, segment, required, ref value } => {
             format!("{} is {value}: it must {required}", rows.argument_label(argument, segment))
         }
-        // Only the `size` of `topk_packed` can make results too short.
+        // The output can be too short only if the caller has passed a small `size` to `topk_packed`.
         Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => {
             format!("size is {given}: it must be at least {required}, the number of items")
         }

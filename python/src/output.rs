@@ -1,4 +1,5 @@
-//! A result: the array that the caller gets, and the memory that the engine writes for it.
+//! One output of a call: the array that is returned, and the buffer that the engine writes. If the engine
+//! cannot write the array directly, it writes a temporary array, which is copied afterwards.
 
 use crate::argument::Object;
 use crate::array::Array;
@@ -9,98 +10,109 @@ use cluster_topk::KeyType;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-/// Where a result is to go.
+/// Where a result should be stored.
 pub(crate) enum OutputTarget<'py> {
+    /// In a new array.
     New,
-    /// To an array that [`Framework::output`] has checked.
+    /// In the caller's array, which [`Framework::import_output`] has checked.
     Provided(Array<'py>),
 }
 
+/// Returns the caller's array, if `target` has one.
 pub(crate) const fn provided_array<'t, 'py>(target: &'t Option<OutputTarget<'py>>) -> Option<&'t Array<'py>> {
     if let Some(OutputTarget::Provided(array)) = target { Some(array) } else { None }
 }
 
-/// The distance between the rows of all these targets, if each is a slice of a wider array with that same
-/// pitch.
+/// Returns the row pitch of `targets`, if all of them are slices of wider arrays and have the same pitch. The
+/// engine can then write them in place.
 ///
-/// The engine borrows the gaps, too. So nothing else of the call may lie there: no other target, no input,
-/// and no key.
+/// The engine borrows the gaps between the rows too. This function therefore returns `None` if a target's
+/// memory, including its gaps, overlaps another target, one of `other_outputs`, an input or the keys.
 #[inline]
 pub(crate) fn common_pitch<'py>(
     targets: &[&Option<OutputTarget<'py>>],
-    others: &[&Option<OutputTarget<'py>>],
+    other_outputs: &[&Option<OutputTarget<'py>>],
     inputs: &CallInputs<'_, 'py>,
     keys: Buffer,
 ) -> Option<usize> {
     let mut pitch = None;
-    for (place, target) in targets.iter().enumerate().filter(|(_, target)| target.is_some()) {
+    for (i, target) in targets.iter().enumerate().filter(|(_, target)| target.is_some()) {
         let array = provided_array(target).filter(|array| array.contiguous_buffer.is_none())?;
-        let (own, buffer) = (array.row_pitch()?, array.buffer?);
-        let mut rest =
-            targets[..place].iter().chain(others).filter_map(|other| provided_array(other)?.buffer);
-        let is_free =
-            !rest.any(|other| other.overlaps(buffer)) && !keys.overlaps(buffer) && !inputs.overlaps(buffer);
-        if !is_free || *pitch.get_or_insert(own) != own {
+        let array_pitch = array.row_pitch()?;
+        let buffer = array.buffer?;
+        let mut other_buffers =
+            targets[..i].iter().chain(other_outputs).filter_map(|other| provided_array(other)?.buffer);
+        let is_disjoint = !other_buffers.any(|other| other.overlaps(buffer))
+            && !keys.overlaps(buffer)
+            && !inputs.overlaps(buffer);
+        if !is_disjoint || *pitch.get_or_insert(array_pitch) != array_pitch {
             return None;
         }
     }
     pitch
 }
 
-/// How the engine writes a result.
+/// The shape of a result, and the layout in which the engine writes it.
 #[derive(Clone, Copy)]
 pub(crate) struct OutputLayout<'a> {
     pub(crate) shape: &'a [usize],
-    /// The dimension that the engine writes as the last, and the shape that it writes then.
+    /// `(dim, written_shape)` if the engine writes the result's dimension `dim` as the last dimension.
     pub(crate) moved_dim: Option<(usize, &'a [usize])>,
-    /// The [`common_pitch`] of this result and others.
+    /// The [`common_pitch`] of this result and the call's other results, if they have one.
     pub(crate) pitch: Option<usize>,
-    /// How many elements the engine writes if the result has only some of them, and its strides among these.
+    /// `(element_count, strides)` if the engine writes a larger array, of which the result is a strided view.
+    /// See [`RowSuperset`](crate::topk::uneven::RowSuperset).
     pub(crate) superset: Option<(usize, &'a [usize])>,
 }
 
+/// An output whose memory has been allocated.
 pub(crate) struct PreparedOutput<'py> {
+    /// The array that the call returns.
     array: Array<'py>,
-    /// What the engine writes.
+    /// The memory that the engine writes.
     pub(crate) buffer: Buffer,
-    /// The array of that buffer if it is another one, and the dimension of the result that is its last if
-    /// that is another one.
+    /// The temporary array that the engine writes instead of `array`, if any. The second element is the
+    /// dimension of `array` that comes last in the temporary array, if a dimension was moved.
     temporary: Option<(Array<'py>, Option<usize>)>,
 }
 
 impl<'py> PreparedOutput<'py> {
-    /// Allocates what is missing for elements of `dtype`. `ahead` is for those that the engine leaves as they
-    /// are. It reads `inputs` and `keys` meanwhile.
+    /// Allocates the result if `target` is new, and a temporary array if the engine cannot write the result
+    /// directly. That includes a provided array that overlaps `inputs` or `keys`.
+    ///
+    /// If `prefill` is given, the engine's buffer is filled with it, for the elements that the engine does
+    /// not write.
     #[inline]
     pub(crate) fn prepare(
         inputs: &CallInputs<'_, 'py>,
         target: OutputTarget<'py>,
         (OutputLayout { shape, moved_dim, pitch, superset }, dtype): (OutputLayout<'_>, KeyType),
-        ahead: Option<&Object<'py>>,
+        prefill: Option<&Object<'py>>,
         keys: Buffer,
     ) -> PyResult<Self> {
         let framework = inputs.framework;
         let array = match target {
             OutputTarget::New if moved_dim.is_none() && superset.is_none() => {
-                let ContiguousArray { array, buffer } = framework.allocate(shape, dtype, ahead)?;
+                let ContiguousArray { array, buffer } = framework.allocate(shape, dtype, prefill)?;
                 return Ok(Self { array, buffer, temporary: None });
             }
             OutputTarget::New => framework.allocate(shape, dtype, None)?.array,
             OutputTarget::Provided(array) => array,
         };
         if let Some((elements, strides)) = superset {
-            let all = framework.allocate(&[elements], dtype, ahead)?;
-            let own = framework.as_strided(&all.array, shape, strides)?;
-            return Ok(Self { array, buffer: all.buffer, temporary: Some((own, None)) });
+            let superset_array = framework.allocate(&[elements], dtype, prefill)?;
+            let view = framework.as_strided(&superset_array.array, shape, strides)?;
+            return Ok(Self { array, buffer: superset_array.buffer, temporary: Some((view, None)) });
         }
-        let is_free =
+        let is_usable =
             |buffer: &Buffer| buffer.dtype == dtype && !keys.overlaps(*buffer) && !inputs.overlaps(*buffer);
-        let own = if pitch.is_some() { array.buffer } else { array.contiguous_buffer.filter(is_free) };
-        // The caller's array is not filled ahead, since the call may still fail.
-        if let (None, None, Some(buffer)) = (moved_dim, ahead, own) {
+        let direct_buffer =
+            if pitch.is_some() { array.buffer } else { array.contiguous_buffer.filter(is_usable) };
+        // Never prefill the caller's array, because a call that fails must leave it unchanged.
+        if let (None, None, Some(buffer)) = (moved_dim, prefill, direct_buffer) {
             return Ok(Self { array, buffer, temporary: None });
         }
-        let temporary = framework.allocate(moved_dim.map_or(shape, |(_, shape)| shape), dtype, ahead)?;
+        let temporary = framework.allocate(moved_dim.map_or(shape, |(_, shape)| shape), dtype, prefill)?;
         Ok(Self {
             array,
             buffer: temporary.buffer,
@@ -108,17 +120,18 @@ impl<'py> PreparedOutput<'py> {
         })
     }
 
-    /// Refuses results that share memory. Views with gaps may interleave without sharing an element.
+    /// Rejects two outputs that share memory. Only contiguous arrays are compared, because views with gaps
+    /// can interleave without sharing an element.
     pub(crate) fn check_disjoint(&self, other: &Self) -> PyResult<()> {
-        let (one, other) = (&self.array, &other.array);
-        if one.contiguous_buffer.zip(other.contiguous_buffer).is_some_and(|(one, other)| one.overlaps(other))
-        {
-            return Err(PyValueError::new_err(format!("{} and {} share memory", one.name, other.name)));
+        let (first, second) = (&self.array, &other.array);
+        if first.contiguous_buffer.zip(second.contiguous_buffer).is_some_and(|(a, b)| a.overlaps(b)) {
+            return Err(PyValueError::new_err(format!("{} and {} share memory", first.name, second.name)));
         }
         Ok(())
     }
 
-    /// The result, once the engine has been called.
+    /// Copies the temporary array, if any, into the result, and returns the result. Call this after running
+    /// the engine.
     pub(crate) fn finish(&self, framework: &Framework<'py>) -> PyResult<Object<'py>> {
         if let Some((temporary, dim)) = &self.temporary {
             let moved = dim.map(|dim| framework.move_dim_last(&self.array, dim)).transpose()?;

@@ -1,5 +1,5 @@
-//! Whether the storage of a tensor holds its elements. DLPack does not tell, and a program may have freed or
-//! shrunk it, as FSDP does.
+//! Checks that a torch tensor's storage still holds its elements. A program may have freed or shrunk the
+//! storage, as FSDP does, and DLPack does not reveal that.
 
 use crate::argument::Object;
 use crate::array::{ImportedArray, element_span};
@@ -10,22 +10,23 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use std::path::PathBuf;
 
-/// Finds the storages of tensors. Every call asks, so no Python code runs for that.
+/// Looks up the storages of torch tensors. Every call does this, so it avoids running Python code.
 #[pyclass(frozen, module = "cluster_topk._native")]
 pub(crate) struct Storages {
-    /// None before torch 2.10.
+    /// torch's C interface. `None` before torch 2.10.
     torch: Option<&'static TorchApi>,
-    /// Those whose methods are torch's own.
+    /// `Tensor` and `Parameter`, the classes that are known not to override any method.
     plain_classes: [Py<PyAny>; 2],
-    /// Returns how many function modes are on.
+    /// A function that returns the number of active torch function modes.
     function_modes: Py<PyAny>,
-    /// Makes a context in which no subclass and no function mode sees a method's call.
+    /// A function that returns a context manager, within which subclasses and function modes do not intercept
+    /// method calls.
     unobserved: Py<PyAny>,
 }
 
 #[pymethods]
 impl Storages {
-    /// `extension` is the file of torch's native module.
+    /// `extension` is the path of torch's native module.
     #[new]
     fn new(
         extension: PathBuf,
@@ -38,7 +39,7 @@ impl Storages {
 }
 
 impl Storages {
-    /// Refuses a tensor that lacks memory.
+    /// Raises `BufferError` if the tensor's storage does not hold all of its elements.
     pub(crate) fn check_storage(&self, array: &ImportedArray<'_>) -> PyResult<()> {
         let ImportedArray { name, object, address, shape, strides, dtype, .. } = array;
         if shape.contains(&0) {
@@ -64,8 +65,8 @@ impl Storages {
         if is_plain && !self.function_modes.bind(py).call0()?.is_truthy()? {
             return storage_via_methods(tensor);
         }
-        // A subclass may refuse the methods, or record them. A mode, such as `torch.device`, runs Python code
-        // for each.
+        // Bypass subclasses and modes. A subclass may reject or record the method calls, and a mode such as
+        // `torch.device` would run Python code for each of them.
         let context = self.unobserved.bind(py).call0()?;
         context.call_method0(intern!(py, "__enter__"))?;
         let storage = storage_via_methods(tensor);
@@ -74,7 +75,7 @@ impl Storages {
     }
 }
 
-/// These methods are written in C++.
+/// Reads the storage's extent through the tensor's Python methods, which are implemented in C++.
 fn storage_via_methods(tensor: &Object<'_>) -> PyResult<StorageExtent> {
     let py = tensor.py();
     let storage = tensor.call_method0(intern!(py, "untyped_storage"))?;

@@ -1,4 +1,4 @@
-//! The table that the GPU engines follow, and the tuner of a thread. `_tuning` has the rest.
+//! The tuning table that the GPU engines use, and the interface to the Python tuner in `_tuning`.
 
 use crate::argument::Object;
 use crate::error::catch_panic;
@@ -12,42 +12,46 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, io};
 
-/// None until `CLUSTER_TOPK_TUNING` has been read, or a table has been named in its place.
+/// The table in use. `None` until `CLUSTER_TOPK_TUNING` has been read, or [`follow_table`] has set a table.
 static ACTIVE_TABLE: Mutex<Option<ActiveTable>> = Mutex::new(None);
 
 #[derive(Default)]
 struct ActiveTable {
     table: Arc<Table>,
-    /// None if the user has named no table.
+    /// The table's file. `None` if the user has not chosen a table.
     path: Option<PathBuf>,
-    /// It grows with every change. 0 without a path.
+    /// A counter that increases whenever the table is loaded again. It is 0 if there is no `path`.
     edition: u64,
 }
 
 thread_local! {
-    /// Not one for the process, since the tuner needs the GPU for itself.
+    /// The Python tuner that is active on this thread. It is per thread, because tuning needs the GPU to
+    /// itself, so calls on other threads must not be tuned at the same time.
     static TUNER: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
 }
 
-/// Under the GIL, so that no thread holds the lock when another forks.
+/// Locks [`ACTIVE_TABLE`]. It requires the GIL, so that no thread holds the lock when another thread forks.
 fn lock_active_table(_: Python<'_>) -> MutexGuard<'static, Option<ActiveTable>> {
     ACTIVE_TABLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The table that [`table`] has read, or its successor. It needs no GIL, and so is only for a process that
-/// uses a GPU already: the child of that one's fork can use none, and has no need of the lock.
+/// Returns the active table, or an empty table if none has been loaded.
+///
+/// This takes the lock without the GIL, so only a process that already uses a GPU may call it. A fork could
+/// leave the lock held in the child, but such a child cannot use a GPU, and so does not need the table.
 pub(crate) fn current_table() -> Arc<Table> {
-    let followed = ACTIVE_TABLE.lock().unwrap_or_else(PoisonError::into_inner);
-    followed.as_ref().map(|followed| followed.table.clone()).unwrap_or_default()
+    let active = ACTIVE_TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    active.as_ref().map(|active| active.table.clone()).unwrap_or_default()
 }
 
-/// The variable is read when a GPU is first used, so that it cannot fail an import.
+/// Returns the active table. The first call loads the table that `CLUSTER_TOPK_TUNING` names, if any. That is
+/// deferred until a GPU is used, so that an invalid table cannot make the import fail.
 pub(crate) fn get_or_load_table(py: Python<'_>) -> PyResult<Arc<Table>> {
-    let mut followed = lock_active_table(py);
-    if let Some(followed) = &*followed {
-        return Ok(followed.table.clone());
+    let mut active = lock_active_table(py);
+    if let Some(active) = &*active {
+        return Ok(active.table.clone());
     }
-    let first = match env::var_os("CLUSTER_TOPK_TUNING").filter(|path| !path.is_empty()) {
+    let initial = match env::var_os("CLUSTER_TOPK_TUNING").filter(|path| !path.is_empty()) {
         Some(path) => {
             let table =
                 Table::load(&path).map_err(|error| table_error_to_py_err("CLUSTER_TOPK_TUNING: ", &error))?;
@@ -55,11 +59,11 @@ pub(crate) fn get_or_load_table(py: Python<'_>) -> PyResult<Arc<Table>> {
         }
         None => ActiveTable::default(),
     };
-    Ok(followed.insert(first).table.clone())
+    Ok(active.insert(initial).table.clone())
 }
 
-/// Reads `CLUSTER_TOPK_TUNING` now, if that is still to be done. If its table cannot be loaded, it returns
-/// why, and all calls are left to the planner instead of raising that.
+/// Loads the table that `CLUSTER_TOPK_TUNING` names, unless a table is already active. If that fails, returns
+/// the error message, and makes later calls use the planner instead of raising the error.
 #[pyfunction]
 pub(crate) fn load_table_or_go_without(py: Python<'_>) -> Option<String> {
     let error = get_or_load_table(py).err()?;
@@ -67,30 +71,30 @@ pub(crate) fn load_table_or_go_without(py: Python<'_>) -> Option<String> {
     Some(error.value(py).to_string())
 }
 
-fn table_error_to_py_err(origin: &str, error: &TableError) -> PyErr {
-    let text = format!("{origin}{error}");
+fn table_error_to_py_err(prefix: &str, error: &TableError) -> PyErr {
+    let text = format!("{prefix}{error}");
     match error {
         TableError::Io { source, .. } => io::Error::new(source.kind(), text).into(),
         _ => PyValueError::new_err(text),
     }
 }
 
-/// Adds the winner of a report to a file, which is made if it is missing. All engines then follow that file,
-/// with what other processes have added.
+/// Adds the winner of `report`, if given, to the table file at `path`, which is created if necessary. All
+/// engines then use that file's table, including any entries that other processes have added.
 #[pyfunction]
 pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report>) -> PyResult<()> {
     catch_panic(|| {
-        let mut new = Table::new();
+        let mut additions = Table::new();
         if let Some(Report(report)) = report {
-            new.insert(report);
+            additions.insert(report);
         }
-        let all = py.detach(|| new.save(&path).and_then(|()| Table::load(&path)));
-        let table = Arc::new(all.map_err(|error| table_error_to_py_err("", &error))?);
-        let mut followed = lock_active_table(py);
-        let before = followed.take().unwrap_or_default();
-        *followed = Some(ActiveTable { table: table.clone(), path: Some(path), edition: before.edition + 1 });
-        drop(followed);
-        if table != before.table {
+        let merged = py.detach(|| additions.save(&path).and_then(|()| Table::load(&path)));
+        let table = Arc::new(merged.map_err(|error| table_error_to_py_err("", &error))?);
+        let mut active = lock_active_table(py);
+        let previous = active.take().unwrap_or_default();
+        *active = Some(ActiveTable { table: table.clone(), path: Some(path), edition: previous.edition + 1 });
+        drop(active);
+        if table != previous.table {
             engine::apply_tuning_table(&table);
             topk::repeat_preparations(py);
         }
@@ -98,32 +102,33 @@ pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report
     })
 }
 
-/// A number that changes whenever the engines may follow other entries. 0 if the user has named no table.
+/// Returns a number that changes whenever the active table may have changed, or 0 if the user has not chosen
+/// a table.
 #[pyfunction]
 pub(crate) fn table_edition(py: Python<'_>) -> u64 {
-    lock_active_table(py).as_ref().map_or(0, |followed| followed.edition)
+    lock_active_table(py).as_ref().map_or(0, |active| active.edition)
 }
 
-/// The file that the engines follow.
+/// Returns the path of the active table's file, if any.
 #[pyfunction]
 pub(crate) fn table_path(py: Python<'_>) -> Option<String> {
     Some(lock_active_table(py).as_ref()?.path.as_ref()?.display().to_string())
 }
 
-/// Gives this thread a tuner or none, and returns the one that it had.
+/// Sets or clears this thread's tuner, and returns the previous one.
 #[pyfunction]
 pub(crate) fn set_tuner(tuner: Option<Py<PyAny>>) -> Option<Py<PyAny>> {
     TUNER.replace(tuner)
 }
 
-/// `Tuner` of `_tuning/tuner.py`.
+/// An instance of the Python class `Tuner` in `_tuning/tuner.py`.
 pub(crate) struct Tuner<'py>(Object<'py>);
 
-/// How a call is tuned.
+/// The settings for tuning one call.
 #[derive(PartialEq, Eq)]
 pub(crate) struct TuningSettings {
     pub(crate) time_limit: Duration,
-    /// The names of the variants that compete with the planner's choice; None for all.
+    /// The names of the variants that compete with the planner's choice. `None` means all variants.
     pub(crate) variant_names: Option<Vec<String>>,
 }
 
@@ -132,17 +137,17 @@ impl<'py> Tuner<'py> {
         TUNER.with_borrow(|tuner| Some(Self(tuner.as_ref()?.bind(py).clone())))
     }
 
-    /// None if the call is not to be tuned.
+    /// Asks the tuner how to tune a call with this `status`. Returns `None` if the call should not be tuned.
     pub(crate) fn settings_for(&self, status: &Status) -> PyResult<Option<TuningSettings>> {
-        let terms = self.0.call_method1("terms", (status.clone(),))?;
-        let terms = terms.extract::<Option<(f64, Option<Vec<String>>)>>()?;
-        Ok(terms.map(|(seconds, variant_names)| TuningSettings {
+        let settings = self.0.call_method1("terms", (status.clone(),))?;
+        let settings = settings.extract::<Option<(f64, Option<Vec<String>>)>>()?;
+        Ok(settings.map(|(seconds, variant_names)| TuningSettings {
             time_limit: Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX),
             variant_names,
         }))
     }
 
-    /// Hands a report over, unless its call had no items.
+    /// Passes a report to the tuner. A call that selects nothing has no trials, and its report is dropped.
     pub(crate) fn record_report(&self, status: Status, report: tuning::Report) -> PyResult<()> {
         if !report.trials().is_empty() {
             self.0.call_method1("keep", (status, Report(report)))?;
@@ -151,7 +156,7 @@ impl<'py> Tuner<'py> {
     }
 }
 
-/// [`tuning::Status`].
+/// The Python form of [`tuning::TuningStatus`], which documents the fields.
 #[pyclass(frozen, get_all)]
 #[derive(Clone)]
 pub(crate) struct Status {
@@ -172,6 +177,7 @@ impl From<tuning::TuningStatus> for Status {
     }
 }
 
+/// The Python form of [`tuning::Report`].
 #[pyclass(frozen)]
 pub(crate) struct Report(tuning::Report);
 
@@ -181,11 +187,12 @@ impl Report {
         self.0.to_string()
     }
 
-    /// One for two inputs of the same call.
+    /// Combines the reports for two inputs of the same call. See [`tuning::Report::and`].
     fn combined(&self, other: &Self) -> Option<Self> {
         self.0.and(&other.0).map(Self)
     }
 
+    /// Returns the name of the variant that the planner would choose.
     fn planned(&self) -> Option<String> {
         self.0.planned().map(|trial| trial.name.clone())
     }
@@ -194,12 +201,12 @@ impl Report {
         self.0.winner().map(|trial| trial.name.clone())
     }
 
-    /// The variants that can still win if there are further inputs.
+    /// Returns the names of the variants that can still win if the call is tuned on more inputs.
     fn contenders(&self) -> Vec<String> {
         self.0.contenders().map(|trial| trial.name.clone()).collect()
     }
 
-    /// None if that variant was not timed.
+    /// Returns the measured time of `variant`, or `None` if it was not timed.
     fn microseconds(&self, variant: Option<&str>) -> Option<f64> {
         self.0.trials().iter().find(|trial| Some(&*trial.name) == variant)?.microseconds()
     }
@@ -208,7 +215,8 @@ impl Report {
         self.0.trials().iter().any(|trial| trial.outcome == Outcome::Wrong)
     }
 
-    /// Whether a variant cannot win because it could not be timed at an end of the class.
+    /// Returns whether some variant cannot win because it could not be timed at one end of the range of sizes
+    /// that the table's entry would cover.
     fn has_untimed_end(&self) -> bool {
         self.0.has_untimed_corner()
     }

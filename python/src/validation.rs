@@ -1,6 +1,7 @@
-//! Hands the numbers of a call's lists to the library's check, before they are copied to a GPU.
-//! `_functions/numbers.py` describes the call. What has a wrong type or shape counts as unknown here, and is
-//! refused when it is imported.
+//! Checks the values in a call's list arguments before they are copied to a GPU, where a kernel could only
+//! clamp invalid values. `_functions/numbers.py` collects the arguments, and the library makes the checks.
+//!
+//! An argument with the wrong type or shape is skipped here. It is rejected later, when it is imported.
 
 use crate::argument::Object;
 use crate::dtype::{self, INDEX_DTYPES};
@@ -18,16 +19,18 @@ use cluster_topk::{Env, KeyType, in_default_float_mode, try_filled_vec};
 use pyo3::prelude::*;
 use std::collections::HashMap;
 
-/// By its name, the shape of each argument, and its numbers if the host has them.
+/// Maps each argument's name to its shape, and to its flattened values if they are available on the host.
 type ArgumentDescriptions<T> = HashMap<String, (Vec<usize>, Option<T>)>;
 
-/// Calls `function` without flushing subnormal numbers. `_arguments/float_mode.py` says what it may run.
+/// Calls `function` in the default floating-point mode, in which subnormal numbers are not flushed to zero.
+/// `_arguments/float_mode.py` says what `function` may do.
 #[pyfunction]
 pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResult<Object<'py>> {
     in_default_float_mode(|| function.call0())
 }
 
-/// Raises what the CPU engine would for keys of this `shape`. Only a selection has a `k` among its arguments.
+/// Raises the error that the CPU engine would raise for these `arguments` and keys of this `shape`. The
+/// arguments describe a selection if they include `k`, and otherwise a call on logits, such as `sample`.
 #[pyfunction]
 pub(crate) fn check_numbers(
     shape: Vec<usize>,
@@ -36,64 +39,79 @@ pub(crate) fn check_numbers(
 ) -> PyResult<()> {
     catch_panic(|| {
         if !arguments.contains_key("k") {
-            let Some((&length, rows)) = shape.split_last() else { return Ok(()) };
-            check_sampling_filters(rows, &arguments)?;
+            let Some((&length, batch_shape)) = shape.split_last() else { return Ok(()) };
+            check_sampling_filters(batch_shape, &arguments)?;
             check_ids(&arguments)?;
-            return check_ks(rows, length, &arguments);
+            return check_ks(batch_shape, length, &arguments);
         }
-        let given = arguments.into_iter().map(|(name, (shape, numbers))| {
+        let integers = arguments.into_iter().map(|(name, (shape, numbers))| {
             (name, (shape, numbers.and_then(|numbers| numbers.extract().ok())))
         });
-        let given = IntegerArguments(given.collect());
-        let indices = INDEX_DTYPES.iter().copied().find(|&each| dtype::name(each) == index_dtype);
-        let Some((numbers, rows)) = given.describe_selection(shape, indices.unwrap_or(KeyType::I64)) else {
+        let integers = IntegerArguments(integers.collect());
+        let index_type = INDEX_DTYPES.iter().copied().find(|&key_type| dtype::name(key_type) == index_dtype);
+        let Some((selection, batch_shape)) =
+            integers.describe_selection(shape, index_type.unwrap_or(KeyType::I64))
+        else {
             return Ok(());
         };
         let are_lengths_given =
-            matches!(numbers.rows.layout, LayoutToCheck::Padded { sizes_are_ends: false, next_n: 1, .. });
-        numbers
-            .check()
-            .map_err(|error| to_py_err_with_rows(&error, RowLabels { shape: &rows, are_lengths_given }))
+            matches!(selection.rows.layout, LayoutToCheck::Padded { sizes_are_ends: false, next_n: 1, .. });
+        selection.check().map_err(|error| {
+            to_py_err_with_rows(&error, RowLabels { shape: &batch_shape, are_lengths_given })
+        })
     })
 }
 
-fn check_sampling_filters(rows: &[usize], arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
+/// Checks the per-row values of `temperature`, `min_p` and `top_p`.
+fn check_sampling_filters(
+    batch_shape: &[usize],
+    arguments: &ArgumentDescriptions<Object<'_>>,
+) -> PyResult<()> {
     let floats = ["temperature", "min_p", "top_p"].map(|name| {
-        let given = arguments.get(name).filter(|(shape, _)| shape == rows);
+        let description = arguments.get(name).filter(|(shape, _)| shape == batch_shape);
         let doubles: Vec<f64> =
-            given.and_then(|(_, numbers)| numbers.as_ref()?.extract().ok()).unwrap_or_default();
+            description.and_then(|(_, numbers)| numbers.as_ref()?.extract().ok()).unwrap_or_default();
         in_default_float_mode(|| doubles.iter().map(|&double| double as f32).collect())
     });
     check_filters(floats.each_ref().map(Vec::as_slice))
-        .map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(rows)))
+        .map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(batch_shape)))
 }
 
-fn check_ks(rows: &[usize], length: usize, arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
-    let integers = |name, of_shape: &[usize]| {
-        let (_, numbers) = arguments.get(name).filter(|(shape, _)| shape == of_shape)?;
+/// Checks that the `ks` of a call on logits are within the range that `max_k` allows.
+fn check_ks(
+    batch_shape: &[usize],
+    length: usize,
+    arguments: &ArgumentDescriptions<Object<'_>>,
+) -> PyResult<()> {
+    let integers = |name, required_shape: &[usize]| {
+        let (_, numbers) = arguments.get(name).filter(|(shape, _)| shape == required_shape)?;
         numbers.as_ref()?.extract::<Vec<i64>>().ok()
     };
-    let (Some(ks), Some(&[max_k])) = (integers("ks", rows), integers("max_k", &[]).as_deref()) else {
+    let (Some(ks), Some(&[max_k])) = (integers("ks", batch_shape), integers("max_k", &[]).as_deref()) else {
         return Ok(());
     };
     let bounds = min_allowed_k(max_k as usize, length)..=max_k as usize;
-    // The CPU engine checks them also for rows without logits.
+    // Run the library's check through a call on rows of length 0, for which the CPU engine still checks `ks`.
     let filtering =
         filter_logits_in_place(&mut [0f32; 0], [ks.len(), 0], DeferredSequence::new(&ks).bounds(bounds));
-    filtering.run(&Env::cpu()).map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(rows)))
+    filtering
+        .run(&Env::cpu())
+        .map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(batch_shape)))
 }
 
+/// Checks that the token `ids` are in range after `id_offset` has been added.
 fn check_ids(arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
     let integers = |name| arguments.get(name)?.1.as_ref()?.extract::<Vec<i64>>().ok();
     let (Some(ids), Some(&[offset @ (0..)])) = (integers("ids"), integers("id_offset").as_deref()) else {
         return Ok(());
     };
-    // They are checked for the plan, which reads no logit.
+    // Planning a call checks the ids without reading any logits.
     let (logits, mut token) = (try_filled_vec(0f32, ids.len()).map_err(to_py_err)?, [0]);
     let sampling = sample(&logits, 1, Draw { seed: 0, position: 0 }, &mut token);
     sampling.ids(&ids).id_offset(offset as usize).plan(&Env::cpu()).map(drop).map_err(to_py_err)
 }
 
+/// The arguments of a selection, with their values read as integers.
 struct IntegerArguments(ArgumentDescriptions<Vec<i64>>);
 
 impl IntegerArguments {
@@ -106,18 +124,24 @@ impl IntegerArguments {
         self.scalar(name)?.try_into().ok()
     }
 
-    /// Those of an argument that is given, and should have so many.
+    /// Returns the values of an argument, or `None` if the call lacks it. The values count as unknown unless
+    /// the host has exactly `count` of them.
     fn integers(&self, name: &str, count: usize) -> Option<MaybeKnownIntegers<'_>> {
         let numbers = self.0.get(name)?.1.as_deref().filter(|numbers| numbers.len() == count);
         Some(numbers.map_or(MaybeKnownIntegers::UNKNOWN, MaybeKnownIntegers::known))
     }
 
-    fn table(&self, name: &str, row_map: &str, rows: usize) -> Option<TableToCheck<'_>> {
-        let (&width, of_rows) = self.0.get(name)?.0.split_last()?;
-        Some(TableToCheck { row_count: element_count(of_rows), width, row_map: self.integers(row_map, rows) })
+    /// Describes the mask or page table `name`, whose row map is the argument `row_map`.
+    fn table(&self, name: &str, row_map: &str, row_count: usize) -> Option<TableToCheck<'_>> {
+        let (&width, leading_dims) = self.0.get(name)?.0.split_last()?;
+        Some(TableToCheck {
+            row_count: element_count(leading_dims),
+            width,
+            row_map: self.integers(row_map, row_count),
+        })
     }
 
-    /// Where the rows lie, and their shape.
+    /// Returns the layout of the rows and their batch shape, or `None` if the arguments do not fit `shape`.
     fn rows_and_shape(&self, mut shape: Vec<usize>, dim: usize) -> Option<(RowsToCheck<'_>, Vec<usize>)> {
         let length = if shape.is_empty() { 1 } else { shape.remove(dim) };
         let elements = |name| self.0.get(name).map(|(shape, _)| element_count(shape));
@@ -155,7 +179,8 @@ impl IntegerArguments {
         ))
     }
 
-    /// The call, and the shape of its rows.
+    /// Returns the description for the library's check and the batch shape, or `None` if the call is
+    /// malformed.
     fn describe_selection(
         &self,
         shape: Vec<usize>,
@@ -164,22 +189,24 @@ impl IntegerArguments {
         let [dim, k] = [self.scalar("dim")?, self.scalar("k")?].map(i128::from);
         let (dim, k) = checked_dim_and_k(&shape, dim, k, LargeKPolicy::Pad).ok()?;
         let (rows, shape) = self.rows_and_shape(shape, dim)?;
-        // Only the words of rows that begin elsewhere may be too few. Others are refused for their shape.
-        let has_begins =
+        // Check the mask's width only if the mask is packed and the rows have starts or are ragged. For other
+        // calls, the import checks the mask's shape.
+        let has_row_starts =
             !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
-        let is_bound = has_begins && self.scalar("mask has words") == Some(1);
+        let checks_mask_width = has_row_starts && self.scalar("mask has words") == Some(1);
         let mask = self.table("mask", "mask_rows", rows.count);
         let pages = self.table("page_table", "page_rows", rows.count).zip(self.scalar_usize("page_size"));
         let pages = pages.filter(|(table, _)| table.row_map.is_some() || table.row_count == rows.count);
-        let offsets = if self.scalar("index_offsets").is_some() { 1 } else { rows.count };
-        let numbers = SelectionToCheck {
+        let offset_count = if self.scalar("index_offsets").is_some() { 1 } else { rows.count };
+        let selection = SelectionToCheck {
             rows,
             max_k: k,
             ks: self.integers("ks", rows.count),
-            mask: mask
-                .map(|mask| if is_bound { mask } else { TableToCheck { width: LIMIT as usize, ..mask } }),
+            mask: mask.map(|mask| {
+                if checks_mask_width { mask } else { TableToCheck { width: LIMIT as usize, ..mask } }
+            }),
             skips_negative_infinity: self.scalar("skip_negative_infinity") == Some(1),
-            index_offsets: self.integers("index_offsets", offsets),
+            index_offsets: self.integers("index_offsets", offset_count),
             page_table: pages.and_then(|(table, page_size)| {
                 Some((
                     table,
@@ -190,6 +217,6 @@ impl IntegerArguments {
             index_type,
             packed_capacity: self.scalar_usize("size"),
         };
-        Some((numbers, shape))
+        Some((selection, shape))
     }
 }

@@ -1,7 +1,7 @@
 """Every private name of torch that the package uses: why, since when torch has it, and what happens without it.
 
 `tests/test_torch_private.py` fails for such a name in another file, and names each one that the installed torch lacks.
-The native module has two more, `own_kernels` in `src/aten/interface.rs`. "2.0" stands for older versions, too.
+The native module has two more, `native_topk_kernels` in `src/aten/stable_abi.rs`. "2.0" stands for older versions, too.
 """
 
 from importlib import import_module

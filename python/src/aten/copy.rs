@@ -1,5 +1,5 @@
-//! Copies on the calling thread. torch's own copy shares far less work between threads than its `topk` does,
-//! and `threads` says why we must not.
+//! Copies tensors on the calling thread. torch's own copy uses several threads in cases where its `topk` does
+//! not, which we must avoid: see [`is_parallel_in_torch`](super::cpu_engine::is_parallel_in_torch).
 
 use super::stable_abi::TorchError;
 use super::tensor::Tensor;
@@ -7,12 +7,12 @@ use crate::dtype;
 use cluster_topk::KeyType;
 use std::ptr;
 
-/// Copies the elements of `from`, of which there are some.
+/// Copies the elements of the non-empty tensor `from` to `to`.
 ///
 /// # Safety
 ///
-/// Both tensors are on the CPU, and have one shape and that dtype. Their storages hold their elements, and
-/// nothing else reads or writes that of `to`.
+/// Both tensors must be on the CPU, and have the same shape and this `dtype`. Their storages must hold all of
+/// their elements, and nothing else may read or write the storage of `to`.
 pub(super) unsafe fn copy_on_this_thread(
     to: &Tensor,
     from: &Tensor,
@@ -25,32 +25,37 @@ pub(super) unsafe fn copy_on_this_thread(
         _ => copy_elements::<8>,
     };
     let (target, source) = (to.output_buffer(0, dtype)?.address, from.address()?);
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that all elements of both tensors are in live host memory, and that
+    // nothing else uses those of `to`. `copy` was chosen for their size.
     unsafe { copy(to.shape()?, (target, to.strides()?), (source, from.strides()?)) };
     Ok(())
 }
 
-/// Each array is an address, which need not be aligned, and strides that count elements of so many `BYTES`.
+/// Copies a strided array whose elements have `BYTES` bytes each. `to` and `from` each consist of an address,
+/// which need not be aligned, and the strides in elements.
 ///
 /// # Safety
 ///
-/// Every element of both arrays lies in live memory, and nothing else uses those of the first.
+/// Every element of both arrays must be in live host memory, and nothing else may use the elements of `to`.
 unsafe fn copy_elements<const BYTES: usize>(shape: &[usize], to: (usize, &[i64]), from: (usize, &[i64])) {
-    let place = |(address, strides): (usize, &[i64]), at: usize| address + at * strides[0] as usize * BYTES;
+    let address_of =
+        |(address, strides): (usize, &[i64]), i: usize| address + i * strides[0] as usize * BYTES;
     let copy_one = |target: usize, source: usize| {
-        // SAFETY: it is an element of `from`, and an array of bytes needs no alignment.
+        // SAFETY: `source` is an element of `from`, which the caller guarantees to be alive. A byte array
+        // needs no alignment.
         let element = unsafe { ptr::with_exposed_provenance::<[u8; BYTES]>(source).read() };
-        // SAFETY: likewise, of `to`.
+        // SAFETY: `target` is an element of `to`, to which the caller guarantees exclusive access.
         unsafe { ptr::with_exposed_provenance_mut::<[u8; BYTES]>(target).write(element) };
     };
     match *shape {
         [] => copy_one(to.0, from.0),
-        [length] => (0..length).for_each(|at| copy_one(place(to, at), place(from, at))),
-        [length, ref inner @ ..] => {
-            for at in 0..length {
-                let (to, from) = ((place(to, at), &to.1[1..]), (place(from, at), &from.1[1..]));
-                // SAFETY: these are parts of the two arrays.
-                unsafe { copy_elements::<BYTES>(inner, to, from) };
+        [length] => (0..length).for_each(|i| copy_one(address_of(to, i), address_of(from, i))),
+        [length, ref inner_shape @ ..] => {
+            for i in 0..length {
+                let (to, from) = ((address_of(to, i), &to.1[1..]), (address_of(from, i), &from.1[1..]));
+                // SAFETY: these are subarrays of `to` and `from`, so the caller's guarantees cover their
+                // elements.
+                unsafe { copy_elements::<BYTES>(inner_shape, to, from) };
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The engine of a call on the CPU, which works on torch's own threads. So it follows their number and their
-//! binding to cores, and starts none.
+//! The CPU engine for `aten::topk`. It runs on torch's own threads, so it follows torch's thread count and
+//! core affinity, and starts no threads itself.
 
 use super::stable_abi::{TorchApi, TorchError};
 use cluster_topk::env::Cpu;
@@ -9,18 +9,21 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Mutex, PoisonError};
 
-/// torch shares no work on so many keys or fewer between threads.
+/// torch's kernel uses only one thread for inputs of up to this many keys.
 pub(super) const MAX_SINGLE_THREAD_KEYS: usize = 1 << 15;
 
-/// Whether torch's kernel would share so many `rows` of a `length` between its threads. Only then may we.
+/// Returns whether torch's kernel would use several threads for this shape. The library may use them only if
+/// torch would.
 ///
-/// Once OpenMP has started its threads, the child of a fork waits for them for ever in any shared loop. So a
-/// program may rely on the other calls to share nothing, before a fork and after it.
+/// The reason is that once OpenMP has started its threads, any parallel loop in the child of a fork hangs. A
+/// program that forks may therefore rely on the other calls being single-threaded, both before and after the
+/// fork.
 pub(super) const fn is_parallel_in_torch(rows: usize, length: usize) -> bool {
     rows > 1 && rows.saturating_mul(length) > MAX_SINGLE_THREAD_KEYS
 }
 
-/// The engine for so many `rows` of a `length`.
+/// Returns an engine that uses torch's threads if [`is_parallel_in_torch`], and otherwise only the calling
+/// thread.
 pub(super) fn engine_on_torch_threads(
     torch: &TorchApi,
     rows: usize,
@@ -28,23 +31,27 @@ pub(super) fn engine_on_torch_threads(
 ) -> Result<Cpu, TorchError> {
     let mut threads = 1;
     if is_parallel_in_torch(rows, length) {
-        // SAFETY: the place is there to be written.
+        // SAFETY: `threads` is a valid output location.
         unsafe { (torch.functions.get_num_threads)(&raw mut threads) }.into_result()?;
     }
     Ok(Cpu::with_lent_threads(threads as usize, |count, work| {
-        let torch = TorchApi::get().expect("a call has made this engine");
-        parallel_for(torch, count, 1, &|part| part.for_each(|_| work()));
+        let torch = TorchApi::get().expect("torch's functions were loaded before this engine was created");
+        parallel_for(torch, count, 1, &|range| range.for_each(|_| work()));
     }))
 }
 
+/// The state that [`parallel_for`] shares with torch's threads.
 struct ParallelForContext<'w> {
     work: &'w (dyn Fn(Range<usize>) + Sync),
-    /// It must not unwind through OpenMP.
+    /// The payload of a panic in `work`. It is caught and stored, because a panic must not unwind through
+    /// OpenMP.
     panic: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
-/// Calls `work` with parts of `0..count`, on several threads if there are more than a `grain`. A panic of
-/// `work` reaches the caller, who hands the call back; so does a failure of torch.
+/// Calls `work` on subranges of `0..count`, using torch's threads if `count` exceeds `grain`.
+///
+/// A panic in `work` resumes on the calling thread, and a failure of torch panics too. The kernel catches
+/// either panic, and falls back to torch.
 pub(super) fn parallel_for(
     torch: &TorchApi,
     count: usize,
@@ -53,9 +60,10 @@ pub(super) fn parallel_for(
 ) {
     /// # Safety
     ///
-    /// `context` is the address of a live [`ParallelForContext`].
+    /// `context` must point to a live [`ParallelForContext`].
     unsafe extern "C" fn run_range(begin: i64, end: i64, context: *mut c_void) {
-        // SAFETY: the caller's promise. Threads may share a loop.
+        // SAFETY: the caller guarantees that the context is alive. Its fields are `Sync`, so threads may
+        // share it.
         let ParallelForContext { work, panic } = unsafe { &*context.cast::<ParallelForContext<'_>>() };
         if let Err(payload) = catch_unwind(AssertUnwindSafe(|| work(begin as usize..end as usize))) {
             *panic.lock().unwrap_or_else(PoisonError::into_inner) = Some(payload);
@@ -63,7 +71,7 @@ pub(super) fn parallel_for(
     }
     let shared = ParallelForContext { work, panic: Mutex::new(None) };
     let context = (&raw const shared).cast_mut().cast();
-    // SAFETY: the loop outlives the call, which returns when all parts are done.
+    // SAFETY: `shared` outlives the call, which returns only after all subranges have finished.
     let status = unsafe { (torch.functions.parallel_for)(0, count as i64, grain as i64, run_range, context) };
     if let Some(payload) = shared.panic.into_inner().unwrap_or_else(PoisonError::into_inner) {
         resume_unwind(payload);

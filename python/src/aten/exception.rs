@@ -1,11 +1,16 @@
-//! A bad call as torch's own exception, with its class and its words.
+//! Reports a failed call with torch's own exception, so that its class and message are the same as without
+//! our kernel.
 //!
-//! The stable interface catches every exception, and can throw only a `RuntimeError`. So torch's own kernel
-//! is called once more, directly, and its exception passes through our frames.
+//! The stable interface catches every exception, and can itself throw only a `RuntimeError`. We therefore
+//! *replay* the call by calling torch's own kernel directly, and let its exception unwind through our stack
+//! frames.
 //!
-//! **These frames must have nothing to drop, and must catch nothing.** A released wheel has its own unwinder,
-//! which cannot read the state of the one that C++ throws with. A frame without such work is only stepped
-//! over. So the keys are released first, and the call gets a stand-in for them, which takes almost no memory.
+//! **Those frames must have nothing to drop, and must catch nothing.** A released wheel has its own unwinder,
+//! which cannot read the state of the unwinder that C++ throws with. A frame that needs no cleanup is safe,
+//! because unwinding simply skips it.
+//!
+//! The input tensor must therefore be released before the replay. The replay gets a *placeholder* instead: a
+//! tensor with the same shape, dtype and device, but with strides of 0, so that it takes almost no memory.
 
 use super::selection::AtenTopkArgs;
 use super::stable_abi::{NativeTopkFn, SOURCE_LOCATION, TensorHandle, TensorPair, TorchApi, TorchError};
@@ -15,90 +20,99 @@ use std::cell::Cell;
 use std::ffi::CStr;
 
 thread_local! {
-    /// The owner of the last stand-in, which no frame can be.
+    /// Owns the most recent placeholder, because no stack frame may own it during the replay.
     static PLACEHOLDER_KEYS: Cell<Option<Tensor>> = const { Cell::new(None) };
 }
 
-/// A call that torch's kernel refuses, or has failed in.
+/// A call that torch's kernel would reject, or in which it has failed.
 #[derive(Clone, Copy)]
 pub(super) struct FailedCall {
     torch: &'static TorchApi,
     arguments: AtenTopkArgs,
+    /// torch's kernel and the placeholder to call it with, if the call can be replayed.
     replay: Option<(NativeTopkFn, TensorHandle)>,
-    /// The words, if we have found the fault ourselves.
+    /// The error message, if this crate has detected the error itself.
     message: Option<&'static CStr>,
 }
 
 impl FailedCall {
-    /// The same call with the shape, the dtype and the device of `x`, and one element for all places.
+    /// Prepares to replay the call with a placeholder for `x`.
     pub(super) fn with_placeholder_keys(x: &Tensor, arguments: AtenTopkArgs) -> Self {
         let torch = x.torch;
-        let again = || {
-            let (shape, place) = (x.shape()?, x.device()?);
-            let kernel = torch.native_topk_kernels[usize::from(place.device_type != torch.cpu_device_type)]
+        let prepare_replay = || {
+            let (shape, device) = (x.shape()?, x.device()?);
+            let kernel = torch.native_topk_kernels[usize::from(device.device_type != torch.cpu_device_type)]
                 .ok_or(TorchError)?;
             let strides = Dims::<i64>::from_elem(0, shape.len());
-            let stand_in = Tensor::empty(torch, (shape, &strides), x.dtype()?, place)?;
-            let handle = stand_in.handle();
-            PLACEHOLDER_KEYS.try_with(|owner| owner.set(Some(stand_in))).map_err(|_| TorchError)?;
+            let placeholder = Tensor::empty(torch, (shape, &strides), x.dtype()?, device)?;
+            let handle = placeholder.handle();
+            PLACEHOLDER_KEYS.try_with(|owner| owner.set(Some(placeholder))).map_err(|_| TorchError)?;
             Ok::<_, TorchError>((kernel, handle))
         };
-        Self { torch, arguments, replay: again().ok(), message: None }
+        Self { torch, arguments, replay: prepare_replay().ok(), message: None }
     }
 
-    /// A call whose keys lack their memory. torch's kernel does not always check that, so it is not asked.
+    /// Describes a call whose input has lost its storage. It is not replayed, because torch's kernel does not
+    /// always check the storage.
     pub(super) const fn for_missing_storage(torch: &'static TorchApi, arguments: AtenTopkArgs) -> Self {
-        let cause = c"topk: the tensor has elements, but its storage has been freed or is too small for them";
-        Self { torch, arguments, replay: None, message: Some(cause) }
+        let text = c"topk: the tensor has elements, but its storage has been freed or is too small for them";
+        Self { torch, arguments, replay: None, message: Some(text) }
     }
 
-    /// Throws, and so never returns.
+    /// Throws a C++ exception, so it never returns.
     ///
     /// # Safety
     ///
-    /// It is the thread's last `FailedCall`, and the frames up to torch's are as the module requires.
+    /// `self` must be the most recent `FailedCall` of this thread. No Rust frame between this function and
+    /// torch may have anything to drop, or catch an unwind.
     pub(super) unsafe fn throw(self) {
         let Self { torch, arguments: AtenTopkArgs { k, dim, largest, sorted }, replay, message } = self;
-        if let Some((kernel, stand_in)) = replay {
-            // SAFETY: the thread keeps the stand-in, and a handle is the address of an `at::Tensor`.
-            let results = unsafe { kernel(stand_in, k, dim, largest, sorted) };
-            // SAFETY: the kernel has just returned them.
+        if let Some((kernel, placeholder)) = replay {
+            // SAFETY: `self` is the most recent failed call, so `PLACEHOLDER_KEYS` still owns the
+            // placeholder. A handle is a pointer to an `at::Tensor`, which is how C++ passes the reference.
+            let results = unsafe { kernel(placeholder, k, dim, largest, sorted) };
+            // SAFETY: the kernel has just returned these tensors, so this function owns them.
             unsafe { release_results(torch, results) };
         }
-        // The failure has not recurred, or torch lacks the kernel's symbol.
-        let cause = match (message, torch.last_error) {
-            (Some(cause), _) => cause.as_ptr(),
-            // SAFETY: it takes nothing, and returns a text that the thread keeps.
+        // There was no replay, or the replay has not thrown, so throw a `RuntimeError` instead.
+        let text = match (message, torch.last_error) {
+            (Some(text), _) => text.as_ptr(),
+            // SAFETY: the function has no arguments, and returns a string that stays alive in thread-local
+            // storage.
             (None, Some(last_error)) => unsafe { last_error() },
             (None, None) => c"".as_ptr(),
         };
-        // SAFETY: a text has at least its final zero.
-        let is_known = unsafe { *cause } != 0;
-        let unknown =
+        // SAFETY: `text` is a NUL-terminated string, so it has at least one byte.
+        let has_text = unsafe { *text } != 0;
+        let default_text =
             c"topk has failed: its k or dim is out of range, or torch has logged the cause".as_ptr();
-        // SAFETY: the texts end with a zero. torch keeps only the static ones.
+        // SAFETY: all strings are NUL-terminated. torch keeps only `SOURCE_LOCATION`, which is static.
         unsafe {
             (torch.functions.check)(
                 false,
                 SOURCE_LOCATION,
                 SOURCE_LOCATION,
                 0,
-                if is_known { cause } else { unknown },
+                if has_text { text } else { default_text },
             )
         }
     }
 }
 
-/// Makes both references undefined, which leaves their destructors nothing to do.
+/// Releases both tensors by assigning an undefined tensor to them, after which their C++ destructors need not
+/// run.
+///
+/// This function is never inlined, so that the destructor of `undefined` stays out of the frame that throws.
 ///
 /// # Safety
 ///
-/// The caller owns them.
+/// The pair must hold two tensors that the caller owns.
 #[inline(never)]
 unsafe fn release_results(torch: &'static TorchApi, TensorPair(mut references): TensorPair) {
     let Ok(undefined) = Tensor::undefined(torch) else { return };
     for reference in &mut references[..2] {
-        // SAFETY: an `at::Tensor` is one pointer, which may be moved. So its address is a handle.
+        // SAFETY: an `at::Tensor` is a single pointer that may be moved in memory, so the address of
+        // `reference` is a valid handle.
         let _ = unsafe { (torch.functions.assign)(undefined.handle(), reference.as_mut_ptr().cast()) };
     }
 }

@@ -1,4 +1,4 @@
-//! The function that torch calls, and what becomes of a call that the library does not serve.
+//! The entry point that torch calls, and the fallback for calls that the library does not handle.
 
 use super::exception::FailedCall;
 use super::gpu_engine;
@@ -15,33 +15,38 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(super) static HANDLED_CALLS: AtomicU64 = AtomicU64::new(0);
 pub(super) static FALLBACK_CALLS: AtomicU64 = AtomicU64::new(0);
 
-/// The kernel. An exception passes through this frame; `exception` says what that forbids.
+/// The boxed kernel for `aten::topk`. C++ exceptions unwind through this function, so it must have nothing to
+/// drop when it throws. See [`exception`](super::exception).
 ///
 /// # Safety
 ///
-/// torch calls it for `aten::topk`, with a tensor on the CPU or a CUDA device.
+/// `stack` must hold the five arguments of `aten::topk`, as torch's dispatcher passes them. The input tensor
+/// must be on the CPU or on a CUDA device.
 pub(super) unsafe extern "C-unwind" fn topk(stack: *mut u64, _: u64, _: u64) {
-    // SAFETY: the caller's promise.
-    if let Some(bad_call) = unsafe { handle_call(stack) } {
-        // SAFETY: it has just been made, and this frame has nothing to drop.
-        unsafe { bad_call.throw() }
+    // SAFETY: the caller guarantees that `stack` holds the arguments of `aten::topk`.
+    if let Some(failed_call) = unsafe { handle_call(stack) } {
+        // SAFETY: `failed_call` is the most recent one on this thread, and this frame has nothing to drop.
+        unsafe { failed_call.throw() }
     }
 }
 
-/// Replaces the arguments on the stack by the results, or returns the call if there are none.
+/// Replaces the arguments on the stack with the results. If the call fails, returns it for [`topk`] to throw.
+///
+/// This function is never inlined, so that its destructors and its `catch_unwind` stay out of the frame of
+/// [`topk`].
 ///
 /// # Safety
 ///
-/// As for [`topk`].
+/// The conditions of [`topk`] apply.
 #[inline(never)]
 unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
-    let torch = TorchApi::get().expect("it is looked up before the kernel is registered");
-    // SAFETY: the schema has these five arguments.
+    let torch = TorchApi::get().expect("torch's functions are loaded before the kernel is registered");
+    // SAFETY: the caller guarantees that the stack holds five arguments.
     let stack = unsafe { &mut *stack.cast::<[u64; 5]>() };
     let [x, k, dim, largest, sorted] = *stack;
-    // SAFETY: a kernel owns its arguments.
+    // SAFETY: the first argument is a tensor, and a boxed kernel owns its arguments.
     let x = unsafe { Tensor::from_stack_entry(torch, x) };
-    // Only the first byte of a flag is defined.
+    // Only the lowest byte of a boolean's stack entry is defined.
     let mut arguments =
         AtenTopkArgs { k: k as i64, dim: dim as i64, largest: largest as u8 != 0, sorted: sorted as u8 != 0 };
 
@@ -50,10 +55,11 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
             HANDLED_CALLS.fetch_add(1, Ordering::Relaxed);
             Ok(results)
         }
-        not_served => {
+        failure => {
             FALLBACK_CALLS.fetch_add(1, Ordering::Relaxed);
-            let stays_torchs = match not_served {
-                // Older versions would also log the exception, with its frames.
+            let always_falls_back = match failure {
+                // Skip the fallback, in which older versions of torch would log the exception with a
+                // backtrace.
                 Ok(Err(FallbackReason::InvalidArguments)) => {
                     return Some(FailedCall::with_placeholder_keys(&x, arguments));
                 }
@@ -72,9 +78,9 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
                     false
                 }
             };
-            // The library may serve such a call the next time, and then sorts it. A checkpoint runs a call
-            // twice, and needs the same order both times.
-            arguments.sorted |= !stays_torchs;
+            // If the library may handle the same call next time, it will then sort the results. Sort them now
+            // too, because activation checkpointing runs a call twice and needs the same order both times.
+            arguments.sorted |= !always_falls_back;
             fall_back_to_torch(&x, arguments)
         }
     };
@@ -83,26 +89,29 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
     None
 }
 
-/// The results of torch's kernel of `topk.values`, which sizes the tensors that it is given.
+/// Runs the call with torch's own kernel for the overload `topk.values`, which resizes the empty outputs that
+/// it is given.
 fn fall_back_to_torch(
     x: &Tensor,
     AtenTopkArgs { k, dim, largest, sorted }: AtenTopkArgs,
 ) -> Result<[Tensor; 2], TorchError> {
-    let (torch, place) = (x.torch, x.device()?);
-    let empty = |dtype| Tensor::empty(torch, (&[0], &[1]), dtype, place);
-    // The stack must not have the only references: some versions clear it before they read the results.
+    let (torch, device) = (x.torch, x.device()?);
+    let empty = |dtype| Tensor::empty(torch, (&[0], &[1]), dtype, device);
+    // Keep our own references to the results, because some versions of torch clear the stack before they read
+    // them.
     let results = [empty(x.dtype()?)?, empty(torch.dtype_code(KeyType::I64))?];
     let tensors = [x.clone_reference()?, results[0].clone_reference()?, results[1].clone_reference()?];
     let [x, values, indices] = tensors.map(Tensor::into_stack_entry);
     let mut stack = [x, k as u64, dim as u64, largest.into(), sorted.into(), values, indices];
     let functions = &torch.functions;
-    // SAFETY: it reads a flag of the thread.
+    // SAFETY: this only reads a thread-local flag.
     let was_enabled = unsafe { (functions.is_grad_enabled)() };
-    // Autograd refuses `out` beside keys that require a gradient. It has not excluded itself from this call
-    // if these were made in inference mode.
-    // SAFETY: it writes that flag.
+    // Disable gradients, because autograd rejects `out` arguments if the input requires a gradient. Autograd
+    // has usually excluded itself from this call already, but not if the input was created in inference mode.
+    // SAFETY: this only writes a thread-local flag.
     unsafe { (functions.set_grad_enabled)(false) };
-    // SAFETY: the stack has the arguments of that overload. torch takes the references, even if it fails.
+    // SAFETY: the stack holds the arguments of `topk.values`. torch takes ownership of the references, even
+    // if it fails.
     let status = unsafe {
         (functions.call_dispatcher)(
             c"aten::topk".as_ptr(),
@@ -111,26 +120,27 @@ fn fall_back_to_torch(
             STABLE_ABI_VERSION,
         )
     };
-    // SAFETY: as above.
+    // SAFETY: this only writes a thread-local flag.
     unsafe { (functions.set_grad_enabled)(was_enabled) };
     status.into_result()?;
     for &reference in &stack[..2] {
-        // SAFETY: the call has left references to its two results there, for the caller.
+        // SAFETY: the call has succeeded, so the first two entries are references to its results, which the
+        // caller owns.
         drop(unsafe { Tensor::from_stack_entry(torch, reference) });
     }
     Ok(results)
 }
 
-/// Warns of an error of the library, unless it is to be expected of some calls. Returns whether such a
-/// call is left to torch for good.
+/// Warns about an error from the library, unless some calls are expected to cause it. Returns whether every
+/// such call will fall back to torch, rather than only this one.
 fn handle_library_error(x: &Tensor, error: &Error) -> bool {
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     let torch = x.torch;
-    if let Ok(place) = x.device()
-        && place.device_type != torch.cpu_device_type
-        && gpu_engine::disable_gpu_if_unusable(place.index, error)
+    if let Ok(device) = x.device()
+        && device.device_type != torch.cpu_device_type
+        && gpu_engine::disable_gpu_if_unusable(device.index, error)
     {
-        warn_once(torch, &HAS_WARNED, &format!("torch.topk stays torch's on GPU {}: {error}", place.index));
+        warn_once(torch, &HAS_WARNED, &format!("torch.topk stays torch's on GPU {}: {error}", device.index));
         return true;
     }
     match error {
@@ -149,7 +159,7 @@ fn warn_of_failure(torch: &TorchApi, cause: &str) {
 fn warn_once(torch: &TorchApi, has_warned: &AtomicBool, text: &str) {
     if !has_warned.swap(true, Ordering::Relaxed) {
         let text = CString::new(format!("cluster_topk: {text}")).unwrap_or_default();
-        // SAFETY: the texts end with a zero. torch keeps only the static ones.
+        // SAFETY: all strings are NUL-terminated. torch keeps only `SOURCE_LOCATION`, which is static.
         unsafe { (torch.functions.warn)(SOURCE_LOCATION, SOURCE_LOCATION, 0, text.as_ptr()) }
     }
 }

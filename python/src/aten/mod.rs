@@ -1,20 +1,21 @@
-//! Our selection as torch's own kernel of `aten::topk`, which `cluster_topk/integrations/torch.py` registers.
+//! A replacement for torch's kernel of `aten::topk`, which `cluster_topk/integrations/torch.py` registers.
 //!
-//! torch calls it on any thread, mostly without the GIL, and it never takes that. What it does not serve goes
-//! to the overload `topk.values`, which has `out`. So that one must stay torch's.
+//! torch calls the kernel on any thread, usually without the GIL, and the kernel never acquires the GIL.
+//! Calls that the library does not handle fall back to `topk.values`, the overload with `out` arguments. That
+//! overload must therefore keep torch's own kernel.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `kernel` | the function that torch calls; which calls it hands back, and what it tells the user |
-//! | `exception` | how a bad call becomes torch's own exception |
-//! | `selection` | a call that is served: its views, its results and its copies |
-//! | `unsorted_order` | what torch's order has with `sorted=False`, and ours must have, too |
-//! | `copy` | copies that start no threads |
-//! | `cpu_engine`, `gpu_engine` | the engine of a call on the CPU, and of one on a GPU |
-//! | `tensor` | a reference to a tensor |
-//! | `stable_abi` | torch's functions |
+//! | `kernel` | the entry point that torch calls, the fallback to torch, and warnings |
+//! | `exception` | raising torch's own exception for a failed call |
+//! | `selection` | running a call with the library, including its allocations and copies |
+//! | `unsorted_order` | matching the order that torch gives with `sorted=False` |
+//! | `copy` | copying tensors without starting threads |
+//! | `cpu_engine`, `gpu_engine` | the engine for a call on the CPU or on a GPU |
+//! | `tensor` | an owned reference to a torch tensor |
+//! | `stable_abi` | the functions of torch's C interface |
 //!
-//! The last two also serve the module `storage`.
+//! The module [`storage`](crate::storage) also uses `tensor` and `stable_abi`.
 
 mod copy;
 mod cpu_engine;
@@ -34,11 +35,13 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
-/// Locked only under the GIL, so that no thread holds the lock when another forks.
+/// The active registrations. The mutex is locked only under the GIL, so that no thread holds it when another
+/// thread forks.
 static REGISTRATIONS: Mutex<Vec<KernelRegistration>> = Mutex::new(Vec::new());
 
-/// Makes the kernel that of `aten::topk` for a dispatch key, which is `CPU` or `CUDA`. `extension` is the
-/// file of torch's native module. The tuning table must have been read, and the operator's schema checked.
+/// Registers the kernel for `aten::topk` under `dispatch_key`, which is `CPU` or `CUDA`. `extension` is the
+/// path of torch's native module. The caller must already have loaded the tuning table and checked the
+/// operator's schema.
 #[pyfunction]
 pub(crate) fn aten_register(extension: PathBuf, dispatch_key: CString) -> PyResult<()> {
     let torch = TorchApi::get_or_load(&extension).map_err(PyRuntimeError::new_err)?;
@@ -49,13 +52,13 @@ pub(crate) fn aten_register(extension: PathBuf, dispatch_key: CString) -> PyResu
     Ok(())
 }
 
-/// Gives `aten::topk` the kernels that it had before.
+/// Restores the previous kernels of `aten::topk`.
 #[pyfunction]
 pub(crate) fn aten_unregister() {
     REGISTRATIONS.lock().unwrap_or_else(PoisonError::into_inner).clear();
 }
 
-/// Returns how many calls the kernel has served, and how many it has handed back.
+/// Returns the number of calls that the library has handled, and the number that have fallen back to torch.
 #[pyfunction]
 pub(crate) fn aten_counts() -> (u64, u64) {
     (kernel::HANDLED_CALLS.load(Ordering::Relaxed), kernel::FALLBACK_CALLS.load(Ordering::Relaxed))

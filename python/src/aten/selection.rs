@@ -1,4 +1,4 @@
-//! A call that the library serves, with the shapes and the strides of torch's results.
+//! Runs an `aten::topk` call with the library. The results have the same shapes and strides as torch's.
 
 use super::copy::copy_on_this_thread;
 use super::cpu_engine;
@@ -15,10 +15,11 @@ use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 
-/// So many keys are copied even if they overlap.
+/// On the CPU, an input of up to this many keys may be copied even if the copy is far larger than the input's
+/// memory.
 const ALWAYS_COPYABLE_KEYS: usize = 1 << 24;
 
-/// The arguments of `aten::topk` behind the keys.
+/// The arguments of `aten::topk` other than the input tensor.
 #[derive(Clone, Copy)]
 pub(super) struct AtenTopkArgs {
     pub(super) k: i64,
@@ -28,28 +29,28 @@ pub(super) struct AtenTopkArgs {
 }
 
 impl AtenTopkArgs {
-    /// The dimension, counted from the front, and `k`, if torch takes them. As there, a tensor without
-    /// dimensions has one row of one key, and gives that even if `k` is 0.
+    /// Returns the non-negative `dim` and `k`, or `None` if torch would reject them. As in torch, a
+    /// zero-dimensional tensor has one row of one key, and returns that key even if `k` is 0.
     fn checked_dim_and_k(self, shape: &[usize]) -> Option<(usize, usize)> {
-        let rank = shape.len().max(1) as i64;
-        let dim = (-rank..rank).contains(&self.dim).then(|| self.dim.rem_euclid(rank) as usize)?;
+        let ndim = shape.len().max(1) as i64;
+        let dim = (-ndim..ndim).contains(&self.dim).then(|| self.dim.rem_euclid(ndim) as usize)?;
         let k = usize::try_from(self.k).ok().filter(|&k| k <= outer_length_inner(shape, dim)[1])?;
         Some((dim, if shape.is_empty() { 1 } else { k }))
     }
 }
 
-/// Why a call is not served.
+/// Why the library does not handle a call.
 pub(super) enum FallbackReason {
-    /// torch, too, refuses this `k` or `dim`.
+    /// `k` or `dim` is invalid, so torch would reject the call too.
     InvalidArguments,
     UnsupportedDtype,
-    /// The storage of the keys is too small for them.
+    /// The input's storage is too small for its elements.
     StorageTooSmall,
-    /// The library has refused this GPU in an earlier call.
+    /// An earlier call has found that the library cannot use this GPU.
     GpuDisabled,
-    /// torch's kernel is expected to be faster, for every call with this shape and these arguments.
+    /// torch's kernel is expected to be faster for every call with this shape and these arguments.
     TorchIsFaster,
-    /// One of torch's functions has failed, most likely for want of memory.
+    /// A function of torch has failed, most likely because it ran out of memory.
     TorchFailed,
     LibraryFailed(Box<Error>),
 }
@@ -69,88 +70,92 @@ impl From<Error> for FallbackReason {
 /// Returns the values and the indices.
 pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2], FallbackReason> {
     let torch = x.torch;
-    let (shape, place) = (x.shape()?, x.device()?);
+    let (shape, device) = (x.shape()?, x.device()?);
     let (dim, k) = arguments.checked_dim_and_k(shape).ok_or(FallbackReason::InvalidArguments)?;
     let key_type = torch.key_type(x.dtype()?).ok_or(FallbackReason::UnsupportedDtype)?;
     let [outer, length, inner] = outer_length_inner(shape, dim);
-    let count = outer.saturating_mul(inner);
+    let row_count = outer.saturating_mul(inner);
 
-    let mut of_results = Dims::from(shape);
-    if let Some(items) = of_results.get_mut(dim) {
-        *items = k;
+    let mut result_shape = Dims::from(shape);
+    if let Some(size) = result_shape.get_mut(dim) {
+        *size = k;
     }
-    let new_results = || {
-        let strides = dense_strides(&of_results, None);
-        let empty = |dtype| Tensor::empty(torch, (&of_results, &strides), torch.dtype_code(dtype), place);
+    let allocate_results = || {
+        let strides = dense_strides(&result_shape, None);
+        let empty = |dtype| Tensor::empty(torch, (&result_shape, &strides), torch.dtype_code(dtype), device);
         Ok::<_, TorchError>([empty(key_type)?, empty(KeyType::I64)?])
     };
-    if count == 0 || k == 0 {
-        return Ok(new_results()?);
+    if row_count == 0 || k == 0 {
+        return Ok(allocate_results()?);
     }
     if !x.fits_in_storage(key_type)? {
         return Err(FallbackReason::StorageTooSmall);
     }
-    // Before a broadcast is copied.
-    check_shape_limits(count, length)?;
-    let work = AtenWorkload { rows: count, length, k, is_sorted: arguments.sorted };
-    if place.device_type == torch.cpu_device_type && work.is_trivial_copy() {
+    // Check the limits now, before a broadcast input is expanded by a copy.
+    check_shape_limits(row_count, length)?;
+    let workload = AtenWorkload { rows: row_count, length, k, is_sorted: arguments.sorted };
+    if device.device_type == torch.cpu_device_type && workload.is_trivial_copy() {
         return Err(FallbackReason::TorchIsFaster);
     }
-    let gpu = (place.device_type != torch.cpu_device_type)
-        .then(|| gpu_engine::current_stream_engine(torch, place.index, work))
+    let gpu = (device.device_type != torch.cpu_device_type)
+        .then(|| gpu_engine::current_stream_engine(torch, device.index, workload))
         .transpose()?;
 
-    let demand = UnevenCall { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
-    let found = rows_without_copy(x, key_type, demand)?;
-    // Sliding windows and broadcasts can have far more keys than memory. torch's CPU kernel reads them in
-    // place.
-    if found.is_none()
+    let uneven_call = UnevenCall { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
+    let in_place = rows_without_copy(x, key_type, uneven_call)?;
+    // A view with overlapping elements, such as sliding windows or a broadcast, can have far more keys than
+    // memory. Instead of copying it, fall back to torch's CPU kernel, which reads it in place.
+    if in_place.is_none()
         && gpu.is_none()
-        && count.saturating_mul(length) > ALWAYS_COPYABLE_KEYS.max(2 * x.element_span()?)
+        && row_count.saturating_mul(length) > ALWAYS_COPYABLE_KEYS.max(2 * x.element_span()?)
     {
         return Err(FallbackReason::TorchIsFaster);
     }
-    // Before any scratch memory, which must not take their room.
-    let results = new_results()?;
-    let scratch = |shape: &[usize], strides: &[i64], dtype| {
-        Tensor::empty(torch, (shape, strides), torch.dtype_code(dtype), place)
+    // Allocate the results before any scratch memory, so that the scratch memory cannot use up the space they
+    // need.
+    let results = allocate_results()?;
+    let allocate_scratch = |shape: &[usize], strides: &[i64], dtype| {
+        Tensor::empty(torch, (shape, strides), torch.dtype_code(dtype), device)
     };
-    let copy_keys_or_items = |to: &Tensor, from: &Tensor, dtype| {
-        if gpu.is_some() || cpu_engine::is_parallel_in_torch(count, length) {
+    let copy_tensor = |to: &Tensor, from: &Tensor, dtype| {
+        if gpu.is_some() || cpu_engine::is_parallel_in_torch(row_count, length) {
             return to.copy_from(from);
         }
-        // SAFETY: both are on the CPU, and have elements of that type in one shape. `to` is new, and the
-        // storage of the keys has been checked.
+        // SAFETY: both tensors are on the CPU, and have the same shape and this dtype. `to` is a new tensor,
+        // and `from` is either new or the input, whose storage was checked above.
         unsafe { copy_on_this_thread(to, from, dtype) }
     };
     let copy;
-    let (rows, keys, uneven) = match found {
-        Some(found) => found,
+    let (rows, keys, uneven) = match in_place {
+        Some(in_place) => in_place,
         None => {
             let strides = dense_strides(shape, (inner > 1).then_some(dim));
-            copy = scratch(shape, &strides, key_type)?;
-            copy_keys_or_items(&copy, x, key_type)?;
-            rows_without_copy(&copy, key_type, demand)?
+            copy = allocate_scratch(shape, &strides, key_type)?;
+            copy_tensor(&copy, x, key_type)?;
+            rows_without_copy(&copy, key_type, uneven_call)?
                 .expect("a new tensor is aligned, and has rows without gaps")
         }
     };
 
-    // The engine may write more rows than the results have, or write `dim` as the last dimension.
-    let cover = uneven.as_ref().and_then(UnevenStrategy::as_superset);
-    let items = cover.map_or(count, |cover| cover.row_count) * k;
+    // The engine may write more rows than the results have, or write `dim` as the last dimension. In those
+    // cases it writes temporary tensors, which are then copied to the results.
+    let superset = uneven.as_ref().and_then(UnevenStrategy::as_superset);
+    let item_count = superset.map_or(row_count, |superset| superset.row_count) * k;
     let is_moved = matches!(rows, RowLayout::Pitched { .. }) && inner > 1;
-    let other_strides = match cover {
-        Some(cover) => Some(cover.item_output_strides(k).iter().map(|&stride| stride as i64).collect()),
-        None => is_moved.then(|| dense_strides(&of_results, Some(dim))),
+    let temporary_strides = match superset {
+        Some(superset) => Some(superset.item_output_strides(k).iter().map(|&stride| stride as i64).collect()),
+        None => is_moved.then(|| dense_strides(&result_shape, Some(dim))),
     };
-    let temporaries = match &other_strides {
-        Some(strides) => {
-            Some([scratch(&of_results, strides, key_type)?, scratch(&of_results, strides, KeyType::I64)?])
-        }
+    let temporaries = match &temporary_strides {
+        Some(strides) => Some([
+            allocate_scratch(&result_shape, strides, key_type)?,
+            allocate_scratch(&result_shape, strides, KeyType::I64)?,
+        ]),
         None => None,
     };
     let [values, indices] = temporaries.as_ref().unwrap_or(&results);
-    // A checkpoint may run the call again, and needs the same order. The CPU gives that under any contract.
+    // Activation checkpointing may repeat the call, and needs the same order both times. On a GPU that takes
+    // a sort, whereas the CPU engine is always reproducible.
     let is_sorted = arguments.sorted || gpu.is_some() || is_sorted_by_torch(k, length);
     let ordering = if is_sorted { OutputOrdering::StableSorted } else { OutputOrdering::Unsorted };
     let call = PlainTopk {
@@ -160,48 +165,51 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
         rows,
         uneven: uneven.as_ref(),
         k,
-        values: values.output_buffer(items, key_type)?,
-        indices: indices.output_buffer(items, KeyType::I64)?,
+        values: values.output_buffer(item_count, key_type)?,
+        indices: indices.output_buffer(item_count, KeyType::I64)?,
     };
     match &gpu {
         None => {
-            // SAFETY: the tensors are alive and on the CPU, and the results are new. As with torch's kernel,
-            // the user's other threads leave the keys alone meanwhile.
-            unsafe { call.run_on_cpu(cpu_engine::engine_on_torch_threads(torch, count, length)?) }?;
+            // SAFETY: all tensors are alive and on the CPU, and the outputs are new. As with torch's own
+            // kernel, the user's other threads must not write the keys during the call.
+            unsafe { call.run_on_cpu(cpu_engine::engine_on_torch_threads(torch, row_count, length)?) }?;
             if !is_sorted && k > 1 {
-                let written = if is_moved { [count, k, 1] } else { [outer, k, inner] };
-                // SAFETY: as above; the engine has written them in that shape.
-                unsafe { move_kth_to_end(torch, [call.values, call.indices], written, call.direction) };
+                let written_shape = if is_moved { [row_count, k, 1] } else { [outer, k, inner] };
+                // SAFETY: the outputs are new CPU tensors with int64 indices, and the engine has written them
+                // in this shape.
+                unsafe { move_kth_to_end(torch, [call.values, call.indices], written_shape, call.direction) };
             }
         }
         Some(gpu) => {
-            let workspace = |bytes| -> Result<(Tensor, Buffer), FallbackReason> {
-                let tensor = scratch(&[bytes], &[1], KeyType::U8)?;
+            let allocate_workspace = |bytes| -> Result<(Tensor, Buffer), FallbackReason> {
+                let tensor = allocate_scratch(&[bytes], &[1], KeyType::U8)?;
                 let buffer = tensor.output_buffer(bytes, KeyType::U8)?;
                 Ok((tensor, buffer))
             };
-            // SAFETY: the tensors are alive and on that GPU, and all but the keys are new. torch uses and
-            // frees them in the order of its current stream, which is the engine's. The order with other
-            // streams is the user's, as for torch's kernel.
-            unsafe { call.run_on_gpu(gpu.clone(), workspace) }?;
+            // SAFETY: all tensors are alive and on this GPU, and the outputs and the workspace are new. torch
+            // uses and frees them in the order of its current stream, which is the engine's stream. As with
+            // torch's own kernel, the user must synchronise any other streams.
+            unsafe { call.run_on_gpu(gpu.clone(), allocate_workspace) }?;
         }
     }
     if temporaries.is_some() {
-        copy_keys_or_items(&results[0], values, key_type)?;
-        copy_keys_or_items(&results[1], indices, KeyType::I64)?;
+        copy_tensor(&results[0], values, key_type)?;
+        copy_tensor(&results[1], indices, KeyType::I64)?;
     }
     Ok(results)
 }
 
-/// The rows of `x` and their memory, unless the keys must be copied first.
+/// Returns the layout and memory of the rows of `x`, or `None` if `x` must be copied first.
 fn rows_without_copy(
     x: &Tensor,
     key_type: KeyType,
-    demand: UnevenCall,
+    uneven_call: UnevenCall,
 ) -> Result<Option<(RowLayout, Buffer, Option<UnevenStrategy>)>, TorchError> {
     let Some(view) = x.view(key_type)? else { return Ok(None) };
-    Ok(match RowLayout::try_from_view(view, demand.dim, AllowedLayouts::Any) {
+    Ok(match RowLayout::try_from_view(view, uneven_call.dim, AllowedLayouts::Any) {
         Some((rows, keys)) => Some((rows, keys, None)),
-        None => UnevenStrategy::choose(view, demand).map(|(rows, uneven)| (rows, view.buffer, Some(uneven))),
+        None => {
+            UnevenStrategy::choose(view, uneven_call).map(|(rows, uneven)| (rows, view.buffer, Some(uneven)))
+        }
     })
 }

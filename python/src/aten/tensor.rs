@@ -1,4 +1,4 @@
-//! A reference to one of torch's tensors.
+//! An owned reference to a torch tensor, accessed through torch's C interface.
 
 use super::stable_abi::{TensorGetterFn, TensorHandle, TorchApi, TorchError};
 use crate::argument::Object;
@@ -9,53 +9,56 @@ use cluster_topk::KeyType;
 use std::mem::{ManuallyDrop, MaybeUninit};
 use std::{ptr, slice};
 
-/// The type and the index of a device, in torch's numbers.
+/// A device, as torch's code for the device type and the device's index.
 #[derive(Clone, Copy)]
 pub(super) struct TorchDevice {
     pub(super) device_type: i32,
     pub(super) index: i32,
 }
 
-/// Where a tensor lies in its storage, which a program may have freed or shrunk.
+/// The size of a tensor's storage, which a program may have freed or shrunk, and the tensor's position in it.
 pub(crate) struct StorageExtent {
     pub(crate) bytes: usize,
-    /// How many elements lie before the first of the tensor.
+    /// The tensor's offset in the storage, in elements.
     pub(crate) offset: usize,
 }
 
 impl StorageExtent {
-    /// Whether it has memory for a `span` of elements, the first of which has that `address`.
+    /// Returns whether the storage holds the `span` elements of a tensor whose first element is at `address`.
     pub(crate) const fn contains_span(&self, address: usize, span: usize, dtype: KeyType) -> bool {
         let size = dtype::size(dtype);
-        // That of torch's tensors of zeros has a size, but begins at null.
+        // The storage of torch's `ZeroTensor` has a nonzero size, but a null base address.
         address != self.offset * size && self.offset + span <= self.bytes / size
     }
 }
 
-/// It keeps the tensor alive until it is dropped.
+/// A reference that keeps a tensor alive until it is dropped.
 pub(crate) struct Tensor {
     pub(super) torch: &'static TorchApi,
     handle: TensorHandle,
 }
 
 impl Tensor {
+    /// Takes ownership of a tensor on a dispatcher stack.
+    ///
     /// # Safety
     ///
-    /// The entry of a stack is a tensor, and the caller owns it.
+    /// `entry` must be a stack entry that holds a tensor reference, and the caller must own that reference.
     pub(super) const unsafe fn from_stack_entry(torch: &'static TorchApi, entry: u64) -> Self {
         Self { torch, handle: ptr::with_exposed_provenance_mut(entry as usize) }
     }
 
-    /// None if this version of torch has no function for that, or if it fails.
+    /// Returns a reference to the tensor in a Python object. Returns `None` if that fails, or if torch is too
+    /// old.
     pub(crate) fn from_pyobject(torch: &'static TorchApi, object: &Object<'_>) -> Option<Self> {
-        let of_object = torch.tensor_from_pyobject?;
+        let tensor_from_pyobject = torch.tensor_from_pyobject?;
         let mut handle = ptr::null_mut();
-        // SAFETY: the object is alive, this thread has the GIL, and the place is there to be written.
-        unsafe { of_object(object.as_ptr().cast(), &raw mut handle) }.into_result().ok()?;
+        // SAFETY: `object` is alive, the GIL is held, and `handle` is a valid output location.
+        unsafe { tensor_from_pyobject(object.as_ptr().cast(), &raw mut handle) }.into_result().ok()?;
         Some(Self { torch, handle })
     }
 
-    /// Gives the reference up, to whoever takes the entry.
+    /// Converts the reference to a stack entry. Whoever takes the entry owns the reference.
     pub(super) fn into_stack_entry(self) -> u64 {
         ManuallyDrop::new(self).handle.expose_provenance() as u64
     }
@@ -64,7 +67,7 @@ impl Tensor {
         self.handle
     }
 
-    /// A new tensor, from torch's allocator.
+    /// Allocates an uninitialised tensor with torch's allocator.
     pub(super) fn empty(
         torch: &'static TorchApi,
         (shape, strides): (&[usize], &[i64]),
@@ -72,49 +75,51 @@ impl Tensor {
         TorchDevice { device_type, index }: TorchDevice,
     ) -> Result<Self, TorchError> {
         assert_eq!(shape.len(), strides.len());
-        let (rank, mut handle) = (shape.len() as i64, ptr::null_mut());
+        let (ndim, mut handle) = (shape.len() as i64, ptr::null_mut());
         let empty = torch.functions.empty_strided;
-        // SAFETY: both lists have `rank` numbers of 64 bits, and the place is there to be written.
-        unsafe { empty(rank, shape.as_ptr(), strides.as_ptr(), dtype, device_type, index, &raw mut handle) }
+        // SAFETY: `shape` and `strides` both have `ndim` 64-bit elements, and `handle` is a valid output
+        // location.
+        unsafe { empty(ndim, shape.as_ptr(), strides.as_ptr(), dtype, device_type, index, &raw mut handle) }
             .into_result()?;
         Ok(Self { torch, handle })
     }
 
-    /// A reference to no tensor.
+    /// Creates an undefined tensor, which is a reference that points to no tensor.
     pub(super) fn undefined(torch: &'static TorchApi) -> Result<Self, TorchError> {
         let mut handle = ptr::null_mut();
-        // SAFETY: the place is there to be written.
+        // SAFETY: `handle` is a valid output location.
         unsafe { (torch.functions.new_undefined_tensor)(&raw mut handle) }.into_result()?;
         Ok(Self { torch, handle })
     }
 
     pub(super) fn clone_reference(&self) -> Result<Self, TorchError> {
-        let other = Self::undefined(self.torch)?;
+        let clone = Self::undefined(self.torch)?;
         // SAFETY: both handles are alive.
-        unsafe { (self.torch.functions.assign)(self.handle, other.handle) }.into_result()?;
-        Ok(other)
+        unsafe { (self.torch.functions.assign)(self.handle, clone.handle) }.into_result()?;
+        Ok(clone)
     }
 
     fn get_property<T>(&self, getter: TensorGetterFn<T>) -> Result<T, TorchError> {
         let mut value = MaybeUninit::uninit();
-        // SAFETY: the handle is alive, and the place is there to be written.
+        // SAFETY: the handle is alive, and `value` is a valid output location.
         unsafe { getter(self.handle, value.as_mut_ptr()) }.into_result()?;
-        // SAFETY: a getter that succeeds has written it.
+        // SAFETY: the getter has succeeded, so it has written `value`.
         Ok(unsafe { value.assume_init() })
     }
 
     fn get_per_dim_property<T>(&self, getter: TensorGetterFn<*const T>) -> Result<&[T], TorchError> {
-        let rank = self.get_property(self.torch.functions.ndim)? as usize;
-        if rank == 0 {
+        let ndim = self.get_property(self.torch.functions.ndim)? as usize;
+        if ndim == 0 {
             return Ok(&[]);
         }
-        let numbers = self.get_property(getter)?;
-        // SAFETY: the tensor has so many, and keeps them until it is resized. As for torch's own kernels, the
-        // user's other threads do not do that during a call.
-        Ok(unsafe { slice::from_raw_parts(numbers, rank) })
+        let values = self.get_property(getter)?;
+        // SAFETY: the array has `ndim` elements, and stays valid until the tensor is resized. As with torch's
+        // own kernels, the user's other threads must not resize the tensor during a call.
+        Ok(unsafe { slice::from_raw_parts(values, ndim) })
     }
 
-    /// torch's sizes have 64 bits, as has every platform of torch, and are never negative.
+    /// Returns the shape. torch's `int64_t` sizes can be read as `usize`, because they are never negative and
+    /// torch supports only 64-bit platforms.
     pub(super) fn shape(&self) -> Result<&[usize], TorchError> {
         self.get_per_dim_property(self.torch.functions.sizes)
     }
@@ -135,7 +140,8 @@ impl Tensor {
         self.get_per_dim_property(self.torch.functions.strides)
     }
 
-    /// See [`array::span`]. torch makes no tensor that has none.
+    /// Returns the tensor's [span](array::element_span). torch's strides are never negative, so every tensor
+    /// has one.
     pub(super) fn element_span(&self) -> Result<usize, TorchError> {
         array::element_span(self.shape()?, self.strides()?).map(|(span, _)| span).ok_or(TorchError)
     }
@@ -148,22 +154,22 @@ impl Tensor {
         })
     }
 
-    /// Whether its storage holds all its elements, of which there are some.
+    /// Returns whether the storage holds all elements of the tensor, which must not be empty.
     pub(super) fn fits_in_storage(&self, dtype: KeyType) -> Result<bool, TorchError> {
         Ok(self.storage()?.contains_span(self.address()?, self.element_span()?, dtype))
     }
 
-    /// That of its first element, for reading.
+    /// Returns the address of the first element, for reading only.
     pub(super) fn address(&self) -> Result<usize, TorchError> {
         Ok(self.get_property(self.torch.functions.const_data)?.expose_provenance())
     }
 
-    /// The elements, of which there are some, for reading. None if they are unaligned.
+    /// Returns the layout of a non-empty tensor, for reading only. Returns `None` if its memory is unaligned.
     pub(super) fn view(&self, dtype: KeyType) -> Result<Option<StridedView<'_>>, TorchError> {
         Ok(StridedView::new(self.address()?, dtype, self.shape()?, self.strides()?))
     }
 
-    /// The memory of a new tensor of `len` elements without gaps, for writing.
+    /// Returns the first `len` elements of a newly allocated tensor's memory, for writing.
     pub(super) fn output_buffer(&self, len: usize, dtype: KeyType) -> Result<Buffer, TorchError> {
         Ok(Buffer {
             address: self.get_property(self.torch.functions.mutable_data)?.expose_provenance(),
@@ -172,7 +178,8 @@ impl Tensor {
         })
     }
 
-    /// Takes the elements of a tensor of the same shape and device, by torch's kernel, which may start threads.
+    /// Copies from a tensor with the same shape and device. This uses torch's kernel, which may start
+    /// threads.
     pub(super) fn copy_from(&self, source: &Self) -> Result<(), TorchError> {
         // SAFETY: both handles are alive.
         unsafe { (self.torch.functions.copy)(self.handle, source.handle, 0) }.into_result()
@@ -181,13 +188,13 @@ impl Tensor {
 
 impl Drop for Tensor {
     fn drop(&mut self) {
-        // SAFETY: the handle is alive, and nothing else has it.
+        // SAFETY: the handle is alive, and this value is its only owner.
         let _ = unsafe { (self.torch.functions.delete_tensor)(self.handle) };
     }
 }
 
-/// The strides without gaps at which `innermost`, if there is one, varies fastest, and the other dimensions
-/// are in row-major order. As in torch, an empty dimension counts as one element.
+/// Returns the strides of a tensor without gaps. The dimension `innermost`, if given, varies fastest, and the
+/// other dimensions are in row-major order. As in torch, a dimension of size 0 counts as size 1.
 pub(super) fn dense_strides(shape: &[usize], innermost: Option<usize>) -> Dims<i64> {
     let mut strides = Dims::from_elem(0, shape.len());
     let mut stride = 1i64;

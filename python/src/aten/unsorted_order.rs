@@ -1,7 +1,8 @@
-//! The order of the items of a call with `sorted=False` on the CPU.
+//! Matches the order that torch's CPU kernel gives with `sorted=False`.
 //!
-//! torch promises none. But its kernel always leaves the k-th key last, which programs use as a threshold,
-//! and it sorts all items if a row has at least 64 keys for each. Ours does the same.
+//! torch guarantees no order in that case. However, its kernel always puts the k-th key last, and programs
+//! use that key as a threshold. It also sorts all items if the row length is at least 64 × `k`. Our kernel
+//! does both too.
 
 use super::cpu_engine::{MAX_SINGLE_THREAD_KEYS, parallel_for};
 use super::stable_abi::TorchApi;
@@ -10,42 +11,49 @@ use crate::dtype::with_type;
 use cluster_topk::Direction;
 use cluster_topk::memory::{HostMemory, Output};
 
-/// Whether torch sorts `k` items of `length` keys unasked.
+/// Returns whether torch sorts the `k` items of a row of `length` keys even with `sorted=False`.
 pub(super) const fn is_sorted_by_torch(k: usize, length: usize) -> bool {
     k <= length / 64
 }
 
-/// Swaps the worst item of each row with its last. Rows lie along the middle of the `shape` of the results.
+/// Swaps the worst item of each row, which is the k-th best, with the row's last item. The outputs have the
+/// shape `[outer, k, inner]`, and the rows run along the middle dimension.
 ///
 /// # Safety
 ///
-/// The buffers have that shape, lie in the host's memory, and are as [`BorrowableMemory::borrow_output`] requires. The
-/// indices have 64 bits.
+/// Both buffers must have that shape, and meet the conditions of [`BorrowableMemory::borrow_output`] for host
+/// memory. The indices must be int64.
 pub(super) unsafe fn move_kth_to_end(
     torch: &TorchApi,
     [values, indices]: [Buffer; 2],
     [outer, k, inner]: [usize; 3],
     direction: Direction,
 ) {
-    let block = k * inner;
-    parallel_for(torch, outer, MAX_SINGLE_THREAD_KEYS.div_ceil(block), &|blocks| {
-        let own = |all: Buffer| Buffer { len: blocks.len() * block, ..all.skip(blocks.start * block) };
-        // SAFETY: the caller's promise; no other thread has these blocks.
-        let indices = unsafe { HostMemory::borrow_output::<i64>(own(indices)) }.into_view_mut();
+    // A block is the part of an output that has one index along `outer`.
+    let block_len = k * inner;
+    parallel_for(torch, outer, MAX_SINGLE_THREAD_KEYS.div_ceil(block_len), &|blocks| {
+        let thread_part = |buffer: Buffer| Buffer {
+            len: blocks.len() * block_len,
+            ..buffer.skip(blocks.start * block_len)
+        };
+        // SAFETY: the caller guarantees exclusive access to the int64 indices, and no other thread has these
+        // blocks.
+        let indices = unsafe { HostMemory::borrow_output::<i64>(thread_part(indices)) }.into_view_mut();
         with_type!(values.dtype, K => {
-            // SAFETY: as above; the buffer has chosen the type.
-            let values = unsafe { HostMemory::borrow_output::<K>(own(values)) }.into_view_mut();
-            for (values, indices) in values.chunks_exact_mut(block).zip(indices.chunks_exact_mut(block)) {
+            // SAFETY: the caller guarantees exclusive access to the values, no other thread has these blocks,
+            // and `K` is their dtype.
+            let values = unsafe { HostMemory::borrow_output::<K>(thread_part(values)) }.into_view_mut();
+            for (values, indices) in values.chunks_exact_mut(block_len).zip(indices.chunks_exact_mut(block_len)) {
                 match direction {
                     Direction::Largest => move_worst_to_end(values, indices, inner, is_less),
-                    Direction::Smallest => move_worst_to_end(values, indices, inner, |one, other| is_less(other, one)),
+                    Direction::Smallest => move_worst_to_end(values, indices, inner, |a, b| is_less(b, a)),
                 }
             }
         });
     });
 }
 
-/// The same for `inner` rows whose items alternate.
+/// Swaps the worst item of each row with its last item, in one block of `inner` interleaved rows.
 fn move_worst_to_end<K: Copy>(
     values: &mut [K],
     indices: &mut [i64],
@@ -54,18 +62,19 @@ fn move_worst_to_end<K: Copy>(
 ) {
     for row in 0..inner {
         let last = values.len() - inner + row;
-        let (mut place, mut worst) = (last, values[last]);
-        for other in (row..last).step_by(inner) {
-            if is_worse(values[other], worst) {
-                (place, worst) = (other, values[other]);
+        let (mut worst_position, mut worst) = (last, values[last]);
+        for position in (row..last).step_by(inner) {
+            if is_worse(values[position], worst) {
+                (worst_position, worst) = (position, values[position]);
             }
         }
-        values.swap(place, last);
-        indices.swap(place, last);
+        values.swap(worst_position, last);
+        indices.swap(worst_position, last);
     }
 }
 
-/// As torch compares: a NaN of either sign is larger than any number.
-fn is_less<K: PartialOrd>(one: K, other: K) -> bool {
-    one.partial_cmp(&other).map_or_else(|| one.partial_cmp(&one).is_some(), |order| order.is_lt())
+/// Compares as torch does, so a NaN of either sign is larger than any number.
+fn is_less<K: PartialOrd>(a: K, b: K) -> bool {
+    // If the keys are unordered, `a` is less exactly if it is not a NaN.
+    a.partial_cmp(&b).map_or_else(|| a.partial_cmp(&a).is_some(), |order| order.is_lt())
 }

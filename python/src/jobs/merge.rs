@@ -1,4 +1,5 @@
-//! `merge`, and the step of an `Accumulator`.
+//! `merge`, which combines several top-k lists, and `accumulate`, which adds a chunk of columns to an
+//! `Accumulator`.
 
 use super::{MaskedRows, import_ids, split_last_dim};
 use crate::argument::{NamedArguments, Object};
@@ -17,7 +18,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// What is selected, and where it is written.
+/// The options and the output buffers that `merge` and `accumulate` have in common.
 #[derive(Clone, Copy)]
 struct MergeSettings {
     direction: Direction,
@@ -42,12 +43,14 @@ impl MergeSettings {
     }
 }
 
-/// It is checked before results of that length are allocated.
+/// Parses and checks `k`, which must happen before outputs with `k` columns are allocated.
 fn parse_k(arguments: &NamedArguments<'_>) -> PyResult<usize> {
+    // With `LargeKPolicy::Pad`, the limit on `k` does not depend on the shape, so any shape will do.
     let (_, k) = checked_dim_and_k(&[0], 0, arguments.get("k")?.to_integer()?, LargeKPolicy::Pad)?;
     Ok(k)
 }
 
+/// Allocates the outputs for the values, with this `dtype`, and for the int64 ids.
 fn allocate_results<'py>(
     framework: &Framework<'py>,
     shape: &[usize],
@@ -67,18 +70,19 @@ pub(crate) fn merge<'py>(
         let arguments = &NamedArguments(arguments);
         let (framework, values) = Framework::from_first_array(adapter, "values", values, &KeyType::ALL)?;
         let k = parse_k(arguments)?;
-        let of_values = values.shape.clone();
-        let &[parts, ref rows @ .., length] = &of_values[..] else {
+        let values_shape = values.shape.clone();
+        let &[parts, ref batch_shape @ .., length] = &values_shape[..] else {
             return Err(PyValueError::new_err("values must have the shape (parts, *rows, length)"));
         };
-        check_shape_limits(element_count(rows), parts.saturating_mul(length)).map_err(to_py_err)?;
+        check_shape_limits(element_count(batch_shape), parts.saturating_mul(length)).map_err(to_py_err)?;
         let inputs = &mut CallInputs::new(&framework);
         let ids = inputs.import_with_shape(arguments.get("ids")?, &values.shape, DtypeRule::INDICES)?;
-        let id_offsets = arguments
-            .optional("id_offsets", |each| inputs.import_with_shape(each, &[parts], DtypeRule::INT64))?;
+        let id_offsets = arguments.optional("id_offsets", |offsets| {
+            inputs.import_with_shape(offsets, &[parts], DtypeRule::INT64)
+        })?;
         let values = inputs.keep_contiguous(values)?;
-        let results = allocate_results(&framework, &append_dim(rows, k), values.dtype)?;
-        let shape = [parts, element_count(rows), length];
+        let results = allocate_results(&framework, &append_dim(batch_shape, k), values.dtype)?;
+        let shape = [parts, element_count(batch_shape), length];
         let call = MergeCall {
             settings: MergeSettings::new(k, arguments, &results)?,
             values,
@@ -87,48 +91,58 @@ pub(crate) fn merge<'py>(
             shape,
         };
         with_type!(values.dtype, K => {
-            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
-            // results are new.
+            // SAFETY: all arrays are on the engine's device, and stay alive until `merge` returns. The
+            // outputs are new, and `K` is the values' dtype.
             run_job!(&[], &framework, M => unsafe { call.to_job::<K, M>() }, with_workspace)
         })?;
-        Ok(results.map(|held| held.array.object))
+        Ok(results.map(|result| result.array.object))
     })
 }
 
+/// The buffers and options of one `merge` call.
 struct MergeCall {
     settings: MergeSettings,
     values: Buffer,
     ids: Buffer,
     id_offsets: Option<Buffer>,
+    /// The shape of `values` and `ids`, as `[parts, rows, length]`.
     shape: [usize; 3],
 }
 
 impl MergeCall {
+    /// Builds the library's job.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs. The values are `K`s.
+    /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
+    /// those of [`BorrowableMemory::borrow_output`]. The input and output values must be of type `K`.
     unsafe fn to_job<'a, K: Key, M: BorrowableMemory>(&self) -> Merging<'a, 'a, K, M> {
         let MergeSettings { direction, nans, by_magnitude, k, values_out, ids_out } = self.settings;
-        // SAFETY: the caller's promise, here and below. The import has checked the other types.
+        // SAFETY: the caller guarantees that the values stay readable in `M`, and are of type `K`.
         let keys = unsafe { M::borrow_input::<K>(self.values) };
         let mut lists = with_type!(self.ids.dtype, I in [I64 i64, I32 i32, U32 u32] => {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the ids stay readable in `M`, and `I` is their dtype.
             Lists::new(keys, unsafe { M::borrow_input::<I>(self.ids) }, self.shape)
         });
         if let Some(offsets) = self.id_offsets {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the offsets stay readable in `M`, and they were imported as
+            // int64.
             lists = lists.id_offsets(DeferredSequence::new(unsafe { M::borrow_input::<i64>(offsets) }));
         }
-        // SAFETY: as above.
-        let call = merging::merge(direction, lists, k, unsafe { M::borrow_output(values_out) }, unsafe {
-            M::borrow_output(ids_out)
-        });
+        // SAFETY: the caller guarantees exclusive access to the output values, whose type is `K`.
+        let values_out = unsafe { M::borrow_output(values_out) };
+        // SAFETY: the caller guarantees exclusive access to the output ids, which were allocated as int64.
+        let ids_out = unsafe { M::borrow_output(ids_out) };
+        let call = merging::merge(direction, lists, k, values_out, ids_out);
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans)
     }
 }
 
-/// Adds a chunk to the accumulator's `best`, which are made if there are none, and returns them. No Python
-/// code runs between that and the update of its `_columns_so_far` and `_has_ids`, so no interrupt can part them.
+/// Merges the chunk `x` into `accumulator.best`, and returns the updated values and ids. For the first chunk,
+/// it allocates them.
+///
+/// This function also updates the accumulator's `_columns_so_far` and `_has_ids`. No Python code runs between
+/// the merge and that update, so a `KeyboardInterrupt` cannot leave them inconsistent.
 #[pyfunction]
 pub(crate) fn accumulate<'py>(
     adapter: &Object<'py>,
@@ -138,9 +152,10 @@ pub(crate) fn accumulate<'py>(
 ) -> PyResult<[Object<'py>; 2]> {
     catch_panic(|| {
         let arguments = &NamedArguments(arguments);
-        let so_far: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
-        // A first chunk may have been counted, and its results lost to an interrupt.
-        let (next_id, had_ids): (u64, Option<bool>) = match so_far {
+        let previous_best: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
+        // Without `best`, ignore the counters. An interrupt may have lost the first chunk's results after it
+        // was counted.
+        let (next_id, had_ids): (u64, Option<bool>) = match previous_best {
             Some(_) => (
                 accumulator.getattr("_columns_so_far")?.extract()?,
                 accumulator.getattr("_has_ids")?.extract()?,
@@ -148,15 +163,15 @@ pub(crate) fn accumulate<'py>(
             None => (0, None),
         };
         let (framework, x) = Framework::from_first_array(adapter, "x", x, &KeyType::ALL)?;
-        let (rows, length) = split_last_dim(&x)?;
+        let (batch_shape, length) = split_last_dim(&x)?;
         let k = parse_k(arguments)?;
         let dtype = x.dtype;
         let inputs = &mut CallInputs::new(&framework);
-        let ids = arguments.optional("ids", |given| import_ids(inputs, &given, &rows, length))?;
+        let ids = arguments.optional("ids", |ids| import_ids(inputs, &ids, &batch_shape, length))?;
         let chunk = MaskedRows::import(inputs, x, arguments.optional("mask", Ok)?)?;
-        let shape = append_dim(&rows, k);
-        let resumes = so_far.is_some();
-        let held = |name, object, dtype| {
+        let shape = append_dim(&batch_shape, k);
+        let resumes = previous_best.is_some();
+        let import_best = |name, object, dtype| {
             let array = framework.import_output(name, object, &shape, &[dtype])?;
             match array.contiguous_buffer.filter(|buffer| !inputs.overlaps(*buffer)) {
                 Some(buffer) => Ok(ContiguousArray { array, buffer }),
@@ -165,9 +180,9 @@ pub(crate) fn accumulate<'py>(
                 }
             }
         };
-        let results = match so_far {
+        let results = match previous_best {
             Some([values, ids]) => {
-                [held("best.values", values, dtype)?, held("best.indices", ids, KeyType::I64)?]
+                [import_best("best.values", values, dtype)?, import_best("best.indices", ids, KeyType::I64)?]
             }
             None => allocate_results(&framework, &shape, dtype)?,
         };
@@ -185,55 +200,73 @@ pub(crate) fn accumulate<'py>(
             run_job!(
                 &[],
                 &framework,
-                // SAFETY: the arrays live until this function returns, in the memory of the engine, and the
-                // results overlap nothing.
+                // SAFETY: the outputs are on the engine's device, stay alive until `accumulate` returns, and
+                // overlap no other array. `K` is the values' dtype.
                 [best = unsafe { call.to_accumulator::<K, M>() }]
-                // SAFETY: as above.
+                // SAFETY: the inputs are on the engine's device, and stay alive until `accumulate` returns.
+                // `K` is the chunk's dtype.
                 M => unsafe { call.to_job(&mut best) },
                 with_workspace
             )
         })?;
         accumulator.setattr("_columns_so_far", next_id.saturating_add(length as u64))?;
         accumulator.setattr("_has_ids", if length > 0 { Some(ids.is_some()) } else { had_ids })?;
-        Ok(results.map(|held| held.array.object))
+        Ok(results.map(|result| result.array.object))
     })
 }
 
+/// The buffers and options for adding one chunk to an accumulator.
 struct AccumulateCall {
     settings: MergeSettings,
     chunk: MaskedRows,
-    /// With the distance between their rows.
+    /// The ids of the chunk's columns, and their row pitch.
     ids: Option<(Buffer, usize)>,
-    /// Unless this is the first chunk.
+    /// The number of columns in all earlier chunks. `None` if this is the first chunk.
     next_id: Option<u64>,
+    /// Whether the earlier chunks had explicit ids. `None` if there were none, or all of them were empty.
     had_ids: Option<bool>,
 }
 
 impl AccumulateCall {
+    /// Builds the library's accumulator on the output buffers.
+    ///
     /// # Safety
     ///
-    /// The results lie in `M`, and are as [`BorrowableMemory::borrow_output`] requires. The values are `K`s.
+    /// The outputs must meet the conditions of [`BorrowableMemory::borrow_output`] for `M`, and the values
+    /// must be of type `K`.
     unsafe fn to_accumulator<'a, K: Key, M: BorrowableMemory>(&self) -> Accumulator<'a, K, M> {
         let MergeSettings { direction, nans, by_magnitude, k, values_out, ids_out } = self.settings;
-        // SAFETY: the caller's promise.
-        let (values, ids) = (unsafe { M::borrow_output(values_out) }, unsafe { M::borrow_output(ids_out) });
-        let new = Accumulator::new(direction, [self.chunk.row_count, k], values, ids).nan_order(nans);
-        let new = if by_magnitude { new.by_magnitude() } else { new };
-        if let Some(next_id) = self.next_id { new.resume(next_id).resume_id_mode(self.had_ids) } else { new }
+        // SAFETY: the caller guarantees exclusive access to the values, whose type is `K`.
+        let values = unsafe { M::borrow_output(values_out) };
+        // SAFETY: the caller guarantees exclusive access to the ids, which were allocated or imported as
+        // int64.
+        let ids = unsafe { M::borrow_output(ids_out) };
+        let best = Accumulator::new(direction, [self.chunk.row_count, k], values, ids).nan_order(nans);
+        let best = if by_magnitude { best.by_magnitude() } else { best };
+        if let Some(next_id) = self.next_id {
+            best.resume(next_id).resume_id_mode(self.had_ids)
+        } else {
+            best
+        }
     }
 
+    /// Builds the job that adds the chunk to `accumulator`.
+    ///
     /// # Safety
     ///
-    /// The inputs lie in `M`, and are as [`BorrowableMemory::read`] requires. The keys are `K`s.
+    /// The chunk, its mask and its ids must meet the conditions of [`BorrowableMemory::borrow_input`] for
+    /// `M`, and the keys must be of type `K`.
     unsafe fn to_job<'a, 'o, K: Key, M: BorrowableMemory>(
         &self,
-        to: &'a mut Accumulator<'o, K, M>,
+        accumulator: &'a mut Accumulator<'o, K, M>,
     ) -> Adding<'a, 'a, 'o, K, M> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the chunk and its mask stay readable in `M`, and that the keys
+        // are of type `K`.
         let (rows, mask) = unsafe { self.chunk.as_segments_and_mask::<K, M>() };
-        let adding = if let Some(mask) = mask { to.add(rows).mask(mask) } else { to.add(rows) };
+        let adding =
+            if let Some(mask) = mask { accumulator.add(rows).mask(mask) } else { accumulator.add(rows) };
         let Some((ids, pitch)) = self.ids else { return adding };
-        // SAFETY: as above; the import has checked the type.
+        // SAFETY: the caller guarantees that the ids stay readable in `M`, and they were imported as int64.
         adding.id_rows(unsafe { M::borrow_input(ids) }, pitch)
     }
 }

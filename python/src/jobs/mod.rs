@@ -1,13 +1,23 @@
-//! What is built on the selection: sampling, filtering, log-probabilities, routing, merging, and sparse and
-//! packed rows. The files in `_functions` describe the arguments.
+//! The library's *jobs*, the calls other than a plain selection: sampling, filtering, log-probabilities,
+//! routing, merging, and sparse and packed rows. The Python functions in `_functions` document their
+//! arguments.
+//!
+//! Each function imports its arrays into a `…Call` struct of untyped buffers. The struct's `to_job` method
+//! borrows those buffers as the library's job, which `run_job!` runs on the CPU or on a GPU.
 
-/// Runs `$call`, in which `$M` is the memory of the framework's arrays, without the GIL. A call
-/// `with_workspace` gets one on a GPU, and may run `under` a contract.
+/// Runs the job `$call` on the engine of `$framework`, with the GIL released. Evaluates to a `Result` with
+/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory.
 ///
-/// `$call` is evaluated more than once, but only one of its values exists at a time. It may borrow `$state`.
-/// The result has the library's error.
+/// The optional parts are:
+///
+/// * `[state = initial]` declares a mutable variable that `$call` may borrow.
+/// * `with_workspace` allocates a workspace for the job on a GPU.
+/// * `under contract` runs the job under that contract.
+///
+/// `$call` and `initial` may be evaluated more than once, but each value is dropped before the next one is
+/// created.
 macro_rules! try_run_job {
-    ($framework:expr, $([$state:ident = $begun:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
+    ($framework:expr, $([$state:ident = $initial:expr])? $M:ident => $call:expr $(, $with_workspace:ident $(under $contract:expr)?)?) => {{
         use crate::engine::{Engine, is_capturing, with_context_restored};
         use cluster_topk::{Env, gpu::DeviceMemory, memory::HostMemory};
         match Engine::for_call($framework)? {
@@ -15,7 +25,7 @@ macro_rules! try_run_job {
                 type $M = HostMemory;
                 let env = Env::new(cpu.clone())$($(.require_contract($contract).map_err(crate::error::to_py_err)?)?)?;
                 $framework.py().detach(|| {
-                    $(let mut $state = $begun;)?
+                    $(let mut $state = $initial;)?
                     $call.run(&env)
                 })
             }
@@ -25,18 +35,19 @@ macro_rules! try_run_job {
                 try_run_job!(
                     @workspace $framework,
                     {
-                        $(let mut $state = $begun;)?
+                        $(let mut $state = $initial;)?
                         $call.workspace_bytes(&env)
                     },
-                    held,
+                    allocation,
                     buffer
                     $(, $with_workspace)?
                 );
                 $framework.py().detach(|| {
-                    $(let mut $state = $begun;)?
-                    with_context_restored(|| match try_run_job!(@given $call, buffer $(, $with_workspace)?) {
-                        // SAFETY: the engine is never dropped. The framework and the user keep the arrays of
-                        // a graph, as for the framework's kernels.
+                    $(let mut $state = $initial;)?
+                    with_context_restored(|| match try_run_job!(@attach_workspace $call, buffer $(, $with_workspace)?) {
+                        // SAFETY: the engine and the arrays must outlive the graph. The engine is never
+                        // dropped, and the framework and the user keep a graph's arrays alive, as for the
+                        // framework's own kernels.
                         call if is_capturing(&gpu) => unsafe { call.capture(&env) },
                         call => call.run(&env),
                     })
@@ -44,25 +55,26 @@ macro_rules! try_run_job {
             }
         }
     }};
-    (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident) => {};
-    (@workspace $framework:expr, $bytes:expr, $held:ident, $buffer:ident, with_workspace) => {
+    (@workspace $framework:expr, $bytes:expr, $allocation:ident, $buffer:ident) => {};
+    (@workspace $framework:expr, $bytes:expr, $allocation:ident, $buffer:ident, with_workspace) => {
         let bytes = $bytes.map_err(crate::error::to_py_err)?;
-        let $held = $framework.allocate(&[bytes], cluster_topk::KeyType::U8, None)?;
-        let $buffer = $held.buffer;
+        let $allocation = $framework.allocate(&[bytes], cluster_topk::KeyType::U8, None)?;
+        let $buffer = $allocation.buffer;
     };
-    (@given $call:expr, $buffer:ident) => { $call };
-    (@given $call:expr, $buffer:ident, with_workspace) => {
-        // SAFETY: a new array. The framework uses and frees its arrays in the order of its current stream,
-        // which is the engine's.
+    (@attach_workspace $call:expr, $buffer:ident) => { $call };
+    (@attach_workspace $call:expr, $buffer:ident, with_workspace) => {
+        // SAFETY: the workspace is a new array on the engine's GPU. The framework frees its arrays in the
+        // order of its current stream, which is the engine's stream.
         $call.workspace(unsafe { <DeviceMemory as crate::buffer::BorrowableMemory>::borrow_output($buffer) })
     };
 }
 
-/// `try_run_job!` with the error as an exception. `$rows` is the shape of the rows, for its message.
+/// Works like `try_run_job!`, but converts the error to a Python exception. The message uses `$batch_shape`
+/// to name a row.
 macro_rules! run_job {
-    ($rows:expr, $($call:tt)*) => {
+    ($batch_shape:expr, $($call:tt)*) => {
         try_run_job!($($call)*)
-            .map_err(|error| crate::error::to_py_err_with_rows(&error, crate::messages::RowLabels::from_shape($rows)))
+            .map_err(|error| crate::error::to_py_err_with_rows(&error, crate::messages::RowLabels::from_shape($batch_shape)))
     };
 }
 
@@ -95,25 +107,27 @@ use pyo3::prelude::*;
 
 const LOGIT_DTYPES: &[KeyType] = &[KeyType::F32, KeyType::F16, KeyType::BF16];
 
-/// The shape of an array without its last dimension, and that dimension, if the library takes such rows.
+/// Returns the batch shape and the row length of an array whose rows run along its last dimension. Rejects an
+/// array that exceeds the library's limits.
 fn split_last_dim(array: &Array<'_>) -> PyResult<(Dims, usize)> {
     let name = array.name;
     let missing = || PyValueError::new_err(format!("{name} has no dimensions: it must have at least one"));
-    let (&length, rows) = array.shape.split_last().ok_or_else(missing)?;
-    check_shape_limits(element_count(rows), length).map_err(to_py_err)?;
-    Ok((rows.into(), length))
+    let (&length, batch_shape) = array.shape.split_last().ok_or_else(missing)?;
+    check_shape_limits(element_count(batch_shape), length).map_err(to_py_err)?;
+    Ok((batch_shape.into(), length))
 }
 
-/// The ids of the columns of these `rows`, which have that `length`, and the distance between those of two rows.
+/// Imports the `ids` of the columns as int64. They are either one row that all rows share, or one row for
+/// each row of keys. Returns their buffer and their row pitch, which is 0 if they are shared.
 fn import_ids<'py>(
     inputs: &mut CallInputs<'_, 'py>,
-    given: &Argument<'py>,
-    rows: &[usize],
+    argument: &Argument<'py>,
+    batch_shape: &[usize],
     length: usize,
 ) -> PyResult<(Buffer, usize)> {
-    let ids = inputs.import_array_or_list(given, DtypeRule::INT64)?;
-    ids.check_shape(&append_dim(if ids.shape.len() < 2 { &[] } else { rows }, length))?;
-    // A row that is broadcast is read, converted and checked only once.
+    let ids = inputs.import_array_or_list(argument, DtypeRule::INT64)?;
+    ids.check_shape(&append_dim(if ids.shape.len() < 2 { &[] } else { batch_shape }, length))?;
+    // Reduce a broadcast array to its first row, so that the ids are converted and checked only once.
     let is_broadcast = ids.merged_stride(0..ids.shape.len() - 1) == Some(0);
     let ids = if is_broadcast { inputs.framework.first_row(&ids)? } else { ids };
     let is_shared = ids.shape.len() < 2;
@@ -121,7 +135,7 @@ fn import_ids<'py>(
     Ok((inputs.convert_for_engine(ids, DtypeRule::INT64)?, if is_shared { 0 } else { length }))
 }
 
-/// Which keys are the best.
+/// The options that determine which keys are the best.
 #[derive(Clone, Copy)]
 struct KeyRanking {
     direction: Direction,
@@ -146,20 +160,23 @@ impl KeyRanking {
     }
 }
 
-/// The memory and the pitch of both arrays, which have one shape, if they are the same rows.
+/// If `out` is the same memory as `keys`, row for row, returns that memory and its row pitch. Both arrays
+/// must have the same shape.
 fn aliased_rows(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
     let (buffer, pitch) = (out.buffer?, out.row_pitch()?);
     (keys.buffer?.address == buffer.address && keys.row_pitch()? == pitch).then_some((buffer, pitch))
 }
 
-/// The keys of a call that writes rows of their length.
+/// Where a job that writes whole rows, such as `sparsify`, reads its keys.
 #[derive(Clone, Copy)]
 enum KeySource {
     OutOfPlace(MaskedRows),
-    /// The output, which has so many rows of such a length.
+    /// The keys are in the output buffer, which has this `[row_count, row_length]`.
     InPlace([usize; 2]),
 }
 
+/// Rows of keys of equal length, with an optional mask. Key `j` of row `i` is element
+/// `i × pitch + (starts[i] + j) × stride` of the buffer.
 #[derive(Clone, Copy)]
 struct MaskedRows {
     buffer: Buffer,
@@ -167,7 +184,7 @@ struct MaskedRows {
     length: usize,
     pitch: usize,
     stride: usize,
-    /// The key with which each row begins, if they have no common pitch.
+    /// The position of each row's first key, if the rows are not evenly spaced. `pitch` is then 0.
     starts: Option<Buffer>,
     mask: Option<RowTable>,
 }
@@ -178,7 +195,8 @@ impl MaskedRows {
         Self { buffer: keys, row_count: count, length, pitch: length, stride: 1, starts: None, mask: None }
     }
 
-    /// The rows along the last dimension, which `x` has, and their mask.
+    /// Imports the rows along the last dimension of `x`, and their mask. `x` must have at least one
+    /// dimension, and is copied if it cannot be read in place.
     fn import<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         x: Array<'py>,
@@ -205,7 +223,8 @@ impl MaskedRows {
         Ok(Self { buffer: keys, row_count: count, length, pitch, stride, starts, mask })
     }
 
-    /// The rows of a view, its memory and their starts, if it takes these to read it in place.
+    /// If the rows of `x` are not evenly spaced, but are worth reading in place, returns their layout, their
+    /// memory and a new array of their starts.
     fn try_with_row_starts<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
@@ -217,27 +236,30 @@ impl MaskedRows {
         let Some((rows, dimensions)) = layout_with_row_starts(view, x.device != Device::Cpu) else {
             return Ok(None);
         };
-        // The fast path of a GPU takes only starts of 32 bits.
+        // The GPU's fast path supports only 32-bit starts.
         let dtype = if i32::try_from(view.buffer.len).is_ok() { KeyType::I32 } else { KeyType::I64 };
         let starts = inputs.keep_contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
         Ok(Some((rows, view.buffer, starts)))
     }
 
+    /// Borrows the rows and their mask for the library.
+    ///
     /// # Safety
     ///
-    /// The buffers are as [`BorrowableMemory::read`] requires, and the keys are `K`s.
+    /// The keys, the starts and the mask must meet the conditions of [`BorrowableMemory::borrow_input`], and
+    /// the keys must be of type `K`.
     unsafe fn as_segments_and_mask<'a, K: Key, M: BorrowableMemory>(
         self,
     ) -> (Segments<'a, K, M, usize>, Option<Mask<'a, M>>) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
         let keys = unsafe { M::borrow_input::<K>(self.buffer) };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that the mask stays readable in `M`.
         let mask = self.mask.map(|mask| unsafe { mask.as_mask() });
         let rows =
             Segments::rows(keys, self.row_count, self.length).pitch(self.pitch).element_stride(self.stride);
         let Some(starts) = self.starts else { return (rows, mask) };
         let rows = with_type!(starts.dtype, T in [I32 i32, I64 i64] => {
-            // SAFETY: as above; the buffer has chosen the type.
+            // SAFETY: the caller guarantees that the starts stay readable in `M`, and `T` is their dtype.
             rows.starts(unsafe { M::borrow_input::<T>(starts) })
         });
         (rows.starts_within(self.buffer.len.div_ceil(self.stride)), mask)

@@ -1,4 +1,4 @@
-//! The parameters of sampling: each is a number, or an array.
+//! The parameters of sampling, each of which may be a scalar or an array.
 
 use crate::argument::{Argument, NamedArguments};
 use crate::buffer::{BorrowableMemory, Buffer};
@@ -8,13 +8,14 @@ use cluster_topk::sampling::{Among, IntoParameter, Parameter};
 use cluster_topk_abi::sampling::SamplingRule;
 use pyo3::prelude::*;
 
-/// Those that say which tokens survive.
+/// The temperature, and the filters that determine which tokens survive.
 pub(super) struct SamplingFilters {
-    /// The columns of the survivors. They may exceed the vocabulary, so that one `k` gives one shape.
+    /// The last dimension of the returned survivors. It is `k` even if that exceeds the vocabulary size, so
+    /// that the shape depends only on `k`. Without top-k it is the vocabulary size.
     pub(super) survivor_columns: usize,
-    /// The most candidates of a row.
+    /// The maximum number of tokens that pass top-k in any row.
     pub(super) max_candidates: usize,
-    /// The lower bound of `ks`.
+    /// The smallest value that `ks` may contain.
     min_k: usize,
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
@@ -22,41 +23,43 @@ pub(super) struct SamplingFilters {
     pub(super) top_p_among: Among,
 }
 
-/// What a word of `log_probabilities` or `top_p_among` stands for.
+/// Parses the string argument `log_probabilities` or `top_p_among`.
 pub(super) fn parse_among(argument: Argument<'_>) -> PyResult<Among> {
-    let words = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
-    Ok(argument.parse_choice(&words, |(word, _)| word)?.1)
+    let choices = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
+    Ok(argument.parse_choice(&choices, |(name, _)| name)?.1)
 }
 
-/// Only a bound below the vocabulary's `length` rules out the rows whose top-k is off.
+/// Returns the smallest value that `ks` may contain, for a vocabulary of `length` tokens. A `k` of 0 turns
+/// top-k off for a row, which is allowed only if `max_k` covers the whole vocabulary.
 pub(crate) const fn min_allowed_k(max_k: usize, length: usize) -> usize {
     (max_k < length) as usize
 }
 
 impl SamplingFilters {
-    /// Those for `rows` of `length` logits.
+    /// Imports the filters for rows of `length` logits.
     pub(super) fn from_arguments<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         arguments: &NamedArguments<'py>,
-        rows: &[usize],
+        batch_shape: &[usize],
         length: usize,
     ) -> PyResult<Self> {
-        // The package has checked that a call has only one of them.
+        // The Python function has checked that at most one of `k` and `max_k` is given.
         let k = arguments.optional("k", |k| k.to_integer())?;
         let k = k.or(arguments.optional("max_k", |k| k.to_integer())?).unwrap_or(0);
         let max_candidates = SamplingRule::effective_top_k(k as i64, length as u32) as usize;
         let survivor_columns = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
-        let mut float = |name| {
+        let mut import_float = |name| {
             ParameterValue::from_argument(
                 inputs,
                 arguments.get(name)?,
-                rows,
+                batch_shape,
                 DtypeRule::FLOAT32,
                 Argument::to_f32,
             )
         };
-        let float_parameters = [float("temperature")?, float("min_p")?, float("top_p")?];
-        let ks = arguments.optional("ks", |ks| inputs.import_with_shape(ks, rows, DtypeRule::INTEGERS))?;
+        let float_parameters = [import_float("temperature")?, import_float("min_p")?, import_float("top_p")?];
+        let ks =
+            arguments.optional("ks", |ks| inputs.import_with_shape(ks, batch_shape, DtypeRule::INTEGERS))?;
         let top_p_among = parse_among(arguments.get("top_p_among")?)?;
         Ok(Self {
             survivor_columns,
@@ -68,55 +71,64 @@ impl SamplingFilters {
         })
     }
 
+    /// Returns `k` and `[temperature, min_p, top_p]` in the library's form.
+    ///
     /// # Safety
     ///
-    /// The buffers are as [`BorrowableMemory::read`] requires.
+    /// `ks` and the arrays of the float parameters must meet the conditions of
+    /// [`BorrowableMemory::borrow_input`].
     pub(super) unsafe fn to_parameters<'a, M: BorrowableMemory>(
         &self,
     ) -> (LoweredArg<'a, M>, [Parameter<'a, f32, M>; 3]) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `ks` stays readable in `M`.
         let k = unsafe { lower_with_bounds(self.ks, self.min_k, self.max_candidates) };
-        // SAFETY: as above.
-        (k, self.float_parameters.map(|given| unsafe { given.to_parameter::<M>() }))
+        // SAFETY: the caller guarantees that the arrays stay readable in `M`, and they were imported as
+        // float32.
+        (k, self.float_parameters.map(|value| unsafe { value.to_parameter::<M>() }))
     }
 }
 
-/// A parameter.
+/// The value of a parameter such as the temperature or the seed.
 #[derive(Clone, Copy)]
 pub(super) enum ParameterValue<T> {
     Scalar(T),
+    /// An array with a single value for all rows.
     Shared(Buffer),
     PerRow(Buffer),
 }
 
 impl<T: Copy> ParameterValue<T> {
+    /// Imports an array according to `dtypes`, or reads a scalar with `parse_scalar`.
     pub(super) fn from_argument<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         argument: Argument<'py>,
-        rows: &[usize],
-        elements: DtypeRule,
-        number: fn(&Argument<'py>) -> PyResult<T>,
+        batch_shape: &[usize],
+        dtypes: DtypeRule,
+        parse_scalar: fn(&Argument<'py>) -> PyResult<T>,
     ) -> PyResult<Self> {
         if !is_array(&argument)? {
-            return number(&argument).map(Self::Scalar);
+            return parse_scalar(&argument).map(Self::Scalar);
         }
-        let (buffer, is_shared) = inputs.import_per_row_or_shared(argument, rows, elements)?;
+        let (buffer, is_shared) = inputs.import_per_row_or_shared(argument, batch_shape, dtypes)?;
         Ok(if is_shared { Self::Shared(buffer) } else { Self::PerRow(buffer) })
     }
 
+    /// Converts the value to the library's form.
+    ///
     /// # Safety
     ///
-    /// The buffer is as [`BorrowableMemory::read`] requires.
+    /// If the value is an array, it must meet the conditions of [`BorrowableMemory::borrow_input`] for
+    /// elements of type `T`.
     pub(super) unsafe fn to_parameter<'a, M: BorrowableMemory>(self) -> Parameter<'a, T, M>
     where
         T: IntoParameter<'a, T, M> + Number,
     {
         match self {
-            Self::Scalar(number) => number.into_parameter(),
-            // SAFETY: the caller's promise.
+            Self::Scalar(scalar) => scalar.into_parameter(),
+            // SAFETY: the caller guarantees that the buffer stays readable in `M`, and holds `T`s.
             Self::Shared(buffer) => Deferred::new(unsafe { M::borrow_input(buffer) }).into_parameter(),
-            // SAFETY: as above.
             Self::PerRow(buffer) => {
+                // SAFETY: the caller guarantees that the buffer stays readable in `M`, and holds `T`s.
                 DeferredSequence::new(unsafe { M::borrow_input(buffer) }).into_parameter()
             }
         }

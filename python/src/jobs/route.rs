@@ -1,4 +1,4 @@
-//! `route`.
+//! `route`: selects the experts of each token in a mixture-of-experts layer.
 
 use super::{LOGIT_DTYPES, split_last_dim};
 use crate::argument::{Argument, NamedArguments, Object};
@@ -18,7 +18,10 @@ use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the experts and their weights. On the CPU, a new contiguous `softmax` gets that of all experts.
+/// Returns the selected experts and their weights.
+///
+/// On the CPU, `softmax` receives the softmax over all experts if it is given. It must be a newly allocated,
+/// contiguous array.
 #[pyfunction]
 #[pyo3(signature = (adapter, logits, arguments, softmax = None))]
 pub(crate) fn route<'py>(
@@ -35,9 +38,9 @@ pub(crate) fn route<'py>(
             ("sqrt_softplus", Activation::SqrtSoftplus),
             ("identity", Activation::Identity),
         ];
-        let (_, activation) = arguments.get("activation")?.parse_choice(&activations, |(word, _)| word)?;
+        let (_, activation) = arguments.get("activation")?.parse_choice(&activations, |(name, _)| name)?;
         let scores = [("best_two", GroupScore::BestTwo), ("best", GroupScore::Best)];
-        let (_, group_score) = arguments.get("group_score")?.parse_choice(&scores, |(word, _)| word)?;
+        let (_, group_score) = arguments.get("group_score")?.parse_choice(&scores, |(name, _)| name)?;
         let selects_by_logits = arguments.get("select_by_logits")?.to_bool()?;
         let scale = |name| arguments.optional(name, |scale| scale.to_f32());
         let (weight_sum, weight_factor) = (scale("weight_sum")?, scale("weight_factor")?);
@@ -45,11 +48,12 @@ pub(crate) fn route<'py>(
             return Err(PyValueError::new_err("weight_sum and weight_factor exclude each other"));
         }
         let (framework, logits) = Framework::from_first_array(adapter, "logits", logits, LOGIT_DTYPES)?;
-        let (shape, experts) = split_last_dim(&logits)?;
+        let (batch_shape, experts) = split_last_dim(&logits)?;
         let count = |name| arguments.get(name)?.to_usize();
         let (groups, best_groups, k) = (count("groups")?, count("best_groups")?, count("k")?);
         let router = GroupedRouter { experts, groups, best_groups, k };
-        // A call without tokens has the library check these numbers, before anything is copied for them.
+        // Plan a call without tokens, so that the library validates the router's sizes before any array is
+        // copied.
         router.route(&[0.0; 0], 0, &mut [0u32; 0], &mut [0.0; 0]).plan(&Env::cpu()).map_err(routing_error)?;
         let inputs = &mut CallInputs::new(&framework);
         let logits = inputs.keep_contiguous(logits)?;
@@ -57,12 +61,13 @@ pub(crate) fn route<'py>(
             .optional("bias", |bias| inputs.import_with_shape(bias, &[experts], DtypeRule::FLOAT32))?;
         let unpadded_tokens = arguments
             .optional("unpadded_tokens", |count| inputs.import_with_shape(count, &[], DtypeRule::INTEGERS))?;
-        let padding = arguments.optional("padding", |flags| inputs.import_flags(flags, &shape))?;
-        let of_results = append_dim(&shape, k);
-        let (results, pitch) = prepare_outputs(inputs, arguments.optional("out", Ok)?, &of_results, logits)?;
+        let padding = arguments.optional("padding", |flags| inputs.import_flags(flags, &batch_shape))?;
+        let output_shape = append_dim(&batch_shape, k);
+        let (results, pitch) =
+            prepare_outputs(inputs, arguments.optional("out", Ok)?, &output_shape, logits)?;
         let call = RoutingCall {
             router,
-            tokens: element_count(&shape),
+            tokens: element_count(&batch_shape),
             activation,
             group_score,
             selects_by_logits,
@@ -72,21 +77,27 @@ pub(crate) fn route<'py>(
             bias,
             unpadded_tokens,
             padding,
-            results: results.each_ref().map(|outcome| outcome.buffer),
+            results: results.each_ref().map(|output| output.buffer),
             pitch: pitch.unwrap_or(k),
         };
         if let (Some(softmax), Engine::Cpu(cpu)) = (softmax, Engine::for_call(&framework)?) {
-            let softmax =
-                framework.import_output("softmax", softmax, &append_dim(&shape, experts), &[KeyType::F32])?;
+            let softmax = framework.import_output(
+                "softmax",
+                softmax,
+                &append_dim(&batch_shape, experts),
+                &[KeyType::F32],
+            )?;
             let (buffer, env) = (inputs.keep_contiguous(softmax)?, Env::new(cpu.clone()));
-            // SAFETY: as below. The package passes as `softmax` only an array that it has just allocated, so
-            // that overlaps nothing either.
-            let (routing, out) =
-                (unsafe { call.to_job::<HostMemory>() }, unsafe { HostMemory::borrow_output(buffer) });
+            // SAFETY: all arrays are on the CPU, and stay alive until `route` returns. The outputs overlap no
+            // other array.
+            let routing = unsafe { call.to_job::<HostMemory>() };
+            // SAFETY: `softmax` is a live float32 array on the CPU. The Python caller has just allocated it,
+            // so it overlaps no other array.
+            let out = unsafe { HostMemory::borrow_output(buffer) };
             framework.py().detach(|| routing.softmax_out(out).run(&env))
         } else {
-            // SAFETY: the arrays live until this function returns, in the memory of the engine, and the results
-            // overlap nothing.
+            // SAFETY: all arrays are on the engine's device, and stay alive until `route` returns. The
+            // outputs overlap no other array.
             try_run_job!(&framework, M => unsafe { call.to_job::<M>() })
         }
         .map_err(routing_error)?;
@@ -94,6 +105,7 @@ pub(crate) fn route<'py>(
     })
 }
 
+/// Converts the library's error, and adds an explanation to the upper bound on `k`.
 fn routing_error(error: Error) -> PyErr {
     match error {
         Error::OutOfBounds { argument: ArgumentName::K, hi, value, .. } => PyValueError::new_err(format!(
@@ -105,7 +117,8 @@ fn routing_error(error: Error) -> PyErr {
     }
 }
 
-/// The experts and the weights, and the distance between their rows if they are slices of wider arrays.
+/// Prepares the outputs for the experts and the weights. Also returns their row pitch, if they are slices of
+/// wider arrays that the engine writes in place.
 fn prepare_outputs<'py>(
     inputs: &CallInputs<'_, 'py>,
     out: Option<Argument<'py>>,
@@ -129,7 +142,7 @@ fn prepare_outputs<'py>(
             &[KeyType::F32],
         )?));
     }
-    // The engine writes 32 bits, whatever their sign. Wider experts are copied.
+    // The engine writes experts as int32 or uint32. For an int64 output it writes a temporary int32 array.
     let dtype = provided_array(&experts).map(|array| array.dtype).filter(|&dtype| dtype != KeyType::I64);
     let layout = OutputLayout {
         shape,
@@ -140,11 +153,12 @@ fn prepare_outputs<'py>(
     let prepare = |target: Option<_>, dtype| {
         PreparedOutput::prepare(inputs, target.unwrap_or(OutputTarget::New), (layout, dtype), None, logits)
     };
-    let both = [prepare(experts, dtype.unwrap_or(KeyType::I32))?, prepare(weights, KeyType::F32)?];
-    both[0].check_disjoint(&both[1])?;
-    Ok((both, layout.pitch))
+    let outputs = [prepare(experts, dtype.unwrap_or(KeyType::I32))?, prepare(weights, KeyType::F32)?];
+    outputs[0].check_disjoint(&outputs[1])?;
+    Ok((outputs, layout.pitch))
 }
 
+/// The buffers and options of one `route` call.
 struct RoutingCall {
     router: GroupedRouter,
     tokens: usize,
@@ -157,32 +171,42 @@ struct RoutingCall {
     bias: Option<Buffer>,
     unpadded_tokens: Option<Buffer>,
     padding: Option<Buffer>,
+    /// The outputs for the experts and for their weights.
     results: [Buffer; 2],
+    /// The distance in elements between the rows of both outputs.
     pitch: usize,
 }
 
 impl RoutingCall {
+    /// Builds the library's job.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs.
+    /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
+    /// those of [`BorrowableMemory::borrow_output`].
     unsafe fn to_job<'a, M: BorrowableMemory>(&self) -> Routing<'a, 'a, M> {
-        // SAFETY: the caller's promise, here and below. The import has checked the types.
-        let (experts, weights) =
-            (unsafe { M::borrow_output(self.results[0]) }, unsafe { M::borrow_output(self.results[1]) });
+        // SAFETY: the caller guarantees exclusive access to the experts, which `prepare_outputs` has made
+        // 32-bit integers.
+        let experts = unsafe { M::borrow_output(self.results[0]) };
+        // SAFETY: the caller guarantees exclusive access to the weights, which `prepare_outputs` has made
+        // float32.
+        let weights = unsafe { M::borrow_output(self.results[1]) };
         let mut call = with_type!(self.logits.dtype, K in [F32 f32, F16 f16, BF16 bf16] => {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the logits stay readable in `M`, and `K` is their dtype.
             self.router.route_logits(unsafe { M::borrow_input::<K>(self.logits) }, self.tokens, self.activation, experts, weights)
         });
         if let Some(bias) = self.bias {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the bias stays readable in `M`, and it was imported as
+            // float32.
             call = call.bias(unsafe { M::borrow_input(bias) });
         }
         if let Some(count) = self.unpadded_tokens {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the count stays readable in `M`, and `T` is its dtype.
             call = with_type!(count.dtype, T in integers => call.unpadded_tokens(unsafe { M::borrow_input::<T>(count) }));
         }
         if let Some(flags) = self.padding {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that the flags stay readable in `M`, and they were imported as
+            // bytes.
             call = call.padding(unsafe { M::borrow_input(flags) });
         }
         if self.selects_by_logits {

@@ -1,4 +1,4 @@
-//! `sparsify`.
+//! `sparsify`: keeps the best keys of each row in their positions, or flags those positions.
 
 use super::{KeyRanking, KeySource, MaskedRows, aliased_rows};
 use crate::argument::{Argument, NamedArguments, Object};
@@ -16,7 +16,7 @@ use cluster_topk::{Key, KeyType};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the sparse array, or the flags.
+/// Returns the sparse array, or a boolean array if the argument `flags` is true.
 #[pyfunction]
 pub(crate) fn sparsify<'py>(
     adapter: &Object<'py>,
@@ -32,27 +32,29 @@ pub(crate) fn sparsify<'py>(
         let shape = x.shape.clone();
         let dtype = x.dtype;
 
-        // Without a dimension the whole array is one row.
-        let is_whole = dim.is_none() || shape.is_empty();
-        let all = element_count(&shape);
-        let of_keys = if is_whole { Dims::from([all]) } else { shape.clone() };
+        // Without `dim`, the whole array is treated as one row.
+        let is_flattened = dim.is_none() || shape.is_empty();
+        let key_count = element_count(&shape);
+        let keys_shape = if is_flattened { Dims::from([key_count]) } else { shape.clone() };
         let (dim, k) = checked_dim_and_k(
-            &of_keys,
+            &keys_shape,
             dim.unwrap_or(0),
             arguments.get("k")?.to_integer()?,
             LargeKPolicy::Reject,
         )?;
-        let mut rows = of_keys.clone();
-        let length = rows.remove(dim);
-        check_shape_limits(element_count(&rows), length).map_err(to_py_err)?;
+        let mut batch_shape = keys_shape.clone();
+        let length = batch_shape.remove(dim);
+        check_shape_limits(element_count(&batch_shape), length).map_err(to_py_err)?;
 
         let inputs = &mut CallInputs::new(&framework);
-        let masked = MaskedKeys { shape: &of_keys, dim, options: None };
-        let mask = arguments.optional("mask", |mask| inputs.import_mask((mask, None), &rows, masked))?;
-        let ks = arguments.optional("ks", |ks| inputs.import_with_shape(ks, &rows, DtypeRule::INTEGERS))?;
+        let masked_keys = MaskedKeys { shape: &keys_shape, dim, options: None };
+        let mask =
+            arguments.optional("mask", |mask| inputs.import_mask((mask, None), &batch_shape, masked_keys))?;
+        let ks =
+            arguments.optional("ks", |ks| inputs.import_with_shape(ks, &batch_shape, DtypeRule::INTEGERS))?;
 
-        // The engine writes flags as bytes, into the memory of the booleans that are returned.
-        let written = if writes_flags { KeyType::U8 } else { dtype };
+        // The engine writes flags as bytes, through a uint8 view of the boolean result.
+        let output_dtype = if writes_flags { KeyType::U8 } else { dtype };
         let mut out = arguments.optional("out", Ok)?;
         let needs_format =
             out.is_none() && x.contiguous_buffer.is_none() && arguments.get("preserve_format")?.to_bool()?;
@@ -66,75 +68,80 @@ pub(crate) fn sparsify<'py>(
             out = Some(Argument::new("out", framework.view_bools_as_bytes(booleans)?));
         }
         let out = out
-            .map(|Argument { name, value }| framework.import_output(name, value, &shape, &[written]))
+            .map(|Argument { name, value }| framework.import_output(name, value, &shape, &[output_dtype]))
             .transpose()?;
         let run = |source, out, pitch| {
             let call = SparsifyCall { source, ranking, k, ks, mask, writes_flags, out, pitch };
             with_type!(dtype, K => {
                 run_job!(
-                    &rows,
+                    &batch_shape,
                     &framework,
-                    // SAFETY: the arrays live until this function returns, in the memory of the engine. The
-                    // output overlaps no input, unless it is the keys themselves.
+                    // SAFETY: all arrays are on the engine's device, and stay alive until `sparsify` returns.
+                    // The output overlaps no input, except for the keys in an in-place call. `K` is the keys'
+                    // dtype.
                     M => unsafe { call.to_job::<K, M>() },
                     with_workspace under ranking.contract
                 )
             })
         };
 
-        // Without an argument for each row, the order of the rows does not matter. Taking them in memory
-        // order avoids copying the keys and the result.
+        // Without per-row arguments, the order of the rows does not matter. Processing them in memory order
+        // avoids copying the keys and the result.
         if needs_format
-            && !is_whole
+            && !is_flattened
             && ks.is_none()
             && mask.is_none()
             && let Some(out) = &out
             && let Some((keys, buffer)) = dense_rows(&x, dim).zip(dense_rows(out, dim))
             && x.strides == out.strides
         {
-            run(KeySource::OutOfPlace(MaskedRows::contiguous(keys, all / length, length)), buffer, length)?;
+            run(
+                KeySource::OutOfPlace(MaskedRows::contiguous(keys, key_count / length, length)),
+                buffer,
+                length,
+            )?;
             return Ok(flags.map_or_else(|| out.object.clone(), |flags| flags.value));
         }
 
-        // The engine works along the last dimension. Any other is moved there.
-        let is_moved = dim < rows.len();
+        // The engine works along the last dimension, so any other `dim` is moved to the end.
+        let is_moved = dim < batch_shape.len();
         if !writes_flags
             && !is_moved
             && let Some(out) = &out
-            && (!is_whole || out.contiguous_buffer.is_some())
+            && (!is_flattened || out.contiguous_buffer.is_some())
             && let Some((buffer, pitch)) =
                 aliased_rows(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
             run(
-                KeySource::InPlace([all / length.max(1), length]),
+                KeySource::InPlace([key_count / length.max(1), length]),
                 buffer,
-                if is_whole { all } else { pitch },
+                if is_flattened { key_count } else { pitch },
             )?;
             return Ok(out.object.clone());
         }
-        let keys = if is_whole {
+        let keys = if is_flattened {
             MaskedRows::contiguous(inputs.keep_contiguous(x)?, 1, length)
         } else {
             MaskedRows::import(inputs, if is_moved { framework.move_dim_last(&x, dim)? } else { x }, None)?
         };
         let target = out.map(OutputTarget::Provided);
-        let moved = append_dim(&rows, length);
-        let pitch = common_pitch(&[&target], &[], inputs, keys.buffer).filter(|_| !is_whole && !is_moved);
+        let moved_shape = append_dim(&batch_shape, length);
+        let pitch = common_pitch(&[&target], &[], inputs, keys.buffer).filter(|_| !is_flattened && !is_moved);
         let layout = OutputLayout {
             shape: &shape,
-            moved_dim: is_moved.then_some((dim, &moved[..])),
+            moved_dim: is_moved.then_some((dim, &moved_shape[..])),
             pitch,
             superset: None,
         };
-        let outcome = PreparedOutput::prepare(
+        let output = PreparedOutput::prepare(
             inputs,
             target.unwrap_or(OutputTarget::New),
-            (layout, written),
+            (layout, output_dtype),
             None,
             keys.buffer,
         )?;
-        run(KeySource::OutOfPlace(keys), outcome.buffer, pitch.unwrap_or(length))?;
-        let result = outcome.finish(&framework)?;
+        run(KeySource::OutOfPlace(keys), output.buffer, pitch.unwrap_or(length))?;
+        let result = output.finish(&framework)?;
         Ok(flags.map_or(result, |flags| flags.value))
     })
 }
@@ -144,6 +151,7 @@ fn dense_rows(array: &Array<'_>, dim: usize) -> Option<Buffer> {
     array.buffer.filter(|buffer| buffer.len == element_count(&array.shape) && array.strides[dim] == 1)
 }
 
+/// The buffers and options of one `sparsify` call.
 struct SparsifyCall {
     source: KeySource,
     ranking: KeyRanking,
@@ -152,31 +160,37 @@ struct SparsifyCall {
     mask: Option<RowTable>,
     writes_flags: bool,
     out: Buffer,
+    /// The distance in elements between the rows of `out`.
     pitch: usize,
 }
 
 impl SparsifyCall {
+    /// Builds the library's job.
+    ///
     /// # Safety
     ///
-    /// The buffers lie in `M`, and are as [`BorrowableMemory`] requires for inputs and outputs. The keys are `K`s,
-    /// and the output holds those or flags.
+    /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and `out` those of
+    /// [`BorrowableMemory::borrow_output`]. The keys must be of type `K`. The output must hold bytes if
+    /// `writes_flags` is set, and otherwise `K`s.
     unsafe fn to_job<'a, K: Key, M: BorrowableMemory>(&self) -> Sparsifying<'a, 'a, K, M> {
         let KeyRanking { direction, nans, by_magnitude, .. } = self.ranking;
-        // SAFETY: the caller's promise, here and below.
+        // SAFETY: the caller guarantees that `ks` stays readable in `M`.
         let k = unsafe { lower_with_max::<M>(self.ks, self.k) };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
         let keys = |rows: MaskedRows| unsafe { rows.as_segments_and_mask::<K, M>() }.0;
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees exclusive access to the output. This closure is used only for an
+        // output of `K`s.
         let out = || unsafe { M::borrow_output::<K>(self.out) };
         let call = match self.source {
             KeySource::OutOfPlace(rows) if self.writes_flags => {
-                // SAFETY: as above.
+                // SAFETY: the caller guarantees exclusive access to the output, which holds bytes in this
+                // case.
                 sparsity::flag_best(direction, keys(rows), k, unsafe { M::borrow_output(self.out) })
             }
             KeySource::OutOfPlace(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
             KeySource::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
         };
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that the mask stays readable in `M`.
         let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.as_mask() }) } else { call };
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans).output_pitch(self.pitch)
     }

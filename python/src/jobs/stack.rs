@@ -1,4 +1,4 @@
-//! Arrays on the CPU that are alike, as one array.
+//! A fast way to stack the parts that are passed to `merge`, if they are on the CPU.
 
 use crate::argument::Object;
 use crate::array::Device;
@@ -11,9 +11,11 @@ use cluster_topk::memory::{HostMemory, Input, Output};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
-/// The `stack` of the parts, which with its checks takes far less time than a framework's functions take to
-/// start. It is None unless all are contiguous arrays on the CPU, with one dtype and one shape of at least one
-/// dimension: `_functions/parts.py` then joins them, or says what is wrong.
+/// Stacks `parts` along a new first dimension. Even with its checks, this takes far less time than the
+/// overhead of the framework's own functions.
+///
+/// Returns `None` unless all parts are contiguous CPU arrays with the same dtype and the same shape, of at
+/// least one dimension. `_functions/parts.py` then joins the parts itself, or reports what is wrong.
 #[pyfunction]
 pub(crate) fn stack_alike<'py>(
     adapter: &Object<'py>,
@@ -30,20 +32,24 @@ pub(crate) fn stack_alike<'py>(
         }
         let count = parts.len();
         let stack = framework.allocate(&[&[count], &first.shape[..]].concat(), first.dtype, None)?;
-        // SAFETY: a new array on the CPU.
-        let mut rest =
+        // SAFETY: `stack` is a new array on the CPU, and any element can be written as bytes.
+        let mut unwritten =
             unsafe { HostMemory::borrow_output::<u8>(as_byte_buffer(stack.buffer)) }.into_view_mut();
-        // One at a time, since the descriptions of many parts would take memory that may be missing.
-        for nth in 0..count {
-            let Ok(part) = framework.import("a part", parts.get_item(nth)?, &[first.dtype]) else {
+        // Import one part at a time, because keeping the descriptions of very many parts could exhaust the
+        // memory.
+        for i in 0..count {
+            let Ok(part) = framework.import("a part", parts.get_item(i)?, &[first.dtype]) else {
                 return Ok(None);
             };
             let Some(buffer) = part.contiguous_buffer.filter(|_| part.shape == first.shape) else {
                 return Ok(None);
             };
-            // SAFETY: the array is on the CPU and alive, and this thread has the GIL.
+            // SAFETY: `part` is a live array on the CPU, and the GIL is held.
             let bytes = unsafe { HostMemory::borrow_input::<u8>(as_byte_buffer(buffer)) }.into_view();
-            rest.split_off_mut(..bytes.len()).expect("each part has its place").copy_from_slice(bytes);
+            unwritten
+                .split_off_mut(..bytes.len())
+                .expect("the stack has space for every part")
+                .copy_from_slice(bytes);
         }
         Ok(Some(stack.array.object))
     })

@@ -1,4 +1,5 @@
-//! An engine and its memory, so that one text makes the same call on a GPU and on the CPU.
+//! A common interface to an engine and its memory, so that the same code can make a call on a GPU and on the
+//! CPU.
 
 use crate::engine::with_context_restored;
 use crate::error::to_py_err;
@@ -9,7 +10,7 @@ use cluster_topk::{Env, Gpu, Plan};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-/// The error is the library's or the driver's.
+/// A result whose error comes from the library or from the CUDA driver.
 pub(super) type BackendResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 pub(super) struct GpuBackend(pub(super) Gpu);
@@ -46,17 +47,18 @@ impl CpuBackend {
     }
 }
 
-/// Evaluates `$body`, which is [`BackendResult`], with `$machine` as an [`GpuBackend`] if there is a `$gpu`, and else
-/// as an [`CpuBackend`]. It is a macro, since each engine has methods of its own for a job.
+/// Evaluates `$body`, which yields a [`BackendResult`], with `$backend` bound to a [`GpuBackend`] if `$gpu`
+/// is `Some`, and otherwise to a [`CpuBackend`]. It cannot be a generic function, because a job has separate
+/// methods for each engine.
 macro_rules! with_backend {
-    ($gpu:expr, $machine:ident => $body:expr) => {
+    ($gpu:expr, $backend:ident => $body:expr) => {
         match $gpu {
             Some(gpu) => {
-                let $machine = super::backend::GpuBackend(gpu);
+                let $backend = super::backend::GpuBackend(gpu);
                 $body
             }
             None => {
-                let $machine = super::backend::CpuBackend;
+                let $backend = super::backend::CpuBackend;
                 $body
             }
         }
@@ -64,12 +66,12 @@ macro_rules! with_backend {
 }
 pub(super) use with_backend;
 
-/// Runs `$job` with a workspace of the size that it asks for, and gives its plan.
+/// Runs `$job` with a workspace of the size that it needs, and evaluates to its plan.
 macro_rules! run_with_workspace {
-    ($machine:expr, $env:expr, $job:expr) => {{
+    ($backend:expr, $env:expr, $job:expr) => {{
         let job = $job;
         let bytes = cluster_topk::Job::workspace_bytes(&job, $env)?;
-        let mut workspace = $machine.upload(&vec![0u8; bytes.max(1)])?;
+        let mut workspace = $backend.upload(&vec![0u8; bytes.max(1)])?;
         let job = job.workspace(&mut workspace);
         let plan = job.plan($env)?;
         job.run($env)?;
@@ -78,18 +80,19 @@ macro_rules! run_with_workspace {
 }
 pub(super) use run_with_workspace;
 
-/// Does the `work` without the GIL. Every error becomes a `RuntimeError`: the checks make no wrong calls.
+/// Runs `work` with the GIL released. Every error from `work` becomes a `RuntimeError`, because the trials
+/// never pass invalid arguments.
 pub(super) fn run_without_gil<T: Send>(
     py: Python<'_>,
     gpu: Option<Gpu>,
     work: impl FnOnce(Option<Gpu>) -> BackendResult<T> + Send,
 ) -> PyResult<T> {
-    let done =
+    let result =
         py.detach(|| if gpu.is_some() { with_context_restored(|| Ok(work(gpu))) } else { Ok(work(None)) });
-    done.map_err(to_py_err)?.map_err(|error| PyRuntimeError::new_err(error.to_string()))
+    result.map_err(to_py_err)?.map_err(|error| PyRuntimeError::new_err(error.to_string()))
 }
 
-/// What runs by this plan.
+/// Returns the names of the kernels in `plan`, or says that it runs on the CPU engine.
 pub(super) fn describe_kernels(plan: &Plan) -> String {
     let EnginePlan::Gpu(plan) = &plan.engine else { return "the CPU engine".to_owned() };
     let mut kernels = vec![plan.kernel];

@@ -1,4 +1,5 @@
-//! The call that the adapters make for a server's indexer.
+//! A trial of the call that the server integrations make for a sparse-attention indexer: a selection from
+//! rows with lengths, whose indices are mapped through a page table.
 
 use super::backend::{BackendResult, describe_kernels, elements_from_bytes, run_without_gil, with_backend};
 use crate::argument::{Argument, Object};
@@ -18,12 +19,12 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// The reason that a plan gives if the variant that was named serves the call.
+/// The reason that a plan reports if it uses the variant that the engine is pinned to.
 const PINNED_VARIANT_REASON: &str = "the least time by measurement";
-/// What a slot holds until it is written. No index and no fill equals it.
+/// The initial value of the outputs, which differs from every index and from the padding.
 const UNWRITTEN: i32 = -2;
 
-/// `IndexerCase` of `_commands/servers.py`.
+/// The fields of the Python class `IndexerCase` in `_commands/servers.py`.
 #[derive(FromPyObject)]
 struct IndexerCase {
     width: usize,
@@ -37,11 +38,11 @@ struct IndexerCase {
     is_ascending: bool,
 }
 
-/// The kernels or the method, and the indices of each launch.
+/// The description of the kernels, and the indices from both launches, concatenated.
 type IndexerTrialResult = (String, Vec<i32>);
 
-/// Makes the call twice in a row, so that on a GPU the second launch may begin while the first runs. Returns
-/// `None` if the `variant` that is named does not serve the case.
+/// Makes the call twice in a row, so that on a GPU the second launch can overlap the first. Returns `None` if
+/// `variant` is given but does not support the case.
 #[pyfunction]
 pub(crate) fn trial_of_indexer(
     case: &Object<'_>,
@@ -55,11 +56,11 @@ pub(crate) fn trial_of_indexer(
         let variant = variant.map(parse_variant).transpose()?;
         let case = case.extract::<IndexerCase>()?;
         let gpu = ordinal.map(|ordinal| server_engine(py, ordinal, variant)).transpose()?;
-        let is_named = variant.is_some();
+        let is_pinned = variant.is_some();
         run_without_gil(
             py,
             gpu,
-            |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_named)),
+            |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_pinned)),
         )
     })
 }
@@ -69,7 +70,8 @@ fn parse_variant(name: &str) -> PyResult<Variant> {
     Variant::from_name(name).ok_or_else(unknown)
 }
 
-/// An engine with dependent launches, and with the counters that divided launches pass on to each other.
+/// Returns an engine that is set up as in a server: it uses dependent launches, and counters for divided
+/// launches.
 fn server_engine(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> PyResult<Gpu> {
     let gpu = default_stream_gpu(py, ordinal)?.with_dependent_launches();
     let gpu = engine_with_counters(&gpu, Device::Gpu(ordinal), 0).map_err(to_py_err)?;
@@ -80,48 +82,48 @@ impl IndexerCase {
     fn run<K: Key + DeviceRepr>(
         &self,
         gpu: Option<Gpu>,
-        is_named: bool,
+        is_pinned: bool,
     ) -> BackendResult<Option<IndexerTrialResult>> {
         let rows = self.lengths.len();
-        let pages_of_row = self.page_table.first().map_or(0, Vec::len);
-        let bound = self.width.min(pages_of_row * self.page_size);
+        let pages_per_row = self.page_table.first().map_or(0, Vec::len);
+        let max_length = self.width.min(pages_per_row * self.page_size);
         let ordering =
             if self.is_ascending { OutputOrdering::SortedByIndex } else { OutputOrdering::Unsorted };
-        with_backend!(gpu, machine => {
-            let env = machine.env().require_contract(Contract { ordering, ..Contract::DEFAULT })?;
-            let keys = machine.upload(&elements_from_bytes::<K>(&self.keys))?;
-            let lengths = machine.upload(&self.lengths)?;
-            let starts = self.starts.as_deref().map(|starts| machine.upload(starts)).transpose()?;
-            let entries = machine.upload(&self.page_table.concat())?;
-            let page_rows = self.page_rows.as_deref().map(|map| machine.upload(map)).transpose()?;
-            let mut first_out = machine.upload(&vec![UNWRITTEN; rows * self.k])?;
-            let mut second_out = machine.upload(&vec![UNWRITTEN; rows * self.k])?;
+        with_backend!(gpu, backend => {
+            let env = backend.env().require_contract(Contract { ordering, ..Contract::DEFAULT })?;
+            let keys = backend.upload(&elements_from_bytes::<K>(&self.keys))?;
+            let lengths = backend.upload(&self.lengths)?;
+            let starts = self.starts.as_deref().map(|starts| backend.upload(starts)).transpose()?;
+            let entries = backend.upload(&self.page_table.concat())?;
+            let page_rows = self.page_rows.as_deref().map(|map| backend.upload(map)).transpose()?;
+            let mut first_out = backend.upload(&vec![UNWRITTEN; rows * self.k])?;
+            let mut second_out = backend.upload(&vec![UNWRITTEN; rows * self.k])?;
 
             let [first, second] = [&mut first_out, &mut second_out].map(|out| {
-                let lengths = DeferredSequence::new(&lengths).bounds(0..=bound);
+                let lengths = DeferredSequence::new(&lengths).bounds(0..=max_length);
                 let mut segments = Segments::rows(&keys, rows, lengths).pitch(self.width);
                 if let Some(starts) = &starts {
                     segments = segments.starts(starts);
                 }
-                let mut table = PageTable::rows(&entries, pages_of_row);
+                let mut table = PageTable::rows(&entries, pages_per_row);
                 if let Some(map) = &page_rows {
                     table = table.row_map(map);
                 }
                 let request = max_indices(segments, self.k, out);
                 request.paged(table, self.page_size).fill_with(-1)
             });
-            // Both exist before the first launch, so that no copy lies between the two.
-            let no_bytes = vec![0u8; first.workspace_bytes(&env)?.max(1)];
-            let mut first_workspace = machine.upload(&no_bytes)?;
-            let mut second_workspace = machine.upload(&no_bytes)?;
+            // Upload both workspaces before the first launch, so that no copy separates the two launches.
+            let zeros = vec![0u8; first.workspace_bytes(&env)?.max(1)];
+            let mut first_workspace = backend.upload(&zeros)?;
+            let mut second_workspace = backend.upload(&zeros)?;
             let first = first.workspace(&mut first_workspace);
             let plan = first.plan(&env)?;
-            if is_named && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != PINNED_VARIANT_REASON) {
+            if is_pinned && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != PINNED_VARIANT_REASON) {
                 return Ok(None);
             }
             first.run(&env)?;
             second.workspace(&mut second_workspace).run(&env)?;
-            Ok(Some((describe_kernels(&plan), [machine.download(first_out)?, machine.download(second_out)?].concat())))
+            Ok(Some((describe_kernels(&plan), [backend.download(first_out)?, backend.download(second_out)?].concat())))
         })
     }
 }

@@ -1,5 +1,5 @@
-//! The calls that the adapters make for a server's sampler and router. Their results are returned as bytes,
-//! which are the same on every engine, except for the last bits of a log-probability.
+//! Trials of the calls that the server integrations make for sampling and routing. The results are returned
+//! as bytes. They are identical on every engine, except for the last bits of log-probabilities.
 
 use super::backend::{
     BackendResult, describe_kernels, elements_from_bytes, run_with_workspace, run_without_gil, with_backend,
@@ -15,13 +15,13 @@ use cluster_topk::{Gpu, Segments};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// The kernels or the method, and the results.
+/// The description of the kernels, and the bytes of the results.
 pub(super) type JobTrialResult = (String, Vec<u8>);
 
-/// What a token or an expert is until it is written.
+/// The initial value of the integer outputs, which is not a valid token or expert.
 const UNWRITTEN: i32 = -2;
 
-/// `LogitsCase` of `_commands/servers.py`.
+/// The fields of the Python class `LogitsCase` in `_commands/servers.py`.
 #[derive(FromPyObject)]
 pub(crate) struct LogitsCase {
     rows: usize,
@@ -32,7 +32,7 @@ pub(crate) struct LogitsCase {
     logits: PyBackedBytes,
 }
 
-/// `RouterCase` of the same file.
+/// The fields of the Python class `RouterCase` in `_commands/servers.py`.
 #[derive(FromPyObject)]
 pub(crate) struct RouterCase {
     tokens: usize,
@@ -44,7 +44,7 @@ pub(crate) struct RouterCase {
     bias: PyBackedBytes,
 }
 
-/// Does the `work` on the CPU, or on a GPU with dependent launches, as a server has them.
+/// Runs `work` on the CPU, or on the GPU `ordinal` with dependent launches, as a server would.
 pub(super) fn run_with_server_engine(
     py: Python<'_>,
     ordinal: Option<usize>,
@@ -69,7 +69,7 @@ macro_rules! with_logit_type {
     };
 }
 
-/// Draws a token from each row.
+/// Samples a token from each row.
 #[pyfunction]
 pub(crate) fn trial_of_sampler(
     py: Python<'_>,
@@ -78,15 +78,15 @@ pub(crate) fn trial_of_sampler(
 ) -> PyResult<JobTrialResult> {
     let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     run_with_server_engine(py, ordinal, |gpu| {
-        with_logit_type!(dtype, L => with_backend!(gpu, machine => {
-            let logits = machine.upload(&elements_from_bytes::<L>(&logits))?;
-            let seeds = machine.upload(&Vec::from_iter(0..rows as u64))?;
-            let mut tokens = machine.upload(&vec![UNWRITTEN; rows])?;
+        with_logit_type!(dtype, L => with_backend!(gpu, backend => {
+            let logits = backend.upload(&elements_from_bytes::<L>(&logits))?;
+            let seeds = backend.upload(&Vec::from_iter(0..rows as u64))?;
+            let mut tokens = backend.upload(&vec![UNWRITTEN; rows])?;
             let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
             let logits = Segments::rows(&logits, rows, vocabulary);
             let job = sample(logits, k.unwrap_or(vocabulary), draw, &mut tokens);
-            let plan = run_with_workspace!(machine, &machine.env(), job.top_p(top_p));
-            Ok((describe_kernels(&plan), cast_slice(&machine.download(tokens)?).to_vec()))
+            let plan = run_with_workspace!(backend, &backend.env(), job.top_p(top_p));
+            Ok((describe_kernels(&plan), cast_slice(&backend.download(tokens)?).to_vec()))
         }))
     })
 }
@@ -100,18 +100,19 @@ pub(crate) fn trial_of_filter(
 ) -> PyResult<JobTrialResult> {
     let LogitsCase { rows, vocabulary, k, top_p, dtype, logits } = case;
     run_with_server_engine(py, ordinal, |gpu| {
-        with_logit_type!(dtype, L => with_backend!(gpu, machine => {
-            let logits = machine.upload(&elements_from_bytes::<L>(&logits))?;
-            let mut out = machine.upload(&vec![L::NAN; rows * vocabulary])?;
+        with_logit_type!(dtype, L => with_backend!(gpu, backend => {
+            let logits = backend.upload(&elements_from_bytes::<L>(&logits))?;
+            let mut out = backend.upload(&vec![L::NAN; rows * vocabulary])?;
             let logits = Segments::rows(&logits, rows, vocabulary);
             let job = filter_logits(logits, k.unwrap_or(vocabulary), &mut out);
-            let plan = run_with_workspace!(machine, &machine.env(), job.top_p(top_p));
-            Ok((describe_kernels(&plan), cast_slice(&machine.download(out)?).to_vec()))
+            let plan = run_with_workspace!(backend, &backend.env(), job.top_p(top_p));
+            Ok((describe_kernels(&plan), cast_slice(&backend.download(out)?).to_vec()))
         }))
     })
 }
 
-/// The best log-probabilities of each row, then their indices, and then the log-sum-exps, all as `f32`.
+/// Returns the top log-probabilities of each row, their indices and the log-sum-exps, concatenated and all as
+/// `f32`.
 #[pyfunction]
 pub(crate) fn trial_of_log_softmax(
     py: Python<'_>,
@@ -121,21 +122,22 @@ pub(crate) fn trial_of_log_softmax(
     let LogitsCase { rows, vocabulary, k, dtype, logits, .. } = case;
     let k = k.unwrap_or(vocabulary);
     run_with_server_engine(py, ordinal, |gpu| {
-        with_logit_type!(dtype, L => with_backend!(gpu, machine => {
-            let logits = machine.upload(&elements_from_bytes::<L>(&logits))?;
-            let mut best = machine.upload(&vec![f32::NAN; rows * k])?;
-            let mut indices = machine.upload(&vec![i64::from(UNWRITTEN); rows * k])?;
-            let mut log_sum_exps = machine.upload(&vec![f32::NAN; rows])?;
+        with_logit_type!(dtype, L => with_backend!(gpu, backend => {
+            let logits = backend.upload(&elements_from_bytes::<L>(&logits))?;
+            let mut best = backend.upload(&vec![f32::NAN; rows * k])?;
+            let mut indices = backend.upload(&vec![i64::from(UNWRITTEN); rows * k])?;
+            let mut log_sum_exps = backend.upload(&vec![f32::NAN; rows])?;
             let job = log_softmax_topk(Segments::rows(&logits, rows, vocabulary), k, &mut best, &mut indices);
-            let plan = run_with_workspace!(machine, &machine.env(), job.log_sum_exps(&mut log_sum_exps));
-            let indices = machine.download(indices)?.into_iter().map(|index| index as f32).collect();
-            let results = [machine.download(best)?, indices, machine.download(log_sum_exps)?].concat();
+            let plan = run_with_workspace!(backend, &backend.env(), job.log_sum_exps(&mut log_sum_exps));
+            let indices = backend.download(indices)?.into_iter().map(|index| index as f32).collect();
+            let results = [backend.download(best)?, indices, backend.download(log_sum_exps)?].concat();
             Ok((describe_kernels(&plan), cast_slice(&results).to_vec()))
         }))
     })
 }
 
-/// Routes each token, by the sigmoid and with a bias. The results are the experts, and then their weights.
+/// Routes each token with the sigmoid activation and a bias. The results are the experts, followed by their
+/// weights.
 #[pyfunction]
 pub(crate) fn trial_of_router(
     py: Python<'_>,
@@ -145,15 +147,15 @@ pub(crate) fn trial_of_router(
     let RouterCase { tokens, experts, groups, best_groups, k, logits, bias } = case;
     let router = GroupedRouter { experts, groups, best_groups, k };
     run_with_server_engine(py, ordinal, |gpu| {
-        with_backend!(gpu, machine => {
-            let logits = machine.upload(&elements_from_bytes::<f32>(&logits))?;
-            let bias = machine.upload(&elements_from_bytes::<f32>(&bias))?;
-            let mut experts = machine.upload(&vec![UNWRITTEN; tokens * k])?;
-            let mut weights = machine.upload(&vec![f32::NAN; tokens * k])?;
+        with_backend!(gpu, backend => {
+            let logits = backend.upload(&elements_from_bytes::<f32>(&logits))?;
+            let bias = backend.upload(&elements_from_bytes::<f32>(&bias))?;
+            let mut experts = backend.upload(&vec![UNWRITTEN; tokens * k])?;
+            let mut weights = backend.upload(&vec![f32::NAN; tokens * k])?;
             let job = router.route_logits(&logits, tokens, Activation::Sigmoid, &mut experts, &mut weights);
-            let plan = run_with_workspace!(machine, &machine.env(), job.bias(&bias).weight_sum(1.0));
-            let mut results = cast_slice(&machine.download(experts)?).to_vec();
-            results.extend_from_slice(cast_slice(&machine.download(weights)?));
+            let plan = run_with_workspace!(backend, &backend.env(), job.bias(&bias).weight_sum(1.0));
+            let mut results = cast_slice(&backend.download(experts)?).to_vec();
+            results.extend_from_slice(cast_slice(&backend.download(weights)?));
             Ok((describe_kernels(&plan), results))
         })
     })

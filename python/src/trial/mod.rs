@@ -1,4 +1,8 @@
-//! What `python -m cluster_topk` asks. It needs no framework: buffers are bytes and lists.
+//! The native side of `python -m cluster_topk`. A *trial* makes one test call on a GPU or on the CPU, and
+//! returns its results for the command to compare. Trials need no framework, because their arrays are `bytes`
+//! and lists.
+//!
+//! The parameter `ordinal` of a trial selects the GPU, and `None` selects the CPU.
 
 mod backend;
 pub(crate) mod indexer;
@@ -14,12 +18,14 @@ use cluster_topk_abi::plan::Family;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
+/// Returns the names of all kernel families.
 #[pyfunction]
 pub(crate) fn families() -> Vec<&'static str> {
     Family::ALL.iter().map(|family| family.description().name).collect()
 }
 
-/// The name of a GPU, its compute capability, the CUDA of its driver, and the code that it runs.
+/// Describes a GPU: its name, its compute capability, the driver's CUDA version, and which device code it
+/// runs.
 #[pyfunction]
 pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
     catch_panic(|| {
@@ -27,7 +33,8 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
         let name =
             gpu.stream().context().name().map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
         let mut version = 0;
-        // SAFETY: the place is there to be written. The engine has made the same call.
+        // The status can be ignored, because the same call has succeeded when the engine was created.
+        // SAFETY: `version` is a valid output location.
         unsafe { sys::cuDriverGetVersion(&raw mut version) };
         let capability = gpu.compute_capability();
         let code = gpu.kernel_code();
@@ -39,12 +46,13 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
     })
 }
 
-/// Whether the driver compiles the kernels for a GPU.
+/// Returns whether the driver has to compile the kernels from PTX for this GPU.
 #[pyfunction]
 pub(crate) fn falls_back_to_ptx(py: Python<'_>, ordinal: usize) -> PyResult<bool> {
     catch_panic(|| Ok(matches!(default_stream_gpu(py, ordinal)?.kernel_code(), KernelCode::Ptx(_))))
 }
 
+/// Returns the number of SMs of a GPU.
 #[pyfunction]
 pub(crate) fn multiprocessors(py: Python<'_>, ordinal: usize) -> PyResult<i32> {
     catch_panic(|| {

@@ -1,4 +1,4 @@
-//! The calls that join, thin out or pack rows. Their results are the same on every engine, bit for bit, so
+//! Trials of merging, sparsifying and mask packing. The results are bitwise identical on every engine, so
 //! they are returned as bytes.
 
 use super::backend::{GpuBackend, describe_kernels, elements_from_bytes, run_with_workspace, with_backend};
@@ -12,12 +12,12 @@ use cluster_topk::{Direction, Segments};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// What an id is until it is written. No item and no empty place has it.
+/// The initial value of the output ids, which differs from every id and from the padding.
 const UNWRITTEN_ID: i64 = -2;
-/// What a word of a mask is until it is written.
+/// The initial value of the words of a packed mask.
 const UNWRITTEN_WORD: u32 = 0xDEAD_BEEF;
 
-/// `MergeCase` of `_commands/rows.py`.
+/// The fields of the Python class `MergeCase` in `_commands/rows.py`.
 #[derive(FromPyObject)]
 pub(crate) struct MergeCase {
     parts: usize,
@@ -28,7 +28,7 @@ pub(crate) struct MergeCase {
     ids: PyBackedBytes,
 }
 
-/// `SparsifyCase` of the same file.
+/// The fields of the Python class `SparsifyCase` in `_commands/rows.py`.
 #[derive(FromPyObject)]
 pub(crate) struct SparsifyCase {
     rows: usize,
@@ -37,7 +37,7 @@ pub(crate) struct SparsifyCase {
     keys: PyBackedBytes,
 }
 
-/// `MaskCase` of the same file.
+/// The fields of the Python class `MaskCase` in `_commands/rows.py`.
 #[derive(FromPyObject)]
 pub(crate) struct MaskCase {
     rows: usize,
@@ -45,7 +45,7 @@ pub(crate) struct MaskCase {
     booleans: PyBackedBytes,
 }
 
-/// Merges the parts of each row. The results are the values, and then their ids.
+/// Merges the parts of each row. The results are the values, followed by their ids.
 #[pyfunction]
 pub(crate) fn trial_of_merge(
     py: Python<'_>,
@@ -54,16 +54,16 @@ pub(crate) fn trial_of_merge(
 ) -> PyResult<JobTrialResult> {
     let MergeCase { parts, rows, length, k, values, ids } = case;
     run_with_server_engine(py, ordinal, |gpu| {
-        with_backend!(gpu, machine => {
-            let values = machine.upload(&elements_from_bytes::<f32>(&values))?;
-            let ids = machine.upload(&elements_from_bytes::<i64>(&ids))?;
-            let mut best = machine.upload(&vec![f32::NAN; rows * k])?;
-            let mut best_ids = machine.upload(&vec![UNWRITTEN_ID; rows * k])?;
+        with_backend!(gpu, backend => {
+            let values = backend.upload(&elements_from_bytes::<f32>(&values))?;
+            let ids = backend.upload(&elements_from_bytes::<i64>(&ids))?;
+            let mut best = backend.upload(&vec![f32::NAN; rows * k])?;
+            let mut best_ids = backend.upload(&vec![UNWRITTEN_ID; rows * k])?;
             let lists = Lists::new(&values, &ids, [parts, rows, length]);
             let job = merge(Direction::Largest, lists, k, &mut best, &mut best_ids);
-            let plan = run_with_workspace!(machine, &machine.env(), job);
-            let mut results = cast_slice(&machine.download(best)?).to_vec();
-            results.extend_from_slice(cast_slice(&machine.download(best_ids)?));
+            let plan = run_with_workspace!(backend, &backend.env(), job);
+            let mut results = cast_slice(&backend.download(best)?).to_vec();
+            results.extend_from_slice(cast_slice(&backend.download(best_ids)?));
             Ok((describe_kernels(&plan), results))
         })
     })
@@ -78,17 +78,17 @@ pub(crate) fn trial_of_sparsify(
 ) -> PyResult<JobTrialResult> {
     let SparsifyCase { rows, length, k, keys } = case;
     run_with_server_engine(py, ordinal, |gpu| {
-        with_backend!(gpu, machine => {
-            let keys = machine.upload(&elements_from_bytes::<f32>(&keys))?;
-            let mut out = machine.upload(&vec![f32::NAN; rows * length])?;
+        with_backend!(gpu, backend => {
+            let keys = backend.upload(&elements_from_bytes::<f32>(&keys))?;
+            let mut out = backend.upload(&vec![f32::NAN; rows * length])?;
             let job = sparsify(Direction::Largest, Segments::rows(&keys, rows, length), k, &mut out);
-            let plan = run_with_workspace!(machine, &machine.env(), job);
-            Ok((describe_kernels(&plan), cast_slice(&machine.download(out)?).to_vec()))
+            let plan = run_with_workspace!(backend, &backend.env(), job);
+            Ok((describe_kernels(&plan), cast_slice(&backend.download(out)?).to_vec()))
         })
     })
 }
 
-/// Makes the words of a mask.
+/// Packs rows of booleans into 32-bit words.
 #[pyfunction]
 pub(crate) fn trial_of_pack_mask(
     py: Python<'_>,
@@ -98,15 +98,16 @@ pub(crate) fn trial_of_pack_mask(
     let MaskCase { rows, length, booleans } = case;
     run_with_server_engine(py, ordinal, |gpu| {
         let mut words = vec![UNWRITTEN_WORD; rows * length.div_ceil(32)];
-        let Some(machine) = gpu.map(GpuBackend) else {
+        let Some(backend) = gpu.map(GpuBackend) else {
             pack_on_cpu(&booleans, length, &mut words);
             return Ok(("the CPU".to_owned(), cast_slice(&words).to_vec()));
         };
-        let booleans = machine.upload::<u8>(&booleans)?;
-        let mut words = machine.upload(&words)?;
+        let booleans = backend.upload::<u8>(&booleans)?;
+        let mut words = backend.upload(&words)?;
         let layout = BooleanRows { shape: [1, rows, length], strides: [0, length, 1] };
-        // SAFETY: nothing is captured.
-        unsafe { machine.0.pack_mask(&booleans, layout, &mut words) }?;
-        Ok(("pack_mask_32".to_owned(), cast_slice(&machine.download(words)?).to_vec()))
+        // SAFETY: `pack_mask` has conditions only during a graph capture, and the default stream cannot be
+        // captured.
+        unsafe { backend.0.pack_mask(&booleans, layout, &mut words) }?;
+        Ok(("pack_mask_32".to_owned(), cast_slice(&backend.download(words)?).to_vec()))
     })
 }

@@ -1,4 +1,5 @@
-//! A selection by a family of kernels. The library copies its buffers to the GPU and back.
+//! A trial of a selection, optionally with a forced kernel family. The library copies the buffers to the GPU
+//! and back.
 
 use super::backend::describe_kernels;
 use crate::argument::{Argument, Object};
@@ -14,10 +15,10 @@ use cluster_topk::{Env, Error, Gpu, Key, KeyType, Mask, Segments, max_keys_and_i
 use cluster_topk_abi::plan::Family;
 use pyo3::prelude::*;
 
-/// One of each width.
+/// One key type of each width.
 const KEY_DTYPES: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
 
-/// `SelectionCase` of `_commands/check.py`.
+/// The fields of the Python class `SelectionCase` in `_commands/check.py`.
 #[derive(FromPyObject)]
 pub(crate) struct SelectionCase {
     rows: usize,
@@ -32,11 +33,10 @@ pub(crate) struct SelectionCase {
     by_magnitude: bool,
 }
 
-/// The kernels or the method, the bytes of the values, and the indices.
+/// The description of the kernels, the bytes of the values, and the indices.
 type SelectionTrialResult = (String, Vec<u8>, Vec<i32>);
 
-/// Selects on a GPU, or on the CPU engine. Returns `None` if the `family` that is forced does not serve the
-/// case.
+/// Makes the selection. Returns `None` if `family` is given but does not support the case.
 #[pyfunction]
 pub(crate) fn trial(
     case: &Object<'_>,
@@ -46,8 +46,8 @@ pub(crate) fn trial(
     catch_panic(|| {
         let py = case.py();
         let dtype = Argument::new("dtype", case.getattr("dtype")?).parse_choice(KEY_DTYPES, dtype::name)?;
-        let family = family.map(|word| {
-            Argument::new("family", word).parse_choice(Family::ALL, |family| family.description().name)
+        let family = family.map(|name| {
+            Argument::new("family", name).parse_choice(Family::ALL, |family| family.description().name)
         });
         let family = family.transpose()?;
         let case = case.extract::<SelectionCase>()?;
@@ -75,7 +75,7 @@ impl SelectionCase {
         let keys: Vec<K> = self.keys.chunks_exact(size_of::<K>()).map(bytemuck::pod_read_unaligned).collect();
         let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![0; rows * k]);
         let lengths =
-            self.lengths.as_ref().map(|each| DeferredSequence::new(each).bounds(0..=length).lower());
+            self.lengths.as_ref().map(|lengths| DeferredSequence::new(lengths).bounds(0..=length).lower());
         let segments = Segments::rows(&keys, rows, lengths.unwrap_or(length.lower())).pitch(pitch);
         let mut request = max_keys_and_indices(segments, k, &mut values, &mut indices);
         if let Some(words) = &self.mask {
@@ -85,14 +85,15 @@ impl SelectionCase {
             request = request.by_magnitude();
         }
         let plan = request.plan(&env)?;
-        let method = match &plan.engine {
+        let description = match &plan.engine {
             EnginePlan::Gpu(plan) if is_forced && plan.why != "forced" => return Ok(None),
             EnginePlan::Gpu(_) => describe_kernels(&plan),
-            // To compare the CPU engine with itself would show nothing.
+            // The library has fallen back to the CPU. Report that, because comparing the CPU with itself
+            // proves nothing.
             _ if has_gpu => return Err(Error::Unsupported { reason: plan.reason.to_string() }),
             _ => "the CPU engine".to_owned(),
         };
         request.run(&env)?;
-        Ok(Some((method, bytemuck::cast_slice(&values).to_vec(), indices)))
+        Ok(Some((description, bytemuck::cast_slice(&values).to_vec(), indices)))
     }
 }
