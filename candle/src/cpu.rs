@@ -1,48 +1,55 @@
-//! Tensors in host memory.
+//! Selection and sampling for tensors in host memory.
 
-use crate::rows::Call;
-use crate::sample::Batch;
+use crate::rows::TensorCall;
+use crate::sample::SamplerBatch;
 use crate::{Error, dispatch_dtype};
 use candle_core::{CpuStorage, Device, Tensor, WithDType};
-use cluster_topk::{Env, Key, Logit, Plan, filled};
+use cluster_topk::{Env, Key, Logit, Plan, try_filled_vec};
 
-pub(crate) fn select(call: &Call, keys: &CpuStorage) -> Result<(Tensor, Tensor), Error> {
-    dispatch_dtype!(call, keys, CpuStorage, keys => run(call, keys))
+pub(crate) fn select(call: &TensorCall, keys: &CpuStorage) -> Result<(Tensor, Tensor), Error> {
+    dispatch_dtype!(call, keys, CpuStorage, keys => select_typed(call, keys))
 }
 
-pub(crate) fn plan(call: &Call, keys: &CpuStorage) -> Result<Plan, Error> {
+pub(crate) fn plan(call: &TensorCall, keys: &CpuStorage) -> Result<Plan, Error> {
     dispatch_dtype!(call, keys, CpuStorage, keys => {
-        let (mut values, mut indices) = results(call)?;
-        let request = call.request(&keys[call.start..], &mut values, &mut indices);
+        let (mut values, mut indices) = allocate_outputs(call)?;
+        let request = call.request(&keys[call.start_offset..], &mut values, &mut indices);
         Ok(request.plan(&Env::cpu().require_contract(call.contract)?)?)
     })
 }
 
-fn run<K: Key + WithDType>(call: &Call, keys: &[K]) -> Result<(Tensor, Tensor), Error> {
-    let (mut values, mut indices) = results(call)?;
-    let request = call.request(&keys[call.start..], &mut values, &mut indices);
+fn select_typed<K: Key + WithDType>(call: &TensorCall, keys: &[K]) -> Result<(Tensor, Tensor), Error> {
+    let (mut values, mut indices) = allocate_outputs(call)?;
+    let request = call.request(&keys[call.start_offset..], &mut values, &mut indices);
     request.run(&Env::cpu().require_contract(call.contract)?)?;
-    let values = Tensor::from_vec(values, call.shape.clone(), &Device::Cpu)?;
-    let indices = Tensor::from_vec(indices, call.shape.clone(), &Device::Cpu)?;
+    let values = Tensor::from_vec(values, call.output_shape.clone(), &Device::Cpu)?;
+    let indices = Tensor::from_vec(indices, call.output_shape.clone(), &Device::Cpu)?;
     Ok((values, indices))
 }
 
-pub(crate) fn sample<K: Logit>(batch: &Batch<'_>, logits: &[K]) -> Result<Tensor, Error> {
-    let mut tokens = filled(0, batch.shape.elem_count())?;
+pub(crate) fn sample<K: Logit>(batch: &SamplerBatch<'_>, logits: &[K]) -> Result<Tensor, Error> {
+    let mut tokens = try_filled_vec(0, batch.output_shape.elem_count())?;
     let mask = batch.mask.map(|mask| mask.mask());
-    let rows = batch.call.segments(&logits[batch.call.start..]);
+    let rows = batch.call.segments(&logits[batch.call.start_offset..]);
     batch
-        .sampling(rows, &batch.ks, batch.integers.each_ref(), batch.floats.each_ref(), mask, &mut tokens)
+        .build_sampling(
+            rows,
+            &batch.ks,
+            batch.seeds_and_positions.each_ref(),
+            batch.float_parameters.each_ref(),
+            mask,
+            &mut tokens,
+        )
         .run(&Env::cpu())?;
     Ok(Tensor::from_vec(
         tokens.into_iter().map(i32::cast_unsigned).collect(),
-        batch.shape.clone(),
+        batch.output_shape.clone(),
         &Device::Cpu,
     )?)
 }
 
 /// Allocates the output buffers. For a broadcast tensor, they can be much larger than the input's storage.
-fn results<K: Key>(call: &Call) -> Result<(Vec<K>, Vec<u32>), Error> {
-    let count = call.shape.elem_count();
-    Ok((filled(K::zeroed(), count)?, filled(0, count)?))
+fn allocate_outputs<K: Key>(call: &TensorCall) -> Result<(Vec<K>, Vec<u32>), Error> {
+    let count = call.output_shape.elem_count();
+    Ok((try_filled_vec(K::zeroed(), count)?, try_filled_vec(0, count)?))
 }

@@ -44,7 +44,7 @@ pub use sample::Sampler;
 use candle_core::{D, Storage, Tensor};
 use cluster_topk::requirement::{Contract, Requirements};
 use cluster_topk::{Direction, Plan};
-use rows::Call;
+use rows::TensorCall;
 
 /// Selects the largest or smallest elements along the last dimension of a tensor.
 ///
@@ -138,7 +138,7 @@ impl TopK {
     }
 
     fn select(&self, direction: Direction, keys: &Tensor, k: usize) -> Result<(Tensor, Tensor), Error> {
-        let call = Call::new(self.contract, direction, keys, k)?;
+        let call = TensorCall::new(self.contract, direction, keys, k)?;
         let (values, indices) = match &*keys.storage_and_layout().0 {
             Storage::Cpu(keys) => cpu::select(&call, keys),
             #[cfg(feature = "cuda")]
@@ -148,7 +148,7 @@ impl TopK {
         if !keys.track_op() {
             return Ok((values, indices));
         }
-        // Only candle's own functions record a gradient.
+        // Gather the values again with candle, because only candle's own operations record gradients.
         Ok((keys.contiguous()?.gather(&indices, D::Minus1)?, indices))
     }
 
@@ -168,7 +168,7 @@ impl TopK {
     ///
     /// Returns the same errors as [`largest`](Self::largest).
     pub fn plan(&self, direction: Direction, keys: &Tensor, k: usize) -> Result<Plan, Error> {
-        let call = Call::new(self.contract, direction, keys, k)?;
+        let call = TensorCall::new(self.contract, direction, keys, k)?;
         let (storage, _) = keys.storage_and_layout();
         match &*storage {
             Storage::Cpu(keys) => cpu::plan(&call, keys),
@@ -179,7 +179,8 @@ impl TopK {
     }
 }
 
-/// Dispatches on the data type of the storage, and evaluates `$work` with `$keys` bound to its elements.
+/// Matches on the data type of `$storage`, and evaluates `$work` with `$keys` bound to its elements. `$types`
+/// is the storage's enum, which has one variant per data type.
 macro_rules! dispatch_dtype {
     ($call:expr, $storage:expr, $types:ident, $keys:ident => $work:expr) => {
         match $storage {

@@ -1,6 +1,6 @@
 //! Token sampling from logits.
 
-use crate::rows::Call;
+use crate::rows::TensorCall;
 use crate::{Error, TopK, cpu};
 use candle_core::{CpuStorage, D, DType, Shape, Storage, Tensor};
 use cluster_topk::args::{Argument, Deferred, Number};
@@ -74,10 +74,10 @@ impl TopK {
         samplers: &[Sampler],
         mask: Option<&MaskBits>,
     ) -> Result<Tensor, Error> {
-        let batch = &Batch::new(self, logits, samplers, mask)?;
+        let batch = &SamplerBatch::new(self, logits, samplers, mask)?;
         let dtype = logits.dtype();
-        if batch.shape.elem_count() == 0 {
-            return Ok(Tensor::zeros(batch.shape.clone(), DType::U32, logits.device())?);
+        if batch.output_shape.elem_count() == 0 {
+            return Ok(Tensor::zeros(batch.output_shape.clone(), DType::U32, logits.device())?);
         }
         match &*logits.storage_and_layout().0 {
             Storage::Cpu(CpuStorage::F32(logits)) => cpu::sample(batch, logits),
@@ -100,84 +100,91 @@ impl TopK {
 }
 
 /// The samplers of a call, stored as one array per parameter.
-pub(crate) struct Batch<'m> {
-    pub(crate) call: Call,
-    /// The shape of the output tensor.
-    pub(crate) shape: Shape,
+pub(crate) struct SamplerBatch<'m> {
+    pub(crate) call: TensorCall,
+    /// The shape of the output tensor, which is that of the logits without the last dimension.
+    pub(crate) output_shape: Shape,
+    /// The largest number of top-k candidates of any sampler.
     max_k: usize,
+    /// Each sampler's number of top-k candidates, clamped to at least 1. It is the row length if top-k is
+    /// disabled.
     pub(crate) ks: Vec<u64>,
-    /// Seeds and positions.
-    pub(crate) integers: [Vec<u64>; 2],
-    /// Temperatures, min-p and top-p.
-    pub(crate) floats: [Vec<f32>; 3],
+    pub(crate) seeds_and_positions: [Vec<u64>; 2],
+    /// The temperatures, the min-p thresholds and the top-p thresholds.
+    pub(crate) float_parameters: [Vec<f32>; 3],
     pub(crate) mask: Option<&'m MaskBits>,
 }
 
-impl<'m> Batch<'m> {
+impl<'m> SamplerBatch<'m> {
     fn new(
-        top: &TopK,
+        top_k: &TopK,
         logits: &Tensor,
         samplers: &[Sampler],
         mask: Option<&'m MaskBits>,
     ) -> Result<Self, Error> {
-        fn each<T>(samplers: &[Sampler], field: fn(&Sampler) -> T) -> Vec<T> {
+        fn collect_field<T>(samplers: &[Sampler], field: fn(&Sampler) -> T) -> Vec<T> {
             samplers.iter().map(field).collect()
         }
-        let call = Call::new(top.contract, Direction::Largest, logits, 0)?;
-        let shape = Shape::from(&logits.dims()[..logits.rank() - 1]);
-        let rows = shape.elem_count();
+        let call = TensorCall::new(top_k.contract, Direction::Largest, logits, 0)?;
+        let output_shape = Shape::from(&logits.dims()[..logits.rank() - 1]);
+        let rows = output_shape.elem_count();
         if samplers.len() != rows && samplers.len() != 1 {
             return Err(Error::Samplers { samplers: samplers.len(), rows });
         }
         let length = logits.dim(D::Minus1)?;
-        let candidates = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
-        let max_k = samplers.iter().map(candidates).max().unwrap_or(0);
-        let ks = samplers.iter().map(|sampler| candidates(sampler).max(1) as u64).collect();
-        let integers = [each(samplers, |row| row.seed), each(samplers, |row| row.position)];
-        let floats = [
-            each(samplers, |row| row.temperature),
-            each(samplers, |row| row.min_p),
-            each(samplers, |row| if row.top_p == 0.0 { 1.0 } else { row.top_p }),
+        let candidate_count = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
+        let max_k = samplers.iter().map(candidate_count).max().unwrap_or(0);
+        let ks = samplers.iter().map(|sampler| candidate_count(sampler).max(1) as u64).collect();
+        let seeds_and_positions = [
+            collect_field(samplers, |sampler| sampler.seed),
+            collect_field(samplers, |sampler| sampler.position),
+        ];
+        let float_parameters = [
+            collect_field(samplers, |sampler| sampler.temperature),
+            collect_field(samplers, |sampler| sampler.min_p),
+            collect_field(samplers, |sampler| if sampler.top_p == 0.0 { 1.0 } else { sampler.top_p }),
         ];
 
-        // A GPU would clamp wrong parameters. The CPU engine refuses them, also for rows without logits.
+        // Validate the parameters by sampling from empty rows on the CPU. The CPU engine rejects invalid
+        // values even if there are no logits, whereas a GPU would silently clamp them.
         let (draw, mut tokens) = (Draw { seed: 0, position: 0 }, vec![0; samplers.len()]);
-        let [temperatures, min_ps, top_ps] = floats.each_ref().map(DeferredSequence::new);
-        let empty = sample(Segments::rows(&[0f32; 0], samplers.len(), 0), 0, draw, &mut tokens);
-        empty.temperature(temperatures).min_p(min_ps).top_p(top_ps).run(&Env::cpu())?;
-        Ok(Self { call, shape, max_k, ks, integers, floats, mask })
+        let [temperatures, min_ps, top_ps] = float_parameters.each_ref().map(DeferredSequence::new);
+        let validation = sample(Segments::rows(&[0f32; 0], samplers.len(), 0), 0, draw, &mut tokens);
+        validation.temperature(temperatures).min_p(min_ps).top_p(top_ps).run(&Env::cpu())?;
+        Ok(Self { call, output_shape, max_k, ks, seeds_and_positions, float_parameters, mask })
     }
 
     /// Returns whether a single sampler applies to all rows.
-    fn is_single_block(&self) -> bool {
+    fn has_single_sampler(&self) -> bool {
         self.ks.len() == 1
     }
 
-    fn parameter<'i, T: Number, M: Memory>(
+    /// Converts a parameter's array into either one value for all rows, or one value per row.
+    fn to_parameter<'i, T: Number, M: Memory>(
         &self,
-        numbers: impl Input<'i, Elem = T, Memory = M>,
+        values: impl Input<'i, Elem = T, Memory = M>,
     ) -> Parameter<'i, T, M> {
-        if self.is_single_block() {
-            Deferred::new(numbers).into_parameter()
+        if self.has_single_sampler() {
+            Deferred::new(values).into_parameter()
         } else {
-            DeferredSequence::new(numbers).into_parameter()
+            DeferredSequence::new(values).into_parameter()
         }
     }
 
     /// Builds the sampling request from copies of the parameter arrays, which must be in the same memory
     /// space as the logits.
-    pub(crate) fn sampling<'i, 'o, K: Logit, M: Memory>(
+    pub(crate) fn build_sampling<'i, 'o, K: Logit, M: Memory>(
         &self,
         logits: Segments<'i, K, M, usize>,
         ks: impl Input<'i, Elem = u64, Memory = M>,
-        integers: [impl Input<'i, Elem = u64, Memory = M>; 2],
-        floats: [impl Input<'i, Elem = f32, Memory = M>; 3],
+        seeds_and_positions: [impl Input<'i, Elem = u64, Memory = M>; 2],
+        float_parameters: [impl Input<'i, Elem = f32, Memory = M>; 3],
         mask: Option<Mask<'i, M>>,
         tokens: impl Output<'o, Elem = i32, Memory = M>,
     ) -> Sampling<'i, 'o, K, M> {
-        let ([seed, position], [temperature, min_p, top_p]) =
-            (integers.map(|each| self.parameter(each)), floats.map(|each| self.parameter(each)));
-        let k = if self.is_single_block() {
+        let [seed, position] = seeds_and_positions.map(|values| self.to_parameter(values));
+        let [temperature, min_p, top_p] = float_parameters.map(|values| self.to_parameter(values));
+        let k = if self.has_single_sampler() {
             self.max_k.lower()
         } else {
             DeferredSequence::new(ks).bounds(1..=self.max_k.max(1)).lower()
