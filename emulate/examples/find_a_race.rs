@@ -1,4 +1,5 @@
-//! A sum over a block with a barrier too few: found, shown, and put right.
+//! Shows how the emulator reports a race. It runs a block-wide sum with a missing barrier, and then with the
+//! barrier restored.
 //!
 //! `cargo run --package cluster-topk-emulate --example find_a_race`
 
@@ -7,26 +8,26 @@ use cluster_topk_emulate::{Launch, Memory, Schedule, Use, launch};
 
 const THREADS: u32 = 64;
 
-/// Adds up the threads' keys in halves. `careful` has the barrier between one half and the next.
+/// Sums the threads' keys by a tree reduction. Unless `careful` is set, the last steps have no barriers.
 fn sum(keys: u64, out: u64, careful: bool) {
-    let own = device::thread_index();
+    let thread = device::thread_index();
     let word = |index: u32| u64::from(index) * 4;
-    let key = load(device::global(), keys + word(own), 4);
-    store(own_shared(), word(own), 4, key);
+    let key = load(device::global(), keys + word(thread), 4);
+    store(own_shared(), word(thread), 4, key);
     block_sync();
     let mut half = THREADS / 2;
     while half > 0 {
-        if own < half {
-            let both = load(own_shared(), word(own), 4) + load(own_shared(), word(own + half), 4);
-            store(own_shared(), word(own), 4, both);
+        if thread < half {
+            let both = load(own_shared(), word(thread), 4) + load(own_shared(), word(thread + half), 4);
+            store(own_shared(), word(thread), 4, both);
         }
-        // "The last 32 are one warp, and a warp runs in step": it does not.
+        // The bug is to assume that the last 32 threads run in lockstep because they are one warp.
         if careful || half > 32 {
             block_sync();
         }
         half /= 2;
     }
-    if own == 0 {
+    if thread == 0 {
         store(device::global(), out, 4, load(own_shared(), 0, 4));
     }
 }

@@ -1,17 +1,20 @@
-//! Happens-before, by vector clocks that are shared for as long as they are the same.
+//! Vector clocks, which track the happens-before relation between threads.
 //!
-//! A thread counts its own releases: its *clock*. What it knows of the others is a [`View`]: for each the
-//! clock up to which their accesses happen before what it does next. Barriers nest, so nearly always all
-//! threads of a block share one view, and a barrier makes one new view for all of them.
+//! A thread's *clock* counts its releases. Its [`View`] holds, for each other thread, the clock up to which
+//! that thread's accesses happen before this thread's next operation. A thread is said to *know* those
+//! accesses.
+//!
+//! Equal views are shared. Threads mostly synchronise through barriers, so all threads of a block nearly
+//! always share one view, and a barrier creates one new view for all of them.
 
 use std::rc::Rc;
 
-/// A thread's index in the grid; or a copy engine, from [`ENGINE`] on.
+/// A thread's index in the grid. Values from [`ENGINE`] on identify copy engines instead.
 pub(crate) type Tid = u32;
-/// No thread.
+/// A [`Tid`] that identifies no thread.
 pub(crate) const NOBODY: Tid = u32::MAX;
-/// The first index that stands for the bulk copies which complete on one barrier. Their clock is the phase's
-/// number plus 1.
+/// The first [`Tid`] of a *copy engine*: a pseudo-thread that performs all bulk copies that complete on one
+/// mbarrier. Its clock is the mbarrier's phase number plus 1.
 pub(crate) const ENGINE: Tid = 1 << 31;
 
 /// The clocks of the threads of a block (or of one engine).
@@ -30,32 +33,35 @@ impl Chunk {
     }
 }
 
-/// What a thread knows of others.
+/// A vector clock: how far each thread's accesses are known to have happened.
+///
+/// It is stored in *chunks*, one per block or copy engine. A chunk's key is the block's index or the engine's
+/// [`Tid`].
 #[derive(Debug, Default)]
 pub(crate) struct View {
     chunks: Vec<Chunk>,
 }
 
 impl View {
-    /// The clock known of member `index` of chunk `key`; 0 where nothing is.
+    /// Returns the known clock of thread `index` in chunk `key`, or 0 if the view lacks that chunk.
     #[inline]
     pub(crate) fn get(&self, key: u32, index: usize) -> u32 {
         // Few chunks: one for a block, and one for each peer it has met.
         self.chunks.iter().find(|chunk| chunk.key == key).map_or(0, |chunk| chunk.clocks[index])
     }
 
-    /// The earliest clock known of the members of chunk `key`; 0 where nothing is.
+    /// Returns the minimum known clock of the threads in chunk `key`, or 0 if the view lacks that chunk.
     #[inline]
-    pub(crate) fn least(&self, key: u32) -> u32 {
+    pub(crate) fn min_clock(&self, key: u32) -> u32 {
         self.chunks.iter().find(|chunk| chunk.key == key).map_or(0, |chunk| chunk.least)
     }
 
-    /// Whether anything is known of chunk `key`.
+    /// Returns whether the view has chunk `key`.
     pub(crate) fn knows(&self, key: u32) -> bool {
         self.chunks.iter().any(|chunk| chunk.key == key)
     }
 
-    /// What either knows.
+    /// Returns the element-wise maximum of two views.
     pub(crate) fn join(a: &Rc<Self>, b: &Rc<Self>) -> Rc<Self> {
         if Rc::ptr_eq(a, b) || b.chunks.is_empty() {
             return a.clone();
@@ -81,7 +87,8 @@ impl View {
         Rc::new(Self { chunks })
     }
 
-    /// This view with member `index` of the `len` of chunk `key` at `clock` at least, for all of `raised`.
+    /// Returns a copy in which chunk `key`, of `len` threads, has at least the clock of each `(index, clock)`
+    /// pair.
     fn raised(&self, key: u32, len: usize, raised: impl Iterator<Item = (usize, u32)>) -> Self {
         let mut chunks = self.chunks.clone();
         let at = chunks.partition_point(|chunk| chunk.key < key);
@@ -96,9 +103,9 @@ impl View {
     }
 }
 
-/// The greater of each pair; one of the two where that is it.
+/// Returns the element-wise maximum of two chunks, sharing the storage of one of them if possible.
 fn merged(a: &Chunk, b: &Chunk) -> Chunk {
-    // No early end, so that the comparison is one of vectors.
+    // The comparison has no early exit, so that it vectorises.
     let covers =
         |a: &Chunk, b: &Chunk| a.clocks.iter().zip(b.clocks.iter()).fold(true, |all, (a, b)| all & (a >= b));
     if Rc::ptr_eq(&a.clocks, &b.clocks) || covers(a, b) {
@@ -110,15 +117,15 @@ fn merged(a: &Chunk, b: &Chunk) -> Chunk {
     }
 }
 
-/// What those who release together know: the making of one view for all who acquire.
+/// Collects the releases of several threads, such as those at a barrier, into one view for others to acquire.
 #[derive(Debug, Default)]
-pub(crate) struct Gather {
+pub(crate) struct ReleaseSet {
     views: Vec<Rc<View>>,
     clocks: Vec<(Tid, u32)>,
 }
 
-impl Gather {
-    /// `tid` releases what it has done up to its clock, and what it knows.
+impl ReleaseSet {
+    /// Adds the release of thread `tid`: its own accesses up to `clock`, and everything in its `view`.
     pub(crate) fn add(&mut self, tid: Tid, clock: u32, view: &Rc<View>) {
         self.clocks.push((tid, clock));
         if self.views.last().is_none_or(|last| !Rc::ptr_eq(last, view)) {
@@ -126,8 +133,8 @@ impl Gather {
         }
     }
 
-    /// Gives all who release the latest clock of them, which is returned: for threads that go on together.
-    /// Clocks that are alike are compared at once.
+    /// Raises the clocks of all added threads to their maximum, and returns it. This is for threads that
+    /// continue together: if their clocks are equal, one comparison with [`View::min_clock`] covers them all.
     pub(crate) fn align(&mut self) -> u32 {
         let latest = self.clocks.iter().map(|(_, clock)| *clock).max().unwrap_or(0);
         for (_, clock) in &mut self.clocks {
@@ -136,7 +143,7 @@ impl Gather {
         latest
     }
 
-    /// What there is to acquire, in blocks of `threads` threads.
+    /// Returns the combined view. `threads` is the number of threads per block.
     pub(crate) fn finish(mut self, threads: u32) -> Rc<View> {
         let mut all = Rc::new(View::default());
         self.views.sort_unstable_by_key(Rc::as_ptr);
@@ -161,11 +168,11 @@ mod tests {
     use super::*;
 
     fn view(threads: u32, clocks: &[(Tid, u32)]) -> Rc<View> {
-        let mut gather = Gather::default();
+        let mut release_set = ReleaseSet::default();
         for (tid, clock) in clocks {
-            gather.add(*tid, *clock, &Rc::new(View::default()));
+            release_set.add(*tid, *clock, &Rc::new(View::default()));
         }
-        gather.finish(threads)
+        release_set.finish(threads)
     }
 
     #[test]

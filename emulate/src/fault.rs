@@ -1,27 +1,27 @@
-//! What stops a run.
+//! Faults: the reports with which the emulator stops a launch that breaks a rule.
 
 use crate::schedule::Schedule;
 use crate::site::Site;
 use std::fmt;
 
-/// The rule that was broken.
+/// A rule that device code must follow. Each variant describes how the rule is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rule {
     /// Shared memory, or an output, is read before it is written.
     Uninitialised,
-    /// An access leaves its array, its allocation, or the shared memory of the launch.
+    /// An access is outside its array, its allocation, or the launch's shared memory.
     OutOfBounds,
-    /// An address, or a byte count of a bulk copy, is not the multiple it must be.
+    /// An address, or the byte count of a bulk copy, is misaligned.
     Misaligned,
     /// Two accesses conflict, and neither happens before the other.
     Race,
-    /// Two atomic accesses that nothing orders, of which one's scope leaves out the other's thread.
+    /// Two atomic accesses are unordered, and the scope of one does not include the other's thread.
     Scope,
     /// An output is written a second time.
     WrittenTwice,
     /// An input is written.
     InputWritten,
-    /// A load that promises constant memory reads what the launch writes.
+    /// A load that assumes read-only memory reads a location that the launch has written.
     NotConstant,
     /// A barrier waits for a thread that waits elsewhere.
     BarrierNotReached,
@@ -29,22 +29,22 @@ pub enum Rule {
     LaneMissing,
     /// Threads that must make one call together make different ones.
     Diverged,
-    /// An argument that the operation does not allow.
+    /// An operation gets an invalid argument.
     Argument,
-    /// Shared memory of a block that is not known to have started.
+    /// A thread accesses the shared memory of a block that may not have started.
     PeerNotStarted,
-    /// Shared memory of a block that nothing keeps from exiting before the access.
+    /// A thread accesses the shared memory of a block that may already have exited.
     PeerExited,
-    /// A barrier in shared memory is used before it is made, after its end, or by an ordinary access.
+    /// An mbarrier is used before it is initialised, or after it is invalidated.
     MbarrierNotInitialised,
-    /// A barrier in shared memory is made where one is in use.
+    /// The memory of a live mbarrier is reused, or an mbarrier is invalidated while it is still needed.
     MbarrierInUse,
-    /// More arrivals than the phase expects.
+    /// An mbarrier's phase gets more arrivals than it expects.
     MbarrierPhase,
-    /// A phase expects other bytes than its copies bring, or too many.
+    /// The byte count that an mbarrier's phase expects differs from that of its copies, or is too large.
     ExpectTx,
-    /// Ordinary accesses to the destination of a bulk copy, or the making of its barrier, are not fenced from
-    /// it.
+    /// There is no proxy fence between a bulk copy and an earlier write to its destination, or the
+    /// initialisation of its mbarrier.
     ProxyFence,
     /// The destination of a bulk copy is accessed before its phase is seen to complete.
     BulkNotComplete,
@@ -52,8 +52,8 @@ pub enum Rule {
     BulkInFlight,
     /// The destination of a `cp.async` is accessed before its thread has waited for it.
     CopyNotComplete,
-    /// A thread exits without having waited for a `cp.async`. No other can, so the copy may outlast the
-    /// block.
+    /// A thread exits without waiting for its `cp.async`. No other thread can wait for that copy, so it may
+    /// outlast the block.
     CopyInFlight,
     /// All running blocks wait, while others cannot start until one of them exits.
     NotResident,
@@ -63,14 +63,14 @@ pub enum Rule {
     Panic,
 }
 
-/// A thread of a launch.
+/// The position of a thread in a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ThreadId {
     /// The block's index in the grid.
     pub block: u32,
     /// The warp's index in the block.
     pub warp: u32,
-    /// The lane.
+    /// The thread's index in the warp.
     pub lane: u32,
 }
 
@@ -80,21 +80,22 @@ impl fmt::Display for ThreadId {
     }
 }
 
-/// Where an access went.
+/// The memory location of a faulting access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// A byte of a block's shared memory.
     Shared {
-        /// The block.
+        /// The block's index in the grid.
         block: u32,
-        /// Bytes from the front.
+        /// The byte offset in the block's shared memory.
         offset: u32,
     },
     /// A global address.
     Global {
         /// The address.
         address: u64,
-        /// The buffer, and the bytes from its front, if it is in one.
+        /// The name of the buffer at or just before the address, if there is one, and the byte offset from
+        /// its start.
         buffer: Option<(String, u64)>,
     },
 }
@@ -109,22 +110,22 @@ impl fmt::Display for Place {
     }
 }
 
-/// A broken rule: what, where, who, and how to see it again.
+/// A report of a broken rule, with the schedule that reproduces it.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// The rule.
+    /// The rule that was broken.
     pub rule: Rule,
-    /// The thread that was at it.
+    /// The thread that broke the rule.
     pub thread: ThreadId,
-    /// The operation it was at.
+    /// The operation that the thread was executing.
     pub site: Site,
-    /// The memory concerned.
+    /// The memory location, if the fault concerns one.
     pub place: Option<Place>,
-    /// The other party, of a race for instance.
+    /// The other thread and operation involved, such as the earlier access of a race.
     pub other: Option<(ThreadId, Site)>,
-    /// What happened, in words.
+    /// A description for people to read.
     pub detail: String,
-    /// The interleaving.
+    /// The schedule under which the fault occurred.
     pub schedule: Schedule,
 }
 

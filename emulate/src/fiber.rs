@@ -1,4 +1,5 @@
-//! Fibers: one for each thread of the GPU, all on the thread that launches.
+//! Fibers (stackful coroutines). Each GPU thread is a fiber, and all fibers run on the CPU thread that
+//! started the launch.
 
 use crate::stack;
 use corosensei::stack::DefaultStack;
@@ -9,9 +10,9 @@ use std::rc::Rc;
 
 pub(crate) type Fiber = Coroutine<(), (), (), DefaultStack>;
 
-/// Where and who a thread is, for the operations that only ask that.
+/// A thread's indices and the launch's dimensions. Device code can read them without involving the scheduler.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Who {
+pub(crate) struct ThreadInfo {
     pub(crate) index: u32,
     pub(crate) block: u32,
     pub(crate) threads: u32,
@@ -21,16 +22,16 @@ pub(crate) struct Who {
 
 thread_local! {
     static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
-    static WHO: Cell<Option<Who>> = const { Cell::new(None) };
+    static WHO: Cell<Option<ThreadInfo>> = const { Cell::new(None) };
 }
 
-/// The thread that runs.
-pub(crate) fn who() -> Option<Who> {
+/// Returns the indices of the running GPU thread, or `None` outside a fiber.
+pub(crate) fn thread_info() -> Option<ThreadInfo> {
     WHO.get()
 }
 
-/// A fiber that has not begun.
-pub(crate) fn new(who: Who, body: Rc<dyn Fn()>) -> Fiber {
+/// Creates a fiber that runs `body` when it is first resumed.
+pub(crate) fn new(who: ThreadInfo, body: Rc<dyn Fn()>) -> Fiber {
     Coroutine::with_stack(stack::take(), move |yielder, ()| {
         YIELDER.set(yielder);
         WHO.set(Some(who));
@@ -38,18 +39,18 @@ pub(crate) fn new(who: Who, body: Rc<dyn Fn()>) -> Fiber {
     })
 }
 
-/// Leaves the fiber that runs, until it is resumed.
+/// Suspends the running fiber, and returns when the scheduler resumes it.
 pub(crate) fn suspend() {
     let (yielder, who) = (YIELDER.get(), WHO.get());
     assert!(!yielder.is_null(), "only a fiber can be suspended");
-    // SAFETY: a fiber sets the pointer when it begins and after each suspension, so it is that of the fiber
-    // that runs here, whose yielder lives as long as it does.
+    // SAFETY: a fiber sets the pointer when it starts and after each suspension, so the pointer is to the
+    // running fiber's yielder, which lives as long as that fiber.
     unsafe { &*yielder }.suspend(());
     YIELDER.set(yielder);
     WHO.set(who);
 }
 
-/// Runs a fiber until it suspends itself or ends; whether it has ended.
+/// Runs a fiber until it suspends itself or ends, and returns whether it has ended.
 pub(crate) fn resume(fiber: &mut Fiber) -> bool {
     let ended = fiber.resume(()).as_return().is_some();
     YIELDER.set(ptr::null());
@@ -57,16 +58,18 @@ pub(crate) fn resume(fiber: &mut Fiber) -> bool {
     ended
 }
 
-/// Keeps a fiber's stack for the next one. What a fiber that has not ended holds is leaked, not dropped:
-/// destructors are device code, and thousands of unwindings would take longer than the launch.
+/// Returns a fiber's stack to the pool.
+///
+/// The locals of an unfinished fiber are leaked instead of dropped. Their destructors are device code, and
+/// unwinding thousands of fibers would take longer than the launch.
 pub(crate) fn recycle(mut fiber: Fiber) {
     if !fiber.started() {
         // This drops the body.
         fiber.force_unwind();
     } else if !fiber.done() {
-        // SAFETY: nothing outside the fiber points into its stack: a kernel borrows nothing from outside and,
-        // as `launch` asks, lends nothing to other threads; and the operations that suspend it hold
-        // no borrow then.
+        // SAFETY: nothing outside the fiber points into its stack. A kernel borrows nothing from outside, and
+        // `launch` forbids it to lend its locals to other CPU threads. The operations that suspend a fiber
+        // hold no borrow while it is suspended.
         unsafe { fiber.force_reset() }
     }
     stack::give_back(fiber.into_stack());

@@ -1,7 +1,7 @@
-//! Launching a kernel.
+//! [`launch()`], which runs a kernel on the emulator, and the types that configure it.
 
 use crate::fault::{Fault, Rule};
-use crate::fiber::{self, Fiber, Who};
+use crate::fiber::{self, Fiber, ThreadInfo};
 use crate::machine::{Machine, Outcome, Report, Step};
 use crate::memory::Memory;
 use crate::schedule::Schedule;
@@ -17,43 +17,44 @@ use std::rc::Rc;
 /// The shape of a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Launch {
-    /// Blocks of the grid, a multiple of the cluster width.
+    /// The number of blocks in the grid, which must be a multiple of `cluster_width`.
     pub blocks: u32,
-    /// Threads of a block, 1 to 1,024.
+    /// The number of threads per block, from 1 to 1,024.
     pub threads: u32,
-    /// Blocks of a cluster, 1 to 16.
+    /// The number of blocks per cluster, from 1 to 16.
     pub cluster_width: u32,
-    /// Bytes of dynamic shared memory of a block, up to 227 KiB.
+    /// The dynamic shared memory per block in bytes, up to 227 KiB.
     pub shared_bytes: u32,
 }
 
-/// A fault that is put into the device code on purpose, to see it found.
+/// A deliberate bug in the device code's synchronisation, which checks that tests would notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// The operation is not there. One of those that [`Report::sites`] lists.
+    /// Skips the operation at one of the sites in [`Report::sites`].
     Remove(Site),
-    /// The atomic operation has block scope. One of those that [`Report::scoped`] lists.
+    /// Gives block scope to the atomic operation at one of the sites in [`Report::scoped`].
     Weaken(Site),
 }
 
-/// How a launch runs.
+/// The scheduling, mutation and limits of a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The interleaving.
+    /// The schedule that determines how threads interleave.
     pub schedule: Schedule,
-    /// A fault to put in.
+    /// The bug to inject, if any.
     pub mutation: Option<Mutation>,
-    /// Operations in a row that may change nothing, before the launch counts as hung.
+    /// The launch counts as hung after this many consecutive operations that change nothing.
     pub patience: u64,
-    /// Operations that the launch may take.
+    /// The launch faults after this many operations in total.
     pub max_operations: u64,
-    /// The most blocks that run at once, as if other kernels held the rest of the GPU. A whole cluster always
-    /// runs. Fewer blocks may, unless a thread reads the [clock](crate::device::clock).
+    /// The maximum number of blocks that run at once, as if other kernels occupied the rest of the GPU. At
+    /// least one whole cluster always runs. The scheduler may choose to run fewer blocks than this, until a
+    /// thread reads the [clock](crate::device::clock).
     pub resident_blocks: u32,
 }
 
 impl Options {
-    /// Under a schedule, without a mutation.
+    /// Returns options with the given schedule, no mutation and the default limits.
     #[must_use]
     pub const fn new(schedule: Schedule) -> Self {
         Self {
@@ -76,40 +77,41 @@ thread_local! {
     static MACHINE: Cell<*const RefCell<Machine>> = const { Cell::new(ptr::null()) };
 }
 
-/// Runs `f` on the machine of the launch under way on this thread.
+/// Runs `f` on the state of the launch that is in progress on this CPU thread.
 ///
 /// # Panics
 ///
-/// When there is none.
+/// Panics if no launch is in progress.
 #[inline]
 pub(crate) fn with<R>(f: impl FnOnce(&mut Machine) -> R) -> R {
     let machine = MACHINE.get();
     assert!(!machine.is_null(), "device code runs outside a launch");
-    // SAFETY: `launch` sets the pointer to a value that it holds, and takes it back before it returns.
+    // SAFETY: `launch` sets the pointer to one of its locals, and clears it before that local is moved.
     let machine = unsafe { &*machine };
     f(&mut machine.borrow_mut())
 }
 
-/// Names the machine of a launch until the result is dropped.
+/// Makes `machine` this CPU thread's current launch, until the returned guard is dropped.
 fn make_current(machine: &RefCell<Machine>) -> impl Sized + use<> {
     assert!(MACHINE.get().is_null(), "a launch runs within a launch");
     MACHINE.set(machine);
     DropGuard::new((), |()| MACHINE.set(ptr::null()))
 }
 
-/// Runs `kernel` once for every thread of the launch, interleaved as `options` say, until all have returned.
+/// Runs `kernel` once for each thread of the launch, interleaved according to `options`, until all threads
+/// have returned.
 ///
-/// Threads that a fault leaves in the middle are never resumed: their destructors do not run. So a kernel
-/// keeps to what device code does. What it must not do is lend something on its stack to another thread of
-/// the CPU, as `std::thread::scope` does.
+/// After a fault, the unfinished threads are never resumed, and their destructors do not run. `kernel` should
+/// therefore do only what device code does. In particular, it must not lend its locals to another CPU thread,
+/// as `std::thread::scope` does.
 ///
 /// # Errors
 ///
-/// The first broken rule. The memory is then as the launch left it.
+/// Returns the first fault. `memory` then holds whatever the launch had written so far.
 ///
 /// # Panics
 ///
-/// When the shape is none that a GPU has, or another launch is under way on this thread.
+/// Panics if the shape is invalid on a GPU, or if another launch is in progress on this CPU thread.
 #[track_caller]
 pub fn launch(
     memory: &mut Memory,
@@ -155,7 +157,7 @@ fn run(machine: &RefCell<Machine>, fibers: &mut [Option<Fiber>], kernel: &Rc<dyn
             Step::Done => return Ok(()),
             Step::Start(block) => {
                 for index in 0..threads {
-                    let who = Who { index, block, threads, blocks, cluster_width };
+                    let who = ThreadInfo { index, block, threads, blocks, cluster_width };
                     fibers[(block * threads + index) as usize] = Some(fiber::new(who, kernel.clone()));
                 }
             }

@@ -1,8 +1,8 @@
-//! A GPU's threads, memories and barriers on the CPU, under a strict, seeded scheduler.
+//! Emulates a GPU's threads, memories and barriers on the CPU, with a seeded scheduler and strict checks.
 //!
-//! Device code that is written against an interface like that of [`device`] runs here without a GPU, and more
-//! strictly than on one: an uninitialised read, a race or a missing fence stops the launch and says where,
-//! instead of giving a wrong result now and then.
+//! Device code that uses the operations in [`device`] runs here without a GPU. On a GPU, an uninitialised
+//! read, a race or a missing fence only occasionally gives a wrong result. Here it stops the launch with a
+//! report of where it happened.
 //!
 //! ```
 //! use cluster_topk_emulate::{Launch, Memory, Mode, Rule, Schedule, Use, device, launch};
@@ -24,40 +24,40 @@
 //!
 //! # How it works
 //!
-//! Each thread of the GPU is a fiber, and all fibers of a launch run on the thread that calls [`launch()`]. A
-//! fiber gives way at an operation on memory when the scheduler says so, and at a barrier or an operation of
-//! its warp until those it waits for have come. The scheduler draws from the seed of a [`Schedule`]: mode and
-//! seed are the interleaving, which replays from them.
+//! Each GPU thread is a fiber, and all fibers of a launch run on the CPU thread that calls [`launch()`]. The
+//! scheduler may switch fibers at any memory operation. At a barrier or a warp operation, a fiber is
+//! suspended until the other threads have arrived. The mode and the seed of a [`Schedule`] determine all of
+//! the scheduler's choices, so the same schedule reproduces the same interleaving.
 //!
 //! # What is checked
 //!
-//! Every [`Rule`] names one thing. Races are found by happens-before, not by luck: an access conflicts with
-//! an earlier one if no chain of barriers, fences and atomic operations orders the two, whichever came first
-//! in this interleaving. What the interleaving changes is which code runs at all, and the values that atomic
-//! operations leave.
+//! [`Rule`] lists the checks. Races are detected with the happens-before relation, so they need not actually
+//! occur: two conflicting accesses race if no chain of barriers, fences and atomic operations orders them,
+//! whichever ran first. The interleaving affects only which code runs, and the results of atomic operations.
 //!
-//! * Memory operations take effect in the order in which they are executed. The values that a weaker memory
-//!   would show are not seen, only the lack of order that allows them.
-//! * Votes, shuffles and reductions of a warp order nothing; `warp::sync` does.
-//! * A thread that has exited counts as arrived at the block's and the cluster's barrier, and releases
+//! * Memory operations take effect in the order in which they execute. The emulator never returns the stale
+//!   values that a weaker memory model allows, but it reports the missing ordering that would allow them.
+//! * A warp's votes, shuffles and reductions do not order memory accesses, but [`device::warp_sync`] does.
+//! * A thread that has exited counts as having arrived at the block and cluster barriers, but releases
 //!   nothing.
-//! * Blocks of a cluster start at different times. One block's access to another's shared memory must be
-//!   ordered after the other's start, and before the exit of one of its threads.
-//! * Bulk copies land late, in pieces, and in any order; never before the copy is issued.
-//! * A `cp.async` lands when its thread waits for it. Until then nobody may access its destination, and the
-//!   thread may not exit.
+//! * The blocks of a cluster start at different times. An access to another block's shared memory must be
+//!   ordered after that block's start, and before the exit of at least one of its threads.
+//! * A bulk copy writes its destination some time after it is issued, in pieces and in any order.
+//! * A `cp.async` writes its destination when its thread waits for it. Until then no thread may access the
+//!   destination, and the thread may not exit.
 //!
-//! # What it does not show
+//! # What is not emulated
 //!
-//! Timing, divergence within a warp beyond what the scheduler makes of it, `nanosleep`, textures, and, if
-//! device code is compiled for the CPU, everything that the compiler for the GPU may get wrong: the crate
-//! `cluster-topk-emulated-ptx` runs what that has made. Miri cannot run any of it: fibers switch stacks by
-//! machine code.
+//! The emulator does not model timing, `nanosleep` or textures, and lanes diverge only as the scheduler
+//! interleaves them. Device code that is compiled for the CPU cannot reveal bugs in the GPU compiler; for
+//! those, the crate `cluster-topk-emulated-ptx` runs the compiled PTX. Miri cannot run the emulator, because
+//! fibers switch stacks with assembly code.
 //!
 //! # Mutations
 //!
-//! A [`Report`] lists the places in the device code that order others. A launch with a [`Mutation`] takes one
-//! of them out: a test suite that does not notice checks too little, or the barrier is not needed.
+//! A [`Report`] lists the synchronising operations that a launch executed, and a [`Mutation`] removes or
+//! weakens one of them. If the tests still pass, either they check too little or the operation is
+//! unnecessary.
 
 mod clock;
 pub mod device;

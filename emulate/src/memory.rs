@@ -1,34 +1,34 @@
-//! Global memory: buffers that the host makes and a launch reaches by address.
+//! Global memory: buffers that the host creates, and that a launch accesses by address.
 //!
-//! Addresses are the emulator's own. Unmapped addresses separate the buffers, so an access past the end of
-//! one is reported.
+//! The addresses are not host addresses. Unmapped gaps separate the buffers, so an access past the end of one
+//! is reported.
 
 use crate::shadow::Shadow;
 
 /// What a launch may do with a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// Read it.
+    /// The launch may only read the buffer.
     Input,
-    /// Write each byte at most once, and read back what is written.
+    /// The launch may write each byte at most once, and read only the bytes that it has written.
     Output,
-    /// Read and write it.
+    /// The launch may read and write the buffer.
     Scratch,
-    /// For what a driver allocates, of which nobody says what a launch does with it: an input until the
-    /// launch first writes it, and then scratch.
+    /// Memory from the emulated driver, whose purpose is unknown. It is treated like an input until the
+    /// launch first writes it, and like scratch memory afterwards.
     Device,
-    /// Read it while something outside the launch writes it: see [`Memory::add_changing`].
+    /// The launch may only read the buffer, which changes meanwhile. See [`Memory::add_changing`].
     Changing,
 }
 
 impl Use {
-    /// Whether a launch may only read it.
+    /// Returns whether a launch may only read the buffer.
     pub(crate) const fn is_input(self) -> bool {
         matches!(self, Self::Input | Self::Changing)
     }
 }
 
-/// A buffer of a [`Memory`].
+/// A handle to a buffer in a [`Memory`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Buffer(usize);
 
@@ -38,10 +38,10 @@ pub(crate) struct Allocation {
     pub(crate) base: u64,
     pub(crate) bytes: Vec<u8>,
     pub(crate) used_as: Use,
-    /// Bytes that the last launch wrote; empty for an input.
+    /// For each byte, whether the last launch wrote it. This is empty for an input.
     pub(crate) written: Vec<bool>,
     pub(crate) shadow: Option<Shadow>,
-    /// Of a changing input, what it may hold instead.
+    /// The other versions of a changing input.
     pub(crate) others: Vec<Vec<u8>>,
 }
 
@@ -60,36 +60,36 @@ impl Default for Memory {
     }
 }
 
-/// Buffers are as far apart at least, and begin at multiples of it.
-const APART: u64 = 4096;
+/// The alignment of buffers, and the minimum gap between them, in bytes.
+const BUFFER_GAP: u64 = 4096;
 
 impl Memory {
-    /// Memory without buffers.
+    /// Creates a memory without buffers.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a buffer that holds `bytes`; faults call it `name`.
+    /// Adds a buffer with a copy of `bytes`. Fault messages refer to it as `name`.
     pub fn add(&mut self, name: &str, used_as: Use, bytes: &[u8]) -> Buffer {
         self.add_at(name, used_as, bytes, 0)
     }
 
-    /// [`add`](Self::add), `past` bytes past a multiple of 4,096.
+    /// Like [`add`](Self::add), but the buffer starts `misalignment` bytes after a multiple of 4,096.
     ///
     /// # Panics
     ///
-    /// When `past` is 4,096 or more.
-    pub fn add_at(&mut self, name: &str, used_as: Use, bytes: &[u8], past: u64) -> Buffer {
-        self.add_vec(name, used_as, bytes.to_vec(), past)
+    /// Panics if `misalignment` is 4,096 or more.
+    pub fn add_at(&mut self, name: &str, used_as: Use, bytes: &[u8], misalignment: u64) -> Buffer {
+        self.add_vec(name, used_as, bytes.to_vec(), misalignment)
     }
 
-    /// [`add`](Self::add) without a copy.
+    /// Like [`add`](Self::add), but takes ownership of `bytes` instead of copying them.
     pub fn allocate(&mut self, name: &str, used_as: Use, bytes: Vec<u8>) -> Buffer {
         self.add_vec(name, used_as, bytes, 0)
     }
 
-    /// Takes a buffer away. Its address is never that of another one, so that whoever still uses it is seen.
+    /// Frees a buffer. Its addresses are never reused, so any later access to them is reported.
     pub fn free(&mut self, buffer: Buffer) {
         let freed = &mut self.allocations[buffer.0];
         freed.name.push_str(", freed");
@@ -98,10 +98,10 @@ impl Memory {
         (freed.shadow, freed.used_as, freed.others) = (None, Use::Device, Vec::new());
     }
 
-    fn add_vec(&mut self, name: &str, used_as: Use, bytes: Vec<u8>, past: u64) -> Buffer {
-        assert!(past < APART, "{past} bytes past a multiple of {APART}");
-        let base = self.next + past;
-        self.next = (base + bytes.len() as u64).next_multiple_of(APART) + APART;
+    fn add_vec(&mut self, name: &str, used_as: Use, bytes: Vec<u8>, misalignment: u64) -> Buffer {
+        assert!(misalignment < BUFFER_GAP, "{misalignment} bytes past a multiple of {BUFFER_GAP}");
+        let base = self.next + misalignment;
+        self.next = (base + bytes.len() as u64).next_multiple_of(BUFFER_GAP) + BUFFER_GAP;
         self.allocations.push(Allocation {
             name: name.to_owned(),
             base,
@@ -114,65 +114,63 @@ impl Memory {
         Buffer(self.allocations.len() - 1)
     }
 
-    /// Adds an input that something outside the launch overwrites while the launch runs: the caller's data
-    /// race.
+    /// Adds an input that is overwritten while a launch runs, to simulate a data race in the host program.
     ///
-    /// Between two accesses the buffer may change from one of `versions` to another; the seed says when. No
-    /// answer is right then, and what a launch does to its data proves nothing: such a launch reports no
-    /// races, no output that is written twice, and no read of uninitialised shared memory, which gives
-    /// random bits instead. It does report hangs, accesses out of bounds, and every misuse of barriers
-    /// and bulk copies.
+    /// Between two accesses the buffer may switch from one of `versions` to another, at times that depend on
+    /// the seed. The kernel then has no correct result, so such a launch does not report races, outputs that
+    /// are written twice, or reads of uninitialised shared memory (which return random bits). It still
+    /// reports hangs, out-of-bounds accesses, and every misuse of barriers and bulk copies.
     ///
     /// # Panics
     ///
-    /// When `versions` are not of one length, or `past` is 4,096 or more.
-    pub fn add_changing(&mut self, name: &str, versions: &[&[u8]], past: u64) -> Buffer {
+    /// Panics if `versions` is empty or its elements differ in length, or if `misalignment` is 4,096 or more.
+    pub fn add_changing(&mut self, name: &str, versions: &[&[u8]], misalignment: u64) -> Buffer {
         let (first, others) = versions.split_first().expect("a version");
         assert!(
             others.iter().all(|other| other.len() == first.len()),
             "versions of `{name}` differ in length"
         );
-        let buffer = self.add_at(name, Use::Changing, first, past);
+        let buffer = self.add_at(name, Use::Changing, first, misalignment);
         self.change(buffer, others.iter().map(|other| other.to_vec()).collect());
         buffer
     }
 
-    /// Makes a buffer [one that changes](Self::add_changing), to `others` of its length and back.
+    /// Turns a buffer into a [changing input](Self::add_changing). `others` are its other versions, which
+    /// must have the buffer's length.
     pub fn change(&mut self, buffer: Buffer, others: Vec<Vec<u8>>) {
         let allocation = &mut self.allocations[buffer.0];
         (allocation.used_as, allocation.others) = (Use::Changing, others);
     }
 
-    /// Whether an input changes while a launch runs.
+    /// Returns whether any buffer is a changing input.
     pub(crate) fn changes(&self) -> bool {
         self.allocations.iter().any(|allocation| allocation.used_as == Use::Changing)
     }
 
-    /// The device address of a buffer.
+    /// Returns the device address of a buffer.
     #[must_use]
     pub fn address(&self, buffer: Buffer) -> u64 {
         self.allocations[buffer.0].base
     }
 
-    /// What is in a buffer.
+    /// Returns the contents of a buffer.
     #[must_use]
     pub fn bytes(&self, buffer: Buffer) -> &[u8] {
         &self.allocations[buffer.0].bytes
     }
 
-    /// What is in a buffer, to be changed between launches.
+    /// Returns the contents of a buffer, for modification between launches.
     pub fn bytes_mut(&mut self, buffer: Buffer) -> &mut [u8] {
         &mut self.allocations[buffer.0].bytes
     }
 
-    /// Which bytes of an output or of scratch the last launch wrote: what it must write and did not is
-    /// `false` here.
+    /// Returns, for each byte of an output or scratch buffer, whether the last launch wrote it.
     #[must_use]
     pub fn written(&self, buffer: Buffer) -> &[bool] {
         &self.allocations[buffer.0].written
     }
 
-    /// Forgets what former launches did: they happen before the next one.
+    /// Prepares for a launch by forgetting the accesses of earlier launches, which all happen before it.
     pub(crate) fn begin(&mut self) {
         for allocation in &mut self.allocations {
             allocation.shadow = None;
@@ -184,13 +182,13 @@ impl Memory {
         }
     }
 
-    /// Whether this launch wrote one of the bytes.
+    /// Returns whether the current launch has written any of the `len` bytes at `address`.
     pub(crate) fn is_written(&mut self, address: u64, len: usize) -> bool {
         let Some((found, offset)) = self.find(address) else { return false };
         found.written.get(offset..offset + len).is_some_and(|bytes| bytes.contains(&true))
     }
 
-    /// The allocation that holds `address`, and how far into it that is.
+    /// Returns the allocation that contains `address`, and the byte offset in it.
     #[inline]
     pub(crate) fn find(&mut self, address: u64) -> Option<(&mut Allocation, usize)> {
         let holds = |a: &Allocation| address.wrapping_sub(a.base) < a.bytes.len() as u64;
@@ -202,10 +200,10 @@ impl Memory {
         Some((allocation, offset))
     }
 
-    /// The buffer near `address` that a message should name: the one it is in, or just past.
-    pub(crate) fn named(&self, address: u64) -> Option<(String, u64)> {
+    /// Returns the name of the buffer at or just before `address`, and the byte offset from its start.
+    pub(crate) fn describe(&self, address: u64) -> Option<(String, u64)> {
         let found = self.allocations.iter().rev().find(|a| a.base <= address)?;
         let offset = address - found.base;
-        (offset < found.bytes.len() as u64 + APART).then(|| (found.name.clone(), offset))
+        (offset < found.bytes.len() as u64 + BUFFER_GAP).then(|| (found.name.clone(), offset))
     }
 }

@@ -1,16 +1,18 @@
-//! From a call in device code to the machine: where threads give way, wait, and stop.
+//! The wrappers through which device operations call the [`Machine`]. They suspend the calling fiber when it
+//! must yield or wait, and when it faults.
 
 use crate::fiber;
 use crate::launch::with;
 use crate::machine::{Flow, Machine, Outcome};
 use crate::site::{Op, Site};
 
-/// Whether the thread unwinds: destructors are device code, but must neither wait nor touch anything.
+/// Returns whether the thread is unwinding. Destructors are device code, but must then not wait or access
+/// memory.
 fn unwinding() -> bool {
     std::thread::panicking()
 }
 
-/// The launch stops here; this fiber is never resumed.
+/// Stops the launch with `fault`. The calling fiber is never resumed.
 #[cold]
 fn stop(fault: Box<crate::Fault>) -> ! {
     with(|m| m.fault = Some(fault));
@@ -19,7 +21,7 @@ fn stop(fault: Box<crate::Fault>) -> ! {
     }
 }
 
-/// An operation that does not wait. Other threads may run before it.
+/// Runs an operation that never waits for other threads. The scheduler may switch to other threads first.
 #[track_caller]
 #[inline]
 pub(crate) fn step<R: Default>(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<R>) -> R {
@@ -41,7 +43,8 @@ pub(crate) fn step<R: Default>(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<R
     }
 }
 
-/// [`step`] for an operation that orders others and that a mutation may take out; nothing if it is.
+/// Runs a synchronising operation like [`step`]. If a mutation removes the operation, this returns the
+/// default value instead.
 #[track_caller]
 #[inline]
 pub(crate) fn order<R: Default>(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<R>) -> R {
@@ -49,14 +52,14 @@ pub(crate) fn order<R: Default>(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<
     step(op, |m| if m.removed(site) { Ok(R::default()) } else { f(m) })
 }
 
-/// An operation that may wait for other threads; what it gives.
+/// Runs an operation that may wait for other threads, and returns its result.
 #[track_caller]
 #[inline]
 pub(crate) fn rendezvous(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<Flow>) -> u64 {
     let site = Site::here(op);
     let waits = step(op, |m| {
         if op.orders() && m.removed(site) {
-            m.me().result = 1;
+            m.current_thread().result = 1;
             return Ok(false);
         }
         Ok(f(m)? == Flow::Wait)
@@ -67,5 +70,5 @@ pub(crate) fn rendezvous(op: Op, f: impl FnOnce(&mut Machine) -> Outcome<Flow>) 
     if waits {
         fiber::suspend();
     }
-    with(|m| m.me().result)
+    with(|m| m.current_thread().result)
 }

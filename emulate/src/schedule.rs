@@ -1,43 +1,45 @@
-//! Which thread runs next: one seed and one mode are one interleaving.
+//! Schedules. A schedule consists of a mode and a seed, which together determine how a launch's threads
+//! interleave.
 
 use std::fmt;
 
 /// How the scheduler picks among the threads that can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// Any of them.
+    /// Picks a thread at random.
     Random,
-    /// In turn, switching at every operation.
+    /// Runs the threads in turn, and switches at every operation.
     RoundRobin,
     /// One warp of every block runs only when nothing else can.
     StarveOneWarp,
     /// The first lane of every warp runs only when nothing else can.
     LeaderLast,
-    /// One block of every cluster (of every few blocks, where clusters have one) runs whenever it can, and
-    /// starts first.
+    /// One block of every cluster starts first and runs whenever it can. Without clusters, one of every three
+    /// blocks does.
     OneBlockAhead,
-    /// A thread runs until it waits, and then the one that was woken last. That keeps a warp in the
-    /// processor's cache, and is several times as fast.
+    /// A thread runs until it waits, and then the most recently woken thread runs. That keeps a warp's state
+    /// in the CPU's cache, and is several times as fast as the other modes.
     WarpByWarp,
 }
 
 impl Mode {
-    /// All modes that switch threads at any operation.
+    /// The modes that may switch threads at any operation: all except [`Mode::WarpByWarp`].
     pub const ALL: [Self; 5] =
         [Self::Random, Self::RoundRobin, Self::StarveOneWarp, Self::LeaderLast, Self::OneBlockAhead];
 }
 
-/// A mode and a seed, which together replay an interleaving.
+/// A mode and a seed, which together reproduce an interleaving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Schedule {
     /// How threads are picked.
     pub mode: Mode,
-    /// What the choices that the mode leaves open are drawn from.
+    /// The seed for the scheduler's random choices.
     pub seed: u64,
 }
 
 impl Schedule {
-    /// Seed `seed` under the mode that its low digits choose, so that counting seeds covers all modes.
+    /// Returns a schedule with this seed, and a mode that depends on it, so that consecutive seeds cover all
+    /// modes.
     ///
     /// The order of the modes rotates after each round. Otherwise a test that chooses among five requests by
     /// the same seed would run each under one mode only.
@@ -54,7 +56,7 @@ impl fmt::Display for Schedule {
     }
 }
 
-/// A good mixer of 64 bits (splitmix64).
+/// Hashes 64 bits with the SplitMix64 function.
 pub(crate) const fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -62,7 +64,7 @@ pub(crate) const fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The scheduler's choices.
+/// The random number generator for the scheduler's choices.
 #[derive(Debug)]
 pub(crate) struct Rng(u64);
 
@@ -76,19 +78,19 @@ impl Rng {
         mix(self.0)
     }
 
-    /// A number below `n`, which is not 0.
+    /// Returns a random number below `n`, which must not be 0.
     pub(crate) const fn below(&mut self, n: u32) -> u32 {
         // The bias is below 2^-32.
         (((self.next() >> 32) * n as u64) >> 32) as u32
     }
 
-    /// True once in `n` times.
+    /// Returns `true` with probability 1/`n`.
     pub(crate) const fn one_in(&mut self, n: u32) -> bool {
         n <= 1 || self.below(n) == 0
     }
 }
 
-/// How threads are ranked by a mode.
+/// Decides which threads and blocks a schedule's mode *defers*, that is, runs only when no others can run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ranking {
     schedule: Schedule,
@@ -102,7 +104,7 @@ impl Ranking {
         Self { schedule, warps: threads.div_ceil(32), group }
     }
 
-    /// Whether a thread runs only when those that are not deferred cannot.
+    /// Returns whether the mode defers thread `thread` of block `block`.
     pub(crate) const fn defers(self, block: u32, thread: u32) -> bool {
         match self.schedule.mode {
             Mode::Random | Mode::RoundRobin | Mode::WarpByWarp => false,
@@ -114,7 +116,7 @@ impl Ranking {
         }
     }
 
-    /// Whether a block starts only once those ahead of it cannot go on.
+    /// Returns whether the mode delays the start of `block` until the running blocks cannot continue.
     pub(crate) const fn defers_block(self, block: u32) -> bool {
         let ahead = mix(self.schedule.seed ^ (block / self.group) as u64) % self.group as u64;
         matches!(self.schedule.mode, Mode::OneBlockAhead) && !((block % self.group) as u64 == ahead)

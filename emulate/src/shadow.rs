@@ -1,9 +1,10 @@
-//! Who touched which word last: the race detector's memory, beside the memory it watches.
+//! The race detector's shadow memory, which records the recent accesses to each word.
 //!
-//! After FastTrack: of writes the last one suffices, of reads those since, since a write must be ordered
-//! after all of them. Atomic accesses are a third kind: they conflict with the other two, and with each other
-//! where their scopes do not cover both threads. Watched in words of four bytes; a word that is accessed in
-//! part is watched by bytes from then on.
+//! The method follows FastTrack. It keeps only the last write and the reads since then, because a write must
+//! be ordered after all earlier accesses. Atomic accesses are a third kind. They conflict with plain reads
+//! and writes, and with each other if their scopes do not include both threads.
+//!
+//! Memory is tracked in four-byte words. Once part of a word is accessed, its bytes are tracked separately.
 
 mod cell;
 
@@ -12,7 +13,7 @@ use crate::site::{Op, Site};
 use cell::Cell;
 use std::panic::Location;
 
-/// The threads among which an atomic operation is one.
+/// The set of threads for which an atomic operation is atomic, or that a fence orders accesses for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
     /// The threads of the block.
@@ -23,16 +24,16 @@ pub enum Scope {
     Device,
 }
 
-/// How memory is accessed.
+/// The kind of a memory access. `Atomic` is an atomic store or read-modify-write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum How {
+pub(crate) enum AccessKind {
     Read,
     Write,
     AtomicRead(Scope),
     Atomic(Scope),
 }
 
-/// Who accesses, and what it knows of the others.
+/// The thread that makes an access, with the state that the race detector needs to check it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Accessor<'a> {
     pub(crate) tid: Tid,
@@ -44,7 +45,7 @@ pub(crate) struct Accessor<'a> {
 }
 
 impl Accessor<'_> {
-    /// Whether an access happens before what this thread does next.
+    /// Returns whether the access that thread `tid` made at `clock` happens before this thread's operation.
     #[inline]
     pub(crate) fn knows(&self, tid: Tid, clock: u32) -> bool {
         if tid == self.tid {
@@ -70,12 +71,12 @@ impl Accessor<'_> {
     }
 }
 
-/// An access that happened.
+/// A recorded access.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Access {
     pub(crate) tid: Tid,
     pub(crate) clock: u32,
-    pub(crate) how: How,
+    pub(crate) how: AccessKind,
     // A `Site` in two parts and without its line, which takes 8 bytes less: a word's cell fills a cache
     // line.
     op: Op,
@@ -83,7 +84,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    const fn new(tid: Tid, clock: u32, how: How, site: Site) -> Self {
+    const fn new(tid: Tid, clock: u32, how: AccessKind, site: Site) -> Self {
         Self { tid, clock, how, op: site.op, at: site.at }
     }
 
@@ -98,7 +99,7 @@ enum Word {
     Bytes(Box<[Cell; 4]>),
 }
 
-/// The shadow of a range of memory.
+/// The shadow memory of one buffer, or of one block's shared memory.
 #[derive(Debug)]
 pub(crate) struct Shadow {
     /// A page is made when it is first accessed: a launch touches little of most memories.
@@ -113,25 +114,26 @@ impl Shadow {
         Self { pages: vec![None; bytes.div_ceil(4 * PAGE)] }
     }
 
-    /// Notes an access to `len` bytes from byte `from` on.
+    /// Checks and records an access to `len` bytes, starting at byte offset `from`.
     ///
     /// # Errors
     ///
-    /// An earlier access that conflicts with it.
+    /// Returns an earlier access that races with this one.
     pub(crate) fn access(
         &mut self,
         from: usize,
         len: usize,
-        how: How,
+        how: AccessKind,
         by: &Accessor<'_>,
     ) -> Result<(), Access> {
         self.cells(from, len, |cell| cell.access(how, by))
     }
 
-    /// Notes that a copy engine wrote the bytes, whatever was there.
+    /// Records a write by a [copy engine](ENGINE), which replaces all recorded accesses without checking
+    /// them.
     pub(crate) fn engine_write(&mut self, from: usize, len: usize, engine: Tid, clock: u32, site: Site) {
         debug_assert!((ENGINE..NOBODY).contains(&engine));
-        let write = Access::new(engine, clock, How::Write, site);
+        let write = Access::new(engine, clock, AccessKind::Write, site);
         let done: Result<(), ()> = self.cells(from, len, |cell| {
             *cell = Cell::written(write);
             Ok(())
@@ -139,7 +141,8 @@ impl Shadow {
         debug_assert!(done.is_ok());
     }
 
-    /// The accesses noted for the bytes, each thread's once an epoch.
+    /// Returns the recorded accesses to `len` bytes at offset `from`. Most accesses that repeat a thread and
+    /// clock are left out.
     pub(crate) fn accesses(&mut self, from: usize, len: usize) -> Vec<Access> {
         let mut all: Vec<Access> = Vec::new();
         let done: Result<(), ()> = self.cells(from, len, |cell| {

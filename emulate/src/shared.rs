@@ -1,40 +1,40 @@
-//! The shared memory of one block.
+//! The shared memory of one block, with the state that is needed to check accesses to it.
 
 use crate::clock::Tid;
 use crate::shadow::Shadow;
 use crate::site::Site;
 
-/// A part of shared memory that a bulk copy has yet to write.
+/// The destination of an unfinished bulk copy: `len` bytes at offset `from`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaited {
+pub(crate) struct PendingBulkCopy {
     pub(crate) from: u32,
     pub(crate) len: u32,
-    /// Who started the copy, where.
+    /// The thread that started the copy.
     pub(crate) by: Tid,
     pub(crate) site: Site,
-    /// Names the copy.
+    /// The copy's unique id.
     pub(crate) copy: u64,
 }
 
-/// The size of a `cp.async`, and what its destination is a multiple of.
+/// The size and alignment of a `cp.async`, in bytes.
 pub(crate) const COPY_BYTES: u32 = 16;
 
-/// Who has started a `cp.async`, where.
+/// The thread and the call site that started a `cp.async`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Copier {
     pub(crate) by: Tid,
     pub(crate) site: Site,
 }
 
-/// The bytes, and what is known of them.
+/// A block's shared memory.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) bytes: Vec<u8>,
     pub(crate) initialised: Vec<bool>,
     pub(crate) shadow: Shadow,
-    pub(crate) awaited: Vec<Awaited>,
-    /// For every [`COPY_BYTES`], the `cp.async` in flight there. Empty until the block starts one, so that
-    /// other kernels pay nothing.
+    pub(crate) awaited: Vec<PendingBulkCopy>,
+    /// For each range of [`COPY_BYTES`] bytes, the `cp.async` in flight to it. This stays empty until the
+    /// block starts such a copy, so that other kernels pay nothing.
     copiers: Vec<Option<Copier>>,
 }
 
@@ -50,12 +50,13 @@ impl Shared {
         }
     }
 
-    /// The copy that has yet to write one of `len` bytes from `from` on.
-    pub(crate) fn awaits(&self, from: u32, len: u32) -> Option<Awaited> {
+    /// Returns an unfinished bulk copy whose destination overlaps the `len` bytes at offset `from`.
+    pub(crate) fn awaits(&self, from: u32, len: u32) -> Option<PendingBulkCopy> {
         self.awaited.iter().find(|a| from < a.from + a.len && a.from < from + len).copied()
     }
 
-    /// Who has a `cp.async` in flight to one of `len` bytes from `from` on.
+    /// Returns who started an unfinished `cp.async` whose destination overlaps the `len` bytes at offset
+    /// `from`.
     #[inline]
     pub(crate) fn copier(&self, from: u32, len: u32) -> Option<Copier> {
         let first = (from / COPY_BYTES) as usize;
@@ -63,7 +64,7 @@ impl Shared {
         self.copiers.get(first..end)?.iter().find_map(|copier| *copier)
     }
 
-    /// Notes the start of a `cp.async`, or with `None` its end.
+    /// Records the start of a `cp.async` to offset `to`, or its end if `copier` is `None`.
     pub(crate) fn set_copier(&mut self, to: u32, copier: Option<Copier>) {
         if self.copiers.is_empty() {
             self.copiers = vec![None; self.bytes.len().div_ceil(COPY_BYTES as usize)];
@@ -72,7 +73,7 @@ impl Shared {
     }
 }
 
-/// The little-endian value of up to 16 bytes.
+/// Reads up to 16 bytes as a little-endian integer.
 pub(crate) fn value(bytes: &[u8]) -> u128 {
     let mut all = [0; 16];
     all[..bytes.len()].copy_from_slice(bytes);

@@ -1,4 +1,4 @@
-//! Where an operation stands in the source.
+//! Call sites, which identify an operation in the device code for faults, reports and mutations.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,13 +8,13 @@ thread_local! {
     static LINE: Cell<u32> = const { Cell::new(0) };
 }
 
-/// For an interpreter of device code: the next operation stands in line `line` of its program, and not only
-/// where the interpreter calls it.
+/// Sets the line that the next operations are attributed to. An interpreter calls this with the line in its
+/// program, because the Rust call site is the same for all of them.
 pub fn set_line(line: u32) {
     LINE.set(line);
 }
 
-/// What [`set_line`] was given last: after a fault, the line at fault.
+/// Returns the last value passed to [`set_line`]. After a fault, that is the faulting line.
 #[must_use]
 pub fn line() -> u32 {
     LINE.get()
@@ -22,19 +22,20 @@ pub fn line() -> u32 {
 
 macro_rules! ops {
     ($($(#[$doc:meta])* $name:ident $text:literal $(, $orders:ident)?;)*) => {
-        /// An operation, by the name that the device code calls it.
+        /// The kind of a device operation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[allow(missing_docs, reason = "the names say it")]
         pub enum Op { $($name),* }
 
         impl Op {
-            /// The name.
+            /// Returns the name of the operation in messages and reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $text),* }
             }
 
-            /// Whether the operation is there to order others: what a mutation test takes out.
+            /// Returns whether the operation's purpose is to order other accesses, so that a mutation can
+            /// remove it.
             #[must_use]
             pub const fn orders(self) -> bool {
                 match self { $(Self::$name => ops!(@ $($orders)?)),* }
@@ -93,20 +94,21 @@ ops! {
 }
 
 impl Op {
-    /// The operation that this one makes no sense without, or itself.
+    /// Returns the operation that a mutation removes together with this one: a cluster wait maps to its
+    /// arrival, and any other operation to itself.
     pub(crate) const fn pair(self) -> Self {
         if matches!(self, Self::ClusterWait) { Self::ClusterArrive } else { self }
     }
 }
 
-/// An operation at a place in the source.
+/// An operation together with its location in the source.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Site {
-    /// The operation.
+    /// The kind of operation.
     pub op: Op,
-    /// The line that calls it.
+    /// The location of the call in Rust source.
     pub at: &'static Location<'static>,
-    /// The line of an interpreted program: see [`set_line`]. 0 if the device code is Rust.
+    /// The line in an interpreted program (see [`set_line`]), or 0 if the device code is Rust.
     pub line: u32,
 }
 

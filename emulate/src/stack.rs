@@ -1,18 +1,19 @@
-//! The stacks of fibers, and a pool of unused ones.
+//! Allocates the fibers' stacks, and keeps unused ones in a pool.
 
 use corosensei::stack::{DefaultStack, Stack};
 use std::cell::RefCell;
 
-/// Bytes of a fiber's stack: agents keep their keys there, and a panic with a backtrace needs about 24 KiB.
+/// The size of a fiber's stack. Kernels keep their keys there, and a panic with a backtrace needs about 24
+/// KiB.
 const STACK_BYTES: usize = 128 << 10;
-/// Stacks kept for the next launch.
+/// The maximum number of stacks that the pool keeps between launches.
 const KEPT: usize = 4096;
 
 thread_local! {
     static POOL: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An unused stack.
+/// Takes a stack from the pool, or allocates one.
 pub(crate) fn take() -> DefaultStack {
     POOL.with_borrow_mut(Vec::pop).unwrap_or_else(|| {
         let stack = DefaultStack::new(STACK_BYTES).expect(
@@ -24,12 +25,12 @@ pub(crate) fn take() -> DefaultStack {
     })
 }
 
-/// Keeps a stack for another fiber.
+/// Returns a stack to the pool.
 pub(crate) fn give_back(stack: DefaultStack) {
     POOL.with_borrow_mut(|pool| pool.push(stack));
 }
 
-/// Frees the stacks that are not kept for the next launch.
+/// Frees the pool's stacks beyond the first [`KEPT`].
 pub(crate) fn trim_pool() {
     POOL.with_borrow_mut(|pool| {
         if pool.len() > KEPT {

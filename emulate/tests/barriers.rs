@@ -1,5 +1,4 @@
-//! The rules on barriers and operations of a warp, and what those operations compute, by the words of the PTX
-//! ISA.
+//! Tests the rules for block barriers and warp-level operations, and their results according to the PTX ISA.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Inputs that something outside the launch overwrites while it runs.
+//! Tests launches whose input is overwritten while they run.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! The rules on clusters: the barrier, and the shared memory of other blocks.
+//! Tests the rules for the cluster barrier, and for accesses to other blocks' shared memory.
 
 mod common;
 

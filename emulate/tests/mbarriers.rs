@@ -1,4 +1,4 @@
-//! The rules on barriers in shared memory and bulk copies.
+//! Tests the rules for mbarriers and bulk copies.
 
 mod common;
 

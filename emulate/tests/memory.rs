@@ -1,4 +1,4 @@
-//! The rules on memory, each with a kernel that breaks it and one that does not.
+//! Tests the rules for memory accesses, each with a kernel that breaks the rule and one that does not.
 
 mod common;
 

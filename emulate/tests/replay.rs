@@ -1,4 +1,4 @@
-//! A schedule replays, and different ones differ.
+//! Tests that a schedule reproduces its interleaving, and that different schedules give different ones.
 
 mod common;
 

@@ -1,36 +1,38 @@
-//! Captures of streams into graphs.
+//! Stream capture: records a stream's work in a graph, and rejects the calls that CUDA forbids during a
+//! capture.
 
-use crate::driver::{Driver, Refused};
+use crate::driver::{Driver, DriverResult};
 use crate::stream::{Event, Op};
 use cudarc::driver::sys::{CUresult, CUstreamCaptureMode as Mode};
 use std::cell::Cell;
 use std::thread::{self, ThreadId};
 
-/// A capture under way.
+/// A stream capture in progress.
 #[derive(Debug)]
 pub(crate) struct Capture {
-    /// The stream that it began on.
+    /// The stream on which the capture began.
     pub(crate) origin: usize,
-    /// The thread that began it.
+    /// The thread that began the capture.
     thread: ThreadId,
     mode: Mode,
-    /// Set by a call that a capture does not allow.
-    spoilt: bool,
+    /// Set when the program makes a call that the capture forbids.
+    invalidated: bool,
     ops: Vec<Op>,
 }
 
 thread_local! {
-    /// This thread's capture mode (`cuThreadExchangeStreamCaptureMode`): which captures forbid it calls that may synchronise the device.
+    /// This thread's capture mode, set by `cuThreadExchangeStreamCaptureMode`. It decides which captures
+    /// forbid this thread to make calls that may synchronise the device.
     pub(crate) static MODE: Cell<Mode> = const { Cell::new(Mode::CU_STREAM_CAPTURE_MODE_GLOBAL) };
 }
 
 impl Driver {
-    pub(crate) fn begin_capture(&mut self, stream: usize, mode: Mode) -> Refused {
-        let capture = self.handle();
+    pub(crate) fn begin_capture(&mut self, stream: usize, mode: Mode) -> DriverResult {
+        let capture = self.new_handle();
         let Some(found) = self.streams.get_mut(&stream) else {
             return Err(CUresult::CUDA_ERROR_INVALID_HANDLE);
         };
-        // The default stream is no stream of its own.
+        // The default stream cannot be captured.
         if stream == found.context {
             return Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED);
         }
@@ -38,14 +40,14 @@ impl Driver {
             return Err(CUresult::CUDA_ERROR_ILLEGAL_STATE);
         }
         found.capture = Some(capture);
-        let (thread, spoilt, ops) = (thread::current().id(), false, Vec::new());
-        self.captures.insert(capture, Capture { origin: stream, thread, mode, spoilt, ops });
+        let (thread, invalidated, ops) = (thread::current().id(), false, Vec::new());
+        self.captures.insert(capture, Capture { origin: stream, thread, mode, invalidated, ops });
         Ok(())
     }
 
-    pub(crate) fn capture_op(&mut self, capture: usize, op: Op) -> Refused {
+    pub(crate) fn capture_op(&mut self, capture: usize, op: Op) -> DriverResult {
         match self.captures.get_mut(&capture) {
-            Some(capture) if !capture.spoilt => {
+            Some(capture) if !capture.invalidated => {
                 capture.ops.push(op);
                 Ok(())
             }
@@ -53,8 +55,9 @@ impl Driver {
         }
     }
 
-    /// The graph's handle, which is that of its capture.
-    pub(crate) fn end_capture(&mut self, stream: usize) -> Refused<usize> {
+    /// Ends the capture that began on `stream`, and returns the new graph's handle, which equals the
+    /// capture's.
+    pub(crate) fn end_capture(&mut self, stream: usize) -> DriverResult<usize> {
         let capture = self.streams.get(&stream).and_then(|stream| stream.capture);
         let capture = capture.ok_or(CUresult::CUDA_ERROR_ILLEGAL_STATE)?;
         if self.captures.get(&capture).is_some_and(|capture| capture.origin != stream) {
@@ -64,7 +67,7 @@ impl Driver {
             stream.capture = None;
         }
         match self.captures.remove(&capture) {
-            Some(ended) if !ended.spoilt => {
+            Some(ended) if !ended.invalidated => {
                 self.graphs.insert(capture, ended.ops.into());
                 Ok(capture)
             }
@@ -72,49 +75,51 @@ impl Driver {
         }
     }
 
-    /// Whether a stream's capture is still valid; nothing where there is none.
-    pub(crate) fn capture_of(&self, stream: usize) -> Option<bool> {
+    /// Returns whether the capture of `stream` is still valid, or `None` if the stream is not being captured.
+    pub(crate) fn capture_validity(&self, stream: usize) -> Option<bool> {
         let capture = self.streams.get(&stream)?.capture?;
-        Some(self.captures.get(&capture).is_some_and(|capture| !capture.spoilt))
+        Some(self.captures.get(&capture).is_some_and(|capture| !capture.invalidated))
     }
 
-    /// Refuses what waits for a stream that is being captured.
-    pub(crate) fn not_captured(&mut self, stream: usize) -> Refused {
+    /// Checks that the program may wait for `stream`. If the stream is being captured, this fails and
+    /// invalidates the capture.
+    pub(crate) fn check_not_capturing(&mut self, stream: usize) -> DriverResult {
         let Some(capture) = self.streams.get(&stream).and_then(|stream| stream.capture) else {
             return Ok(());
         };
         if let Some(capture) = self.captures.get_mut(&capture) {
-            capture.spoilt = true;
+            capture.invalidated = true;
         }
         Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED)
     }
 
-    /// Begins a call that may synchronise the whole device. It fails if a capture forbids that on this
-    /// thread, and invalidates the capture.
-    pub(crate) fn may_wait(&mut self) -> Refused {
+    /// Checks that this thread may make a call that can synchronise the whole device. If any captures forbid
+    /// that, this fails and invalidates them.
+    pub(crate) fn check_sync_allowed(&mut self) -> DriverResult {
         let thread = thread::current().id();
         let heeds = |capture: &Capture| match (MODE.get(), capture.mode) {
             (Mode::CU_STREAM_CAPTURE_MODE_RELAXED, _) | (_, Mode::CU_STREAM_CAPTURE_MODE_RELAXED) => false,
             (Mode::CU_STREAM_CAPTURE_MODE_GLOBAL, Mode::CU_STREAM_CAPTURE_MODE_GLOBAL) => true,
             _ => capture.thread == thread,
         };
-        let mut spoilt = false;
+        let mut invalidated = false;
         for capture in self.captures.values_mut().filter(|capture| heeds(capture)) {
-            (capture.spoilt, spoilt) = (true, true);
+            (capture.invalidated, invalidated) = (true, true);
         }
-        if spoilt { Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED) } else { Ok(()) }
+        if invalidated { Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_UNSUPPORTED) } else { Ok(()) }
     }
 
-    /// Has a stream wait for an event.
-    pub(crate) fn wait_event(&mut self, stream: usize, event: Event) -> Refused {
+    /// Makes `stream` wait for `event`. If the event was recorded in a capture, the stream joins that
+    /// capture.
+    pub(crate) fn wait_event(&mut self, stream: usize, event: Event) -> DriverResult {
         let own = self.streams.get(&stream).and_then(|stream| stream.capture);
         match (event, own) {
             (Event::NotRecorded, _) => Ok(()),
             (Event::At(point), None) => self.enqueue(stream, Op::Wait(point)),
-            // Work outside of the graph, which a graph cannot wait for.
+            // A graph cannot wait for work outside the graph.
             (Event::At(_), Some(capture)) => {
                 if let Some(capture) = self.captures.get_mut(&capture) {
-                    capture.spoilt = true;
+                    capture.invalidated = true;
                 }
                 Err(CUresult::CUDA_ERROR_STREAM_CAPTURE_ISOLATION)
             }

@@ -1,16 +1,16 @@
-//! The GPU that programs see.
+//! The limits of the emulated GPU, which environment variables choose.
 
 use crate::driver::setting;
 use std::sync::OnceLock;
 
-/// What a GPU allows.
+/// The limits of a GPU model.
 #[derive(Clone, Copy, Debug)]
 pub struct Device {
-    /// Compute capability times ten.
+    /// The compute capability times ten, such as 90 for an H200.
     pub capability: u32,
-    /// Its multiprocessors.
+    /// The number of SMs.
     pub multiprocessors: u32,
-    /// The most blocks of a cluster.
+    /// The maximum number of blocks in a cluster.
     pub cluster_width: u32,
 }
 
@@ -18,9 +18,10 @@ const fn gpu(capability: u32, multiprocessors: u32, cluster_width: u32) -> Devic
     Device { capability, multiprocessors, cluster_width }
 }
 
-/// The GPUs that `EMULATED_GPU` can name, by NVIDIA's data sheets. These do not say which products run
-/// clusters of 16 blocks, or how wide those of a MIG slice are. So the table has each width that a driver may
-/// answer with.
+/// The GPUs that `EMULATED_GPU` can name, with the limits from NVIDIA's data sheets.
+///
+/// The data sheets do not say which products support clusters of 16 blocks, or how large a cluster can be on
+/// a MIG slice. The cluster widths here are therefore chosen to cover each value that a driver may report.
 pub const GPUS: [(&str, Device); 11] = [
     ("A100", gpu(80, 108, 1)),
     ("RTX-3090", gpu(86, 82, 1)),
@@ -36,26 +37,26 @@ pub const GPUS: [(&str, Device); 11] = [
 ];
 
 impl Device {
-    /// The one that the environment describes.
+    /// Returns the GPU that the environment variables describe. They are read only once.
     pub(crate) fn get() -> Self {
         static DEVICE: OnceLock<Device> = OnceLock::new();
         *DEVICE.get_or_init(|| {
-            // Few multiprocessors by default, since a launch that takes the whole device is emulated thread
-            // by thread.
-            let usual = std::env::var("EMULATED_GPU").map_or(gpu(90, 8, 16), |name| {
+            // The default has few SMs, because a launch that fills the device is emulated thread by thread.
+            let default = std::env::var("EMULATED_GPU").map_or(gpu(90, 8, 16), |name| {
                 let found = GPUS.iter().find(|(known, _)| *known == name);
                 found.unwrap_or_else(|| panic!("EMULATED_GPU is none of {:?}", GPUS.map(|(name, _)| name))).1
             });
             gpu(
-                setting("EMULATED_CAPABILITY", usual.capability),
-                setting("EMULATED_MULTIPROCESSORS", usual.multiprocessors),
-                setting("EMULATED_CLUSTER_WIDTH", usual.cluster_width),
+                setting("EMULATED_CAPABILITY", default.capability),
+                setting("EMULATED_MULTIPROCESSORS", default.multiprocessors),
+                setting("EMULATED_CLUSTER_WIDTH", default.cluster_width),
             )
         })
     }
 
-    /// The shared memory of a multiprocessor in bytes, and its threads, by the CUDA programming guide.
-    pub(crate) const fn multiprocessor(self) -> (u32, u32) {
+    /// Returns an SM's shared memory in bytes and its maximum number of threads, from the CUDA programming
+    /// guide.
+    pub(crate) const fn sm_limits(self) -> (u32, u32) {
         match self.capability {
             80 => (164 << 10, 2048),
             86 | 89 | 120.. => (100 << 10, 1536),
@@ -63,8 +64,8 @@ impl Device {
         }
     }
 
-    /// The most shared memory of a block. The system keeps 1 KiB for each.
+    /// Returns the maximum shared memory per block, in bytes. CUDA reserves 1 KiB for each block.
     pub(crate) const fn shared_bytes(self) -> u32 {
-        self.multiprocessor().0 - 1024
+        self.sm_limits().0 - 1024
     }
 }

@@ -1,4 +1,4 @@
-//! The device's state.
+//! The driver's global state, and its management of device memory.
 
 use crate::capture::Capture;
 use crate::image::Image;
@@ -13,25 +13,25 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::ThreadId;
 
 /// The result of a driver call: a value, or CUDA's error code.
-pub(crate) type Refused<T = ()> = Result<T, CUresult>;
+pub(crate) type DriverResult<T = ()> = Result<T, CUresult>;
 
-/// Memory that the device claims to have, in bytes.
+/// Returns the amount of memory that the device reports, in bytes.
 pub(crate) fn total_bytes() -> usize {
     (setting("EMULATED_GIB", 1) as usize) << 30
 }
 
-/// The number in an environment variable, or a default.
-pub(crate) fn setting(name: &str, usual: u32) -> u32 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
+/// Returns the integer in the environment variable `name`, or `default` if it is unset or invalid.
+pub(crate) fn setting(name: &str, default: u32) -> u32 {
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Ends a program that would wait for ever on a GPU.
+/// Aborts the process with a message. This is called where the program would hang on a real GPU.
 pub(crate) fn hang(why: &str) -> ! {
     eprintln!("emulated driver: the program hangs: {why}");
     std::process::abort()
 }
 
-/// A buffer in use.
+/// A live allocation of device memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allocation {
     pub(crate) context: usize,
@@ -40,45 +40,46 @@ pub(crate) struct Allocation {
     pub(crate) buffer: Buffer,
 }
 
-/// Everything that the driver keeps. Handles are numbers that are never used twice.
+/// All state of the driver. Most tables are indexed by handles, which are never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Driver {
     pub(crate) memory: Memory,
-    /// Buffers in use, by address.
+    /// The live allocations, by start address.
     pub(crate) buffers: BTreeMap<u64, Allocation>,
-    /// Host memory that copies use while the program goes on, by address, with its length.
+    /// The length of each allocation of pinned host memory, by start address.
     pub(crate) pinned: BTreeMap<usize, usize>,
-    /// The primary context of each device that has one yet.
+    /// The primary context of each device, once it has been created.
     pub(crate) primary: HashMap<i32, usize>,
     /// The device of each context.
     pub(crate) devices: HashMap<usize, i32>,
-    /// Streams that wait for another rank, by the communicator that they wait in.
+    /// For each NCCL communicator that waits for a failed rank, the stream that it blocks.
     pub(crate) stalled: HashMap<usize, usize>,
     pub(crate) streams: HashMap<usize, Stream>,
-    /// The default streams of threads, by context.
+    /// The per-thread default streams, by context and thread.
     pub(crate) per_thread: HashMap<(usize, ThreadId), usize>,
     pub(crate) events: HashMap<usize, Event>,
-    /// The microseconds that launches of graphs have taken, and what they were when each event was recorded.
+    /// The simulated time in microseconds, which only graph launches advance. See [`crate::times`].
     pub(crate) clock: f64,
-    pub(crate) recorded: HashMap<usize, f64>,
+    /// The value of `clock` when each event was last recorded.
+    pub(crate) event_times: HashMap<usize, f64>,
     /// How often each graph has been launched.
     pub(crate) replays: HashMap<usize, usize>,
     pub(crate) modules: HashMap<usize, Image>,
     pub(crate) functions: HashMap<usize, Function>,
     pub(crate) captures: HashMap<usize, Capture>,
     pub(crate) graphs: HashMap<usize, Arc<[Op]>>,
-    /// The program's own references to each user object.
+    /// The references to each user object that the program itself holds.
     pub(crate) user_objects: HashMap<usize, Vec<Arc<UserObject>>>,
-    /// Launches so far: each runs under a schedule of its own.
+    /// The number of kernel launches so far. It seeds each launch's thread schedule.
     pub(crate) launches: u64,
     pub(crate) tries: Tries,
-    /// The first error of enqueued work. Later calls return it.
-    pub(crate) lost: Option<CUresult>,
+    /// The first error of any enqueued work. As in CUDA, later calls return it too.
+    pub(crate) sticky_error: Option<CUresult>,
     handles: usize,
 }
 
 thread_local! {
-    /// The thread's context.
+    /// The calling thread's current context, or 0 if it has none.
     pub(crate) static CONTEXT: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -88,18 +89,18 @@ impl Driver {
         DRIVER.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A handle that no other object has. The first few numbers mean default streams.
-    pub(crate) const fn handle(&mut self) -> usize {
+    /// Returns an unused handle. Small numbers are skipped, because CUDA uses them for the default streams.
+    pub(crate) const fn new_handle(&mut self) -> usize {
         self.handles += 16;
         self.handles + 0x1000
     }
 
-    /// Whether a handle is a context's: that of its default stream, too.
+    /// Returns whether `handle` is a context. A context shares its handle with its default stream.
     pub(crate) fn is_context(&self, handle: usize) -> bool {
         self.streams.get(&handle).is_some_and(|stream| stream.context == handle)
     }
 
-    pub(crate) fn current_context() -> Refused<usize> {
+    pub(crate) fn current_context() -> DriverResult<usize> {
         match CONTEXT.get() {
             0 => Err(CUresult::CUDA_ERROR_INVALID_CONTEXT),
             context => Ok(context),
@@ -110,8 +111,9 @@ impl Driver {
         self.buffers.values().map(|allocation| allocation.len).sum()
     }
 
-    /// Allocates memory. Its contents are undefined for the program, and 0xCD unless the buffer is large.
-    pub(crate) fn allocate(&mut self, len: usize) -> Refused<u64> {
+    /// Allocates device memory and returns its address. The memory is filled with 0xCD unless it is large, so
+    /// that a program which relies on zeros fails.
+    pub(crate) fn allocate(&mut self, len: usize) -> DriverResult<u64> {
         if len == 0 {
             return Err(CUresult::CUDA_ERROR_INVALID_VALUE);
         }
@@ -126,27 +128,28 @@ impl Driver {
         Ok(address)
     }
 
-    /// Begins a call that frees memory or unloads a module.
-    pub(crate) fn before_release(&mut self) -> Refused {
-        self.may_wait()?;
+    /// Prepares for a call that frees memory or unloads a module: checks that no capture forbids the call,
+    /// and waits for all work unless `EMULATED_RELEASES_WAIT` is 0.
+    pub(crate) fn before_release(&mut self) -> DriverResult {
+        self.check_sync_allowed()?;
         if setting("EMULATED_RELEASES_WAIT", 1) == 0 { Ok(()) } else { self.finish_all(None) }
     }
 
-    pub(crate) fn free(&mut self, address: u64) -> Refused {
+    pub(crate) fn free(&mut self, address: u64) -> DriverResult {
         let freed = self.buffers.remove(&address).ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
         self.memory.free(freed.buffer);
         Ok(())
     }
 
-    /// The buffer that holds an address, and where it begins.
-    pub(crate) fn buffer_at(&self, address: u64) -> Refused<(u64, Allocation)> {
+    /// Returns the allocation that contains `address`, together with its start address.
+    pub(crate) fn buffer_at(&self, address: u64) -> DriverResult<(u64, Allocation)> {
         let found = self.buffers.range(..=address).next_back();
         let found = found.filter(|(base, allocation)| address - *base < allocation.len as u64);
         found.map(|(&base, &allocation)| (base, allocation)).ok_or(CUresult::CUDA_ERROR_ILLEGAL_ADDRESS)
     }
 
-    /// The bytes at an address, if they all lie in one buffer.
-    pub(crate) fn bytes(&mut self, address: u64, len: usize) -> Refused<&mut [u8]> {
+    /// Returns the `len` bytes at `address`. Fails unless they are all in one allocation.
+    pub(crate) fn bytes(&mut self, address: u64, len: usize) -> DriverResult<&mut [u8]> {
         if len == 0 {
             return Ok(&mut []);
         }
@@ -156,18 +159,18 @@ impl Driver {
         bytes.ok_or(CUresult::CUDA_ERROR_ILLEGAL_ADDRESS)
     }
 
-    /// Whether host memory is pinned.
+    /// Returns whether a host address is in pinned memory.
     pub(crate) fn is_pinned(&self, address: usize) -> bool {
         self.pinned.range(..=address).next_back().is_some_and(|(base, len)| address - base < *len)
     }
 
-    /// The device is lost by `error`; all its work is over.
-    pub(crate) fn lose(&mut self, error: CUresult) {
-        self.lost.get_or_insert(error);
+    /// Records `error` as the sticky error, unless there already is one, and discards all pending work.
+    pub(crate) fn set_sticky_error(&mut self, error: CUresult) {
+        self.sticky_error.get_or_insert(error);
         self.streams.values_mut().for_each(Stream::abandon);
     }
 
-    pub(crate) fn check(&self) -> Refused {
-        self.lost.map_or(Ok(()), Err)
+    pub(crate) fn check_sticky_error(&self) -> DriverResult {
+        self.sticky_error.map_or(Ok(()), Err)
     }
 }

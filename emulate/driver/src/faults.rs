@@ -1,7 +1,8 @@
-//! The bad kernels that a test dictates.
+//! Fault injection: lets a test make chosen kernels fail.
 //!
-//! `EMULATED_FAULTS` holds words `TEXT=FAULT`. The first one counts whose text begins a launch's name,
-//! `KERNEL/WIDTH`.
+//! The environment variable `EMULATED_FAULTS` holds entries `PREFIX=FAULT`, separated by spaces. A launch's
+//! name is `KERNEL/WIDTH`, where `WIDTH` is the number of blocks per cluster. The launch gets the fault of
+//! the first entry whose prefix matches its name.
 //!
 //! | fault | the kernel |
 //! | --- | --- |
@@ -10,14 +11,15 @@
 //! | `crash` | aborts the program |
 //! | `idle` | writes nothing |
 
-use crate::driver::Refused;
+use crate::driver::DriverResult;
 use crate::launch::Launch;
 use cudarc::driver::sys::CUresult;
 
-/// What happens in place of a launch. None if its kernel is to run.
-pub(crate) fn in_place_of(launch: &Launch) -> Option<Refused> {
-    let dictated = std::env::var("EMULATED_FAULTS").ok()?;
-    let mut words = dictated.split_whitespace().filter_map(|word| word.split_once('='));
+/// Simulates the fault that is configured for `launch` and returns its result. Returns `None` if there is no
+/// such fault, so the kernel should run.
+pub(crate) fn injected_result(launch: &Launch) -> Option<DriverResult> {
+    let entries = std::env::var("EMULATED_FAULTS").ok()?;
+    let mut words = entries.split_whitespace().filter_map(|word| word.split_once('='));
     let (_, fault) = words.find(|(text, _)| launch.name().starts_with(text))?;
     eprintln!("emulated driver: {} has the fault `{fault}`", launch.name());
     match fault {

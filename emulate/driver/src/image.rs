@@ -1,14 +1,15 @@
-//! What a program gives `cuModuleLoadData`: PTX, or a cubin. A cubin can be loaded, but not run.
+//! Module images, which a program passes to `cuModuleLoadData`. An image is PTX or a cubin. The driver can
+//! load a cubin, but cannot run its kernels.
 
 use crate::device::Device;
-use crate::driver::{Refused, setting};
+use crate::driver::{DriverResult, setting};
 use core::ffi::{CStr, c_void};
 use cudarc::driver::sys::CUresult;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::sync::Arc;
 
-/// The image of a module.
+/// The driver's copy of a module's PTX or cubin.
 #[derive(Clone, Debug)]
 pub(crate) enum Image {
     Ptx(Arc<str>),
@@ -19,24 +20,24 @@ pub(crate) enum Image {
 const ELF_HEADER_BYTES: usize = 64;
 
 impl Image {
-    /// A copy of the image, if the driver takes it.
+    /// Copies an image, or rejects it if the emulated GPU cannot load it.
     ///
     /// # Safety
     ///
-    /// `image` leads to text that ends in a zero byte, or to a whole ELF file.
-    pub(crate) unsafe fn load(image: *const c_void) -> Refused<Self> {
-        // SAFETY: the caller's promise; the header of an ELF file has a zero byte.
+    /// `image` must point to a NUL-terminated string or to a complete ELF file.
+    pub(crate) unsafe fn load(image: *const c_void) -> DriverResult<Self> {
+        // SAFETY: the image is a NUL-terminated string or an ELF file, whose header contains a zero byte.
         let text = unsafe { CStr::from_ptr(image.cast()) }.to_string_lossy();
         if !text.starts_with("\x7fELF") {
-            return Self::of_ptx(&text);
+            return Self::from_ptx(&text);
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the image starts with the ELF magic number, so the caller guarantees a complete ELF file.
         let header = unsafe { &*image.cast::<[u8; ELF_HEADER_BYTES]>() };
         // SAFETY: as above.
-        Self::of_cubin(header, unsafe { core::slice::from_raw_parts(image.cast(), file_bytes(header)) })
+        Self::from_cubin(header, unsafe { core::slice::from_raw_parts(image.cast(), file_bytes(header)) })
     }
 
-    fn of_ptx(text: &str) -> Refused<Self> {
+    fn from_ptx(text: &str) -> DriverResult<Self> {
         let target = text.lines().find_map(|line| line.strip_prefix(".target ")).unwrap_or("nothing");
         let waits = if text.contains("griddepcontrol.wait") { " that waits" } else { "" };
         record(&format!("PTX for {target}{waits}"));
@@ -52,10 +53,11 @@ impl Image {
         Ok(Self::Ptx(text.into()))
     }
 
-    fn of_cubin(header: &[u8; ELF_HEADER_BYTES], file: &[u8]) -> Refused<Self> {
+    fn from_cubin(header: &[u8; ELF_HEADER_BYTES], file: &[u8]) -> DriverResult<Self> {
         let (made_for, capability) = (architecture(header), Device::get().capability);
         record(&format!("cubin for sm_{made_for}"));
-        // By the CUDA programming guide it runs on the same generation, from its own minor version on.
+        // According to the CUDA programming guide, a cubin needs the same major version and at least its
+        // minor one.
         if made_for / 10 != capability / 10 || made_for > capability {
             return Err(CUresult::CUDA_ERROR_NO_BINARY_FOR_GPU);
         }
@@ -67,18 +69,18 @@ impl Image {
     }
 }
 
-/// Whether a cubin has a section with the code of this kernel.
+/// Returns whether `cubin` has a code section for the kernel `name`.
 pub(crate) fn has_kernel(cubin: &[u8], name: &str) -> bool {
     let section = format!(".text.{name}");
     cubin.split(|&byte| byte == 0).any(|string| string == section.as_bytes())
 }
 
-/// The little-endian number of so many bytes at an offset of the header.
+/// Reads the little-endian integer of `bytes` bytes at `offset` in the header.
 fn field(header: &[u8; ELF_HEADER_BYTES], offset: usize, bytes: usize) -> usize {
     header[offset..offset + bytes].iter().rev().fold(0, |number, &byte| number << 8 | usize::from(byte))
 }
 
-/// A cubin ends with its table of segments or that of sections.
+/// Returns the size of a cubin, which ends with either its program header table or its section header table.
 fn file_bytes(header: &[u8; ELF_HEADER_BYTES]) -> usize {
     let end_of =
         |start, size, count| field(header, start, 8) + field(header, size, 2) * field(header, count, 2);

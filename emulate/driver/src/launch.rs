@@ -1,7 +1,7 @@
-//! Launches: what the driver checks when it is asked, and the launch itself.
+//! Kernel launches: validates a launch when it is enqueued, and later runs it on the emulator.
 
 use crate::device::Device;
-use crate::driver::{Driver, Refused, hang, setting};
+use crate::driver::{Driver, DriverResult, hang, setting};
 use crate::{faults, image, mutation, work};
 use cluster_topk_emulate::{self as emulate, Mode, Options, Schedule, launch};
 use cluster_topk_emulated_ptx::{Kernel, Module, profile};
@@ -11,18 +11,18 @@ use std::sync::Arc;
 
 /// The shared memory that a block may have without opting in, in bytes.
 const SHARED_BYTES_ALLOWED: u32 = 48 << 10;
-/// Clusters that need no opting in.
+/// The maximum number of blocks per cluster without opting in.
 const PORTABLE_WIDTH: u32 = 8;
 const FREE_MULTIPROCESSORS: &str = "EMULATED_FREE_MULTIPROCESSORS";
 
-/// What a function does.
+/// The code that a [`Function`] runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Body {
-    /// What its PTX says.
+    /// A kernel that was parsed from PTX.
     Kernel(&'static Kernel),
-    /// A test's own kernel, which keeps a stream busy and touches no memory.
+    /// The kernel named `slow`, which tests use to keep a stream busy. It accesses no memory.
     Slow,
-    /// A kernel of a cubin. It answers as the empty kernel would, and cannot be launched.
+    /// A kernel in a cubin. Queries treat it like the library's empty kernel, and it cannot be launched.
     MachineCode,
 }
 
@@ -31,14 +31,15 @@ pub(crate) enum Body {
 pub(crate) struct Function {
     pub(crate) module: usize,
     pub(crate) body: Body,
-    /// Dynamic shared memory that a launch may have, in bytes.
+    /// The maximum dynamic shared memory per block, in bytes.
     pub(crate) shared_bytes: u32,
+    /// Whether the program has opted in to clusters of more than [`PORTABLE_WIDTH`] blocks.
     pub(crate) non_portable: bool,
 }
 
 impl Function {
-    /// The function `name` of a module's text.
-    pub(crate) fn find(module: usize, text: &str, name: &str) -> Refused<Self> {
+    /// Parses the PTX `text` of `module`, and returns its kernel `name`.
+    pub(crate) fn from_ptx(module: usize, text: &str, name: &str) -> DriverResult<Self> {
         if !text.contains(&format!(".entry {name}(")) {
             return Err(CUresult::CUDA_ERROR_NOT_FOUND);
         }
@@ -50,14 +51,15 @@ impl Function {
                 CUresult::CUDA_ERROR_INVALID_PTX
             })?;
             let kernel = module.kernel(name).ok_or(CUresult::CUDA_ERROR_NOT_FOUND)?;
-            // Launches that wait on a stream may outlive the module, which is then reported.
+            // The kernel is leaked because a pending launch may outlive its module. `Driver::run` reports
+            // that.
             Body::Kernel(Box::leak(Box::new(kernel.clone())))
         };
         Ok(Self { module, body, shared_bytes: SHARED_BYTES_ALLOWED, non_portable: false })
     }
 
-    /// The function `name` of a cubin.
-    pub(crate) fn of_cubin(module: usize, cubin: &[u8], name: &str) -> Refused<Self> {
+    /// Returns the kernel `name` of a cubin.
+    pub(crate) fn from_cubin(module: usize, cubin: &[u8], name: &str) -> DriverResult<Self> {
         if !image::has_kernel(cubin, name) {
             return Err(CUresult::CUDA_ERROR_NOT_FOUND);
         }
@@ -65,31 +67,31 @@ impl Function {
     }
 }
 
-/// The shape that a launch asks for.
+/// The dimensions and attributes of a launch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) blocks: u32,
     pub(crate) threads: u32,
-    /// In bytes.
+    /// The dynamic shared memory per block, in bytes.
     pub(crate) shared: u32,
-    /// Blocks of a cluster.
+    /// The number of blocks per cluster.
     pub(crate) width: u32,
-    /// Programmatic dependent launch.
+    /// Whether this is a programmatic dependent launch.
     pub(crate) dependent: bool,
 }
 
 impl Shape {
-    /// Blocks of this shape that the device runs at once, if the registers of a multiprocessor allow
-    /// `min_blocks`.
+    /// Returns how many blocks of this shape the device can run at once, given that an SM has registers for
+    /// `min_blocks` of them.
     fn resident(&self, min_blocks: u32) -> u32 {
-        let (shared, threads) = Device::get().multiprocessor();
+        let (shared, threads) = Device::get().sm_limits();
         let by_shared = shared / (self.shared + 1024);
         let by_threads = threads / self.threads.next_multiple_of(32).max(1);
         Device::get().multiprocessors * by_shared.min(by_threads).min(min_blocks)
     }
 
-    /// Clusters of this shape that the device runs at once.
-    pub(crate) fn resident_clusters(&self, function: &Function) -> Refused<u32> {
+    /// Returns how many clusters of this shape the device can run at once.
+    pub(crate) fn resident_clusters(&self, function: &Function) -> DriverResult<u32> {
         let min_blocks = match function.body {
             Body::Kernel(kernel) => kernel.min_blocks,
             Body::MachineCode => 1,
@@ -100,17 +102,18 @@ impl Shape {
         Ok(self.resident(min_blocks) / self.width)
     }
 
-    /// Whether the device launches clusters of this width.
-    fn check_width(&self, function: &Function) -> Refused {
-        let most = if function.non_portable { 16 } else { PORTABLE_WIDTH };
+    /// Checks that the device can launch `function` in clusters of this width.
+    fn check_width(&self, function: &Function) -> DriverResult {
+        let max_width = if function.non_portable { 16 } else { PORTABLE_WIDTH };
         let has_clusters = Device::get().capability >= 90;
-        if self.width > most.min(Device::get().cluster_width) || self.width > 1 && !has_clusters {
+        if self.width > max_width.min(Device::get().cluster_width) || self.width > 1 && !has_clusters {
             return Err(CUresult::CUDA_ERROR_INVALID_CLUSTER_SIZE);
         }
         Ok(())
     }
 
-    pub(crate) fn check(&self, function: &Function) -> Refused {
+    /// Checks that this shape is valid for `function` on the emulated device.
+    pub(crate) fn check(&self, function: &Function) -> DriverResult {
         let Body::Kernel(kernel) = function.body else { return Ok(()) };
         let fits = (1..=kernel.max_threads).contains(&self.threads)
             && self.blocks > 0
@@ -132,7 +135,7 @@ impl Shape {
     }
 }
 
-/// A launch that was accepted.
+/// A validated launch, with a copy of its parameter.
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
     function: Function,
@@ -142,7 +145,7 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// `KERNEL/WIDTH`.
+    /// Returns `KERNEL/WIDTH`, by which `EMULATED_FAULTS` and `EMULATED_TIMES` refer to the launch.
     pub(crate) fn name(&self) -> String {
         let Body::Kernel(kernel) = self.function.body else { return "slow/1".into() };
         format!("{}/{}", kernel.name(), self.shape.width)
@@ -152,7 +155,7 @@ impl Launch {
         self.shape.blocks
     }
 
-    pub(crate) fn has_parameter_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_parameter(&self, other: &Self) -> bool {
         self.parameter == other.parameter
     }
 
@@ -160,13 +163,18 @@ impl Launch {
     ///
     /// # Safety
     ///
-    /// `params` leads to a pointer to the kernel's one parameter.
-    pub(crate) unsafe fn new(function: Function, shape: Shape, params: *mut *mut c_void) -> Refused<Self> {
+    /// If `function` was parsed from PTX, `params` must point to a pointer to the kernel's only parameter,
+    /// which must be valid for reads of the size that the PTX declares.
+    pub(crate) unsafe fn new(
+        function: Function,
+        shape: Shape,
+        params: *mut *mut c_void,
+    ) -> DriverResult<Self> {
         if matches!(function.body, Body::MachineCode) {
             eprintln!("emulated driver: it cannot run machine code; leave EMULATED_LOADS_CUBINS unset");
             return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
         }
-        // A kernel that was compiled for a width has it, whatever the launch says.
+        // A cluster width that was compiled into the kernel overrides that of the launch.
         let fixed = if let Body::Kernel(kernel) = function.body { kernel.cluster_width } else { None };
         let shape = Shape { width: fixed.unwrap_or(shape.width), ..shape };
         shape.check(&function)?;
@@ -175,9 +183,9 @@ impl Launch {
         }
         let mut parameter = [].into();
         if let Body::Kernel(kernel) = function.body {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that `params` points to a pointer.
             let from = unsafe { params.read() };
-            // SAFETY: as above; the parameter is that long.
+            // SAFETY: the caller guarantees that this pointer is valid for reads of the parameter's size.
             parameter =
                 unsafe { core::slice::from_raw_parts(from.cast::<u8>(), kernel.parameter_bytes) }.into();
         }
@@ -186,39 +194,39 @@ impl Launch {
 }
 
 impl Driver {
-    /// Runs a launch to its end.
-    pub(crate) fn run(&mut self, of: &Launch) -> Refused {
-        if !self.modules.contains_key(&of.function.module) {
+    /// Runs a launch to completion. A fault in the kernel is printed, and returned as an illegal address.
+    pub(crate) fn run(&mut self, enqueued: &Launch) -> DriverResult {
+        if !self.modules.contains_key(&enqueued.function.module) {
             eprintln!(
                 "emulated driver: a kernel runs whose module has been unloaded: {:?}",
-                of.function.body
+                enqueued.function.body
             );
             return Err(CUresult::CUDA_ERROR_ILLEGAL_ADDRESS);
         }
-        let Body::Kernel(kernel) = of.function.body else { return Ok(()) };
-        if let Some(outcome) = faults::in_place_of(of) {
+        let Body::Kernel(kernel) = enqueued.function.body else { return Ok(()) };
+        if let Some(outcome) = faults::injected_result(enqueued) {
             return outcome;
         }
         self.launches += 1;
-        let Shape { blocks, threads, shared, width, .. } = of.shape;
+        let Shape { blocks, threads, shared, width, .. } = enqueued.shape;
         let shape = emulate::Launch { blocks, threads, cluster_width: width, shared_bytes: shared };
-        // Races are found under any schedule. The slow ones find what else depends on the order, on small
-        // launches.
+        // Any schedule finds races. The slower schedules also find other dependences on the order of threads,
+        // so every third launch uses one if it is small.
         let is_thorough = self.launches.is_multiple_of(3) && blocks * threads <= 4096;
         let fast = Schedule { mode: Mode::WarpByWarp, seed: self.launches };
-        let usual = Options::new(if is_thorough { Schedule::nth(self.launches / 3) } else { fast });
-        // Loads change nothing, and a larger device has more threads that load their keys at once.
-        let patience = usual.patience * u64::from(Device::get().multiprocessors);
+        let defaults = Options::new(if is_thorough { Schedule::nth(self.launches / 3) } else { fast });
+        // Loads do not count as progress, and on a larger device more threads load their keys at once.
+        let patience = defaults.patience * u64::from(Device::get().multiprocessors);
         let resident_blocks = setting(FREE_MULTIPROCESSORS, Device::get().multiprocessors);
-        let options = Options { resident_blocks, patience, ..usual };
-        let parameter = of.parameter.clone();
+        let options = Options { resident_blocks, patience, ..defaults };
+        let parameter = enqueued.parameter.clone();
         let body = move || kernel.run(&parameter);
         let buffers: Vec<u64> = self.buffers.keys().copied().collect();
-        let before = mutation::is_wanted(kernel.name()).then(|| self.contents());
+        let before = mutation::is_enabled_for(kernel.name()).then(|| self.contents());
         let mut run = || launch(&mut self.memory, shape, options, body.clone());
-        let result = if work::is_counted() {
+        let result = if work::is_enabled() {
             let (result, profile) = profile(kernel, &buffers, &mut run);
-            work::launched(kernel.name(), blocks, &profile);
+            work::record_launch(kernel.name(), blocks, &profile);
             result
         } else {
             run()

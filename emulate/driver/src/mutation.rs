@@ -1,8 +1,10 @@
-//! Runs each launch again without one of its barriers, fences or waits for copies, or with an atomic
-//! operation of a narrower scope, and records whether that is a fault.
+//! Mutation testing of the kernels' synchronisation.
 //!
-//! The file that `EMULATED_MUTATIONS` names gets a row `KERNEL,LINE,OPERATION,NOTICED` for each such run. A
-//! mutation that was noticed is not run again.
+//! Each launch is run again once per *mutation*. A mutation removes one barrier, fence or wait for copies, or
+//! narrows the scope of one atomic operation. The mutation is *noticed* if the emulator then reports a fault.
+//!
+//! Each such run appends a row `KERNEL,LINE,OPERATION,NOTICED` to the file that `EMULATED_MUTATIONS` names.
+//! A mutation that was noticed is not tried again.
 
 use crate::driver::Driver;
 use cluster_topk_emulate::{Mutation, Op, Report};
@@ -11,23 +13,23 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// The launches in which a mutation is tried.
+/// The maximum number of launches in which one mutation is tried.
 const TRIES: u32 = 4;
 
-/// How often each line of each kernel has been tried.
+/// How often each mutation has been tried, by kernel name and PTX line.
 pub(crate) type Tries = HashMap<(String, u32), u32>;
 
 fn file() -> Option<PathBuf> {
     std::env::var_os("EMULATED_MUTATIONS").map(PathBuf::from)
 }
 
-pub(crate) fn is_wanted(kernel: &str) -> bool {
+pub(crate) fn is_enabled_for(kernel: &str) -> bool {
     let is_named = |text: String| text.split_whitespace().any(|word| word == kernel);
     file().is_some() && std::env::var("EMULATED_MUTATED").map_or(true, is_named)
 }
 
 impl Driver {
-    /// What all buffers hold.
+    /// Returns a copy of the contents of every allocation.
     pub(crate) fn contents(&self) -> Vec<Vec<u8>> {
         self.buffers.values().map(|allocation| self.memory.bytes(allocation.buffer).to_vec()).collect()
     }
@@ -38,8 +40,10 @@ impl Driver {
         }
     }
 
-    /// Mutates what a launch of `kernel` has reported, which began with the contents `before`. Leaves the
-    /// memory as that launch has.
+    /// Tries the mutations of the sites in `report`, which comes from an unmutated launch of `kernel`.
+    ///
+    /// `before` is the memory's contents before that launch, and `fails` runs the launch with a mutation and
+    /// returns whether it faulted. Afterwards the memory again holds the results of the unmutated launch.
     pub(crate) fn mutate(
         &mut self,
         kernel: &str,
@@ -48,7 +52,7 @@ impl Driver {
         fails: impl Fn(&mut Self, Mutation) -> bool,
     ) {
         let (after, mut rows) = (self.contents(), String::new());
-        // A wait goes with its arrival.
+        // Removing a cluster barrier's arrival also removes its wait.
         let removed = report.sites.iter().filter(|site| site.op != Op::ClusterWait);
         let removed = removed.map(|&site| (site, Mutation::Remove(site)));
         for (site, mutation) in

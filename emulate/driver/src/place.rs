@@ -1,26 +1,28 @@
-//! How a program gets the emulated driver in place of CUDA's.
+//! Builds the emulated driver's shared library, and installs it where a program loads it instead of CUDA's.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 use std::{env, fs, io};
 
-/// Names a shared library that is already built. A program hands it to those that it starts, so that only
-/// the first asks cargo.
+/// The environment variable that holds the path of an already built shared library. A program passes it to
+/// its child processes, so that they need not run cargo.
 pub const LIBRARY_VARIABLE: &str = "EMULATED_DRIVER";
 
-/// Whether there is a [`library`] to be had. A program that was copied to another machine has none.
+/// Returns whether [`library`] can find or build the shared library. That is usually not so if the program
+/// was copied to another machine.
 #[must_use]
 pub fn is_available() -> bool {
     let can_build = [env!("CARGO"), env!("CARGO_MANIFEST_PATH")].iter().all(|file| Path::new(file).exists());
     can_build || env::var_os(LIBRARY_VARIABLE).is_some()
 }
 
-/// The shared library: the one that [`LIBRARY_VARIABLE`] names, or else the one that cargo builds.
+/// Returns the path of the shared library: the file that [`LIBRARY_VARIABLE`] names, or else one that cargo
+/// builds.
 ///
 /// # Errors
 ///
-/// If the variable names no file, or cargo fails.
+/// Fails if the variable names a missing file, or if cargo fails.
 pub fn library() -> io::Result<PathBuf> {
     static LIBRARY: LazyLock<io::Result<PathBuf>> =
         LazyLock::new(|| env::var_os(LIBRARY_VARIABLE).map_or_else(build, fs::canonicalize));
@@ -36,15 +38,15 @@ struct Message {
     filenames: Option<Vec<String>>,
 }
 
-/// The folder in which cargo has built this program. The environment does not tell: `--target-dir` leaves no
-/// trace there, and a relative path counts from where cargo was started.
+/// Returns the target directory in which cargo built this program. The environment cannot tell:
+/// `--target-dir` sets no variable, and a relative path depends on where cargo was started.
 fn target_directory() -> Option<PathBuf> {
     let program = env::current_exe().ok()?;
     let of_profile = program.ancestors().find(|folder| folder.join(".cargo-build-lock").exists())?;
     of_profile.parent().map(Path::to_owned)
 }
 
-/// Where cargo keeps the files of a dependency is its own affair, and only its report tells.
+/// Builds the shared library. Its path comes from cargo's JSON output, since cargo's layout is not stable.
 fn build() -> io::Result<PathBuf> {
     let profile = if cfg!(debug_assertions) { "test" } else { "release" };
     let mut cargo = Command::new(env!("CARGO"));
@@ -52,8 +54,8 @@ fn build() -> io::Result<PathBuf> {
     if let Some(folder) = target_directory() {
         cargo.env("CARGO_TARGET_DIR", &folder).env("CARGO_BUILD_BUILD_DIR", &folder);
     }
-    // With the whole workspace and a test, cargo chooses the features that it has for `cargo test
-    // --workspace`, and so finds the library built. This test needs nothing else.
+    // Building a test of the whole workspace selects the same features as `cargo test --workspace`, so
+    // cargo finds the library already built. The test `library` depends on nothing else.
     cargo.args(["build", "--quiet", "--locked", "--workspace", "--test", "library", "--profile", profile]);
     let output = cargo.args(["--message-format", "json-render-diagnostics"]).output()?;
     if !output.status.success() {
@@ -68,15 +70,15 @@ fn build() -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other("cargo reports no libemulated_driver.so"))
 }
 
-/// Puts the shared library into `folder` under the names by which programs look for the driver and for NCCL:
-/// what starts with the folder in `LD_LIBRARY_PATH` uses it.
+/// Creates links to the shared library in `folder`, under the file names of the CUDA driver and of NCCL. A
+/// program that starts with `folder` in `LD_LIBRARY_PATH` then uses the emulated driver.
 ///
-/// The folder should have nothing else in it. Beside the programs, where cargo has them look for libraries,
-/// the name would hide the driver of a machine that has one.
+/// Use a dedicated folder. Cargo adds the folder of its executables to the library path, so links there would
+/// hide a machine's real driver.
 ///
 /// # Errors
 ///
-/// Those of [`library`], and what goes wrong with the files.
+/// Fails if [`library`] fails, or if the folder or the links cannot be created.
 pub fn place(folder: &Path) -> io::Result<()> {
     let library = library()?;
     fs::create_dir_all(folder)?;

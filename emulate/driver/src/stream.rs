@@ -1,30 +1,31 @@
-//! Streams and events, and when work is done: see the crate's documentation.
+//! Streams and events. Kernels run as late as possible and copies as early as possible, which exposes missing
+//! synchronisation. The [crate's documentation](crate) explains how.
 
-use crate::driver::{CONTEXT, Driver, Refused, hang, setting};
+use crate::driver::{CONTEXT, Driver, DriverResult, hang, setting};
 use crate::launch::Launch;
 use core::ffi::c_void;
 use cudarc::driver::sys::{CUresult, CUstream};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// An address of the program's memory.
+/// An address in the program's host memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostAddress(pub(crate) usize);
 
-/// A function of the program, with its argument.
+/// A host function that the program has registered, with its argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Callback(pub(crate) unsafe extern "C" fn(*mut c_void), pub(crate) HostAddress);
 
-/// The destructor of a user object, which runs when this is dropped.
+/// A CUDA user object. Dropping it runs its destructor.
 #[derive(Debug)]
 pub(crate) struct UserObject(pub(crate) Callback);
 
 impl Drop for UserObject {
-    /// On another thread, as CUDA has it, unless a setting says otherwise. The driver stays
-    /// locked, so a destructor that calls it hangs.
+    /// Runs the destructor on another thread, as CUDA does, unless `EMULATED_CALLS_BACK_IN_PLACE` is set. The
+    /// driver stays locked meanwhile, so a destructor that calls the driver hangs.
     fn drop(&mut self) {
         let Callback(destructor, argument) = self.0;
-        // SAFETY: what the program asked for, once.
+        // SAFETY: the program registered this destructor with this argument, and it is called only once.
         let call = move || unsafe { destructor(argument.0 as *mut c_void) };
         if setting("EMULATED_CALLS_BACK_IN_PLACE", 0) != 0 {
             return call();
@@ -33,33 +34,33 @@ impl Drop for UserObject {
     }
 }
 
-/// Work on a stream.
+/// An operation in a stream or a graph.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    /// Bytes that were copied when the call was made.
+    /// A copy from pageable host memory, whose bytes were saved when the copy was enqueued.
     Write {
         to: u64,
         bytes: Arc<[u8]>,
     },
-    /// Bytes of pinned memory, which are read when their turn comes.
+    /// A copy from pinned host memory, which is read when the copy runs.
     WritePinned {
         to: u64,
         from: HostAddress,
         len: usize,
     },
-    /// To pinned memory.
+    /// A copy from the device to the host.
     Read {
         from: u64,
         to: HostAddress,
         len: usize,
     },
-    /// From device to device.
+    /// A copy within device memory.
     Copy {
         from: u64,
         to: u64,
         len: usize,
     },
-    /// The pattern, so many times.
+    /// A fill that writes `pattern` `count` times.
     Fill {
         to: u64,
         pattern: Arc<[u8]>,
@@ -71,40 +72,42 @@ pub(crate) enum Op {
     Launch(Launch),
     Call(Callback),
     Graph(Arc<[Op]>),
-    /// No work: a graph's reference, which its instances and their launches share with its other parts.
+    /// Does nothing, but holds a graph's reference to a user object. Executable graphs and their pending
+    /// launches share the graph's operations, and so keep the object alive too.
     Hold(#[allow(dead_code, reason = "it is there to be dropped")] Arc<UserObject>),
 }
 
 impl Op {
-    /// Whether it runs as late as possible: only when something waits for it. Everything else runs as early
+    /// Returns whether the operation runs only when something waits for it. All other operations run as early
     /// as possible.
     const fn is_slow(&self) -> bool {
         matches!(self, Self::Launch(_) | Self::Call(_) | Self::Graph(_))
     }
 }
 
-/// A place in a stream: what was enqueued up to there.
+/// A position in a stream, which is reached when the stream's first `count` operations are done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) stream: usize,
     pub(crate) count: u64,
 }
 
-/// What an event stands for.
+/// The state of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     NotRecorded,
     At(Point),
-    /// Recorded in a capture.
+    /// The event was recorded during the capture with this handle.
     Captured(usize),
 }
 
+/// A queue of operations that have not run yet.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) context: usize,
-    /// Whether it and the default stream wait for each other.
+    /// Whether this stream synchronises with the default stream.
     pub(crate) blocking: bool,
-    /// The capture that it is part of.
+    /// The handle of the capture that this stream is part of.
     pub(crate) capture: Option<usize>,
     queue: VecDeque<Op>,
     done: u64,
@@ -119,18 +122,19 @@ impl Stream {
         self.done + self.queue.len() as u64
     }
 
+    /// Discards the pending operations, and counts them as done.
     pub(crate) fn abandon(&mut self) {
         self.done = self.enqueued();
         self.queue.clear();
     }
 }
 
-/// The driver's handle of the calling thread's default stream.
+/// `CU_STREAM_PER_THREAD`: the handle that means the calling thread's default stream.
 const PER_THREAD: usize = 2;
 
 impl Driver {
-    /// The stream that a handle means.
-    pub(crate) fn stream(&mut self, handle: CUstream) -> Refused<usize> {
+    /// Resolves a stream handle, which may mean a default stream, to a key of `self.streams`.
+    pub(crate) fn stream(&mut self, handle: CUstream) -> DriverResult<usize> {
         let context = CONTEXT.get();
         let key = match handle as usize {
             0 | 1 => context,
@@ -139,7 +143,7 @@ impl Driver {
                 match self.per_thread.get(&of) {
                     Some(&key) => key,
                     None => {
-                        let key = self.handle();
+                        let key = self.new_handle();
                         self.streams.insert(key, Stream::new(context, true));
                         self.per_thread.insert(of, key);
                         key
@@ -151,23 +155,24 @@ impl Driver {
         if self.streams.contains_key(&key) { Ok(key) } else { Err(CUresult::CUDA_ERROR_INVALID_HANDLE) }
     }
 
-    /// The end of what a stream was given so far.
-    pub(crate) fn end(&self, stream: usize) -> Point {
+    /// Returns the point after the last operation that was enqueued on `stream`.
+    pub(crate) fn stream_end(&self, stream: usize) -> Point {
         Point { stream, count: self.streams.get(&stream).map_or(0, Stream::enqueued) }
     }
 
+    /// Returns whether `stream` is blocked by an NCCL call that waits for a failed rank.
     pub(crate) fn is_stalled(&self, stream: usize) -> bool {
         self.stalled.values().any(|&stalled| stalled == stream)
     }
 
     pub(crate) fn is_done(&self, point: Point) -> bool {
-        // A stream that is gone has been waited for.
+        // A stream is removed only after its work has finished.
         self.streams.get(&point.stream).is_none_or(|stream| stream.done >= point.count)
     }
 
-    /// Gives a stream work, or adds it to the graph that the stream is captured into.
-    pub(crate) fn enqueue(&mut self, stream: usize, op: Op) -> Refused {
-        self.check()?;
+    /// Enqueues `op` on `stream`, or adds it to the graph if the stream is being captured.
+    pub(crate) fn enqueue(&mut self, stream: usize, op: Op) -> DriverResult {
+        self.check_sticky_error()?;
         let Some(found) = self.streams.get(&stream) else { return Err(CUresult::CUDA_ERROR_INVALID_HANDLE) };
         if let Some(capture) = found.capture {
             return self.capture_op(capture, op);
@@ -186,9 +191,9 @@ impl Driver {
         let (context, blocking) = (found.context, found.blocking);
         let before: Vec<Point> = if stream == context {
             let others = self.streams.iter().filter(|(_, other)| other.context == context && other.blocking);
-            others.map(|(&other, _)| self.end(other)).collect()
+            others.map(|(&other, _)| self.stream_end(other)).collect()
         } else if blocking {
-            vec![self.end(context)]
+            vec![self.stream_end(context)]
         } else {
             return;
         };
@@ -199,8 +204,8 @@ impl Driver {
         }
     }
 
-    /// Does everything that is quick and has nothing to wait for.
-    fn advance(&mut self) -> Refused {
+    /// Runs all operations that are ready, except those that are [slow](Op::is_slow).
+    fn advance(&mut self) -> DriverResult {
         loop {
             let ready = self.streams.iter().find_map(|(&key, stream)| {
                 let ready = match stream.queue.front()? {
@@ -214,8 +219,8 @@ impl Driver {
         }
     }
 
-    /// Does the next thing on a stream, and what that waits for.
-    fn step(&mut self, key: usize) -> Refused {
+    /// Runs the next operation of stream `key`, and all work that this operation waits for.
+    fn step(&mut self, key: usize) -> DriverResult {
         let Some(op) = self.streams.get(&key).and_then(|stream| stream.queue.front().cloned()) else {
             return Ok(());
         };
@@ -223,7 +228,7 @@ impl Driver {
             Op::Wait(point) => self.reach(point)?,
             op => {
                 if let Err(error) = self.perform(&op) {
-                    self.lose(error);
+                    self.set_sticky_error(error);
                     return Err(error);
                 }
             }
@@ -237,16 +242,16 @@ impl Driver {
     }
 
     /// Runs the work of a stream up to a point, and all work that it waits for.
-    fn reach(&mut self, point: Point) -> Refused {
+    fn reach(&mut self, point: Point) -> DriverResult {
         while !self.is_done(point) {
             self.step(point.stream)?;
         }
         Ok(())
     }
 
-    /// Waits until a stream has come to a point.
-    pub(crate) fn finish(&mut self, point: Point) -> Refused {
-        self.check()?;
+    /// Runs all work that is needed to reach `point`. Aborts if NCCL has stalled the stream.
+    pub(crate) fn finish(&mut self, point: Point) -> DriverResult {
+        self.check_sticky_error()?;
         if self.is_stalled(point.stream) {
             hang("it waits for a stream that waits for another rank");
         }
@@ -254,14 +259,14 @@ impl Driver {
         self.advance()
     }
 
-    /// Waits for everything that a context, or the device, was given.
-    pub(crate) fn finish_all(&mut self, context: Option<usize>) -> Refused {
+    /// Runs all pending work of `context`, or of all contexts if it is `None`.
+    pub(crate) fn finish_all(&mut self, context: Option<usize>) -> DriverResult {
         let of = |stream: &Stream| context.is_none_or(|context| stream.context == context);
         let all: Vec<usize> = self.streams.iter().filter(|(_, s)| of(s)).map(|(&key, _)| key).collect();
-        all.into_iter().try_for_each(|stream| self.finish(self.end(stream)))
+        all.into_iter().try_for_each(|stream| self.finish(self.stream_end(stream)))
     }
 
-    fn perform(&mut self, op: &Op) -> Refused {
+    fn perform(&mut self, op: &Op) -> DriverResult {
         match op {
             Op::Write { to, bytes } => self.bytes(*to, bytes.len())?.copy_from_slice(bytes),
             Op::WritePinned { to, from, len } => {
@@ -291,7 +296,8 @@ impl Driver {
             }
             Op::Free(address) => self.free(*address)?,
             Op::Launch(launch) => self.run(launch)?,
-            // SAFETY: what the program asked for; such a function calls nothing of the driver.
+            // SAFETY: the program registered this function with this argument, and CUDA forbids it to call
+            // the driver.
             Op::Call(Callback(function, argument)) => unsafe { function(argument.0 as *mut c_void) },
             Op::Graph(ops) => ops.iter().try_for_each(|op| self.perform(op))?,
             // Within a graph: its work is done in the order in which it was captured.

@@ -1,29 +1,31 @@
-//! The times that a test dictates.
+//! Simulated kernel times, which let a test control what code that times graphs will measure.
 //!
-//! `EMULATED_TIMES` holds words `NAME=A:B:…`. A launch of that name takes `A` microseconds in the first
-//! launch of a graph, `B` in the second, and the last time from then on. The first word that fits counts.
-//! Graphs then only move the clock.
+//! The environment variable `EMULATED_TIMES` holds entries `NAME=A:B:…`, separated by spaces. A kernel launch
+//! in a graph uses the first entry that matches it. It takes `A` microseconds the first time that the graph
+//! is launched and `B` the second time, and the last value repeats. While the variable is set, launching a
+//! graph only advances the clock, and runs nothing.
 //!
-//! | name | fits |
+//! | name | matches |
 //! | --- | --- |
-//! | `KERNEL/WIDTH` | the launches of that kernel in clusters of that width |
-//! | `KERNEL/WIDTH/BLOCKS` | those of them that have so many blocks |
-//! | `repeated` | a launch with the same parameter as the one before it, which would find its keys in the cache |
-//! | `*` | all |
+//! | `KERNEL/WIDTH` | launches of that kernel with `WIDTH` blocks per cluster |
+//! | `KERNEL/WIDTH/BLOCKS` | such launches with `BLOCKS` blocks in total |
+//! | `repeated` | a launch with the same parameter as the previous one, which would find its keys in the cache |
+//! | `*` | every launch |
 
 use crate::launch::Launch;
 use crate::stream::Op;
 
-/// How long the `nth` launch of a graph takes, in microseconds. None if no times are dictated.
-pub(crate) fn of_graph(ops: &[Op], nth: usize) -> Option<f32> {
-    let dictated = std::env::var("EMULATED_TIMES").ok()?;
+/// Returns how many microseconds a graph takes that was launched `earlier_launches` times before, or `None`
+/// if `EMULATED_TIMES` is not set.
+pub(crate) fn graph_duration(ops: &[Op], earlier_launches: usize) -> Option<f32> {
+    let entries = std::env::var("EMULATED_TIMES").ok()?;
     let mut sum = 0.0;
     let mut previous = None;
     for op in ops {
         let Op::Launch(launch) = op else { continue };
-        let mut words = dictated.split_whitespace().filter_map(|word| word.split_once('='));
+        let mut words = entries.split_whitespace().filter_map(|word| word.split_once('='));
         if let Some((_, times)) = words.find(|(name, _)| fits(name, launch, previous)) {
-            let time = times.split(':').take(nth + 1).last();
+            let time = times.split(':').take(earlier_launches + 1).last();
             sum += time.and_then(|time| time.parse::<f32>().ok()).unwrap_or(0.0);
         }
         previous = Some(launch);
@@ -34,7 +36,7 @@ pub(crate) fn of_graph(ops: &[Op], nth: usize) -> Option<f32> {
 fn fits(name: &str, launch: &Launch, previous: Option<&Launch>) -> bool {
     match name {
         "*" => true,
-        "repeated" => previous.is_some_and(|previous| previous.has_parameter_of(launch)),
+        "repeated" => previous.is_some_and(|previous| previous.has_same_parameter(launch)),
         _ => name == launch.name() || name == format!("{}/{}", launch.name(), launch.blocks()),
     }
 }

@@ -1,4 +1,6 @@
-//! The shared library, as programs get it. `place.rs` names this program in order to have the library built.
+//! Tests that the shared library is built in the right target directory, and that programs can load it.
+//!
+//! `place.rs` builds this test by name, to make cargo build the library.
 
 use emulated_driver::{LIBRARY_VARIABLE, library, place};
 use std::env;

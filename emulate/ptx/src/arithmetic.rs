@@ -1,27 +1,29 @@
-//! What the instructions compute, on bits. Operands can have more bits than the type; the caller cuts the
-//! result to its register.
+//! The arithmetic of PTX instructions, on bit patterns in `u64`s.
+//!
+//! Operands and results may have extra bits above the width of their type. The caller truncates a result to
+//! the width of its register.
 
 use crate::instruction::{Binary, Comparison, Kind, Type, Unary};
 
-/// The operand's value in 64 bits.
-fn extend(of: Type, bits: u64) -> u64 {
-    let unused = 64 - of.bits;
-    if of.kind == Kind::Signed { ((bits << unused) as i64 >> unused) as u64 } else { bits & of.mask() }
+/// Sign-extends or zero-extends `bits` from type `ty` to 64 bits.
+fn extend(ty: Type, bits: u64) -> u64 {
+    let unused = 64 - ty.bits;
+    if ty.kind == Kind::Signed { ((bits << unused) as i64 >> unused) as u64 } else { bits & ty.mask() }
 }
 
 fn float(bits: u64) -> f32 {
     f32::from_bits(bits as u32)
 }
 
-/// What `.ftz` makes of a number.
+/// Flushes a subnormal number to zero, like `.ftz`.
 fn flushed(number: f32) -> f32 {
     if number.is_subnormal() { 0f32.copysign(number) } else { number }
 }
 
-/// What a GPU's arithmetic makes of any NaN.
+/// The NaN that a GPU's arithmetic returns.
 const CANONICAL_NAN: f32 = f32::from_bits(0x7fff_ffff);
 
-/// `fma`. With `.sat` a NaN becomes 0.
+/// Computes `fma`. If `saturates` is set (`.sat`), the result is clamped to [0, 1], and a NaN becomes 0.
 pub(crate) fn fused_multiply_add([a, b, c]: [u64; 3], saturates: bool) -> u64 {
     let sum = float(a).mul_add(float(b), float(c));
     let sum = if sum.is_nan() { CANONICAL_NAN } else { sum };
@@ -29,25 +31,25 @@ pub(crate) fn fused_multiply_add([a, b, c]: [u64; 3], saturates: bool) -> u64 {
     if saturates { cut } else { sum }.to_bits().into()
 }
 
-pub(crate) fn unary(function: Unary, of: Type, a: u64) -> u64 {
-    let a = extend(of, a);
+pub(crate) fn unary(function: Unary, ty: Type, a: u64) -> u64 {
+    let a = extend(ty, a);
     match function {
         Unary::Not => !a,
-        Unary::Negate if of.kind == Kind::Float => (-float(a)).to_bits().into(),
-        Unary::Absolute if of.kind == Kind::Float => float(a).abs().to_bits().into(),
+        Unary::Negate if ty.kind == Kind::Float => (-float(a)).to_bits().into(),
+        Unary::Absolute if ty.kind == Kind::Float => float(a).abs().to_bits().into(),
         Unary::Reciprocal => flushed(flushed(float(a)).recip()).to_bits().into(),
         Unary::Negate => a.wrapping_neg(),
         Unary::Absolute => (a as i64).wrapping_abs() as u64,
         Unary::CountOnes => a.count_ones().into(),
-        Unary::ReverseBits => a.reverse_bits() >> (64 - of.bits),
+        Unary::ReverseBits => a.reverse_bits() >> (64 - ty.bits),
         Unary::HighestBit => a.checked_ilog2().unwrap_or(u32::MAX).into(),
-        Unary::LeadingZeros => u64::from(a.leading_zeros() - (64 - of.bits)),
+        Unary::LeadingZeros => u64::from(a.leading_zeros() - (64 - ty.bits)),
     }
 }
 
 #[inline(always)]
-pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
-    if of.kind == Kind::Float {
+pub(crate) fn binary(function: Binary, ty: Type, a: u64, b: u64) -> u64 {
+    if ty.kind == Kind::Float {
         let (a, b) = (float(a), float(b));
         let result = match function {
             Binary::Add => a + b,
@@ -65,22 +67,22 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
     }
     if matches!(function, Binary::ShiftLeft | Binary::ShiftRight) {
         // The distance is a `u32`, and counts as the width if it is more.
-        let distance = (b as u32).min(of.bits);
-        let a = extend(of, a);
+        let distance = (b as u32).min(ty.bits);
+        let a = extend(ty, a);
         return match function {
             Binary::ShiftLeft => a.checked_shl(distance).unwrap_or(0),
-            _ if of.kind == Kind::Signed => (a as i64 >> distance.min(63)) as u64,
+            _ if ty.kind == Kind::Signed => (a as i64 >> distance.min(63)) as u64,
             _ => a.checked_shr(distance).unwrap_or(0),
         };
     }
-    let (a, b) = (extend(of, a), extend(of, b));
-    let is_signed = of.kind == Kind::Signed;
+    let (a, b) = (extend(ty, a), extend(ty, b));
+    let is_signed = ty.kind == Kind::Signed;
     match function {
         Binary::Add => a.wrapping_add(b),
         Binary::Subtract => a.wrapping_sub(b),
         Binary::Multiply | Binary::MultiplyWide => a.wrapping_mul(b),
-        Binary::MultiplyHigh if is_signed => ((a as i64 as i128 * b as i64 as i128) >> of.bits) as u64,
-        Binary::MultiplyHigh => ((u128::from(a) * u128::from(b)) >> of.bits) as u64,
+        Binary::MultiplyHigh if is_signed => ((a as i64 as i128 * b as i64 as i128) >> ty.bits) as u64,
+        Binary::MultiplyHigh => ((u128::from(a) * u128::from(b)) >> ty.bits) as u64,
         // A GPU gives some value for a division by 0. No kernel should need it.
         Binary::Divide if is_signed => (a as i64).wrapping_div(b as i64) as u64,
         Binary::Divide => a / b,
@@ -98,11 +100,11 @@ pub(crate) fn binary(function: Binary, of: Type, a: u64, b: u64) -> u64 {
 }
 
 #[inline(always)]
-pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool {
-    let order = match of.kind {
+pub(crate) fn compare(comparison: Comparison, ty: Type, a: u64, b: u64) -> bool {
+    let order = match ty.kind {
         Kind::Float => float(a).partial_cmp(&float(b)),
-        Kind::Signed => Some((extend(of, a) as i64).cmp(&(extend(of, b) as i64))),
-        Kind::Unsigned | Kind::Predicate => Some(extend(of, a).cmp(&extend(of, b))),
+        Kind::Signed => Some((extend(ty, a) as i64).cmp(&(extend(ty, b) as i64))),
+        Kind::Unsigned | Kind::Predicate => Some(extend(ty, a).cmp(&extend(ty, b))),
     };
     match comparison {
         Comparison::Equal => order.is_some_and(|order| order.is_eq()),
@@ -122,8 +124,8 @@ pub(crate) fn compare(comparison: Comparison, of: Type, a: u64, b: u64) -> bool 
     }
 }
 
-/// `prmt`: each hexadecimal digit names a byte of `low` or `high`, or with its highest bit the sign of that
-/// byte.
+/// Computes `prmt`. Each hexadecimal digit of `digits` selects a byte of `low` or `high`. If the digit's
+/// highest bit is set, the result has that byte's sign in all eight bits instead.
 pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
     let bytes = (high << 32 | low & 0xffff_ffff).to_le_bytes();
     let chosen = [0, 4, 8, 12].map(|shift| {
@@ -133,23 +135,24 @@ pub(crate) fn permute(low: u64, high: u64, digits: u64) -> u64 {
     u32::from_le_bytes(chosen).into()
 }
 
-/// `dp4a.u32.u32`.
+/// Computes `dp4a.u32.u32`: the dot product of the bytes of `a` and `b`, plus `sum`.
 pub(crate) fn add_byte_products([a, b, sum]: [u64; 3]) -> u64 {
     let product = |shift: u32| (a >> shift & 0xff) * (b >> shift & 0xff);
     sum + product(0) + product(8) + product(16) + product(24)
 }
 
-/// `len` bits from bit `first` on, the missing ones zero, or copies of the sign.
-pub(crate) fn extract_bits(of: Type, a: u64, first: u64, len: u64) -> u64 {
-    let (a, first, len) = (a & of.mask(), first & 0xff, len & 0xff);
-    let last = u64::from(of.bits) - 1;
-    let is_negative = of.kind == Kind::Signed && len > 0 && a >> (first + len - 1).min(last) & 1 == 1;
+/// Computes `bfe`: extracts `len` bits of `a`, starting at bit `first`, and sign-extends or zero-extends
+/// them.
+pub(crate) fn extract_bits(ty: Type, a: u64, first: u64, len: u64) -> u64 {
+    let (a, first, len) = (a & ty.mask(), first & 0xff, len & 0xff);
+    let last = u64::from(ty.bits) - 1;
+    let is_negative = ty.kind == Kind::Signed && len > 0 && a >> (first + len - 1).min(last) & 1 == 1;
     let taken = len.min((last + 1).saturating_sub(first));
     let others = u64::MAX.checked_shl(taken as u32).unwrap_or(0);
-    (a >> first.min(last) & !others | if is_negative { others } else { 0 }) & of.mask()
+    (a >> first.min(last) & !others | if is_negative { others } else { 0 }) & ty.mask()
 }
 
-/// Converts between integers, and between them and `f32`.
+/// Computes `cvt` between integer types, between an integer type and `f32`, or from `f16` to `f32`.
 pub(crate) fn convert(to: Type, from: Type, a: u64) -> u64 {
     match (to.kind, from.kind) {
         (Kind::Float, Kind::Float) if from.bits == 16 => {
@@ -170,7 +173,7 @@ mod tests {
     use super::*;
 
     fn of(name: &str) -> Type {
-        Type::named(name).expect("it is a type")
+        Type::from_name(name).expect("it is a type")
     }
 
     /// The examples and rules of the PTX ISA.

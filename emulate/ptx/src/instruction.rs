@@ -1,11 +1,12 @@
-//! The instructions that the kernels consist of. A register is a number among all registers of a kernel, and
-//! holds up to 64 bits.
+//! The decoded form of PTX instructions, which the interpreter executes.
+//!
+//! A register is identified by its [slot](crate::registers) in the thread's array of 64-bit values.
 
 use crate::arithmetic::compare;
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
 
-/// How the bits of an operand are read.
+/// How the bits of an operand are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Unsigned,
@@ -14,7 +15,7 @@ pub(crate) enum Kind {
     Predicate,
 }
 
-/// A type of PTX, such as `u32`.
+/// A PTX type, such as `u32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Type {
     pub(crate) kind: Kind,
@@ -24,8 +25,8 @@ pub(crate) struct Type {
 impl Type {
     pub(crate) const PREDICATE: Self = Self { kind: Kind::Predicate, bits: 1 };
 
-    /// The type of this name. `b32` is read like `u32`.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    /// Parses a type's name. Untyped bits, such as `b32`, are treated as unsigned.
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         if name == "pred" {
             return Some(Self::PREDICATE);
         }
@@ -39,7 +40,7 @@ impl Type {
         matches!(bits, 8 | 16 | 32 | 64).then_some(Self { kind, bits })
     }
 
-    /// The bits of this type, all set.
+    /// Returns a mask with the low `self.bits` bits set.
     pub(crate) const fn mask(self) -> u64 {
         u64::MAX >> (64 - self.bits)
     }
@@ -49,15 +50,16 @@ impl Type {
     }
 }
 
-/// A register that an instruction writes, and its width.
+/// A destination operand: a register and its width in bits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) register: u16,
     pub(crate) bits: u8,
 }
 
-/// What an instruction reads, or an address: the sum of a register and a number. It is packed, since every
-/// thread reads all instructions anew.
+/// A source operand or an address, whose value is the sum of a register and an immediate.
+///
+/// It is packed to keep the code small, because each emulated thread reads all of the code again.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(2))]
 pub(crate) struct Source {
@@ -65,12 +67,12 @@ pub(crate) struct Source {
     pub(crate) number: u64,
 }
 
-/// Which memory an access is to.
+/// The state space that an instruction accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Memory {
     Global,
     Shared,
-    /// Shared memory of a block of the cluster, by an address that `mapa` has given.
+    /// The shared memory of any block in the cluster, through an address from `mapa`.
     Cluster,
 }
 
@@ -108,7 +110,7 @@ pub(crate) enum Binary {
     ShiftRight,
 }
 
-/// Comparisons. Of floats only those whose name says so are true if an operand is NaN.
+/// The comparisons of `setp`. If a float operand is NaN, only `Nan` and the `…OrNan` comparisons are true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     Equal,
@@ -127,7 +129,7 @@ pub(crate) enum Comparison {
     Nan,
 }
 
-/// Registers that say who a thread is.
+/// The special registers that describe a thread's position and the launch, such as `%tid.x`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Special {
     ThreadIndex,
@@ -140,7 +142,7 @@ pub(crate) enum Special {
     ClusterWidth,
 }
 
-/// Whose value a shuffle reads, by its second operand.
+/// How a shuffle's second operand selects the source lane: `shfl.idx`, `shfl.up` or `shfl.bfly`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shuffle {
     Lane,
@@ -148,16 +150,18 @@ pub(crate) enum Shuffle {
     Xor,
 }
 
+/// An opcode with its operands. A branch target is an index into the kernel's instructions.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Branch(usize),
-    /// To one of several places.
+    /// `brx.idx`: branches to the table entry that the operand selects.
     BranchTable(Source, Box<[usize]>),
     Return,
     Move(Target, Source),
-    /// Joins the parts, each of so many bits, the low one first.
+    /// Concatenates the sources, lowest part first. The last field is the width of each part in bits.
     Pack(Target, Box<[Source]>, u32),
-    /// The reverse. Parts without a target are dropped.
+    /// Splits the source into parts, lowest first. The last field is the width of each part in bits. Parts
+    /// without a target are dropped.
     Unpack(Box<[Option<Target>]>, Source, u32),
     Special(Target, Special),
     /// `%clock`, which here counts the instructions that the thread has executed.
@@ -166,8 +170,8 @@ pub(crate) enum Operation {
     Compare(Comparison, Type, Target, [Source; 2]),
     Unary(Unary, Type, Target, Source),
     Binary(Binary, Type, Target, [Source; 2]),
-    /// The commonest of those, for integers. The thread then branches once to find what to do, and not three
-    /// times.
+    /// This and the next seven variants are special cases of `Binary`, for the most common integer
+    /// operations. They let the interpreter dispatch with one branch instead of three.
     Add(Target, [Source; 2]),
     Subtract(Target, [Source; 2]),
     And(Target, [Source; 2]),
@@ -176,32 +180,33 @@ pub(crate) enum Operation {
     ShiftLeft32(Target, [Source; 2]),
     ShiftRight32(Target, [Source; 2]),
     Min32(Target, [Source; 2]),
-    /// The answers if the first `u32` is less, equal and greater.
+    /// Compares two `u32`s. The array holds the results for less, equal and greater.
     Compare32([bool; 3], Target, [Source; 2]),
     MultiplyAdd(Target, [Source; 3]),
-    /// The products of the four unsigned bytes of two words, added to the third.
+    /// `dp4a`: the dot product of the unsigned bytes of two words, plus the third operand.
     AddByteProducts(Target, [Source; 3]),
-    /// Of floats, rounded once, and cut to the range from 0 to 1 if that is asked for.
+    /// `fma` of floats. The flag is `.sat`, which clamps the result to [0, 1].
     FusedMultiplyAdd(Target, [Source; 3], bool),
-    /// The upper half of two 32-bit words, the second above the first, shifted left by the third modulo 32.
+    /// `shf.l.wrap`: shifts the 64-bit value `second:first` left by the third operand modulo 32, and returns
+    /// the upper half.
     FunnelShiftLeft(Target, [Source; 3]),
-    /// Four of the eight bytes of two words, by the hexadecimal digits of the third.
+    /// `prmt`: picks four of the eight bytes of two words, as the third operand's hexadecimal digits specify.
     Permute(Target, [Source; 3]),
     ExtractBits(Type, Target, [Source; 3]),
-    /// To the first type from the second.
+    /// Converts from the second type to the first.
     Convert(Type, Type, Target, Source),
     LoadParameter(Type, Target, usize),
-    /// Neighbouring elements.
+    /// Loads one element into each target, from consecutive addresses.
     Load(Memory, Type, Box<[Target]>, Source),
     LoadRelaxed(Type, Target, Source),
     Store(Memory, Type, Source, Box<[Source]>),
-    /// Adds, and gives what was there if there is a target.
+    /// `atom.add`, which returns the old value, or `red.add` if there is no target.
     AtomicAdd(Memory, Scope, Type, Option<Target>, Source, Source),
     /// `mapa`.
     MapShared(Target, [Source; 2]),
     Fence(Scope),
     FenceProxyAsync,
-    /// `griddepcontrol.wait`. Launches follow one another here, so there is nothing to wait for.
+    /// `griddepcontrol.wait`. Emulated launches never overlap, so it does nothing.
     WaitForPrevious,
     BlockSync,
     BlockAny(Target, Source),
@@ -210,31 +215,31 @@ pub(crate) enum Operation {
     ClusterArriveRelaxed,
     ClusterWait,
     WarpSync(Source),
-    /// The value, then the mask.
+    /// The sources are the value and the lane mask.
     Vote(Vote, Target, [Source; 2]),
-    /// The value, the lane and the mask.
+    /// The sources are the value, the lane selector and the lane mask.
     Shuffle(Shuffle, Target, [Source; 3]),
     BarrierInit(Source, Source),
     BarrierArrive(Source),
     BarrierArriveExpect(Source, Source),
     BarrierTryWait(Target, Source, Source),
-    /// To, from, bytes, barrier.
+    /// `cp.async.bulk`. The operands are the destination, the source, the byte count and the mbarrier.
     BulkCopy(Source, Source, Source, Source),
     BulkPrefetch(Source, Source),
     Prefetch(Source),
-    /// `cp.async` of 16 bytes: to, from.
+    /// `cp.async` of 16 bytes. The operands are the destination and the source.
     Copy(Source, Source),
     CommitCopies,
-    /// For all groups but so many.
+    /// `cp.async.wait_group`. The operand is the number of groups that may remain pending.
     WaitForCopies(Source),
 }
 
 impl Operation {
-    /// The same, in a form of its own if it has one.
-    pub(crate) fn flattened(self) -> Self {
+    /// Replaces a generic `Binary` or `Compare` by its faster special case, if it has one.
+    pub(crate) fn specialized(self) -> Self {
         const U32: Type = Type { kind: Kind::Unsigned, bits: 32 };
         match self {
-            Self::Binary(function, of, to, sources) if of.kind != Kind::Float => match (function, of) {
+            Self::Binary(function, ty, to, sources) if ty.kind != Kind::Float => match (function, ty) {
                 (Binary::Add, _) => Self::Add(to, sources),
                 (Binary::Subtract, _) => Self::Subtract(to, sources),
                 (Binary::And, _) => Self::And(to, sources),
@@ -256,12 +261,11 @@ impl Operation {
 /// An instruction of a kernel.
 #[derive(Clone, Debug)]
 pub(crate) struct Instruction {
-    /// A predicate, and the value for which the instruction is executed.
+    /// A predicate register, and the value that it must have for the instruction to execute.
     pub(crate) guard: (u16, bool),
     pub(crate) operation: Operation,
-    /// Its line in the text, from 1 on.
+    /// The line number in the module's text, starting at 1.
     pub(crate) line: u32,
-    /// If a thread can come here from elsewhere than the instruction before, or that can branch: the number
-    /// of this basic block, from 1 on. Else 0.
-    pub(crate) begins: u32,
+    /// If this is the first instruction of a basic block, the block's number, starting at 1. Otherwise 0.
+    pub(crate) starts_block: u32,
 }

@@ -1,8 +1,8 @@
-//! Runs PTX on the emulated GPU: the very text that the library ships, as the compiler has made it.
+//! An interpreter that runs the library's compiled PTX on the emulated GPU.
 //!
-//! A thread of the emulator executes a kernel instruction by instruction, so the compiler's work and the
-//! inline assembly are tested without a GPU. It knows the instructions that the kernels consist of, by the
-//! PTX ISA; for any other, [`Module::parse`] fails.
+//! Each emulated thread executes a kernel one instruction at a time, so the compiler's output and the inline
+//! assembly are tested without a GPU. The interpreter follows the PTX ISA, but supports only the instructions
+//! that the library's kernels use. [`Module::parse`] rejects any other.
 //!
 //! ```
 //! use cluster_topk_emulate::{Launch, Memory, Options, Schedule, Use, launch};
@@ -49,50 +49,50 @@ use std::sync::Arc;
 pub struct Module(Vec<Kernel>);
 
 impl Module {
-    /// Reads the text of a module.
+    /// Parses a module's PTX.
     ///
     /// # Errors
     ///
-    /// At a statement that is unknown.
+    /// Fails at the first unsupported statement.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         text::entries(text)?.iter().map(parse::kernel).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The kernel of this name.
+    /// Returns the kernel named `name`, if the module has one.
     #[must_use]
     pub fn kernel(&self, name: &str) -> Option<&Kernel> {
         self.0.iter().find(|kernel| &*kernel.name == name)
     }
 }
 
-/// A kernel. Copies share the code.
+/// A parsed kernel. Clones share the code.
 #[derive(Clone)]
 pub struct Kernel {
     name: Arc<str>,
     code: Arc<[Instruction]>,
     registers: usize,
     basic_blocks: usize,
-    /// The marks of its stages: the number of the instruction that follows, and the name.
+    /// For each stage marker, the index of the next instruction and the stage's name.
     stages: Arc<[(usize, Box<str>)]>,
-    /// Bytes of its one parameter.
+    /// The size of the kernel's only parameter, in bytes.
     pub parameter_bytes: usize,
-    /// The most threads of a block: `.maxntid`.
+    /// The maximum number of threads per block, from `.maxntid`.
     pub max_threads: u32,
-    /// Blocks that a multiprocessor runs at once, as far as registers go: `.minnctapersm`.
+    /// The number of blocks that an SM has registers for, from `.minnctapersm`.
     pub min_blocks: u32,
-    /// The blocks of a cluster, if every launch has the same number: `.reqnctapercluster`.
+    /// The required number of blocks per cluster, if `.reqnctapercluster` fixes it.
     pub cluster_width: Option<u32>,
 }
 
 impl Kernel {
-    /// Its name.
+    /// Returns the name of the kernel's `.entry`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether each thread waits for the kernels before, by `griddepcontrol.wait`, before it does anything
-    /// else.
+    /// Returns whether the first instruction is an unconditional `griddepcontrol.wait`, which waits for the
+    /// previous kernels.
     #[must_use]
     pub fn waits_first(&self) -> bool {
         matches!(
@@ -101,8 +101,8 @@ impl Kernel {
         )
     }
 
-    /// Executes it as the thread that calls this, within a launch of the emulator. `parameter` has the bytes
-    /// of its one parameter.
+    /// Executes the kernel as the current emulated thread, so it must be called inside a launch. `parameter`
+    /// holds the bytes of the kernel's only parameter.
     pub fn run(&self, parameter: &[u8]) {
         run::run(self, parameter);
     }
@@ -114,7 +114,7 @@ impl fmt::Debug for Kernel {
     }
 }
 
-/// A statement that is unknown.
+/// A PTX statement that the interpreter does not support.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     line: u32,

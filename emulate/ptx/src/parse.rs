@@ -1,29 +1,30 @@
-//! From the statements of a kernel to its instructions.
+//! Decodes a kernel's PTX statements into [`Instruction`]s, and resolves its registers and labels.
 
 use crate::instruction::{
     Binary, Comparison, Instruction, Memory, Operation, Shuffle, Source, Special, Target, Type, Unary,
 };
-use crate::registers::{ZERO, places};
-use crate::text::{Entry, Statement, What, statements};
+use crate::registers::{ZERO, assign_slots};
+use crate::text::{Entry, Statement, StatementKind, statements};
 use crate::{Kernel, ParseError};
 use cluster_topk_emulate::Scope;
 use cluster_topk_emulate::device::Vote;
 use foldhash::{HashMap, HashMapExt};
 use std::collections::BTreeSet;
 
-/// The symbol of dynamic shared memory. Its addresses count from the front, as those of the parameter do.
+/// The symbol for dynamic shared memory. It has address 0, like the kernel's parameter in its own state
+/// space.
 const SHARED_MEMORY: &str = "gpu_launch_sized_workgroup_mem";
 
-/// The comment that `begin_stage!` leaves in front of the name of a stage.
+/// The start of the comment with which the device code marks a stage. The stage's name follows.
 const STAGE_MARK: &str = "// stage: ";
 
-/// The kernel of an entry.
+/// Parses one `.entry` into a kernel.
 pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
     let statements = statements(entry.body, entry.line);
     let names = Names::of(&statements)?;
     let mut code = Vec::new();
     for Statement { line, what } in &statements {
-        let What::Words(name, operands) = what else { continue };
+        let StatementKind::Words(name, operands) = what else { continue };
         if name.starts_with('.') || name.starts_with('$') {
             continue;
         }
@@ -35,7 +36,7 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
     };
     let behind_branches = (0..code.len()).filter(is_branch).map(|at| at + 1);
     let firsts: BTreeSet<_> = behind_branches.chain(names.labels.values().copied()).chain([0]).collect();
-    (1..).zip(firsts.range(..code.len())).for_each(|(block, &at)| code[at].begins = block);
+    (1..).zip(firsts.range(..code.len())).for_each(|(block, &at)| code[at].starts_block = block);
     // The number behind a word of the head: the first of several.
     let number = |word: &str| {
         let behind = entry.head.split_once(word)?.1.trim_start();
@@ -49,7 +50,7 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
         stages: (entry.line..).zip(entry.body.lines()).filter_map(stage).collect(),
         name: entry.name.into(),
         code: code.into(),
-        registers: names.places.values().max().map_or(1, |&last| usize::from(last) + 1),
+        registers: names.slots.values().max().map_or(1, |&last| usize::from(last) + 1),
         basic_blocks: firsts.len(),
         parameter_bytes: number("[").unwrap_or(0) as usize,
         max_threads: number(".maxntid").unwrap_or(1024),
@@ -62,7 +63,7 @@ pub(crate) fn kernel(entry: &Entry<'_>) -> Result<Kernel, ParseError> {
 struct Names<'t> {
     /// By what comes before the number of a register, its bits.
     widths: HashMap<&'t str, u8>,
-    places: HashMap<&'t str, u16>,
+    slots: HashMap<&'t str, u16>,
     /// The number of the instruction that follows.
     labels: HashMap<&'t str, usize>,
     tables: HashMap<&'t str, Box<[usize]>>,
@@ -72,7 +73,7 @@ impl<'t> Names<'t> {
     fn of(statements: &[Statement<'t>]) -> Result<Self, ParseError> {
         let mut names = Self {
             widths: HashMap::new(),
-            places: HashMap::new(),
+            slots: HashMap::new(),
             labels: HashMap::new(),
             tables: HashMap::new(),
         };
@@ -80,30 +81,32 @@ impl<'t> Names<'t> {
         let mut targets: HashMap<&str, Vec<&str>> = HashMap::new();
         for Statement { line, what } in statements {
             match what {
-                What::Label(label) => {
+                StatementKind::Label(label) => {
                     names.labels.insert(label, next);
                     last_label = label;
                 }
-                What::Words(".branchtargets", all) => targets.entry(last_label).or_default().extend(all),
+                StatementKind::Words(".branchtargets", all) => {
+                    targets.entry(last_label).or_default().extend(all)
+                }
                 // A table has a line for each of its labels, behind its own label.
-                What::Words(label, _) if label.starts_with('$') => {
+                StatementKind::Words(label, _) if label.starts_with('$') => {
                     targets.entry(last_label).or_default().push(label.trim_end_matches(','));
                 }
-                What::Words(".reg", words) => {
+                StatementKind::Words(".reg", words) => {
                     let error = || ParseError { line: *line, what: words.join(" ") };
                     let (of, name) = words
                         .first()
                         .and_then(|word| word.split_once(char::is_whitespace))
                         .ok_or_else(error)?;
-                    let of = Type::named(&of[1..]).ok_or_else(error)?;
+                    let of = Type::from_name(&of[1..]).ok_or_else(error)?;
                     let name = name.trim().split('<').next().unwrap_or_default();
                     names.widths.insert(name, of.bits as u8);
                 }
-                What::Words(name, _) if name.starts_with('.') => {}
-                What::Words(..) => next += 1,
+                StatementKind::Words(name, _) if name.starts_with('.') => {}
+                StatementKind::Words(..) => next += 1,
             }
         }
-        names.places = places(statements, |word| names.widths.contains_key(file(word)))
+        names.slots = assign_slots(statements, |word| names.widths.contains_key(file(word)))
             .ok_or_else(|| ParseError { line: 0, what: "so many registers at once".into() })?;
         for (table, targets) in targets {
             let found: Option<Box<[usize]>> =
@@ -116,7 +119,7 @@ impl<'t> Names<'t> {
     }
 
     fn register(&self, name: &str) -> Option<Target> {
-        Some(Target { bits: *self.widths.get(file(name))?, register: *self.places.get(name)? })
+        Some(Target { bits: *self.widths.get(file(name))?, register: *self.slots.get(name)? })
     }
 
     fn source(&self, word: &str) -> Option<Source> {
@@ -155,16 +158,16 @@ impl<'t> Names<'t> {
             let guard = (self.register(guard)?.register, value);
             return Some(Instruction {
                 guard,
-                operation: self.operation(name, &words)?.flattened(),
+                operation: self.operation(name, &words)?.specialized(),
                 line,
-                begins: 0,
+                starts_block: 0,
             });
         }
         Some(Instruction {
             guard: (ZERO, false),
-            operation: self.operation(name, words)?.flattened(),
+            operation: self.operation(name, words)?.specialized(),
             line,
-            begins: 0,
+            starts_block: 0,
         })
     }
 
@@ -175,7 +178,7 @@ impl<'t> Names<'t> {
         let label = |at: usize| self.labels.get(words.get(at)?).copied();
         let (first, rest) = name.split_once('.').unwrap_or((name, ""));
         let last = rest.rsplit('.').next().unwrap_or_default();
-        let of = Type::named(last);
+        let of = Type::from_name(last);
         Some(match name {
             "bra" | "bra.uni" => Operation::Branch(label(0)?),
             "brx.idx" => Operation::BranchTable(source(0)?, self.tables.get(words.get(1)?)?.clone()),
@@ -258,7 +261,7 @@ impl<'t> Names<'t> {
                 }
                 "bfe" => Operation::ExtractBits(of?, target(0)?, [source(1)?, source(2)?, source(3)?]),
                 "cvt" => {
-                    let to = rest.rsplit('.').nth(1).and_then(Type::named)?;
+                    let to = rest.rsplit('.').nth(1).and_then(Type::from_name)?;
                     Operation::Convert(to, of?, target(0)?, source(1)?)
                 }
                 "ld" if rest.starts_with("param.") => {

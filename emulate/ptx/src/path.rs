@@ -1,36 +1,40 @@
-//! What a thread waits for: barriers, and loads from global memory that depend on one another.
+//! Measures a thread's critical path for the profiler: the barriers that it waits at, and its longest chain
+//! of dependent loads from global memory.
 //!
-//! A value's *depth* is the number of such loads that it takes, one after the other. A thread goes on while
-//! its loads are in flight, until it branches on a value or stores it. At a barrier all threads wait for the
-//! deepest.
+//! A value's *depth* is the length of the chain of dependent loads that produced it. A thread continues while
+//! its loads are in flight, and waits for a value only when it branches on it or stores it. At a barrier,
+//! every thread takes on the maximum depth of all threads there.
 
 use crate::instruction::{Memory, Operation};
 use crate::profile;
 use cluster_topk_emulate::device;
 use std::cell::Cell;
 
-/// The path of a thread so far.
+/// The critical path of one thread so far.
 #[derive(Default)]
-pub(crate) struct Path {
-    /// The barriers of its block and of its cluster that it has come to.
+pub(crate) struct CriticalPath {
+    /// The number of block barriers that the thread has reached.
     pub(crate) block_barriers: u32,
+    /// The number of cluster barriers that the thread has reached.
     pub(crate) cluster_barriers: u32,
-    /// The depth that it has waited for.
+    /// The maximum depth of any value that the thread has waited for.
     pub(crate) loads: u32,
-    /// The most bytes that it has had on their way to shared memory at a barrier of its block.
+    /// The maximum number of bytes that the thread's `cp.async` copies had in flight at a block barrier.
     pub(crate) in_flight: u32,
+    /// The depth of each register's value.
     depths: Vec<u32>,
-    /// The greatest depth among the operands of this instruction, and whether that loads.
+    /// The maximum depth among the current instruction's operands.
     operands: Cell<u32>,
     is_load: bool,
 }
 
-impl Path {
+impl CriticalPath {
     pub(crate) fn new(registers: usize) -> Self {
         Self { depths: vec![0; registers], ..Self::default() }
     }
 
-    /// Before an instruction.
+    /// Called before each instruction. `guard` is its predicate register, and `in_flight` is the number of
+    /// bytes that the thread's `cp.async` copies have in flight.
     pub(crate) fn begin(&mut self, operation: &Operation, guard: u16, in_flight: u32) {
         self.loads = self.loads.max(self.depths[guard as usize]);
         self.operands.set(self.loads);
@@ -55,20 +59,22 @@ impl Path {
         }
     }
 
+    /// Records that the current instruction reads `register`.
     pub(crate) fn read(&self, register: u16) {
         self.operands.set(self.operands.get().max(self.depths[register as usize]));
     }
 
-    /// The depth of what this instruction loads.
-    pub(crate) fn of_load(&self) -> u32 {
+    /// Returns the depth of the value that the current instruction loads.
+    pub(crate) fn load_depth(&self) -> u32 {
         self.operands.get() + 1
     }
 
+    /// Records that the current instruction writes `register`.
     pub(crate) fn write(&mut self, register: u16) {
         self.depths[register as usize] = self.operands.get() + u32::from(self.is_load);
     }
 
-    /// After an instruction that was executed.
+    /// Called after each instruction that its guard did not skip.
     pub(crate) fn end(&mut self, operation: &Operation) {
         match operation {
             Operation::BlockSync | Operation::BlockAny(..) | Operation::BlockAll(..) => self.meet(false),
@@ -81,13 +87,16 @@ impl Path {
         }
     }
 
-    /// Takes the greatest depth of the threads that have come to this barrier.
-    fn meet(&mut self, of_cluster: bool) {
-        let (width, nth) = if of_cluster {
+    /// Raises this thread's depth to the maximum among the threads that have reached the current barrier.
+    fn meet(&mut self, is_cluster_barrier: bool) {
+        let (width, barrier_number) = if is_cluster_barrier {
             (device::cluster_width(), self.cluster_barriers)
         } else {
             (1, self.block_barriers)
         };
-        self.loads = profile::deepest((of_cluster, device::block_index() / width, nth), self.loads);
+        self.loads = profile::max_depth_at(
+            (is_cluster_barrier, device::block_index() / width, barrier_number),
+            self.loads,
+        );
     }
 }

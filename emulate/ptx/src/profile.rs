@@ -1,11 +1,11 @@
-//! How many instructions the warps of a launch execute: a measure of the work that does not need a GPU.
+//! Counts the instructions that a launch's warps execute, as a measure of work that needs no GPU.
 //!
-//! The lanes of a warp execute an instruction together if they come to it equally often. So a warp counts it
-//! as often as the lane that executes it most often. The assembler merges and moves instructions, so the
-//! number on a GPU differs. What threads wait for is counted apart: see [`Path`].
+//! The count assumes that a warp's lanes execute an instruction together whenever they can. So a warp counts
+//! each instruction as often as the lane that executes it most often. ptxas merges and moves instructions, so
+//! the count on a GPU differs. [`CriticalPath`] separately measures what threads wait for.
 
 use crate::Kernel;
-use crate::path::Path;
+use crate::path::CriticalPath;
 use cluster_topk_emulate::device;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,45 +23,46 @@ struct Counts {
     longest_path: [u32; 3],
 }
 
-/// Whether a barrier is a cluster's, the number of that or of the block, and how many have come before.
+/// Identifies one use of a barrier: whether it is a cluster barrier, the index of the cluster or block, and
+/// its sequence number there.
 type Barrier = (bool, u32, u32);
 
 thread_local! {
     static COUNTS: RefCell<Option<Counts>> = const { RefCell::new(None) };
 }
 
-/// What [`profile`] has counted.
+/// The work of one launch, as counted by [`profile`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// Warps that have executed anything.
+    /// The number of warps that ran.
     pub warps: usize,
-    /// For each line of the text with an instruction, how often warps have executed it.
+    /// For each instruction, its line in the PTX and how often warps executed it.
     pub lines: Vec<(u32, u64)>,
-    /// The instructions of the block whose warps have executed the most.
+    /// The maximum number of instructions that the warps of one block executed.
     pub busiest_block: u64,
-    /// The bytes that were loaded from each buffer in global memory, by its address.
+    /// The number of bytes loaded from each global buffer, by the buffer's address.
     pub read: BTreeMap<u64, u64>,
-    /// The most bytes that one block has loaded from one buffer in global memory.
-    pub most_read: u64,
-    /// The most bytes that the threads of one block have had on their way to shared memory at a barrier.
+    /// The maximum number of bytes that one block loaded from one global buffer.
+    pub max_block_read: u64,
+    /// The maximum number of bytes that one block's `cp.async` copies had in flight at a barrier.
     pub in_flight: u64,
-    /// The most barriers of a block, barriers of a cluster, and loads from global memory one after the
-    /// other, that any thread has waited for.
+    /// The maximum numbers of block barriers, cluster barriers and dependent global loads that any thread
+    /// waited for.
     pub longest_path: [u32; 3],
     /// The stages whose first instruction any warp has executed.
     pub stages: BTreeSet<Box<str>>,
 }
 
 impl Profile {
-    /// The instructions that all warps have executed.
+    /// Returns the total number of instructions that all warps executed.
     #[must_use]
     pub fn instructions(&self) -> u64 {
         self.lines.iter().map(|(_, count)| count).sum()
     }
 }
 
-/// Counts while `launch` runs, which launches `kernel` on this thread. `buffers` are the addresses at which
-/// those in global memory begin.
+/// Calls `launch`, which must launch `kernel` on this CPU thread, and returns its result with the launch's
+/// profile. `buffers` holds the start address of each global buffer.
 pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) -> (R, Profile) {
     COUNTS
         .set(Some(Counts { read: buffers.iter().map(|&buffer| (buffer, 0)).collect(), ..Counts::default() }));
@@ -71,8 +72,8 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
     let (mut lines, mut lens) = (Vec::new(), vec![0; kernel.basic_blocks + 1]);
     let (mut basic_block, mut total) = (0, 0);
     for instruction in &*kernel.code {
-        if instruction.begins > 0 {
-            basic_block = instruction.begins as usize;
+        if instruction.starts_block > 0 {
+            basic_block = instruction.starts_block as usize;
             total = warps.values().map(|counts| u64::from(counts[basic_block])).sum();
         }
         lens[basic_block] += 1;
@@ -84,16 +85,16 @@ pub fn profile<R>(kernel: &Kernel, buffers: &[u64], launch: impl FnOnce() -> R) 
             counts.iter().zip(&lens).map(|(&count, len)| u64::from(count) * len).sum::<u64>();
     }
     let busiest_block = blocks.into_values().max().unwrap_or(0);
-    let most_read = read_by_blocks.into_values().max().unwrap_or(0);
+    let max_block_read = read_by_blocks.into_values().max().unwrap_or(0);
     let in_flight = in_flight.into_values().max().unwrap_or(0);
     let is_reached = |at: usize| lines.get(at).is_some_and(|&(_, count)| count > 0);
     let stages =
         kernel.stages.iter().filter(|(at, _)| is_reached(*at)).map(|(_, name)| name.clone()).collect();
     let warps = warps.len();
-    (result, Profile { warps, lines, busiest_block, read, most_read, in_flight, longest_path, stages })
+    (result, Profile { warps, lines, busiest_block, read, max_block_read, in_flight, longest_path, stages })
 }
 
-/// Whether this thread profiles.
+/// Returns whether a call of [`profile`] is in progress on this CPU thread.
 pub(crate) fn is_on() -> bool {
     COUNTS.with_borrow(Option::is_some)
 }
@@ -102,8 +103,8 @@ fn with<R: Default>(action: impl FnOnce(&mut Counts) -> R) -> R {
     COUNTS.with_borrow_mut(|counts| counts.as_mut().map(action).unwrap_or_default())
 }
 
-/// Adds the counts of one lane to those of its warp.
-pub(crate) fn add(lane: &[u32], path: &Path) {
+/// Adds a finished lane to the profile. `lane` holds how often it entered each basic block.
+pub(crate) fn add_lane(lane: &[u32], path: &CriticalPath) {
     let warp = (device::block_index(), device::thread_index() / 32);
     let raise = |all: &mut [u32], own: &[u32]| {
         all.iter_mut().zip(own).for_each(|(most, count)| *most = (*most).max(*count))
@@ -115,8 +116,9 @@ pub(crate) fn add(lane: &[u32], path: &Path) {
     });
 }
 
-/// The greatest depth of loads with which a thread has come to a barrier, this one's `depth` among them.
-pub(crate) fn deepest(barrier: Barrier, depth: u32) -> u32 {
+/// Records that a thread has reached `barrier` with load depth `depth`, and returns the maximum depth there
+/// so far.
+pub(crate) fn max_depth_at(barrier: Barrier, depth: u32) -> u32 {
     with(|counts| {
         *counts.barriers.entry(barrier).and_modify(|most| *most = depth.max(*most)).or_insert(depth)
     })

@@ -1,19 +1,19 @@
-//! Where a thread keeps its registers.
+//! Register allocation: maps PTX's virtual registers to *slots* in each emulated thread's array of values.
 //!
-//! PTX has a register for each value, thousands in all, and every thread of a launch has them. Those that are
-//! never needed in the same stretch of code share a place, which lets the threads of a block fit the
-//! processor's cache.
+//! PTX has a register for each value, so a kernel has thousands, and every thread needs its own copy. The
+//! code is therefore cut into short straight-line *stretches*, and registers that are never live in the same
+//! stretch share a slot. That lets a block's threads fit in the CPU's cache.
 
-use crate::text::{Statement, What};
+use crate::text::{Statement, StatementKind};
 use foldhash::{HashMap, HashMapExt};
 
-/// The place that no register has. It holds 0.
+/// A slot that no register is assigned to, and that always holds 0.
 pub(crate) const ZERO: u16 = 0;
-/// The most instructions of a stretch. It also ends with a branch, and before a label.
+/// The maximum number of instructions in a stretch. A stretch also ends after a branch, and before a label.
 const STRETCH: usize = 32;
 
-/// The place of each register that `statements` mention. None if there are too few.
-pub(crate) fn places<'t>(
+/// Returns the slot of each register that `statements` mention, or `None` if there are too few slots.
+pub(crate) fn assign_slots<'t>(
     statements: &[Statement<'t>],
     is_register: impl Fn(&str) -> bool,
 ) -> Option<HashMap<&'t str, u16>> {
@@ -26,8 +26,8 @@ pub(crate) fn places<'t>(
     for Statement { what, .. } in statements {
         let stretch = before.len() - 1;
         let (name, operands) = match what {
-            What::Words(name, operands) => (*name, operands),
-            What::Label(label) => {
+            StatementKind::Words(name, operands) => (*name, operands),
+            StatementKind::Label(label) => {
                 labels.insert(*label, stretch + 1);
                 before.push(vec![stretch]);
                 continue;
@@ -66,10 +66,9 @@ pub(crate) fn places<'t>(
         before[to].push(from);
     }
 
-    // For each stretch a bit for each place that is taken, and the last register that was found to be needed
-    // there.
+    // For each stretch: a bitmap of the slots that are taken, and the last register found to be live there.
     let (mut taken, mut visitor) = (vec![[0u128; 8]; before.len()], vec![usize::MAX; before.len()]);
-    let (mut places, mut needed, mut open) = (HashMap::new(), Vec::new(), Vec::new());
+    let (mut slots, mut needed, mut open) = (HashMap::new(), Vec::new(), Vec::new());
     for (nth, (register, mentions)) in mentions.into_iter().enumerate() {
         needed.clear();
         for (stretch, is_written) in mentions {
@@ -88,9 +87,9 @@ pub(crate) fn places<'t>(
         let all = |word: usize| (word, needed.iter().fold(0, |all, &stretch| all | taken[stretch][word]));
         let (word, bits) = (0..8).map(all).find(|&(_, bits)| bits != u128::MAX)?;
         needed.iter().for_each(|&stretch| taken[stretch][word] |= 1 << bits.trailing_ones());
-        places.insert(register, ZERO + 1 + 128 * word as u16 + bits.trailing_ones() as u16);
+        slots.insert(register, ZERO + 1 + 128 * word as u16 + bits.trailing_ones() as u16);
     }
-    Some(places)
+    Some(slots)
 }
 
 #[cfg(test)]
@@ -101,8 +100,8 @@ mod tests {
     #[test]
     fn registers_share_a_place_unless_both_are_needed() {
         let body = "mov.u32 %r1, 1;\n$L_1:\nst.shared.u32 [0], %r1;\n$L_2:\nmov.u32 %r2, 2;\n@%p1 bra $L_1;\nmov.u32 %r3, 3;";
-        let places =
-            super::places(&statements(body, 1), |word| word.starts_with("%r")).expect("they are few");
-        assert_eq!(["%r1", "%r2", "%r3"].map(|register| places[register]), [1, 2, 1]);
+        let slots =
+            super::assign_slots(&statements(body, 1), |word| word.starts_with("%r")).expect("they are few");
+        assert_eq!(["%r1", "%r2", "%r3"].map(|register| slots[register]), [1, 2, 1]);
     }
 }

@@ -1,23 +1,23 @@
-//! A thread that executes a kernel, instruction by instruction, within a launch of the emulator.
+//! The interpreter's main loop, in which one emulated thread executes a kernel.
 
 use crate::arithmetic::{
     add_byte_products, binary, compare, convert, extract_bits, fused_multiply_add, permute, unary,
 };
 use crate::instruction::{Instruction, Memory, Operation, Shuffle, Source, Special, Target};
-use crate::path::Path;
+use crate::path::CriticalPath;
 use crate::{Kernel, profile};
 use cluster_topk_emulate::device::{self, Atomic, From, LoadOrder, Space, copy, mbarrier};
 use cluster_topk_emulate::{Scope, set_line};
 use std::collections::VecDeque;
 
-/// Bits of an address within a block's shared memory. `mapa` puts the block's rank, plus one, in front of
-/// them.
+/// The number of bits in an address within a block's shared memory. `mapa` stores the block's rank plus one
+/// in the bits above.
 const SHARED_BITS: u32 = 24;
 
 /// A thread's registers.
 struct Thread<'k, const PROFILES: bool> {
     registers: Vec<u64>,
-    path: Path,
+    path: CriticalPath,
     parameter: &'k [u8],
     /// Instructions since the clock was last read.
     executed: u64,
@@ -25,13 +25,13 @@ struct Thread<'k, const PROFILES: bool> {
     copy_depths: VecDeque<u32>,
 }
 
-/// Executes `kernel` as the thread that calls it.
+/// Executes `kernel` as the current emulated thread.
 pub(crate) fn run(kernel: &Kernel, parameter: &[u8]) {
     if profile::is_on() { run_as::<true>(kernel, parameter) } else { run_as::<false>(kernel, parameter) }
 }
 
 fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
-    let path = Path::new(if PROFILES { kernel.registers } else { 0 });
+    let path = CriticalPath::new(if PROFILES { kernel.registers } else { 0 });
     let mut thread = Thread::<PROFILES> {
         registers: vec![0; kernel.registers],
         path,
@@ -41,9 +41,11 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
     };
     let mut counts = vec![0; if PROFILES { kernel.basic_blocks + 1 } else { 0 }];
     let (mut at, mut arrival) = (0, 0);
-    while let Some(Instruction { guard: (guard, runs_if), operation, line, begins }) = kernel.code.get(at) {
+    while let Some(Instruction { guard: (guard, runs_if), operation, line, starts_block }) =
+        kernel.code.get(at)
+    {
         if PROFILES {
-            counts[*begins as usize] += 1;
+            counts[*starts_block as usize] += 1;
             thread.path.begin(operation, *guard, 16 * thread.copy_depths.len() as u32);
         }
         at += 1;
@@ -70,7 +72,7 @@ fn run_as<const PROFILES: bool>(kernel: &Kernel, parameter: &[u8]) {
         }
     }
     if PROFILES {
-        profile::add(&counts, &thread.path);
+        profile::add_lane(&counts, &thread.path);
     }
 }
 
@@ -275,7 +277,7 @@ impl<const PROFILES: bool> Thread<'_, PROFILES> {
                 copy::start(to, from);
                 if PROFILES {
                     profile::read(from, 16);
-                    self.copy_depths.push_back(self.path.of_load());
+                    self.copy_depths.push_back(self.path.load_depth());
                 }
             }
             Operation::CommitCopies => copy::commit(),

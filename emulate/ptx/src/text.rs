@@ -1,38 +1,38 @@
-//! The text of a module, cut into statements.
+//! Splits a module's PTX into kernels, and each kernel into statements.
 
 use crate::ParseError;
 
-/// A part of a kernel's body.
+/// A label, directive or instruction in a kernel's body, with its line number.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement<'t> {
     pub(crate) line: u32,
-    pub(crate) what: What<'t>,
+    pub(crate) what: StatementKind<'t>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum What<'t> {
+pub(crate) enum StatementKind<'t> {
     Label(&'t str),
-    /// The words of a directive or an instruction: its name, and the operands.
+    /// A directive or an instruction: its name and its operands.
     Words(&'t str, Vec<&'t str>),
 }
 
-/// The parts of a kernel's text.
+/// The text of one `.entry`, split into its parts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'t> {
     pub(crate) name: &'t str,
-    /// What lies between the name and the body: the parameter and the bounds of launches.
+    /// The text between the name and the body, which declares the parameter and the launch bounds.
     pub(crate) head: &'t str,
     pub(crate) body: &'t str,
     /// The line on which the body starts.
     pub(crate) line: u32,
 }
 
-/// Every kernel of a module.
+/// Returns all kernels in a module's text.
 pub(crate) fn entries(text: &str) -> Result<Vec<Entry<'_>>, ParseError> {
     let mut line = 1;
     let mut all = Vec::new();
     for (number, part) in text.split(".entry ").enumerate() {
-        // What is in front of the first kernel.
+        // The first part is the text before the first kernel.
         if number > 0 {
             let error = || ParseError { line, what: "a kernel without a body".into() };
             let (name, rest) = part.split_once('(').ok_or_else(error)?;
@@ -46,7 +46,7 @@ pub(crate) fn entries(text: &str) -> Result<Vec<Entry<'_>>, ParseError> {
     Ok(all)
 }
 
-/// The statements of a body that starts on line `line`.
+/// Splits `body`, which starts on line `line` of the module, into statements.
 pub(crate) fn statements(body: &str, mut line: u32) -> Vec<Statement<'_>> {
     let mut all = Vec::new();
     for text in body.lines() {
@@ -59,7 +59,7 @@ pub(crate) fn statements(body: &str, mut line: u32) -> Vec<Statement<'_>> {
             }
             let label = rest.starts_with('$').then(|| rest.split_once(':')).flatten();
             let (what, behind) = match label {
-                Some((label, behind)) if !label.contains([' ', ',']) => (What::Label(label), behind),
+                Some((label, behind)) if !label.contains([' ', ',']) => (StatementKind::Label(label), behind),
                 _ => {
                     let (statement, behind) = rest.split_once(';').unwrap_or((rest, ""));
                     (words(statement), behind)
@@ -74,7 +74,7 @@ pub(crate) fn statements(body: &str, mut line: u32) -> Vec<Statement<'_>> {
 }
 
 /// Splits a statement at blanks and commas, but not within brackets and braces.
-fn words(statement: &str) -> What<'_> {
+fn words(statement: &str) -> StatementKind<'_> {
     let (name, operands) = statement.split_once(char::is_whitespace).unwrap_or((statement, ""));
     let (mut all, mut depth, mut start) = (Vec::new(), 0, 0);
     for (at, byte) in operands.bytes().enumerate() {
@@ -92,5 +92,5 @@ fn words(statement: &str) -> What<'_> {
     if !last.is_empty() {
         all.push(last);
     }
-    What::Words(name, all)
+    StatementKind::Words(name, all)
 }

@@ -1,4 +1,4 @@
-//! Barriers that a compiler has moved into the branches of a condition.
+//! Tests kernels whose `bar.sync` is duplicated in both branches of a condition, as a compiler may emit it.
 
 use cluster_topk_emulate::{Fault, Launch, Memory, Options, Rule, Schedule, Use, launch};
 use cluster_topk_emulated_ptx::Module;

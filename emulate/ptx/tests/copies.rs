@@ -1,4 +1,5 @@
-//! `cp.async`: until its thread has waited for a copy, the destination belongs to the copy.
+//! Tests the rules for `cp.async`: no thread may access the destination until the thread that started the
+//! copy has waited for it.
 
 use cluster_topk_emulate::{
     Fault, Launch, Memory, Mutation, Op, Options, Report, Rule, Schedule, Use, launch,

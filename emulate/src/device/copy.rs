@@ -1,16 +1,16 @@
-//! Copies of 16 bytes from global memory to the block's own shared memory, which go on while the thread does.
+//! `cp.async`: asynchronous copies of 16 bytes from global memory to the block's own shared memory.
 
 use crate::operation::{order, step};
 use crate::site::Op;
 
-/// `cp.async.cg.shared.global`. Nobody may access the destination until this thread's [`wait`] covers the
-/// copy.
+/// Starts a copy, like `cp.async.cg.shared.global`. No thread may access the destination until this thread
+/// has waited for the copy with [`wait`].
 #[track_caller]
 pub fn start(to: u32, from: u64) {
     step(Op::CopyStart, |m| m.start_copy(to, from));
 }
 
-/// `cp.async.commit_group`: makes a group of the thread's copies since its last, even if there are none.
+/// Puts the thread's uncommitted copies into a new group, which may be empty, like `cp.async.commit_group`.
 #[track_caller]
 pub fn commit() {
     step(Op::CopyCommit, |m| {
@@ -19,8 +19,8 @@ pub fn commit() {
     });
 }
 
-/// `cp.async.wait_group`: waits for all groups of the thread but the latest `pending_groups`. Returns how
-/// many copies that completes.
+/// Waits for all of the thread's groups except the latest `pending_groups`, like `cp.async.wait_group`.
+/// Returns the number of copies that this completed.
 #[track_caller]
 pub fn wait(pending_groups: u32) -> usize {
     order(Op::CopyWait, |m| m.wait_for_copies(pending_groups))

@@ -7,23 +7,23 @@ use crate::operation::{order, step};
 use crate::shadow::Scope;
 use crate::site::Op;
 
-/// Which memory an address is in.
+/// The memory that an address refers to: global memory, or one block's shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space(machine::Space);
 
-/// Global memory, by the addresses that [`Memory`](crate::Memory) gives.
+/// Returns the global memory space. Its addresses come from [`Memory`](crate::Memory).
 #[must_use]
 pub const fn global() -> Space {
     Space(machine::Space::Global)
 }
 
-/// The block's own shared memory, by bytes from its front.
+/// Returns the shared memory of the calling thread's block. Its addresses are byte offsets.
 #[must_use]
 pub fn own_shared() -> Space {
     Space(machine::Space::Shared(block_index()))
 }
 
-/// The shared memory of the cluster's block `rank`: `mapa`. Nothing is accessed.
+/// Returns the shared memory of block `rank` in the cluster, like `mapa`. This does not access the memory.
 #[must_use]
 #[track_caller]
 pub fn shared_of(rank: u32) -> Space {
@@ -33,8 +33,8 @@ pub fn shared_of(rank: u32) -> Space {
     Space(machine::Space::Shared(block))
 }
 
-/// Stops the launch unless `offset` is a multiple of `align`. Whether the launch has the bytes is checked at
-/// each access: an array that nobody touches need not be there.
+/// Faults unless `offset` is a multiple of `align`. Bounds are checked only at each access, so an array that
+/// is never accessed need not fit in the launch's shared memory.
 #[track_caller]
 pub fn check_aligned(offset: u32, align: u32) {
     if !offset.is_multiple_of(align) {
@@ -42,7 +42,7 @@ pub fn check_aligned(offset: u32, align: u32) {
     }
 }
 
-/// Stops the launch: index `index` is not below `len`.
+/// Stops the launch with a fault, because `op` used `index` in an array of `len` elements.
 #[cold]
 #[track_caller]
 pub fn index_out_of_bounds(op: Op, index: u64, len: u64) {
@@ -55,40 +55,40 @@ fn broken(op: Op, rule: Rule, detail: impl Fn() -> String) {
     step(op, |m| Outcome::<()>::Err(m.fault(rule, detail())));
 }
 
-/// The `bytes` (1, 2, 4, 8 or 16) at `address`.
+/// Loads `bytes` bytes (1, 2, 4, 8 or 16) from `address`.
 #[track_caller]
 pub fn load(space: Space, address: u64, bytes: u32) -> u128 {
     let op = if bytes == 16 { Op::Load16 } else { Op::Load };
     step(op, |m| m.load(space.0, address, bytes, false))
 }
 
-/// [`load`] of what no thread writes while the kernel runs.
+/// Loads like [`load`], and faults if this launch has written the location.
 #[track_caller]
 pub fn load_constant(space: Space, address: u64, bytes: u32) -> u128 {
     step(Op::LoadConstant, |m| m.load(space.0, address, bytes, true))
 }
 
-/// Sets the `bytes` (1, 2, 4, 8 or 16) at `address`.
+/// Stores the low `bytes` bytes (1, 2, 4, 8 or 16) of `value` at `address`.
 #[track_caller]
 pub fn store(space: Space, address: u64, bytes: u32, value: u128) {
     let op = if bytes == 16 { Op::Store16 } else { Op::Store };
     step(op, |m| m.store(space.0, address, bytes, value));
 }
 
-/// What an atomic operation puts in place of the old value.
+/// The operation of an atomic read-modify-write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Atomic {
-    /// Its sum with this one.
+    /// Adds this value, wrapping on overflow.
     Add(u64),
 }
 
-/// A relaxed read-modify-write of `bytes` (4 or 8): `atom.relaxed`. The old value.
+/// Atomically modifies `bytes` bytes (4 or 8) and returns the old value, like `atom.relaxed`.
 #[track_caller]
 pub fn atomic(space: Space, address: u64, bytes: u32, what: Atomic, scope: Scope) -> u64 {
     step(Op::FetchAdd, |m| rmw(m, (space, address, bytes), what, scope))
 }
 
-/// [`atomic`] addition whose old value nobody wants: `red.relaxed.add`.
+/// Adds atomically without returning the old value, like `red.relaxed.add`.
 #[track_caller]
 pub fn reduce_add(space: Space, address: u64, bytes: u32, value: u64, scope: Scope) {
     step(Op::Add, |m| rmw(m, (space, address, bytes), Atomic::Add(value), scope));
@@ -116,7 +116,7 @@ pub enum StoreOrder {
     Release,
 }
 
-/// Loads the `bytes` (4 or 8) at `address` atomically.
+/// Atomically loads `bytes` bytes (4 or 8) from `address`.
 #[track_caller]
 pub fn atomic_load(space: Space, address: u64, bytes: u32, scope: Scope, order: LoadOrder) -> u64 {
     let (op, acquires) = match order {
@@ -126,7 +126,7 @@ pub fn atomic_load(space: Space, address: u64, bytes: u32, scope: Scope, order: 
     step(op, |m| m.atomic(space.0, address, bytes, scope, acquires, false, |_| None, true))
 }
 
-/// Sets the `bytes` (4 or 8) at `address` atomically.
+/// Atomically stores `bytes` bytes (4 or 8) at `address`.
 #[track_caller]
 pub fn atomic_store(space: Space, address: u64, bytes: u32, value: u64, scope: Scope, order: StoreOrder) {
     let (op, releases) = match order {
@@ -136,7 +136,7 @@ pub fn atomic_store(space: Space, address: u64, bytes: u32, value: u64, scope: S
     step(op, |m| m.atomic(space.0, address, bytes, scope, false, releases, |_| Some(value), false));
 }
 
-/// `fence.acq_rel`.
+/// Emulates `fence.acq_rel` at the given scope.
 #[track_caller]
 pub fn fence(scope: Scope) {
     let op = match scope {
@@ -150,7 +150,7 @@ pub fn fence(scope: Scope) {
     });
 }
 
-/// `fence.proxy.async`.
+/// Orders the thread's earlier accesses before later bulk copies, like `fence.proxy.async`.
 #[track_caller]
 pub fn fence_proxy_async() {
     order(Op::FenceProxyAsync, |m| {

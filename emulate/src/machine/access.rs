@@ -1,14 +1,15 @@
-//! Loads, stores and atomic operations.
+//! Plain loads and stores, and the checks that apply to every memory access: alignment, bounds, races and
+//! initialisation.
 
 use super::order::GLOBAL;
-use super::{Machine, Outcome, Slot};
+use super::{BlockState, Machine, Outcome};
 use crate::clock::ENGINE;
 use crate::fault::{Place, Rule};
 use crate::memory::Use;
-use crate::shadow::{Access, How, Shadow};
+use crate::shadow::{Access, AccessKind, Shadow};
 use crate::shared::value;
 
-/// Which memory an address is in.
+/// The memory that an address refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Space {
     /// The shared memory of a block, by its index in the grid.
@@ -20,7 +21,7 @@ pub(crate) enum Space {
 impl Machine {
     #[cold]
     pub(super) fn global_place(&self, address: u64) -> Place {
-        Place::Global { address, buffer: self.memory.named(address) }
+        Place::Global { address, buffer: self.memory.describe(address) }
     }
 
     #[cold]
@@ -33,7 +34,7 @@ impl Machine {
 
     #[cold]
     fn race(&self, space: Space, address: u64, old: Access) -> Box<crate::fault::Fault> {
-        let scoped = |how| matches!(how, How::Atomic(_) | How::AtomicRead(_));
+        let scoped = |how| matches!(how, AccessKind::Atomic(_) | AccessKind::AtomicRead(_));
         let place = self.place(space, address);
         if old.tid >= ENGINE {
             return self.fault_at(
@@ -53,7 +54,7 @@ impl Machine {
             (Rule::Race, "nothing orders it after a conflicting access")
         };
         let mut fault = self.fault_at(rule, place, format!("{detail} ({:?})", old.how));
-        fault.other = Some((self.name(old.tid), old.site()));
+        fault.other = Some((self.thread_id(old.tid), old.site()));
         fault
     }
 
@@ -63,9 +64,15 @@ impl Machine {
         (Op::Add..=Op::StoreRelease).contains(&op)
     }
 
-    /// Checks that `len` aligned bytes are there, and notes the access.
+    /// Checks an access of `len` bytes by the current thread, and records it for the race detector.
     #[inline]
-    pub(super) fn touch(&mut self, space: Space, address: u64, len: u32, how: How) -> Outcome<()> {
+    pub(super) fn check_access(
+        &mut self,
+        space: Space,
+        address: u64,
+        len: u32,
+        how: AccessKind,
+    ) -> Outcome<()> {
         if !address.is_multiple_of(len.into()) {
             return Err(self.fault_at(
                 Rule::Misaligned,
@@ -79,7 +86,7 @@ impl Machine {
         }
     }
 
-    fn touch_shared(&mut self, block: u32, address: u64, len: u32, how: How) -> Outcome<()> {
+    fn touch_shared(&mut self, block: u32, address: u64, len: u32, how: AccessKind) -> Outcome<()> {
         let space = Space::Shared(block);
         if address + u64::from(len) > u64::from(self.launch.shared_bytes) {
             let detail = format!("the launch has {} bytes of shared memory", self.launch.shared_bytes);
@@ -87,7 +94,7 @@ impl Machine {
         }
         let offset = address as u32;
         if block != self.block_of(self.current) {
-            self.visit(block, offset)?;
+            self.check_peer_access(block, offset)?;
         }
         if self.is_mbarrier(block, offset, len) {
             return Err(self.fault_at(
@@ -98,14 +105,14 @@ impl Machine {
         }
         // Not `Machine::accessor`, which would borrow the memory as well.
         let by = self.threads[self.current as usize].accessor(self.current, self.launch);
-        let Slot::Running(running) = &mut self.slots[block as usize] else {
+        let BlockState::Running(running) = &mut self.slots[block as usize] else {
             unreachable!("`visit` found the block running");
         };
         let shared = &mut running.shared;
         if !shared.awaited.is_empty()
             && let Some(awaited) = shared.awaits(offset, len)
         {
-            let other = (self.name(awaited.by), awaited.site);
+            let other = (self.thread_id(awaited.by), awaited.site);
             let mut fault = self.fault_at(
                 Rule::BulkNotComplete,
                 self.place(space, address),
@@ -125,7 +132,7 @@ impl Machine {
         let bytes = offset as usize..(offset + len) as usize;
         let initialised = &mut shared.initialised[bytes.clone()];
         match how {
-            How::Write => initialised.fill(true),
+            AccessKind::Write => initialised.fill(true),
             _ if initialised.contains(&false) && self.change_interval > 0 => {
                 for (byte, initialised) in shared.bytes[bytes].iter_mut().zip(initialised) {
                     if !std::mem::replace(initialised, true) {
@@ -145,7 +152,7 @@ impl Machine {
         Ok(())
     }
 
-    fn touch_global(&mut self, address: u64, len: u32, how: How) -> Outcome<()> {
+    fn touch_global(&mut self, address: u64, len: u32, how: AccessKind) -> Outcome<()> {
         let by = self.threads[self.current as usize].accessor(self.current, self.launch);
         let Some((found, offset)) =
             self.memory.find(address).filter(|(a, at)| at + len as usize <= a.bytes.len())
@@ -157,12 +164,12 @@ impl Machine {
             ));
         };
         let (used_as, bytes) = (found.used_as, offset..offset + len as usize);
-        let reads = matches!(how, How::Read | How::AtomicRead(_));
+        let reads = matches!(how, AccessKind::Read | AccessKind::AtomicRead(_));
         if used_as.is_input() {
             if !reads {
                 return Err(self.fault_at(Rule::InputWritten, self.global_place(address), "it is an input"));
             }
-            self.change(address);
+            self.maybe_change_input(address);
             return Ok(());
         }
         let written = found.written.get_mut(bytes).unwrap_or_default();
@@ -198,8 +205,9 @@ impl Machine {
         }
     }
 
-    /// Lets something outside the launch overwrite the input at `address`, if it is one that changes.
-    pub(super) fn change(&mut self, address: u64) {
+    /// If `address` is in a [changing input](crate::Memory::add_changing), sometimes switches that input to
+    /// another of its versions.
+    pub(super) fn maybe_change_input(&mut self, address: u64) {
         if self.change_interval > 0
             && let Some((found, _)) = self.memory.find(address)
             && !found.others.is_empty()
@@ -210,11 +218,11 @@ impl Machine {
         }
     }
 
-    /// The bytes of an access that [`Self::touch`] has checked.
+    /// Returns the bytes of an access that [`Self::check_access`] has accepted.
     pub(super) fn slice(&mut self, space: Space, address: u64, len: u32) -> &mut [u8] {
         match space {
             Space::Shared(block) => match &mut self.slots[block as usize] {
-                Slot::Running(running) => &mut running.shared.bytes[address as usize..][..len as usize],
+                BlockState::Running(running) => &mut running.shared.bytes[address as usize..][..len as usize],
                 _ => unreachable!("checked"),
             },
             Space::Global => match self.memory.find(address) {
@@ -224,35 +232,35 @@ impl Machine {
         }
     }
 
-    /// A plain load; `constant` if it promises that the launch writes nothing there.
+    /// Performs a non-atomic load. If `constant` is set, it faults if this launch has written the location.
     pub(crate) fn load(&mut self, space: Space, address: u64, len: u32, constant: bool) -> Outcome<u128> {
-        self.touch(space, address, len, How::Read)?;
+        self.check_access(space, address, len, AccessKind::Read)?;
         if constant && self.memory.is_written(address, len as usize) {
             return Err(self.fault_at(Rule::NotConstant, self.global_place(address), "this launch wrote it"));
         }
         Ok(value(self.slice(space, address, len)))
     }
 
-    /// A plain store.
+    /// Performs a non-atomic store.
     pub(crate) fn store(&mut self, space: Space, address: u64, len: u32, new: u128) -> Outcome<()> {
-        self.touch(space, address, len, How::Write)?;
-        self.progress();
-        self.spin(false);
+        self.check_access(space, address, len, AccessKind::Write)?;
+        self.record_progress();
+        self.record_poll(false);
         self.slice(space, address, len).copy_from_slice(&new.to_le_bytes()[..len as usize]);
         self.released.remove(&key(space, address));
         Ok(())
     }
 
-    /// A write to shared memory by an operation that is not a store.
+    /// Writes to shared memory on behalf of an operation other than a store, such as `mbarrier.init`.
     pub(super) fn plain_write(&mut self, block: u32, offset: u32, bytes: &[u8]) -> Outcome<()> {
         let (space, address, len) = (Space::Shared(block), u64::from(offset), bytes.len() as u32);
-        self.touch(space, address, len, How::Write)?;
+        self.check_access(space, address, len, AccessKind::Write)?;
         self.slice(space, address, len).copy_from_slice(bytes);
         Ok(())
     }
 }
 
-/// How releases are found again.
+/// Returns the key of a location in [`Released`](super::order::Released).
 pub(super) const fn key(space: Space, address: u64) -> (u32, u64) {
     match space {
         Space::Shared(block) => (block, address),

@@ -1,13 +1,16 @@
-//! Atomic operations: what they read and write, at which scope.
+//! Atomic loads, stores and read-modify-write operations.
 
 use super::access::key;
-use super::{Machine, Outcome, Slot, Space};
+use super::{BlockState, Machine, Outcome, Space};
 use crate::launch::Mutation;
-use crate::shadow::{How, Scope};
+use crate::shadow::{AccessKind, Scope};
 use crate::shared::value;
 
 impl Machine {
-    /// An atomic operation that reads the old value, and writes what `new` makes of it if that is something.
+    /// Performs an atomic operation of `len` bytes, and returns the old value.
+    ///
+    /// `new` maps the old value to the value to write, or to `None` for a load. `reads` is false for a store.
+    /// `acquires` and `releases` give the memory order.
     pub(crate) fn atomic(
         &mut self,
         space: Space,
@@ -22,25 +25,25 @@ impl Machine {
         let scope = self.weakened(scope);
         let old = if !address.is_multiple_of(len.into()) { 0 } else { self.peek(space, address, len) };
         let new = new(old);
-        let how = if new.is_some() { How::Atomic(scope) } else { How::AtomicRead(scope) };
-        if matches!(how, How::Atomic(_)) && !reads {
+        let how = if new.is_some() { AccessKind::Atomic(scope) } else { AccessKind::AtomicRead(scope) };
+        if matches!(how, AccessKind::Atomic(_)) && !reads {
             self.mark_stored(space, address, len);
         }
-        self.touch(space, address, len, how)?;
+        self.check_access(space, address, len, how)?;
         let key = key(space, address);
         if reads {
-            self.read_from(key, scope, acquires);
+            self.record_atomic_read(key, scope, acquires);
         }
         match new {
             Some(new) => {
-                self.written(key, scope, releases, reads);
+                self.record_atomic_write(key, scope, releases, reads);
                 self.slice(space, address, len).copy_from_slice(&new.to_le_bytes()[..len as usize]);
-                self.spin(reads && new == old);
+                self.record_poll(reads && new == old);
                 if new != old {
-                    self.progress();
+                    self.record_progress();
                 }
             }
-            None => self.spin(true),
+            None => self.record_poll(true),
         }
         Ok(old)
     }
@@ -50,7 +53,7 @@ impl Machine {
         let end = address + u64::from(len);
         match space {
             Space::Shared(block) => match &self.slots[block as usize] {
-                Slot::Running(running) if end <= running.shared.bytes.len() as u64 => {
+                BlockState::Running(running) if end <= running.shared.bytes.len() as u64 => {
                     value(&running.shared.bytes[address as usize..end as usize]) as u64
                 }
                 _ => 0,
@@ -67,7 +70,7 @@ impl Machine {
     /// An atomic store initialises.
     fn mark_stored(&mut self, space: Space, address: u64, len: u32) {
         if let Space::Shared(block) = space
-            && let Slot::Running(running) = &mut self.slots[block as usize]
+            && let BlockState::Running(running) = &mut self.slots[block as usize]
             && let Some(bytes) =
                 running.shared.initialised.get_mut(address as usize..address as usize + len as usize)
         {
@@ -77,7 +80,7 @@ impl Machine {
 
     /// The scope that a mutation leaves of `scope`.
     fn weakened(&mut self, scope: Scope) -> Scope {
-        let site = self.me().site;
+        let site = self.current_thread().site;
         let call = (site.op, std::ptr::from_ref(site.at).addr(), site.line);
         if scope != Scope::Block && !self.seen.contains(&call) {
             self.seen.push(call);

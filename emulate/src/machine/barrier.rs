@@ -1,30 +1,30 @@
-//! The barrier of a block: number 0, for all of its threads.
+//! The block barrier. Only barrier 0 is emulated, and all of a block's threads take part in it.
 
 use super::{Flow, Machine, Outcome};
-use crate::clock::{Gather, Tid};
+use crate::clock::{ReleaseSet, Tid};
 use crate::fault::Rule;
 use crate::site::Site;
 
-/// What a barrier computes of the predicates passed to it.
+/// How a barrier combines the predicates of its threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reduction {
-    /// Nothing.
+    /// The barrier returns no result.
     None,
-    /// Whether one is.
+    /// The barrier returns whether any predicate is true.
     Any,
-    /// Whether all are.
+    /// The barrier returns whether all predicates are true.
     All,
 }
 
-/// A barrier in one phase.
+/// The state of a block's barrier, which is reset each time that the barrier completes.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
     waiting: Vec<Tid>,
-    /// Everyone's call site, by warp, since a warp must arrive at one.
+    /// The call site of each warp. All lanes of a warp must arrive at the same one.
     sites: [Option<Site>; 32],
     kind: Option<Reduction>,
     trues: usize,
-    gather: Gather,
+    release_set: ReleaseSet,
 }
 
 impl Barrier {
@@ -34,27 +34,27 @@ impl Barrier {
 }
 
 impl Machine {
-    /// Waits at the barrier.
+    /// Makes the current thread arrive and wait at its block's barrier.
     pub(crate) fn arrive(&mut self, reduction: Reduction, predicate: bool) -> Outcome<Flow> {
         let tid = self.current;
-        let (site, warp) = (self.me().site, tid % self.launch.threads / 32);
-        let (clock, view) = (self.me().clock, self.me().view.clone());
+        let (site, warp) = (self.current_thread().site, tid % self.launch.threads / 32);
+        let (clock, view) = (self.current_thread().clock, self.current_thread().view.clone());
         let barrier = &mut self.own_block().barrier;
         let kind = *barrier.kind.get_or_insert(reduction);
         let other = *barrier.sites[warp as usize].get_or_insert(site);
         barrier.trues += usize::from(predicate);
-        barrier.gather.add(tid, clock, &view);
+        barrier.release_set.add(tid, clock, &view);
         barrier.waiting.push(tid);
         let first = barrier.waiting[0];
         if other != site {
             let mut fault = self.fault(Rule::Diverged, "a lane of its warp arrived at the barrier elsewhere");
-            fault.other = Some((self.name(first), other));
+            fault.other = Some((self.thread_id(first), other));
             return Err(fault);
         }
         if kind != reduction {
             return Err(self.fault(Rule::Diverged, format!("it wants {reduction:?}, and others {kind:?}")));
         }
-        self.me().state = super::State::Waiting;
+        self.current_thread().state = super::State::Waiting;
         self.complete_block();
         Ok(Flow::Wait)
     }
@@ -66,9 +66,9 @@ impl Machine {
         else {
             return;
         };
-        let Barrier { waiting, trues, mut gather, .. } = std::mem::take(&mut block.barrier);
+        let Barrier { waiting, trues, mut release_set, .. } = std::mem::take(&mut block.barrier);
         let result = if kind == Reduction::All { trues == waiting.len() } else { trues > 0 };
-        let (latest, view) = (gather.align(), gather.finish(threads));
+        let (latest, view) = (release_set.align(), release_set.finish(threads));
         for tid in waiting {
             // The view includes that of each who waits: nobody learns anything while waiting.
             let thread = &mut self.threads[tid as usize];

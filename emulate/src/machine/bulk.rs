@@ -1,16 +1,17 @@
-//! Bulk copies: they land late, in pieces, and in any order.
+//! Bulk copies (`cp.async.bulk`). A copy *lands*, that is, writes its destination, at random times after it
+//! is issued, in pieces and in any order.
 
-use super::{Machine, Outcome, Slot};
+use super::{BlockState, Machine, Outcome};
 use crate::clock::{ENGINE, Tid};
 use crate::fault::{Place, Rule};
-use crate::shadow::How;
-use crate::shared::Awaited;
+use crate::shadow::AccessKind;
+use crate::shared::PendingBulkCopy;
 use crate::site::Site;
 
-/// What addresses and byte counts are multiples of.
+/// The required alignment of a bulk copy's addresses and byte count.
 const ALIGN: u32 = 16;
 
-/// A copy on its way.
+/// A bulk copy in flight.
 #[derive(Debug)]
 pub(super) struct Copy {
     id: u64,
@@ -20,7 +21,7 @@ pub(super) struct Copy {
     barrier: u32,
     engine: Tid,
     phase: u32,
-    /// What has yet to land: offset in shared memory, and address.
+    /// The pieces that have not landed yet: destination offset, source address and byte count.
     pieces: Vec<(u32, u64, u32)>,
 }
 
@@ -46,16 +47,17 @@ impl Machine {
         Ok(())
     }
 
-    /// `cp.async.bulk.prefetch.L2.global`.
+    /// Checks the source of a `cp.async.bulk.prefetch.L2.global`, which has no other effect.
     pub(crate) fn prefetch(&mut self, address: u64, bytes: u32) -> Outcome<()> {
         self.bulk_source(address, bytes)
     }
 
-    /// `cp.async.bulk.shared::cluster.global` into `bytes` of the `room` bytes at `to`.
+    /// Starts a `cp.async.bulk.shared::cluster.global` of `bytes` bytes from `address`, into an array of
+    /// `capacity` bytes at shared offset `to`. The copy completes on the mbarrier at offset `barrier`.
     pub(crate) fn bulk_copy(
         &mut self,
         to: u32,
-        room: u32,
+        capacity: u32,
         address: u64,
         bytes: u32,
         barrier: u32,
@@ -70,11 +72,11 @@ impl Machine {
                 format!("the destination is to be a multiple of {ALIGN}"),
             ));
         }
-        if bytes > room || u64::from(to) + u64::from(bytes) > u64::from(self.launch.shared_bytes) {
+        if bytes > capacity || u64::from(to) + u64::from(bytes) > u64::from(self.launch.shared_bytes) {
             return Err(self.fault_at(
                 Rule::OutOfBounds,
                 place,
-                format!("{bytes} bytes into an array of {room}"),
+                format!("{bytes} bytes into an array of {capacity}"),
             ));
         }
         if self.memory.is_written(address, bytes as usize) {
@@ -100,15 +102,15 @@ impl Machine {
         if let Some(awaited) = self.own_block().shared.awaits(to, bytes) {
             let mut fault =
                 self.fault_at(Rule::BulkNotComplete, place, "another copy into these bytes is on its way");
-            fault.other = Some((self.name(awaited.by), awaited.site));
+            fault.other = Some((self.thread_id(awaited.by), awaited.site));
             return Err(fault);
         }
         self.serial += 1;
-        let (id, by, site) = (self.serial, self.current, self.me().site);
+        let (id, by, site) = (self.serial, self.current, self.current_thread().site);
         let of = self.mbarrier(barrier, true)?;
         of.copies += 1;
         of.last = Some((phase, by, site));
-        self.own_block().shared.awaited.push(Awaited { from: to, len: bytes, by, site, copy: id });
+        self.own_block().shared.awaited.push(PendingBulkCopy { from: to, len: bytes, by, site, copy: id });
         let piece = ALIGN << self.rng.below(8);
         let pieces = (0..bytes)
             .step_by(piece as usize)
@@ -118,13 +120,14 @@ impl Machine {
         Ok(())
     }
 
-    /// Every ordinary access to the destination must come before, and what it has written be fenced.
+    /// Checks that all earlier accesses to a copy's destination happen before it, and that writes were
+    /// proxy-fenced.
     fn fenced_destination(&mut self, block: u32, to: u32, bytes: u32) -> Outcome<()> {
         for access in self.own_block().shared.shadow.accesses(to as usize, bytes as usize) {
             let (tid, clock, site, how) = (access.tid, access.clock, access.site(), access.how);
             let ordered = self.accessor().knows(tid, clock);
             let fenced = tid >= ENGINE
-                || matches!(how, How::Read | How::AtomicRead(_))
+                || matches!(how, AccessKind::Read | AccessKind::AtomicRead(_))
                 || self.proxy_fenced(tid, clock);
             if ordered && fenced {
                 continue;
@@ -140,14 +143,14 @@ impl Machine {
                 (Rule::Race, "nothing orders an access to the destination before the copy")
             };
             let mut fault = self.fault_at(rule, Place::Shared { block, offset: to }, detail);
-            fault.other = (tid < ENGINE).then(|| (self.name(tid), site));
+            fault.other = (tid < ENGINE).then(|| (self.thread_id(tid), site));
             return Err(fault);
         }
         Ok(())
     }
 
-    /// One piece of one copy lands.
-    pub(super) fn land_some(&mut self) -> Outcome<()> {
+    /// Lands one random piece of one random copy. At least one copy must be in flight.
+    pub(super) fn land_one_piece(&mut self) -> Outcome<()> {
         let at = self.rng.below(self.copies.len() as u32) as usize;
         let copy = &mut self.copies[at];
         let piece = self.rng.below(copy.pieces.len() as u32) as usize;
@@ -158,12 +161,12 @@ impl Machine {
         if last {
             self.copies.swap_remove(at);
         }
-        self.change(address);
+        self.maybe_change_input(address);
         let bytes = match self.memory.find(address) {
             Some((source, offset)) => source.bytes[offset..offset + len as usize].to_vec(),
             None => unreachable!("buffers stay while a launch runs"),
         };
-        let Slot::Running(own) = &mut self.slots[block as usize] else {
+        let BlockState::Running(own) = &mut self.slots[block as usize] else {
             unreachable!("a block does not end before its copies");
         };
         let (from, until) = (to as usize, (to + len) as usize);
@@ -175,6 +178,6 @@ impl Machine {
         }
         // Should this end in a fault it is the copy's.
         self.current = by;
-        self.bring(block, barrier, len, last)
+        self.deliver_bytes(block, barrier, len, last)
     }
 }

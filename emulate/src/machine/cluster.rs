@@ -1,7 +1,7 @@
-//! The cluster barrier, and who may look into whose shared memory.
+//! The cluster barrier, and the checks on accesses to another block's shared memory.
 
-use super::{Flow, Machine, Outcome, Slot, State};
-use crate::clock::{Gather, Tid, View};
+use super::{BlockState, Flow, Machine, Outcome, State};
+use crate::clock::{ReleaseSet, Tid, View};
 use crate::fault::{Place, Rule};
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use std::rc::Rc;
 #[derive(Debug, Default)]
 pub(super) struct ClusterBarrier {
     arrived: u32,
-    gather: Gather,
+    release_set: ReleaseSet,
     /// Who waits for the phase that is being arrived at.
     waiting: Vec<Tid>,
     /// What the last phase released.
@@ -24,49 +24,49 @@ impl Machine {
         self.block_of(tid) / self.launch.cluster_width
     }
 
-    /// `barrier.cluster.arrive`, which releases or not.
+    /// Emulates `barrier.cluster.arrive`, or its `.relaxed` form if `releases` is false.
     pub(crate) fn cluster_arrive(&mut self, releases: bool) -> Outcome<()> {
         let tid = self.current;
-        if self.me().cluster_phase.is_some() {
+        if self.current_thread().cluster_phase.is_some() {
             return Err(self.fault(Rule::BarrierNotReached, "it arrives again before it waits"));
         }
-        let (clock, view) = (self.me().clock, self.me().view.clone());
+        let (clock, view) = (self.current_thread().clock, self.current_thread().view.clone());
         let fenced = self.fenced_for_cluster();
-        self.me().clock += 1;
+        self.current_thread().clock += 1;
         let cluster = self.cluster_of(tid);
         let barrier = self.clusters.entry(cluster).or_default();
         if releases {
-            barrier.gather.add(tid, clock, &view);
+            barrier.release_set.add(tid, clock, &view);
         } else {
             // What came before its last fence; and that it has started is known even so: an arrival is an
             // event.
-            barrier.gather.add(tid, 0, &fenced.unwrap_or_default());
+            barrier.release_set.add(tid, 0, &fenced.unwrap_or_default());
         }
         barrier.arrived += 1;
         let phase = barrier.phase;
-        self.me().cluster_phase = Some(phase);
+        self.current_thread().cluster_phase = Some(phase);
         self.complete_cluster(cluster);
         Ok(())
     }
 
-    /// `barrier.cluster.wait`.
+    /// Emulates `barrier.cluster.wait`.
     pub(crate) fn cluster_wait(&mut self) -> Outcome<Flow> {
         let tid = self.current;
-        let Some(phase) = self.me().cluster_phase else {
+        let Some(phase) = self.current_thread().cluster_phase else {
             return Err(self.fault(Rule::BarrierNotReached, "it has not arrived"));
         };
         let cluster = self.cluster_of(tid);
         let barrier = self.clusters.entry(cluster).or_default();
         if barrier.phase == phase {
             barrier.waiting.push(tid);
-            self.me().state = State::Waiting;
+            self.current_thread().state = State::Waiting;
             return Ok(Flow::Wait);
         }
         // Nobody can be two phases behind: the next one cannot complete without this thread.
         if let Some(view) = barrier.released.clone() {
             self.acquire_view(&view);
         }
-        self.me().cluster_phase = None;
+        self.current_thread().cluster_phase = None;
         Ok(Flow::Go)
     }
 
@@ -77,7 +77,7 @@ impl Machine {
         if barrier.arrived == 0 || barrier.arrived < wanted {
             return;
         }
-        let view = std::mem::take(&mut barrier.gather).finish(threads);
+        let view = std::mem::take(&mut barrier.release_set).finish(threads);
         barrier.arrived = 0;
         barrier.phase += 1;
         barrier.released = Some(view.clone());
@@ -88,20 +88,20 @@ impl Machine {
         }
     }
 
-    /// The current thread's cluster has one thread less to wait for.
-    pub(super) fn cluster_lost_thread(&mut self) -> Outcome<()> {
+    /// Records that the current thread has exited, so that the cluster barrier stops waiting for it.
+    pub(super) fn exit_cluster(&mut self) -> Outcome<()> {
         let cluster = self.cluster_of(self.current);
         self.clusters.entry(cluster).or_default().exited += 1;
         self.complete_cluster(cluster);
         Ok(())
     }
 
-    /// Threads that wait at the current cluster's barrier.
+    /// Returns the threads that are waiting at the barrier of `cluster`.
     pub(super) fn cluster_waiting(&self, cluster: u32) -> &[Tid] {
         self.clusters.get(&cluster).map_or(&[], |barrier| &barrier.waiting)
     }
 
-    /// The block of rank `rank` in the current thread's cluster.
+    /// Returns the grid index of block `rank` in the current thread's cluster.
     pub(crate) fn peer(&mut self, rank: u32) -> Outcome<u32> {
         let width = self.launch.cluster_width;
         if rank >= width {
@@ -110,13 +110,13 @@ impl Machine {
         Ok(self.cluster_of(self.current) * width + rank)
     }
 
-    /// Notes that the current thread is about to access the shared memory of `block`, another one of its
-    /// cluster.
-    pub(super) fn visit(&mut self, block: u32, offset: u32) -> Outcome<()> {
+    /// Checks that the current thread may access the shared memory of `block`, another block in its cluster.
+    /// The access is recorded, so that it can be checked again when `block` exits.
+    pub(super) fn check_peer_access(&mut self, block: u32, offset: u32) -> Outcome<()> {
         let tid = self.current;
-        let (clock, site) = (self.me().clock, self.me().site);
+        let (clock, site) = (self.current_thread().clock, self.current_thread().site);
         let place = Place::Shared { block, offset };
-        if !self.me().view.knows(block) {
+        if !self.current_thread().view.knows(block) {
             return Err(self.fault_at(
                 Rule::PeerNotStarted,
                 place,
@@ -124,12 +124,14 @@ impl Machine {
             ));
         }
         match &mut self.slots[block as usize] {
-            Slot::Running(peer) => {
+            BlockState::Running(peer) => {
                 peer.visits.insert(tid, (clock, site));
                 Ok(())
             }
-            Slot::Exited => Err(self.fault_at(Rule::PeerExited, place, format!("block {block} has exited"))),
-            Slot::NotStarted => {
+            BlockState::Exited => {
+                Err(self.fault_at(Rule::PeerExited, place, format!("block {block} has exited")))
+            }
+            BlockState::NotStarted => {
                 Err(self.fault_at(Rule::PeerNotStarted, place, format!("block {block} has not started")))
             }
         }

@@ -1,18 +1,20 @@
-//! `cp.async`: a copy of 16 bytes owns its destination from its start until its thread waits for it. It lands
-//! then, as a store of that thread.
+//! `cp.async` copies of 16 bytes.
+//!
+//! No thread may access a copy's destination until the thread that started the copy waits for it. The copy
+//! *lands* (writes its destination) during that wait, and counts as a store by that thread.
 
 use super::{Machine, Outcome, Space};
 use crate::fault::{Fault, Place, Rule};
-use crate::shadow::How;
+use crate::shadow::AccessKind;
 use crate::shared::{COPY_BYTES, Copier};
 use std::collections::VecDeque;
 
 /// The copies that a thread has not waited for.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
-    /// The oldest first.
+    /// The copies, oldest first.
     copies: VecDeque<Copy>,
-    /// The groups that it has committed so far.
+    /// The number of groups that the thread has committed.
     groups: u64,
 }
 
@@ -24,29 +26,34 @@ struct Copy {
 }
 
 impl Machine {
-    /// `cp.async.cg.shared.global`.
+    /// Emulates `cp.async.cg.shared.global`.
     pub(crate) fn start_copy(&mut self, to: u32, from: u64) -> Outcome<()> {
         let bytes = self.load(Space::Global, from, COPY_BYTES, false)?;
         // It may land at once, so every earlier access must be ordered before its start.
-        self.touch(Space::Shared(self.block_of(self.current)), to.into(), COPY_BYTES, How::Write)?;
-        let copier = Copier { by: self.current, site: self.me().site };
+        self.check_access(
+            Space::Shared(self.block_of(self.current)),
+            to.into(),
+            COPY_BYTES,
+            AccessKind::Write,
+        )?;
+        let copier = Copier { by: self.current, site: self.current_thread().site };
         self.own_block().shared.set_copier(to, Some(copier));
-        let in_flight = &mut self.me().in_flight;
+        let in_flight = &mut self.current_thread().in_flight;
         in_flight.copies.push_back(Copy { group: in_flight.groups, to, bytes });
         Ok(())
     }
 
-    /// `cp.async.commit_group`.
+    /// Emulates `cp.async.commit_group`.
     pub(crate) fn commit_copies(&mut self) {
-        self.me().in_flight.groups += 1;
+        self.current_thread().in_flight.groups += 1;
     }
 
-    /// `cp.async.wait_group`. Returns how many copies have landed.
+    /// Emulates `cp.async.wait_group`, and returns how many copies have landed.
     pub(crate) fn wait_for_copies(&mut self, pending_groups: u32) -> Outcome<usize> {
         let space = Space::Shared(self.block_of(self.current));
-        let end = self.me().in_flight.groups.saturating_sub(pending_groups.into());
+        let end = self.current_thread().in_flight.groups.saturating_sub(pending_groups.into());
         let mut landed = 0;
-        while let Some(copy) = self.me().in_flight.copies.pop_front_if(|copy| copy.group < end) {
+        while let Some(copy) = self.current_thread().in_flight.copies.pop_front_if(|copy| copy.group < end) {
             self.own_block().shared.set_copier(copy.to, None);
             self.store(space, copy.to.into(), COPY_BYTES, copy.bytes)?;
             landed += 1;
@@ -54,22 +61,22 @@ impl Machine {
         Ok(landed)
     }
 
-    /// The current thread exits. No other can wait for its copies, which might then land in the memory of the
-    /// next block.
+    /// Checks that the exiting thread has no copies in flight. No other thread could wait for them, so they
+    /// might land in the shared memory of a later block.
     pub(super) fn check_copies_landed(&mut self) -> Outcome<()> {
-        let Some(&Copy { to, .. }) = self.me().in_flight.copies.front() else { return Ok(()) };
+        let Some(&Copy { to, .. }) = self.current_thread().in_flight.copies.front() else { return Ok(()) };
         let place = Place::Shared { block: self.block_of(self.current), offset: to };
         let mut fault = self.fault_at(Rule::CopyInFlight, place, "it exits, and has not waited for a copy");
         let copier = self.own_block().shared.copier(to, COPY_BYTES);
-        fault.other = copier.map(|copier| (self.name(copier.by), copier.site));
+        fault.other = copier.map(|copier| (self.thread_id(copier.by), copier.site));
         Err(fault)
     }
 
-    /// The fault of an access to `place`, where a copy is in flight.
+    /// Returns the fault for an access to `place`, which is the destination of a copy in flight.
     #[cold]
     pub(super) fn copy_not_complete(&self, place: Place, copier: Copier) -> Box<Fault> {
         let mut fault = self.fault_at(Rule::CopyNotComplete, place, "a copy into it has not been waited for");
-        fault.other = Some((self.name(copier.by), copier.site));
+        fault.other = Some((self.thread_id(copier.by), copier.site));
         fault
     }
 }

@@ -1,24 +1,25 @@
-//! The end of a thread, and of a block: who still counted on it.
+//! The exit of a thread or a block, with checks that no copy or other block still depends on it.
 
-use super::{Machine, Outcome, Slot, State};
+use super::{BlockState, Machine, Outcome, State};
 use crate::fault::Rule;
 
 impl Machine {
-    /// The current thread has ended; so may what waits for it, and its block.
+    /// Handles the exit of the current thread. This may complete barriers that waited for it, and end its
+    /// block.
     pub(crate) fn exit(&mut self) -> Outcome<()> {
         self.idle = 0;
         let (tid, block) = (self.current, self.block_of(self.current));
-        if self.me().cluster_phase.is_some() {
+        if self.current_thread().cluster_phase.is_some() {
             return Err(
                 self.fault(Rule::BarrierNotReached, "it exits between cluster::arrive and cluster::wait")
             );
         }
         self.check_copies_landed()?;
-        self.me().state = State::Exited;
+        self.current_thread().state = State::Exited;
         self.exit_warp()?;
         self.own_block().live -= 1;
         self.complete_block();
-        self.cluster_lost_thread()?;
+        self.exit_cluster()?;
         if self.own_block().live == 0 {
             self.end_block(block)?;
         }
@@ -27,7 +28,9 @@ impl Machine {
     }
 
     fn end_block(&mut self, block: u32) -> Outcome<()> {
-        let Slot::Running(ended) = std::mem::replace(&mut self.slots[block as usize], Slot::Exited) else {
+        let BlockState::Running(ended) =
+            std::mem::replace(&mut self.slots[block as usize], BlockState::Exited)
+        else {
             unreachable!("a block ends once");
         };
         let members = block * self.launch.threads..(block + 1) * self.launch.threads;
@@ -36,7 +39,7 @@ impl Machine {
             let detail =
                 format!("block {block} exits, and none of its threads has seen a copy into it complete");
             let mut fault = self.fault(Rule::BulkInFlight, detail);
-            fault.other = Some((self.name(by), site));
+            fault.other = Some((self.thread_id(by), site));
             return Err(fault);
         }
         let mut visits: Vec<_> = ended.visits.iter().map(|(tid, visit)| (*tid, *visit)).collect();
@@ -49,13 +52,13 @@ impl Machine {
                     Rule::PeerExited,
                     format!("block {block} exits, and nothing orders that after an access by another block to its shared memory"),
                 );
-                fault.other = Some((self.name(visitor), site));
+                fault.other = Some((self.thread_id(visitor), site));
                 return Err(fault);
             }
         }
         let width = self.launch.cluster_width;
         let cluster = block / width;
-        let ended = |block: u32| matches!(self.slots[block as usize], Slot::Exited);
+        let ended = |block: u32| matches!(self.slots[block as usize], BlockState::Exited);
         if (cluster * width..(cluster + 1) * width).all(ended) {
             self.clusters.remove(&cluster);
             self.queue.cluster_ended();

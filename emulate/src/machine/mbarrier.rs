@@ -1,7 +1,8 @@
-//! Transaction barriers in shared memory: phases, arrivals and bytes.
+//! Barriers in shared memory (`mbarrier`). A phase of such a barrier completes when all expected threads have
+//! arrived, and bulk copies have delivered all expected bytes.
 
 use super::{Flow, Machine, Outcome, State};
-use crate::clock::{ENGINE, Gather, Tid, View};
+use crate::clock::{ENGINE, ReleaseSet, Tid, View};
 use crate::fault::{Fault, Place, Rule};
 use crate::site::Site;
 use std::rc::Rc;
@@ -14,23 +15,23 @@ const MAX_ARRIVALS: u32 = (1 << 20) - 1;
 /// A barrier in shared memory.
 #[derive(Debug)]
 pub(super) struct Mbarrier {
-    /// Names its copies to the race detector.
+    /// The [copy engine](ENGINE) that the race detector attributes this barrier's copies to.
     pub(super) engine: Tid,
-    /// Who made it, at which clock.
+    /// The thread that initialised the barrier, and its clock at that time.
     made: (Tid, u32),
     arrivals: u32,
     pending: u32,
-    /// Bytes expected and not yet brought; brought and not yet expected if negative.
+    /// The bytes expected minus the bytes delivered, which may be negative.
     bytes: i64,
     /// The number of the current phase.
     pub(super) phase: u32,
-    gather: Gather,
+    release_set: ReleaseSet,
     /// What the last phase released.
     released: Rc<View>,
     waiting: Vec<Tid>,
-    /// Copies of the current phase that have yet to bring bytes.
+    /// The number of copies in the current phase that have not finished.
     pub(super) copies: u32,
-    /// The last copy: its phase, and who started it where.
+    /// The phase, thread and call site of the most recently started copy.
     pub(super) last: Option<(u32, Tid, Site)>,
 }
 
@@ -50,14 +51,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether `len` bytes of `block` from `offset` on have a barrier among them.
+    /// Returns whether the `len` bytes at `offset` in the shared memory of `block` overlap a live mbarrier.
     pub(super) fn is_mbarrier(&self, block: u32, offset: u32, len: u32) -> bool {
-        let super::Slot::Running(block) = &self.slots[block as usize] else { return false };
+        let super::BlockState::Running(block) = &self.slots[block as usize] else { return false };
         !block.mbarriers.is_empty()
             && block.mbarriers.range(offset.saturating_sub(7)..offset + len).next().is_some()
     }
 
-    /// The barrier at `offset`, made visible to whoever is at it: the copy engine, or the current thread.
+    /// Returns the mbarrier at `offset`, after checking that its initialisation happens before this use. A
+    /// use by a bulk copy (`for_engine`) also needs a proxy fence after the initialisation.
     pub(super) fn mbarrier(&mut self, offset: u32, for_engine: bool) -> Outcome<&mut Mbarrier> {
         self.mbarrier_checked(offset)?;
         let place = self.mbarrier_place(offset);
@@ -68,7 +70,7 @@ impl Machine {
         if maker != self.current && !self.accessor().knows(maker, clock) {
             let mut fault =
                 self.fault_at(Rule::MbarrierNotInitialised, place, "nothing orders its use after its making");
-            fault.other = Some((self.name(maker), self.threads[maker as usize].site));
+            fault.other = Some((self.thread_id(maker), self.threads[maker as usize].site));
             return Err(fault);
         }
         if for_engine && !self.proxy_fenced(maker, clock) {
@@ -77,7 +79,7 @@ impl Machine {
                 place,
                 "fence::proxy_async is missing between its making and the copy that completes on it",
             );
-            fault.other = Some((self.name(maker), self.threads[maker as usize].site));
+            fault.other = Some((self.thread_id(maker), self.threads[maker as usize].site));
             return Err(fault);
         }
         match self.own_block().mbarriers.get_mut(&offset) {
@@ -86,7 +88,7 @@ impl Machine {
         }
     }
 
-    /// `mbarrier.init`.
+    /// Emulates `mbarrier.init`.
     pub(crate) fn mbarrier_init(&mut self, offset: u32, arrivals: u32) -> Outcome<()> {
         self.mbarrier_checked(offset)?;
         let place = self.mbarrier_place(offset);
@@ -103,7 +105,7 @@ impl Machine {
         }
         self.plain_write(block, offset, &[0; 8])?;
         self.serial += 1;
-        let (tid, clock, engine) = (self.current, self.me().clock, ENGINE + self.serial as u32);
+        let (tid, clock, engine) = (self.current, self.current_thread().clock, ENGINE + self.serial as u32);
         let made = Mbarrier {
             engine,
             made: (tid, clock),
@@ -111,7 +113,7 @@ impl Machine {
             pending: arrivals,
             bytes: 0,
             phase: 0,
-            gather: Gather::default(),
+            release_set: ReleaseSet::default(),
             released: Rc::default(),
             waiting: Vec::new(),
             copies: 0,
@@ -121,7 +123,7 @@ impl Machine {
         Ok(())
     }
 
-    /// `mbarrier.inval`.
+    /// Emulates `mbarrier.inval`.
     pub(crate) fn mbarrier_invalidate(&mut self, offset: u32) -> Outcome<()> {
         let place = self.mbarrier_place(offset);
         let barrier = self.mbarrier(offset, false)?;
@@ -140,7 +142,8 @@ impl Machine {
         self.plain_write(block, offset, &[0; 8])
     }
 
-    /// A copy into `block`, which ends, that no thread of it has seen to complete.
+    /// Finds a bulk copy into the exiting `block` whose completion none of the block's threads (`members`)
+    /// has observed. Returns the thread and the call site that started the copy.
     pub(super) fn unseen_copy(
         &self,
         block: &super::Block,
@@ -153,14 +156,15 @@ impl Machine {
         })
     }
 
-    /// `mbarrier.arrive`, after `expect_tx` of `bytes` more.
+    /// Emulates `mbarrier.arrive`, after making the current phase expect `bytes` more bytes.
     pub(crate) fn mbarrier_arrive(&mut self, offset: u32, bytes: u32) -> Outcome<()> {
         let place = self.mbarrier_place(offset);
-        let (clock, view, tid) = (self.me().clock, self.me().view.clone(), self.current);
+        let (clock, view, tid) =
+            (self.current_thread().clock, self.current_thread().view.clone(), self.current);
         let barrier = self.mbarrier(offset, false)?;
         barrier.bytes += i64::from(bytes);
         let (now, pending) = (barrier.bytes, barrier.pending);
-        barrier.gather.add(tid, clock, &view);
+        barrier.release_set.add(tid, clock, &view);
         barrier.pending = pending.wrapping_sub(1);
         if now > MAX_BYTES || i64::from(bytes) > MAX_BYTES {
             let detail = format!("the phase expects {now} bytes, of at most {MAX_BYTES}");
@@ -173,16 +177,17 @@ impl Machine {
                 "all arrivals that the phase expects are in",
             ));
         }
-        self.me().clock += 1;
-        self.progress();
+        self.current_thread().clock += 1;
+        self.record_progress();
         let block = self.block_of(tid);
         self.complete_phase(block, offset)
     }
 
-    /// Ends the phase of the barrier at `offset` of `block` if all it waits for is there.
+    /// Completes the current phase of the mbarrier at `offset` in `block`, if all its arrivals and bytes are
+    /// in.
     pub(super) fn complete_phase(&mut self, block: u32, offset: u32) -> Outcome<()> {
         let threads = self.launch.threads;
-        let super::Slot::Running(own) = &mut self.slots[block as usize] else { return Ok(()) };
+        let super::BlockState::Running(own) = &mut self.slots[block as usize] else { return Ok(()) };
         let Some(barrier) = own.mbarriers.get_mut(&offset) else { return Ok(()) };
         if barrier.pending > 0 || barrier.bytes != 0 {
             return Ok(());
@@ -194,9 +199,9 @@ impl Machine {
             );
             return Err(self.fault_at(Rule::ExpectTx, Place::Shared { block, offset }, detail));
         }
-        let mut gather = std::mem::take(&mut barrier.gather);
-        gather.add(barrier.engine, barrier.phase + 1, &barrier.released);
-        barrier.released = gather.finish(threads);
+        let mut release_set = std::mem::take(&mut barrier.release_set);
+        release_set.add(barrier.engine, barrier.phase + 1, &barrier.released);
+        barrier.released = release_set.finish(threads);
         barrier.phase += 1;
         barrier.pending = barrier.arrivals;
         let view = barrier.released.clone();
@@ -207,7 +212,8 @@ impl Machine {
         Ok(())
     }
 
-    /// `mbarrier.try_wait.parity`.
+    /// Emulates `mbarrier.try_wait.parity`. If the phase is incomplete, it gives up at random in one call of
+    /// four.
     pub(crate) fn mbarrier_try_wait(&mut self, offset: u32, parity: u32) -> Outcome<Flow> {
         let place = self.mbarrier_place(offset);
         if parity > 1 {
@@ -219,22 +225,22 @@ impl Machine {
         if barrier.phase & 1 != parity {
             let view = barrier.released.clone();
             self.acquire_view(&view);
-            self.me().result = 1;
-            self.spin(false);
+            self.current_thread().result = 1;
+            self.record_poll(false);
             return Ok(Flow::Go);
         }
         if gives_up {
-            self.me().result = 0;
-            self.spin(true);
+            self.current_thread().result = 0;
+            self.record_poll(true);
             return Ok(Flow::Go);
         }
         barrier.waiting.push(tid);
-        self.me().state = State::Waiting;
+        self.current_thread().state = State::Waiting;
         Ok(Flow::Wait)
     }
 
-    /// The fault of a thread that waits for a phase which nothing will complete.
-    pub(super) fn expecting(&mut self, tid: Tid) -> Box<Fault> {
+    /// Returns the fault for thread `tid`, which waits for a phase that can never complete.
+    pub(super) fn mbarrier_wait_fault(&mut self, tid: Tid) -> Box<Fault> {
         let block = self.own_block();
         let found = block.mbarriers.iter().find(|(_, barrier)| barrier.waiting.contains(&tid));
         let Some((offset, barrier)) = found else {
@@ -251,15 +257,16 @@ impl Machine {
         }
     }
 
-    /// A copy brings bytes to the barrier at `offset` of `block`.
-    pub(super) fn bring(&mut self, block: u32, offset: u32, bytes: u32, last: bool) -> Outcome<()> {
-        if let super::Slot::Running(own) = &mut self.slots[block as usize]
+    /// Reports `bytes` delivered bytes to the mbarrier at `offset` in `block`. `last` marks a copy's final
+    /// piece.
+    pub(super) fn deliver_bytes(&mut self, block: u32, offset: u32, bytes: u32, last: bool) -> Outcome<()> {
+        if let super::BlockState::Running(own) = &mut self.slots[block as usize]
             && let Some(barrier) = own.mbarriers.get_mut(&offset)
         {
             barrier.bytes -= i64::from(bytes);
             barrier.copies -= u32::from(last);
         }
-        self.progress();
+        self.record_progress();
         self.complete_phase(block, offset)
     }
 }

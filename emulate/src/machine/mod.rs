@@ -1,8 +1,8 @@
-//! The state of a launch: what the hardware would hold.
+//! [`Machine`], the state of the emulated hardware during a launch.
 //!
-//! Device operations are methods of [`Machine`], by kind in the files beside this one. A method acts for the
-//! thread [`Machine::current`]; one that must wait says so, and whoever ends the wait makes the thread ready
-//! again.
+//! The submodules implement the device operations as methods of [`Machine`], which act on behalf of the
+//! thread [`Machine::current`]. A method returns [`Flow::Wait`] if that thread must be suspended. The
+//! operation that ends the wait makes the thread ready again.
 
 mod access;
 mod atomic;
@@ -33,10 +33,10 @@ use crate::site::{Op, Site};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-/// What an operation gives, or what stops the launch.
+/// The result of an operation, or the fault that stops the launch.
 pub(crate) type Outcome<T> = Result<T, Box<Fault>>;
 
-/// Whether the thread goes on or waits to be made ready.
+/// Whether a thread continues after an operation, or is suspended until the scheduler resumes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
     Go,
@@ -51,30 +51,30 @@ pub(crate) enum State {
     Exited,
 }
 
-/// A thread.
+/// The state of one GPU thread.
 #[derive(Debug)]
 pub(crate) struct Thread {
     pub(crate) state: State,
-    /// Its releases so far, plus 1.
+    /// The number of releases that the thread has made, plus 1. See [`crate::clock`].
     pub(crate) clock: u32,
     pub(crate) view: Rc<View>,
-    /// The operation it is at.
+    /// The operation that the thread is executing.
     pub(crate) site: Site,
-    /// What the operation that it waited in gave.
+    /// The result of the last operation that could make the thread wait.
     pub(crate) result: u64,
-    /// What fences published and what they are yet to acquire.
+    /// The releases and pending acquires of the thread's fences.
     order: order::Ordering,
-    /// The phase of the cluster barrier that it has arrived at and not yet waited for.
+    /// The phase of the cluster barrier that the thread has arrived at but not yet waited for.
     cluster_phase: Option<u64>,
-    /// Atomic loads and tries in a row.
+    /// The number of consecutive polls that changed nothing. See [`Machine::record_poll`].
     spins: u32,
-    /// What its clock showed when it was last read.
+    /// The last value that the thread read from `%clock`.
     cycles: u32,
     in_flight: copy::InFlight,
 }
 
 impl Thread {
-    /// What the race detector must know of this thread, whose number is `tid`.
+    /// Returns the race detector's description of this thread, whose index in the grid is `tid`.
     #[inline]
     fn accessor(&self, tid: Tid, launch: Launch) -> Accessor<'_> {
         let Launch { threads, cluster_width, .. } = launch;
@@ -82,7 +82,7 @@ impl Thread {
     }
 }
 
-/// A block, from its start on.
+/// The state of a running block.
 #[derive(Debug)]
 pub(crate) struct Block {
     live: u32,
@@ -90,58 +90,60 @@ pub(crate) struct Block {
     barrier: barrier::Barrier,
     warps: Vec<warp::Warp>,
     mbarriers: BTreeMap<u32, mbarrier::Mbarrier>,
-    /// The last access that each thread of another block made to this one's shared memory.
+    /// For each thread of another block, the clock and site of its last access to this block's shared memory.
     visits: HashMap<Tid, (u32, Site)>,
 }
 
-/// A block's place in the grid.
+/// Whether a block is running, with its state if it is.
 #[derive(Debug)]
-pub(crate) enum Slot {
+pub(crate) enum BlockState {
     NotStarted,
     Running(Box<Block>),
     Exited,
 }
 
-/// What a launch did.
+/// Statistics of a completed launch, and the sites that a [`Mutation`] can change.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Operations.
+    /// The number of operations that all threads executed.
     pub operations: u64,
-    /// Switches from one thread to another.
+    /// The number of times that the scheduler resumed a thread.
     pub switches: u64,
-    /// Where operations stood that order others.
+    /// The sites of the synchronising operations that were executed, such as barriers and fences.
     pub sites: BTreeSet<Site>,
-    /// Where atomic operations stood whose scope is wider than a block.
+    /// The sites of the executed atomic operations whose scope is wider than a block.
     pub scoped: BTreeSet<Site>,
 }
 
+/// All state of a launch: its threads, blocks, memory and scheduler.
 #[derive(Debug)]
 pub(crate) struct Machine {
     pub(crate) launch: Launch,
     pub(crate) options: Options,
     pub(crate) memory: Memory,
+    /// The thread that is running, on whose behalf the methods act.
     pub(crate) current: Tid,
     pub(crate) threads: Vec<Thread>,
-    pub(crate) slots: Vec<Slot>,
+    pub(crate) slots: Vec<BlockState>,
     pub(crate) fault: Option<Box<Fault>>,
     pub(crate) report: Report,
     queue: queue::Queue,
     clusters: BTreeMap<u32, cluster::ClusterBarrier>,
     copies: Vec<bulk::Copy>,
-    /// What releases to memory left to be acquired.
+    /// The releases that atomic writes have attached to memory locations.
     released: order::Released,
-    /// Two views and what both know together: the last that were joined.
+    /// A cache of the last join: its two input views and its result.
     joined: Option<(Rc<View>, Rc<View>, Rc<View>)>,
     rng: Rng,
-    /// Operations from one switch between threads to the next, about.
+    /// The average number of operations between thread switches.
     switch_interval: u32,
-    /// Names copies and barriers in shared memory.
+    /// A counter that gives unique ids to bulk copies and mbarriers.
     serial: u64,
-    /// Operations since something last changed.
+    /// The number of operations since the launch last made progress.
     idle: u64,
-    /// Which call sites the report has.
+    /// The sites that are already in `report`, in a form that is cheap to compare.
     seen: Vec<(Op, usize, u32)>,
-    /// Accesses to a changing input from one change to the next, about; 0 where no input changes.
+    /// The average number of accesses to a changing input between its changes, or 0 if no input changes.
     change_interval: u32,
 }
 
@@ -168,7 +170,7 @@ impl Machine {
         };
         Self {
             threads: (0..launch.blocks * launch.threads).map(thread).collect(),
-            slots: (0..launch.blocks).map(|_| Slot::NotStarted).collect(),
+            slots: (0..launch.blocks).map(|_| BlockState::NotStarted).collect(),
             queue: queue::Queue::new(launch, &options, ranking, &mut rng),
             launch,
             options,
@@ -189,7 +191,8 @@ impl Machine {
         }
     }
 
-    /// Notes that the current thread is at `site`. Whether it must give way first.
+    /// Records that the current thread starts the operation at `site`. Returns whether the thread must first
+    /// yield to the scheduler.
     #[inline]
     pub(crate) fn begin(&mut self, site: Site) -> bool {
         let current = self.current;
@@ -203,7 +206,8 @@ impl Machine {
         gives_way
     }
 
-    /// Whether a mutation takes the operation out; notes that it is there if not.
+    /// Returns whether the launch's mutation removes the operation at `site`. Also adds the site to the
+    /// report, if it is a synchronising operation.
     pub(crate) fn removed(&mut self, site: Site) -> bool {
         // By address first: comparing file names takes longer than most operations.
         let address = (site.op, std::ptr::from_ref(site.at).addr(), site.line);
@@ -223,7 +227,7 @@ impl Machine {
     }
 
     #[inline]
-    pub(crate) fn me(&mut self) -> &mut Thread {
+    pub(crate) fn current_thread(&mut self) -> &mut Thread {
         &mut self.threads[self.current as usize]
     }
 
@@ -231,32 +235,32 @@ impl Machine {
         tid / self.launch.threads
     }
 
-    pub(crate) const fn name(&self, tid: Tid) -> ThreadId {
+    pub(crate) const fn thread_id(&self, tid: Tid) -> ThreadId {
         let index = tid % self.launch.threads;
         ThreadId { block: tid / self.launch.threads, warp: index / 32, lane: index % 32 }
     }
 
-    /// The current thread's block. It runs, or the thread would not.
+    /// Returns the state of the current thread's block.
     fn own_block(&mut self) -> &mut Block {
         let block = self.block_of(self.current);
         match &mut self.slots[block as usize] {
-            Slot::Running(block) => block,
+            BlockState::Running(block) => block,
             other => unreachable!("a thread of block {block} runs while the block is {other:?}"),
         }
     }
 
-    /// What the race detector must know of the current thread.
+    /// Returns the race detector's description of the current thread.
     #[inline]
     fn accessor(&self) -> Accessor<'_> {
         self.threads[self.current as usize].accessor(self.current, self.launch)
     }
 
-    /// A fault of the current thread.
+    /// Creates a fault for the current thread's operation.
     #[cold]
     pub(crate) fn fault(&self, rule: Rule, detail: impl Into<String>) -> Box<Fault> {
         Box::new(Fault {
             rule,
-            thread: self.name(self.current),
+            thread: self.thread_id(self.current),
             site: self.threads[self.current as usize].site,
             place: None,
             other: None,
@@ -265,7 +269,7 @@ impl Machine {
         })
     }
 
-    /// A fault of the current thread at a place in memory.
+    /// Creates a fault for the current thread's access to `place`.
     #[cold]
     fn fault_at(&self, rule: Rule, place: Place, detail: impl Into<String>) -> Box<Fault> {
         let mut fault = self.fault(rule, detail);
@@ -273,14 +277,14 @@ impl Machine {
         fault
     }
 
-    /// A thread goes on, with what its operation gave.
+    /// Makes the waiting thread `tid` ready. `result` is the result of the operation that it waited in.
     fn wake(&mut self, tid: Tid, result: u64) {
         let thread = &mut self.threads[tid as usize];
         thread.result = result;
         thread.state = State::Ready;
         thread.spins = 0;
         self.idle = 0;
-        self.queue.calm(tid);
+        self.queue.stop_spinning(tid);
         self.queue.ready(tid);
     }
 }

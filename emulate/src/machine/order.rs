@@ -1,12 +1,12 @@
-//! Releases and acquires: fences, and what atomic accesses carry from one thread to another.
+//! Release and acquire semantics: how fences and atomic accesses pass a [`View`] from one thread to another.
 
 use super::Machine;
-use crate::clock::{Gather, Tid, View};
+use crate::clock::{ReleaseSet, Tid, View};
 use crate::shadow::Scope;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A release, waiting to be acquired.
+/// A view that thread `by` has released, and that other threads within `scope` can acquire.
 #[derive(Clone, Debug)]
 pub(super) struct Release {
     view: Rc<View>,
@@ -14,38 +14,41 @@ pub(super) struct Release {
     scope: Scope,
 }
 
-/// What releases left in memory, by space (a block's shared memory, or [`GLOBAL`]) and address.
+/// The release attached to each memory location. A key is a space and an address, where the space is a
+/// block's index for shared memory, or [`GLOBAL`].
 pub(super) type Released = BTreeMap<(u32, u64), Release>;
-/// The space of global memory.
+/// The space that stands for global memory in a key of [`Released`].
 pub(super) const GLOBAL: u32 = u32::MAX;
 
-/// The fences of a thread.
+/// The state of one thread's fences.
 #[derive(Debug, Default)]
 pub(super) struct Ordering {
-    /// What its relaxed stores publish, since its last fence.
+    /// The release made by the thread's last fence, which its later relaxed stores publish.
     published: Option<Release>,
-    /// What its relaxed loads have read from, for its next fence.
+    /// The releases that the thread's relaxed loads have read, which its next fence acquires.
     to_acquire: Vec<Release>,
-    /// Its clock at each `fence::proxy_async`: accesses up to it are fenced.
+    /// The thread's clock at each of its proxy fences. A fence covers the accesses up to its clock.
     pub(super) proxy_fences: Vec<u32>,
 }
 
 impl Machine {
-    /// What the current thread has done and knows, for others; its accesses from now on are not part of it.
+    /// Returns a view of the current thread's accesses so far and of those that it knows. The thread's clock
+    /// then advances, so that the view excludes its later accesses.
     pub(super) fn snapshot(&mut self) -> Rc<View> {
         let (tid, threads) = (self.current, self.launch.threads);
-        let me = self.me();
-        let mut gather = Gather::default();
-        gather.add(tid, me.clock, &me.view);
+        let me = self.current_thread();
+        let mut release_set = ReleaseSet::default();
+        release_set.add(tid, me.clock, &me.view);
         me.clock += 1;
-        gather.finish(threads)
+        release_set.finish(threads)
     }
 
     pub(super) fn acquire_view(&mut self, view: &Rc<View>) {
         self.acquire_for(self.current, view);
     }
 
-    /// Threads that know the same mostly acquire the same, one after the other: they get one view.
+    /// Joins `view` into the view of thread `tid`. Consecutive threads usually perform the same join, so the
+    /// last result is cached and shared.
     pub(super) fn acquire_for(&mut self, tid: Tid, view: &Rc<View>) {
         let own = self.threads[tid as usize].view.clone();
         let joined = match &self.joined {
@@ -59,33 +62,34 @@ impl Machine {
         self.threads[tid as usize].view = joined;
     }
 
-    /// `fence.acq_rel`.
+    /// Emulates `fence.acq_rel`.
     pub(crate) fn fence(&mut self, scope: Scope) {
         let me = self.current;
-        for release in std::mem::take(&mut self.me().order.to_acquire) {
+        for release in std::mem::take(&mut self.current_thread().order.to_acquire) {
             if self.covers(release.by, me, release.scope.min(scope)) {
                 self.acquire_view(&release.view);
             }
         }
         let view = self.snapshot();
-        self.me().order.published = Some(Release { view, by: me, scope });
+        self.current_thread().order.published = Some(Release { view, by: me, scope });
     }
 
-    /// What the current thread's last fence published, if that was for the cluster at least.
+    /// Returns the view that the current thread's last fence released, if that fence had at least cluster
+    /// scope.
     pub(super) fn fenced_for_cluster(&mut self) -> Option<Rc<View>> {
-        let published = self.me().order.published.as_ref();
+        let published = self.current_thread().order.published.as_ref();
         published.filter(|own| own.scope >= Scope::Cluster).map(|own| own.view.clone())
     }
 
-    /// `fence.proxy.async`.
+    /// Emulates `fence.proxy.async`.
     pub(crate) fn fence_proxy_async(&mut self) {
-        let me = self.me();
+        let me = self.current_thread();
         me.order.proxy_fences.push(me.clock);
         me.clock += 1;
     }
 
-    /// Whether an access of `tid` at `clock` is followed by a `fence.proxy.async` of that thread that the
-    /// current thread knows of.
+    /// Returns whether thread `tid` executed a `fence.proxy.async` after its access at `clock`, and that
+    /// fence happens before the current thread's operation.
     pub(super) fn proxy_fenced(&self, tid: Tid, clock: u32) -> bool {
         let fences = &self.threads[tid as usize].order.proxy_fences;
         let at = fences.partition_point(|fence| *fence < clock);
@@ -101,8 +105,9 @@ impl Machine {
         }
     }
 
-    /// The current thread read what lies at `key` by an atomic operation.
-    pub(super) fn read_from(&mut self, key: (u32, u64), scope: Scope, acquires: bool) {
+    /// Handles an atomic read of location `key` by the current thread. The location's release is acquired
+    /// immediately if `acquires` is set, and otherwise at the thread's next fence.
+    pub(super) fn record_atomic_read(&mut self, key: (u32, u64), scope: Scope, acquires: bool) {
         let Some(release) = self.released.get(&key).cloned() else { return };
         if !self.covers(release.by, self.current, release.scope.min(scope)) {
             return;
@@ -110,18 +115,22 @@ impl Machine {
         if acquires {
             self.acquire_view(&release.view);
         } else {
-            self.me().order.to_acquire.push(release);
+            self.current_thread().order.to_acquire.push(release);
         }
     }
 
-    /// The current thread put a value at `key` by an atomic operation, reading the old one in the same step
-    /// or not.
-    pub(super) fn written(&mut self, key: (u32, u64), scope: Scope, releases: bool, reads: bool) {
+    /// Updates the release attached to location `key` after an atomic write by the current thread. `reads` is
+    /// set for a read-modify-write.
+    pub(super) fn record_atomic_write(&mut self, key: (u32, u64), scope: Scope, releases: bool, reads: bool) {
         let published = if releases {
             let view = self.snapshot();
             Some(Release { view, by: self.current, scope })
         } else {
-            self.me().order.published.clone().map(|own| Release { scope: own.scope.min(scope), ..own })
+            self.current_thread()
+                .order
+                .published
+                .clone()
+                .map(|own| Release { scope: own.scope.min(scope), ..own })
         };
         match (published, reads.then(|| self.released.get(&key).cloned()).flatten()) {
             // A read-modify-write carries on the releases it read from.

@@ -1,6 +1,6 @@
-//! What can run, and what runs next.
+//! The scheduler, which tracks the runnable threads and decides which block starts or which thread runs next.
 
-use super::{Block, Machine, Outcome, Slot, State};
+use super::{Block, BlockState, Machine, Outcome, State};
 use crate::clock::Tid;
 use crate::fault::Rule;
 use crate::launch::{Launch, Options};
@@ -8,35 +8,37 @@ use crate::schedule::{Mode, Ranking, Rng};
 use crate::shared::Shared;
 use std::collections::{HashMap, VecDeque};
 
-/// Atomic loads in a row after which a thread counts as spinning.
+/// A thread counts as spinning after more than this many consecutive polls.
 const SPINNING: u32 = 8;
-/// Threads that are live at once, unless one cluster has more.
+/// The scheduler normally keeps at most this many threads live, but always admits one whole cluster.
 const RESIDENT_THREADS: u32 = 2048;
 
 /// What the scheduler does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Starts a block: its threads are to be made.
+    /// Start the block with this index, by creating its fibers.
     Start(u32),
-    /// Runs a thread.
+    /// Resume this thread.
     Run(Tid),
     /// All threads have exited.
     Done,
 }
 
+/// The threads that are ready to run, and the blocks that have not started.
 #[derive(Debug)]
 pub(super) struct Queue {
     mode: Mode,
     ranking: Ranking,
     launch: Launch,
-    /// Threads that can run, those to be preferred first, those that spin last.
+    /// The ready threads by priority: normal, deferred by the schedule's mode, and spinning.
     classes: [VecDeque<Tid>; 3],
     spinning: Vec<bool>,
-    /// Clusters yet to be admitted, last first.
+    /// The clusters that have not been admitted yet, in reverse order.
     clusters: Vec<u32>,
-    /// The clusters that may be admitted now.
+    /// The number of further clusters that may be admitted now.
     room: u32,
-    /// Those that would fit beside them. Live threads cost memory, so they only join for a timed wait.
+    /// The number of additional clusters that the GPU could hold. Live threads cost memory, so these clusters
+    /// are admitted only once a thread reads the clock.
     spare_room: u32,
     /// Blocks of admitted clusters that have not started.
     startable: VecDeque<u32>,
@@ -68,12 +70,13 @@ impl Queue {
         }
     }
 
-    /// Whether threads switch at every operation.
+    /// Returns whether the schedule is round-robin, which switches threads at every operation.
     pub(super) const fn takes_turns(&self) -> bool {
         matches!(self.mode, Mode::RoundRobin)
     }
 
-    /// Whether a thread that can go on gives way, if others do so once in `interval` operations.
+    /// Decides whether thread `tid` yields although it could continue. Most modes do so once in `interval`
+    /// operations, on average.
     #[inline]
     pub(super) fn switches(&self, tid: Tid, interval: u32, rng: &mut Rng) -> bool {
         match self.mode {
@@ -93,7 +96,7 @@ impl Queue {
     }
 
     /// A thread does not spin any more.
-    pub(super) fn calm(&mut self, tid: Tid) {
+    pub(super) fn stop_spinning(&mut self, tid: Tid) {
         self.spinning[tid as usize] = false;
     }
 
@@ -146,17 +149,17 @@ impl Queue {
 }
 
 impl Machine {
-    /// What to do next. Whatever is returned has been noted as begun.
+    /// Chooses the next step, and updates the state as if that step had begun.
     ///
     /// # Errors
     ///
-    /// When threads are left and none can run.
+    /// Fails if the launch is deadlocked, makes no progress or has exceeded its limit on operations.
     pub(crate) fn next(&mut self) -> Outcome<Step> {
         if self.idle > self.options.patience || self.report.operations > self.options.max_operations {
             return Err(self.no_progress());
         }
         if !self.copies.is_empty() && self.rng.one_in(8) {
-            self.land_some()?;
+            self.land_one_piece()?;
         }
         loop {
             match self.queue.next(&mut self.rng) {
@@ -169,11 +172,11 @@ impl Machine {
                     self.report.switches += 1;
                     return Ok(Step::Run(tid));
                 }
-                _ if !self.copies.is_empty() => self.land_some()?,
+                _ if !self.copies.is_empty() => self.land_one_piece()?,
                 _ if self.threads.iter().all(|thread| thread.state == State::Exited) => {
                     return Ok(Step::Done);
                 }
-                _ => return Err(self.stuck()),
+                _ => return Err(self.deadlock_fault()),
             }
         }
     }
@@ -181,7 +184,7 @@ impl Machine {
     fn start_block(&mut self, index: u32) {
         let Launch { threads, shared_bytes, .. } = self.launch;
         self.idle = 0;
-        self.slots[index as usize] = Slot::Running(Box::new(Block {
+        self.slots[index as usize] = BlockState::Running(Box::new(Block {
             live: threads,
             shared: Shared::new(shared_bytes),
             barrier: Default::default(),
@@ -195,17 +198,18 @@ impl Machine {
         }
     }
 
-    /// Counts the operations by which the current thread polls memory without a change (`in_vain`). Any other
-    /// one starts the count again.
-    pub(super) fn spin(&mut self, in_vain: bool) {
+    /// Updates the current thread's count of consecutive polls, by which the scheduler detects spinning.
+    /// `is_poll` says that the last operation read memory without changing it. Any other operation resets the
+    /// count.
+    pub(super) fn record_poll(&mut self, is_poll: bool) {
         let current = self.current as usize;
-        let spins = if in_vain { self.threads[current].spins.saturating_add(1) } else { 0 };
+        let spins = if is_poll { self.threads[current].spins.saturating_add(1) } else { 0 };
         self.threads[current].spins = spins;
         self.queue.spinning[current] = spins > SPINNING;
     }
 
-    /// Advances the current thread's clock, and reads it. A thread that does so can stop waiting for other blocks,
-    /// so as many are started as the GPU has room for.
+    /// Advances the current thread's cycle counter and returns it. A thread that reads the counter may give
+    /// up waiting for other blocks, so from now on as many blocks start as the GPU can hold.
     pub(crate) fn read_clock(&mut self, elapsed: u32) -> u32 {
         self.queue.use_spare_room();
         let clock = &mut self.threads[self.current as usize].cycles;
@@ -213,8 +217,8 @@ impl Machine {
         *clock
     }
 
-    /// Something changed that a loop may be waiting for.
-    pub(super) const fn progress(&mut self) {
+    /// Records that something has changed that a spinning thread may be waiting for.
+    pub(super) const fn record_progress(&mut self) {
         self.idle = 0;
     }
 

@@ -1,13 +1,13 @@
-//! Nobody can run: what to say of it.
+//! Diagnoses a deadlock, by choosing the waiting thread that best explains it.
 
-use super::{Machine, Slot, State};
+use super::{BlockState, Machine, State};
 use crate::clock::Tid;
 use crate::fault::{Fault, Rule};
 use crate::site::Op;
 
 impl Machine {
-    /// The fault of a launch of which threads are left that all wait.
-    pub(super) fn stuck(&mut self) -> Box<Fault> {
+    /// Returns the fault for a launch in which all remaining threads are waiting.
+    pub(super) fn deadlock_fault(&mut self) -> Box<Fault> {
         let waiting: Vec<Tid> = (0..self.threads.len() as Tid)
             .filter(|tid| self.threads[*tid as usize].state == State::Waiting)
             .collect();
@@ -15,7 +15,7 @@ impl Machine {
         let is_barrier = |tid: Tid| {
             let block = self.block_of(tid);
             let in_block = match &self.slots[block as usize] {
-                Slot::Running(block) => block.barrier.waiting().contains(&tid),
+                BlockState::Running(block) => block.barrier.waiting().contains(&tid),
                 _ => false,
             };
             in_block || self.cluster_waiting(self.cluster_of(tid)).contains(&tid)
@@ -42,14 +42,14 @@ impl Machine {
         let mut fault = if lane.is_some() {
             self.fault(Rule::LaneMissing, "it waits for lanes of its mask that do not come")
         } else if memory.is_some() {
-            self.expecting(tid)
+            self.mbarrier_wait_fault(tid)
         } else {
             let there = waiting.iter().filter(|other| self.threads[**other as usize].site == site).count();
             let detail = format!("{there} threads wait there for others that do not come");
             self.fault(Rule::BarrierNotReached, detail)
         };
         if let Some(other) = other {
-            fault.other = Some((self.name(other), self.threads[other as usize].site));
+            fault.other = Some((self.thread_id(other), self.threads[other as usize].site));
         }
         fault
     }

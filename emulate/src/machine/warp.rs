@@ -1,16 +1,16 @@
-//! Operations of a warp: they happen when all lanes of the mask have come.
+//! Warp-level operations. Each one executes when all lanes in its mask have arrived.
 
 use super::{Flow, Machine, Outcome, State};
-use crate::clock::Gather;
+use crate::clock::ReleaseSet;
 use crate::fault::Rule;
 use crate::schedule::{Mode, mix};
 use crate::site::Site;
 
-/// What the lanes compute together; for each the operand is the `u64` passed beside it.
+/// The kind of a warp-level operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Collective {
     Sync,
-    /// Of lane `arg` modulo 32.
+    /// Reads the lane whose index is `arg` modulo 32.
     Shuffle,
     ShuffleUp,
     ShuffleXor,
@@ -22,7 +22,7 @@ pub(crate) enum Collective {
     Elect,
 }
 
-/// A warp.
+/// A warp's exited lanes, and the operations that are still waiting for lanes.
 #[derive(Debug, Default)]
 pub(super) struct Warp {
     exited: u32,
@@ -40,11 +40,12 @@ struct Pending {
 }
 
 impl Machine {
-    /// The current lane comes to an operation of the lanes in `mask`.
+    /// Makes the current lane arrive at an operation of the lanes in `mask`. `value` is the lane's operand,
+    /// and `arg` selects a shuffle's source lane.
     pub(crate) fn collective(&mut self, what: Collective, mask: u32, value: u64, arg: u32) -> Outcome<Flow> {
         let index = self.current % self.launch.threads;
         let (warp, lane) = (index / 32, index % 32);
-        let site = self.me().site;
+        let site = self.current_thread().site;
         if mask >> lane & 1 == 0 {
             return Err(
                 self.fault(Rule::Argument, format!("the calling lane is not in the mask {mask:#010x}"))
@@ -70,7 +71,7 @@ impl Machine {
                     Rule::Diverged,
                     format!("mask {mask:#010x} shares lanes with {its:#010x}, whose lanes {came:#010x} wait elsewhere"),
                 );
-                fault.other = Some((self.name(first), other));
+                fault.other = Some((self.thread_id(first), other));
                 return Err(fault);
             }
             None => {
@@ -82,7 +83,7 @@ impl Machine {
         group.came |= 1 << lane;
         group.operands[lane as usize] = (value, arg);
         if group.came != mask {
-            self.me().state = State::Waiting;
+            self.current_thread().state = State::Waiting;
             return Ok(Flow::Wait);
         }
         let group = pending.swap_remove(at);
@@ -98,13 +99,13 @@ impl Machine {
         let votes = lanes().filter(|lane| of(*lane) != 0).fold(0, |all, lane| all | 1u32 << lane);
         let one = match group.what {
             Collective::Sync => {
-                let mut gather = Gather::default();
+                let mut release_set = ReleaseSet::default();
                 for lane in lanes() {
                     let thread = &mut self.threads[(first + lane) as usize];
-                    gather.add(first + lane, thread.clock, &thread.view);
+                    release_set.add(first + lane, thread.clock, &thread.view);
                     thread.clock += 1;
                 }
-                let view = gather.finish(self.launch.threads);
+                let view = release_set.finish(self.launch.threads);
                 for lane in lanes() {
                     self.threads[(first + lane) as usize].view = view.clone();
                 }
@@ -151,7 +152,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The current lane has exited.
+    /// Records that the current lane has exited, and faults if a warp-level operation is waiting for it.
     pub(super) fn exit_warp(&mut self) -> Outcome<()> {
         let index = self.current % self.launch.threads;
         let (warp, lane) = (index / 32, index % 32);
@@ -161,9 +162,9 @@ impl Machine {
             return Ok(());
         };
         let (site, mask, waits) = (group.site, group.mask, group.came.trailing_zeros());
-        let exited = self.name(self.current);
+        let exited = self.thread_id(self.current);
         self.current = self.current - lane + waits;
-        self.me().site = site;
+        self.current_thread().site = site;
         Err(self.fault(
             Rule::LaneMissing,
             format!("mask {mask:#010x} has lane {}, which exits instead", exited.lane),

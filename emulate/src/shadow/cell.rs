@@ -1,6 +1,6 @@
-//! What is known of one word, or of a byte of one.
+//! [`Cell`], the race detector's record of the accesses to one word or byte.
 
-use super::{Access, Accessor, How};
+use super::{Access, AccessKind, Accessor};
 
 /// The accesses that later ones must be checked against: nearly always a write and a read. It is small, since
 /// the emulator spends most of its time waiting for cells to come from memory.
@@ -34,7 +34,7 @@ impl Set {
     /// Whether `by` knows of all: after a barrier everyone does, and none needs to be looked at.
     #[inline]
     fn is_known(&self, by: &Accessor<'_>) -> bool {
-        self.accesses.is_empty() || self.block.is_some_and(|block| by.view.least(block) >= self.newest)
+        self.accesses.is_empty() || self.block.is_some_and(|block| by.view.min_clock(block) >= self.newest)
     }
 
     /// One that conflicts with what `by` does, of those that do not happen before it.
@@ -70,43 +70,50 @@ impl Set {
 }
 
 impl Cell {
+    /// Returns a cell whose only recorded access is `write`.
     pub(super) fn written(write: Access) -> Self {
         Self { write: Some(write), ..Self::default() }
     }
 
+    /// Checks an access against the recorded ones, and records it.
+    ///
     /// # Errors
     ///
-    /// An earlier access that conflicts with this one.
+    /// Returns an earlier access that races with this one.
     #[inline]
-    pub(super) fn access(&mut self, how: How, by: &Accessor<'_>) -> Result<(), Access> {
+    pub(super) fn access(&mut self, how: AccessKind, by: &Accessor<'_>) -> Result<(), Access> {
         let unordered = |old: &Access| !by.knows(old.tid, old.clock);
         let conflict = match (how, &self.others) {
-            (How::Read, None) => None,
-            (How::Read, Some(others)) => others.atomics.find(by, |old| matches!(old.how, How::Atomic(_))),
-            (How::AtomicRead(_), None) => None,
-            (How::AtomicRead(_), Some(others)) => others.conflicting_atomic(how, by),
-            (How::Write | How::Atomic(_), others) => self.read.filter(unordered).or_else(|| {
-                let others = others.as_ref()?;
-                others.reads.find(by, |_| true).or_else(|| others.conflicting_atomic(how, by))
-            }),
+            (AccessKind::Read, None) => None,
+            (AccessKind::Read, Some(others)) => {
+                others.atomics.find(by, |old| matches!(old.how, AccessKind::Atomic(_)))
+            }
+            (AccessKind::AtomicRead(_), None) => None,
+            (AccessKind::AtomicRead(_), Some(others)) => others.conflicting_atomic(how, by),
+            (AccessKind::Write | AccessKind::Atomic(_), others) => {
+                self.read.filter(unordered).or_else(|| {
+                    let others = others.as_ref()?;
+                    others.reads.find(by, |_| true).or_else(|| others.conflicting_atomic(how, by))
+                })
+            }
         };
         if let Some(old) = self.write.filter(unordered).or(conflict) {
             return Err(old);
         }
         let access = Access::new(by.tid, by.clock, how, by.site);
         match how {
-            How::Read if self.read.is_none_or(|old| old.tid == by.tid || !unordered(&old)) => {
+            AccessKind::Read if self.read.is_none_or(|old| old.tid == by.tid || !unordered(&old)) => {
                 self.read = Some(access);
             }
-            How::Read => self.others.get_or_insert_default().reads.add(access, by),
-            How::Write => {
+            AccessKind::Read => self.others.get_or_insert_default().reads.add(access, by),
+            AccessKind::Write => {
                 (self.write, self.read) = (Some(access), None);
                 if let Some(others) = &mut self.others {
                     others.reads.accesses.clear();
                     others.atomics.accesses.clear();
                 }
             }
-            How::AtomicRead(_) | How::Atomic(_) => {
+            AccessKind::AtomicRead(_) | AccessKind::Atomic(_) => {
                 self.others.get_or_insert_default().atomics.add(access, by);
             }
         }
@@ -124,20 +131,22 @@ impl Cell {
 
 impl Others {
     /// An atomic access that conflicts with a write or with an atomic one.
-    fn conflicting_atomic(&self, how: How, by: &Accessor<'_>) -> Option<Access> {
+    fn conflicting_atomic(&self, how: AccessKind, by: &Accessor<'_>) -> Option<Access> {
         let own = match how {
-            How::Read | How::Write => return self.atomics.find(by, |_| true),
-            How::AtomicRead(own) | How::Atomic(own) => own,
+            AccessKind::Read | AccessKind::Write => return self.atomics.find(by, |_| true),
+            AccessKind::AtomicRead(own) | AccessKind::Atomic(own) => own,
         };
         // Every scope holds the threads of one block.
         if self.atomics.block == Some(by.block()) {
             return None;
         }
-        let reads = matches!(how, How::AtomicRead(_));
+        let reads = matches!(how, AccessKind::AtomicRead(_));
         self.atomics.find(by, |old| match old.how {
-            How::AtomicRead(_) if reads => false,
-            How::AtomicRead(its) | How::Atomic(its) => !(by.shares(old.tid, own) && by.shares(old.tid, its)),
-            How::Read | How::Write => false,
+            AccessKind::AtomicRead(_) if reads => false,
+            AccessKind::AtomicRead(its) | AccessKind::Atomic(its) => {
+                !(by.shares(old.tid, own) && by.shares(old.tid, its))
+            }
+            AccessKind::Read | AccessKind::Write => false,
         })
     }
 }
@@ -153,7 +162,7 @@ mod tests {
         let (mut set, view, site) = (Set::default(), &View::default(), Site::here(Op::Load));
         for (tid, clock) in [(2, 1), (2, 2)].into_iter().chain([(1, 1); 5000]) {
             let by = Accessor { tid, clock, site, view, threads: 3, cluster_width: 1 };
-            set.add(Access::new(tid, clock, How::Read, site), &by);
+            set.add(Access::new(tid, clock, AccessKind::Read, site), &by);
         }
         assert!(set.accesses.len() <= 1024);
         assert_eq!(Vec::from_iter(set.accesses.iter().filter(|old| old.tid == 2).map(|old| old.clock)), [2]);

@@ -1,10 +1,10 @@
-//! Kernels that must stop with one rule, or must not stop, under every schedule.
+//! Test helpers that run a kernel under many schedules, and assert that it always or never faults.
 #![allow(dead_code, reason = "no test file needs all of it")]
 
 use cluster_topk_emulate::device::{self, Space};
 use cluster_topk_emulate::{Fault, Launch, Memory, Mode, Report, Rule, Schedule, launch};
 
-/// Seeds a mode.
+/// The number of seeds that are tried for each mode.
 pub(crate) const SEEDS: u64 = 20;
 
 pub(crate) const fn blocks(blocks: u32, threads: u32) -> Launch {
@@ -15,12 +15,12 @@ pub(crate) const fn cluster(width: u32, threads: u32) -> Launch {
     Launch { blocks: width, threads, cluster_width: width, shared_bytes: 1024 }
 }
 
-/// All schedules that tests try: 100 of them.
+/// Returns the 100 schedules that the tests try.
 pub(crate) fn schedules() -> impl Iterator<Item = Schedule> {
     Mode::ALL.into_iter().flat_map(|mode| (0..SEEDS).map(move |seed| Schedule { mode, seed }))
 }
 
-/// The fault that every schedule ends in.
+/// Asserts that `kernel` breaks `rule` under every schedule, and returns the last fault.
 #[track_caller]
 pub(crate) fn stops<R: 'static>(
     shape: Launch,
@@ -30,8 +30,8 @@ pub(crate) fn stops<R: 'static>(
     stops_with(shape, &[rule], kernel, |_| ())
 }
 
-/// [`stops`] with one of several rules: which one is seen first is the schedule's choice. `memory` makes the
-/// buffers.
+/// Like [`stops`], but accepts any of `rules`, since the schedule decides which is broken first. `memory`
+/// adds the launch's buffers.
 #[track_caller]
 pub(crate) fn stops_with<R: 'static, B>(
     shape: Launch,
@@ -55,12 +55,13 @@ pub(crate) fn stops_with<R: 'static, B>(
     last.expect("there are schedules")
 }
 
-/// The report of the last of all schedules, none of which ends in a fault.
+/// Asserts that `kernel` completes without a fault under every schedule, and returns the last report.
 #[track_caller]
 pub(crate) fn runs<R: 'static>(shape: Launch, kernel: impl Fn() -> R + Clone + 'static) -> Report {
     runs_with(shape, kernel, |_| ())
 }
 
+/// Like [`runs`], but `memory` adds the launch's buffers.
 #[track_caller]
 pub(crate) fn runs_with<R: 'static, B>(
     shape: Launch,
@@ -87,24 +88,27 @@ fn quiet<R>(kernel: &(impl Fn() -> R + Clone + 'static)) -> impl Fn() + 'static 
     }
 }
 
+/// Returns the thread's index in its block.
 pub(crate) fn me() -> u32 {
     device::thread_index()
 }
 
+/// Returns the block's own shared memory.
 pub(crate) fn own() -> Space {
     device::own_shared()
 }
 
-/// Word `index` of the block's shared memory.
+/// Loads word `index` of the block's shared memory.
 #[track_caller]
 pub(crate) fn get(index: u32) -> u32 {
     device::load(own(), u64::from(index) * 4, 4) as u32
 }
 
+/// Stores `value` in word `index` of the block's shared memory.
 #[track_caller]
 pub(crate) fn put(index: u32, value: u32) {
     device::store(own(), u64::from(index) * 4, 4, value.into());
 }
 
-/// A global address, as in [`Memory`] with one buffer.
+/// The address of the first buffer that is added to a [`Memory`].
 pub(crate) const FIRST: u64 = 0x7_0000_0000;

@@ -1,6 +1,6 @@
-//! The driver, its device, and contexts.
+//! The exported functions for the driver's version, device attributes, contexts and error names.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::device::Device;
 use crate::driver::{CONTEXT, Driver, setting, total_bytes};
 use crate::stream::Stream;
@@ -9,8 +9,8 @@ use cudarc::driver::sys::{CUcontext, CUdevice, CUdevice_attribute as Attribute, 
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDriverGetVersion(version: *mut c_int) -> CUresult {
-    // SAFETY: the driver's own rule.
-    unsafe { give(version, setting("EMULATED_DRIVER_VERSION", 13_000) as c_int) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(version, setting("EMULATED_DRIVER_VERSION", 13_000) as c_int) };
     CUresult::CUDA_SUCCESS
 }
 
@@ -21,8 +21,8 @@ pub unsafe extern "C" fn cuInit(_flags: c_uint) -> CUresult {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceGetCount(count: *mut c_int) -> CUresult {
-    // SAFETY: the driver's own rule.
-    unsafe { give(count, setting("EMULATED_DEVICES", 1) as c_int) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(count, setting("EMULATED_DEVICES", 1) as c_int) };
     CUresult::CUDA_SUCCESS
 }
 
@@ -31,8 +31,8 @@ pub unsafe extern "C" fn cuDeviceGet(device: *mut CUdevice, ordinal: c_int) -> C
     if !(0..setting("EMULATED_DEVICES", 1) as c_int).contains(&ordinal) {
         return CUresult::CUDA_ERROR_INVALID_DEVICE;
     }
-    // SAFETY: the driver's own rule.
-    unsafe { give(device, ordinal) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(device, ordinal) };
     CUresult::CUDA_SUCCESS
 }
 
@@ -65,32 +65,32 @@ pub unsafe extern "C" fn cuDeviceGetAttribute(
             return CUresult::CUDA_ERROR_NOT_SUPPORTED;
         }
     };
-    // SAFETY: the driver's own rule.
-    unsafe { give(value, answer as c_int) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(value, answer as c_int) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDeviceTotalMem_v2(bytes: *mut usize, _device: CUdevice) -> CUresult {
-    // SAFETY: the driver's own rule.
-    unsafe { give(bytes, total_bytes()) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(bytes, total_bytes()) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuMemGetInfo_v2(free: *mut usize, total: *mut usize) -> CUresult {
-    answer(|driver| {
-        // SAFETY: the driver's own rule.
-        unsafe { give(free, total_bytes() - driver.used_bytes()) };
+    with_driver(|driver| {
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(free, total_bytes() - driver.used_bytes()) };
         // SAFETY: as above.
-        unsafe { give(total, total_bytes()) };
+        unsafe { write_output(total, total_bytes()) };
         Ok(())
     })
 }
 
-/// A context with its default stream, whose key is the context's handle.
+/// Creates a context and its default stream, which share one handle, and returns that handle.
 fn create(driver: &mut Driver, device: CUdevice) -> usize {
-    let context = driver.handle();
+    let context = driver.new_handle();
     driver.devices.insert(context, device);
     driver.streams.insert(context, Stream::new(context, false));
     context
@@ -99,11 +99,11 @@ fn create(driver: &mut Driver, device: CUdevice) -> usize {
 /// The primary context lives for as long as the process.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuDevicePrimaryCtxRetain(context: *mut CUcontext, device: CUdevice) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let primary = driver.primary.get(&device).copied().unwrap_or_else(|| create(driver, device));
         driver.primary.insert(device, primary);
-        // SAFETY: the driver's own rule.
-        unsafe { give(context, primary as CUcontext) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(context, primary as CUcontext) };
         Ok(())
     })
 }
@@ -126,11 +126,11 @@ pub unsafe extern "C" fn cuCtxCreate_v3(
     _flags: c_uint,
     device: CUdevice,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let new = create(driver, device);
         CONTEXT.set(new);
-        // SAFETY: the driver's own rule.
-        unsafe { give(context, new as CUcontext) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(context, new as CUcontext) };
         Ok(())
     })
 }
@@ -142,13 +142,13 @@ pub unsafe extern "C" fn cuCtxCreate_v4(
     flags: c_uint,
     device: CUdevice,
 ) -> CUresult {
-    // SAFETY: the caller's promise.
+    // SAFETY: CUDA requires the same of `context` for both versions of the function.
     unsafe { cuCtxCreate_v3(context, core::ptr::null_mut(), 0, flags, device) }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxDestroy_v2(context: CUcontext) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         driver.finish_all(Some(context as usize))?;
         driver.streams.retain(|_, stream| stream.context != context as usize);
         Ok(())
@@ -157,7 +157,7 @@ pub unsafe extern "C" fn cuCtxDestroy_v2(context: CUcontext) -> CUresult {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxSetCurrent(context: CUcontext) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         if !context.is_null() && !driver.is_context(context as usize) {
             return Err(CUresult::CUDA_ERROR_INVALID_CONTEXT);
         }
@@ -168,31 +168,31 @@ pub unsafe extern "C" fn cuCtxSetCurrent(context: CUcontext) -> CUresult {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxGetCurrent(context: *mut CUcontext) -> CUresult {
-    // SAFETY: the driver's own rule.
-    unsafe { give(context, CONTEXT.get() as CUcontext) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(context, CONTEXT.get() as CUcontext) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxGetDevice(device: *mut CUdevice) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let of = driver.devices[&Driver::current_context()?];
-        // SAFETY: the driver's own rule.
-        unsafe { give(device, of) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(device, of) };
         Ok(())
     })
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuCtxSynchronize() -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let context = Driver::current_context()?;
-        driver.may_wait()?;
+        driver.check_sync_allowed()?;
         driver.finish_all(Some(context))
     })
 }
 
-/// The names of errors, for messages; their numbers where there is none.
+/// Returns the name of a common error, or a generic text for any other.
 fn name(error: CUresult) -> &'static CStr {
     match error {
         CUresult::CUDA_SUCCESS => c"CUDA_SUCCESS",
@@ -210,13 +210,13 @@ fn name(error: CUresult) -> &'static CStr {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGetErrorName(error: CUresult, text: *mut *const c_char) -> CUresult {
-    // SAFETY: the driver's own rule.
-    unsafe { give(text, name(error).as_ptr()) };
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
+    unsafe { write_output(text, name(error).as_ptr()) };
     CUresult::CUDA_SUCCESS
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGetErrorString(error: CUresult, text: *mut *const c_char) -> CUresult {
-    // SAFETY: the driver's own rule.
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
     unsafe { cuGetErrorName(error, text) }
 }

@@ -1,6 +1,6 @@
-//! Events.
+//! The exported functions that create, record, query and wait for events.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::driver::Driver;
 use crate::stream::{Event, Point};
 use crate::times;
@@ -9,41 +9,41 @@ use cudarc::driver::sys::{CUevent, CUresult, CUstream};
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventCreate(event: *mut CUevent, _flags: c_uint) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         Driver::current_context()?;
-        let new = driver.handle();
+        let new = driver.new_handle();
         driver.events.insert(new, Event::NotRecorded);
-        // SAFETY: the driver's own rule.
-        unsafe { give(event, new as CUevent) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(event, new as CUevent) };
         Ok(())
     })
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventDestroy_v2(event: CUevent) -> CUresult {
-    answer(|driver| {
-        driver.recorded.remove(&(event as usize));
+    with_driver(|driver| {
+        driver.event_times.remove(&(event as usize));
         driver.events.remove(&(event as usize)).map(|_| ()).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
     })
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventRecord(event: CUevent, stream: CUstream) -> CUresult {
-    answer(|driver| {
-        driver.check()?;
+    with_driver(|driver| {
+        driver.check_sticky_error()?;
         let stream = driver.stream(stream)?;
         let capture = driver.streams.get(&stream).and_then(|stream| stream.capture);
-        let now = capture.map_or_else(|| Event::At(driver.end(stream)), Event::Captured);
-        driver.recorded.insert(event as usize, driver.clock);
+        let now = capture.map_or_else(|| Event::At(driver.stream_end(stream)), Event::Captured);
+        driver.event_times.insert(event as usize, driver.clock);
         let event = driver.events.get_mut(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         *event = now;
         Ok(())
     })
 }
 
-/// Where an event is; nothing if it was never recorded.
+/// Returns the point in a stream at which `event` was recorded, or `None` if it was never recorded.
 fn point(driver: &Driver, event: CUevent) -> Result<Option<Point>, CUresult> {
-    driver.check()?;
+    driver.check_sticky_error()?;
     match driver.events.get(&(event as usize)) {
         None => Err(CUresult::CUDA_ERROR_INVALID_HANDLE),
         Some(Event::NotRecorded) => Ok(None),
@@ -54,7 +54,7 @@ fn point(driver: &Driver, event: CUevent) -> Result<Option<Point>, CUresult> {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventSynchronize(event: CUevent) -> CUresult {
-    answer(|driver| point(driver, event)?.map_or(Ok(()), |point| driver.finish(point)))
+    with_driver(|driver| point(driver, event)?.map_or(Ok(()), |point| driver.finish(point)))
 }
 
 #[unsafe(no_mangle)]
@@ -63,14 +63,14 @@ pub unsafe extern "C" fn cuEventElapsedTime(
     start: CUevent,
     end: CUevent,
 ) -> CUresult {
-    answer(|driver| {
-        times::of_graph(&[], 0).ok_or(CUresult::CUDA_ERROR_NOT_SUPPORTED)?;
+    with_driver(|driver| {
+        times::graph_duration(&[], 0).ok_or(CUresult::CUDA_ERROR_NOT_SUPPORTED)?;
         let at = |event: CUevent| {
-            driver.recorded.get(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
+            driver.event_times.get(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
         };
         let elapsed = (at(end)? - at(start)?) / 1e3;
-        // SAFETY: the driver's own rule.
-        unsafe { give(milliseconds, elapsed as f32) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(milliseconds, elapsed as f32) };
         Ok(())
     })
 }
@@ -81,15 +81,15 @@ pub unsafe extern "C" fn cuEventElapsedTime_v2(
     start: CUevent,
     end: CUevent,
 ) -> CUresult {
-    // SAFETY: the caller's promise.
+    // SAFETY: CUDA requires the same of `milliseconds` for both versions of the function.
     unsafe { cuEventElapsedTime(milliseconds, start, end) }
 }
 
-/// Who asks again and again finds the event past at last.
+/// If the event is pending, reports that and then runs the pending work, so that a polling loop ends.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuEventQuery(event: CUevent) -> CUresult {
-    answer(|driver| {
-        driver.may_wait()?;
+    with_driver(|driver| {
+        driver.check_sync_allowed()?;
         match point(driver, event)? {
             Some(point) if !driver.is_done(point) => {
                 driver.finish(point)?;

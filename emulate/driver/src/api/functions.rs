@@ -1,8 +1,8 @@
-//! Modules, functions and launches.
+//! The exported functions that load modules, look up and configure their kernels, and launch them.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::device::Device;
-use crate::driver::Refused;
+use crate::driver::DriverResult;
 use crate::image::Image;
 use crate::launch::{Function, Launch, Shape};
 use crate::stream::Op;
@@ -14,22 +14,22 @@ use cudarc::driver::sys::{
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuModuleLoadData(module: *mut CUmodule, image: *const c_void) -> CUresult {
-    answer(|driver| {
-        driver.may_wait()?;
-        // SAFETY: the driver's own rule.
+    with_driver(|driver| {
+        driver.check_sync_allowed()?;
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
         let image = unsafe { Image::load(image) }?;
-        let new = driver.handle();
+        let new = driver.new_handle();
         driver.modules.insert(new, image);
-        // SAFETY: the driver's own rule.
-        unsafe { give(module, new as CUmodule) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(module, new as CUmodule) };
         Ok(())
     })
 }
 
-/// Waits for the module's kernels.
+/// Waits for all enqueued work first, unless `EMULATED_RELEASES_WAIT` is 0.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuModuleUnload(module: CUmodule) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         driver.before_release()?;
         driver.functions.retain(|_, function| function.module != module as usize);
         driver.modules.remove(&(module as usize)).map(|_| ()).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)
@@ -42,18 +42,18 @@ pub unsafe extern "C" fn cuModuleGetFunction(
     module: CUmodule,
     name: *const c_char,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let image = driver.modules.get(&(module as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         // SAFETY: the name ends in a zero byte.
         let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
         let found = match image {
-            Image::Ptx(text) => Function::find(module as usize, text, &name),
-            Image::Cubin(cubin) => Function::of_cubin(module as usize, cubin, &name),
+            Image::Ptx(text) => Function::from_ptx(module as usize, text, &name),
+            Image::Cubin(cubin) => Function::from_cubin(module as usize, cubin, &name),
         }?;
-        let new = driver.handle();
+        let new = driver.new_handle();
         driver.functions.insert(new, found);
-        // SAFETY: the driver's own rule.
-        unsafe { give(function, new as CUfunction) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(function, new as CUfunction) };
         Ok(())
     })
 }
@@ -64,7 +64,7 @@ pub unsafe extern "C" fn cuFuncSetAttribute(
     attribute: Attribute,
     value: c_int,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let found =
             driver.functions.get_mut(&(function as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         match attribute {
@@ -79,13 +79,13 @@ pub unsafe extern "C" fn cuFuncSetAttribute(
     })
 }
 
-/// The shape and the stream that a configuration asks for.
+/// Returns the launch shape and the stream in `config`.
 ///
 /// # Safety
 ///
-/// The configuration points at as many attributes as it says.
-unsafe fn read(config: *const CUlaunchConfig) -> Refused<(Shape, CUstream)> {
-    // SAFETY: the caller's promise.
+/// `config` must be valid for reads, and its `attrs` must point to `numAttrs` attributes.
+unsafe fn read(config: *const CUlaunchConfig) -> DriverResult<(Shape, CUstream)> {
+    // SAFETY: the caller guarantees that `config` is valid for reads.
     let config = unsafe { &*config };
     if (config.gridDimY, config.gridDimZ, config.blockDimY, config.blockDimZ) != (1, 1, 1, 1) {
         return Err(CUresult::CUDA_ERROR_NOT_SUPPORTED);
@@ -100,7 +100,7 @@ unsafe fn read(config: *const CUlaunchConfig) -> Refused<(Shape, CUstream)> {
     let attributes = if config.numAttrs == 0 {
         &[]
     } else {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `attrs` points to `numAttrs` attributes.
         unsafe { core::slice::from_raw_parts(config.attrs, config.numAttrs as usize) }
     };
     for attribute in attributes {
@@ -129,12 +129,12 @@ pub unsafe extern "C" fn cuOccupancyMaxActiveClusters(
     function: CUfunction,
     config: *const CUlaunchConfig,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let found = driver.functions.get(&(function as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
-        // SAFETY: the driver's own rule.
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
         let (shape, _) = unsafe { read(config) }?;
         // SAFETY: as above.
-        unsafe { give(clusters, shape.resident_clusters(found)? as c_int) };
+        unsafe { write_output(clusters, shape.resident_clusters(found)? as c_int) };
         Ok(())
     })
 }
@@ -143,13 +143,13 @@ pub unsafe extern "C" fn cuOccupancyMaxActiveClusters(
 ///
 /// # Safety
 ///
-/// `params` is what the kernel takes.
+/// The conditions of [`Launch::new`] apply to `params`.
 unsafe fn launch(function: CUfunction, shape: Shape, stream: CUstream, params: *mut *mut c_void) -> CUresult {
-    answer(|driver| {
-        driver.check()?;
+    with_driver(|driver| {
+        driver.check_sticky_error()?;
         let found = *driver.functions.get(&(function as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         let stream = driver.stream(stream)?;
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees the conditions of `Launch::new`.
         let launch = unsafe { Launch::new(found, shape, params) }?;
         driver.enqueue(stream, Op::Launch(launch))
     })
@@ -162,7 +162,7 @@ pub unsafe extern "C" fn cuLaunchKernelEx(
     params: *mut *mut c_void,
     _extra: *mut *mut c_void,
 ) -> CUresult {
-    // SAFETY: the driver's own rule.
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
     match unsafe { read(config) } {
         // SAFETY: as above.
         Ok((shape, stream)) => unsafe { launch(function, shape, stream, params) },
@@ -171,7 +171,7 @@ pub unsafe extern "C" fn cuLaunchKernelEx(
 }
 
 #[unsafe(no_mangle)]
-#[allow(clippy::too_many_arguments, reason = "the driver's")]
+#[allow(clippy::too_many_arguments, reason = "CUDA defines the signature")]
 pub unsafe extern "C" fn cuLaunchKernel(
     function: CUfunction,
     blocks: c_uint,
@@ -186,6 +186,6 @@ pub unsafe extern "C" fn cuLaunchKernel(
     _extra: *mut *mut c_void,
 ) -> CUresult {
     let shape = Shape { blocks, threads, shared, width: 1, dependent: false };
-    // SAFETY: the driver's own rule.
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
     unsafe { launch(function, shape, stream, params) }
 }

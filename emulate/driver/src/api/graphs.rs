@@ -1,6 +1,9 @@
-//! Graphs. An instance is the graph itself: nothing changes either.
+//! The exported functions that instantiate, launch and destroy graphs.
+//!
+//! The driver has no function that edits a graph's work, so an executable graph is just a second handle to
+//! the same list of operations.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::stream::Op;
 use crate::times;
 use core::ffi::c_ulonglong;
@@ -12,12 +15,12 @@ pub unsafe extern "C" fn cuGraphInstantiateWithFlags(
     graph: CUgraph,
     _flags: c_ulonglong,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let ops = driver.graphs.get(&(graph as usize)).cloned().ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
-        let new = driver.handle();
+        let new = driver.new_handle();
         driver.graphs.insert(new, ops);
-        // SAFETY: the driver's own rule.
-        unsafe { give(instance, new as CUgraphExec) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(instance, new as CUgraphExec) };
         Ok(())
     })
 }
@@ -29,13 +32,13 @@ pub unsafe extern "C" fn cuGraphUpload(_instance: CUgraphExec, _stream: CUstream
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGraphLaunch(instance: CUgraphExec, stream: CUstream) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let ops =
             driver.graphs.get(&(instance as usize)).cloned().ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)?;
         let stream = driver.stream(stream)?;
         let replays = driver.replays.entry(instance as usize).or_default();
         *replays += 1;
-        let Some(time) = times::of_graph(&ops, *replays - 1) else {
+        let Some(time) = times::graph_duration(&ops, *replays - 1) else {
             return driver.enqueue(stream, Op::Graph(ops));
         };
         driver.clock += f64::from(time);
@@ -43,16 +46,16 @@ pub unsafe extern "C" fn cuGraphLaunch(instance: CUgraphExec, stream: CUstream) 
     })
 }
 
-/// A launch that is under way keeps what it needs.
+/// Pending launches of the graph still run, because each holds a reference to the graph's operations.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGraphExecDestroy(instance: CUgraphExec) -> CUresult {
-    // SAFETY: the caller's promise.
+    // SAFETY: `cuGraphDestroy` only looks up the handle, and both kinds of graph are in the same table.
     unsafe { cuGraphDestroy(instance.cast()) }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGraphDestroy(graph: CUgraph) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         driver.graphs.remove(&(graph as usize)).map(|_| ()).ok_or(CUresult::CUDA_ERROR_INVALID_VALUE)
     })
 }

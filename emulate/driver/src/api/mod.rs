@@ -1,7 +1,7 @@
-//! The exported functions, as CUDA's documentation of the driver describes them. Their names and parameters
-//! are the driver's.
-#![allow(non_snake_case, reason = "the names are the driver's")]
-#![allow(clippy::missing_safety_doc, reason = "the driver's documentation says what each pointer must be")]
+//! The functions that the shared library exports. CUDA's Driver API and NCCL define their names, their
+//! parameters and the conditions that their pointers must meet.
+#![allow(non_snake_case, reason = "CUDA and NCCL define the names")]
+#![allow(clippy::missing_safety_doc, reason = "CUDA and NCCL document the conditions on each pointer")]
 #![allow(unreachable_pub, reason = "exported from the shared library")]
 
 mod device;
@@ -13,23 +13,23 @@ mod nccl;
 mod streams;
 mod user_objects;
 
-use crate::driver::{Driver, Refused};
+use crate::driver::{Driver, DriverResult};
 use cudarc::driver::sys::CUresult;
 
-/// Answers with what `f` ended in.
-fn answer(f: impl FnOnce(&mut Driver) -> Refused) -> CUresult {
+/// Runs `f` on the locked driver, and converts its result to a CUDA status code.
+fn with_driver(f: impl FnOnce(&mut Driver) -> DriverResult) -> CUresult {
     match f(&mut Driver::lock()) {
         Ok(()) => CUresult::CUDA_SUCCESS,
         Err(error) => error,
     }
 }
 
-/// Writes an answer where the program wants it.
+/// Writes `value` to an output parameter of an exported function.
 ///
 /// # Safety
 ///
-/// The place may be written.
-unsafe fn give<T>(to: *mut T, value: T) {
-    // SAFETY: the caller's promise.
+/// `to` must be aligned and valid for writes.
+unsafe fn write_output<T>(to: *mut T, value: T) {
+    // SAFETY: the caller guarantees that `to` is aligned and valid for writes.
     unsafe { to.write(value) };
 }

@@ -1,9 +1,16 @@
-//! A stand-in for NCCL. The program is rank 0; the other ranks are imagined, and add zeros.
+//! A stand-in for NCCL. The program is rank 0. The other ranks are simulated, and contribute zeros to an
+//! all-reduce.
 //!
-//! `EMULATED_PEERS` says what they do: `absent` never connect; `dead` and `silent` take part in no
-//! all-reduce, and NCCL reports only the former; anything else take part. It is read at each call.
+//! The environment variable `EMULATED_PEERS`, which is read at each call, makes the other ranks fail:
+//!
+//! | value | the other ranks |
+//! | --- | --- |
+//! | `absent` | never connect |
+//! | `dead` | never join an all-reduce, and NCCL reports a remote error |
+//! | `silent` | never join an all-reduce, and NCCL reports nothing |
+//! | anything else | work normally |
 
-use super::give;
+use super::write_output;
 use crate::driver::{Driver, hang};
 use core::ffi::{c_char, c_int, c_uint, c_void};
 use cudarc::driver::sys::CUstream;
@@ -86,8 +93,8 @@ impl Communicator {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ncclGetUniqueId(id: *mut Id) -> c_int {
-    // SAFETY: NCCL's own rule.
-    unsafe { give(id, Id([1; 128])) };
+    // SAFETY: the NCCL API requires the caller to pass a valid output pointer.
+    unsafe { write_output(id, Id([1; 128])) };
     SUCCESS
 }
 
@@ -112,8 +119,8 @@ pub unsafe extern "C" fn ncclCommInitRankConfig(
     let Ok(context) = Driver::current_context() else { return INVALID_USAGE };
     let mut new = Box::new(Communicator { blocks, pending: 0, is_captured: false, context });
     let answer = new.accept();
-    // SAFETY: NCCL's own rule.
-    unsafe { give(to, new) };
+    // SAFETY: the NCCL API requires the caller to pass a valid output pointer.
+    unsafe { write_output(to, new) };
     answer
 }
 
@@ -124,7 +131,7 @@ pub unsafe extern "C" fn ncclCommInitRank(
     id: Id,
     rank: c_int,
 ) -> c_int {
-    // SAFETY: the caller's promise.
+    // SAFETY: NCCL requires the same of `to` for both functions.
     unsafe { ncclCommInitRankConfig(to, ranks, id, rank, None) }
 }
 
@@ -154,7 +161,7 @@ pub unsafe extern "C" fn ncclAllReduce(
     let Some(stream) = driver.stream(stream).ok().filter(|_| from == to && communicator.pending == 0) else {
         return INVALID_USAGE;
     };
-    if driver.capture_of(stream).is_some() {
+    if driver.capture_validity(stream).is_some() {
         if !std::mem::replace(&mut communicator.is_captured, true) {
             CAPTURED.fetch_add(1, SeqCst);
             atexit(unload);

@@ -1,6 +1,6 @@
-//! Streams.
+//! The exported functions that create, query, synchronise and capture streams.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::capture::MODE;
 use crate::driver::Driver;
 use crate::stream::{Callback, HostAddress, Op, Stream};
@@ -10,17 +10,17 @@ use cudarc::driver::sys::{
     CUstreamCaptureStatus as Status,
 };
 
-/// The flag of a stream that takes no turns with the default stream.
+/// The flag for a stream that does not synchronise with the default stream.
 const NON_BLOCKING: c_uint = 1;
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamCreate(stream: *mut CUstream, flags: c_uint) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let context = Driver::current_context()?;
-        let new = driver.handle();
+        let new = driver.new_handle();
         driver.streams.insert(new, Stream::new(context, flags & NON_BLOCKING == 0));
-        // SAFETY: the driver's own rule.
-        unsafe { give(stream, new as CUstream) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(stream, new as CUstream) };
         Ok(())
     })
 }
@@ -31,58 +31,58 @@ pub unsafe extern "C" fn cuStreamCreateWithPriority(
     flags: c_uint,
     _priority: c_int,
 ) -> CUresult {
-    // SAFETY: the caller's promise.
+    // SAFETY: CUDA requires the same of `stream` for both functions.
     unsafe { cuStreamCreate(stream, flags) }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamGetCtx(stream: CUstream, context: *mut CUcontext) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         let of = driver.streams.get(&stream).map_or(0, |stream| stream.context);
-        // SAFETY: the driver's own rule.
-        unsafe { give(context, of as CUcontext) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(context, of as CUcontext) };
         Ok(())
     })
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamGetFlags(stream: CUstream, flags: *mut c_uint) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         let is_blocking = driver.streams.get(&stream).is_none_or(|stream| stream.blocking);
-        // SAFETY: the driver's own rule.
-        unsafe { give(flags, if is_blocking { 0 } else { NON_BLOCKING }) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(flags, if is_blocking { 0 } else { NON_BLOCKING }) };
         Ok(())
     })
 }
 
-/// The stream's work is done all the same, in its time.
+/// Only checks the handle. The stream remains, so that its pending work still runs.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamDestroy_v2(stream: CUstream) -> CUresult {
-    answer(|driver| driver.stream(stream).map(|_| ()))
+    with_driver(|driver| driver.stream(stream).map(|_| ()))
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamSynchronize(stream: CUstream) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
-        driver.not_captured(stream)?;
-        driver.finish(driver.end(stream))
+        driver.check_not_capturing(stream)?;
+        driver.finish(driver.stream_end(stream))
     })
 }
 
-/// Who asks again and again finds the work done at last.
+/// If work is pending, reports that and then runs the work, so that a polling loop ends.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamQuery(stream: CUstream) -> CUresult {
-    answer(|driver| {
-        driver.check()?;
+    with_driver(|driver| {
+        driver.check_sticky_error()?;
         let stream = driver.stream(stream)?;
-        driver.not_captured(stream)?;
+        driver.check_not_capturing(stream)?;
         if driver.is_stalled(stream) {
             return Err(CUresult::CUDA_ERROR_NOT_READY);
         }
-        let end = driver.end(stream);
+        let end = driver.stream_end(stream);
         if driver.is_done(end) {
             return Ok(());
         }
@@ -93,7 +93,7 @@ pub unsafe extern "C" fn cuStreamQuery(stream: CUstream) -> CUresult {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamWaitEvent(stream: CUstream, event: CUevent, _flags: c_uint) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         let event = driver.events.get(&(event as usize)).ok_or(CUresult::CUDA_ERROR_INVALID_HANDLE)?;
         driver.wait_event(stream, *event)
@@ -106,7 +106,7 @@ pub unsafe extern "C" fn cuLaunchHostFunc(
     function: unsafe extern "C" fn(*mut c_void),
     argument: *mut c_void,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         driver.enqueue(stream, Op::Call(Callback(function, HostAddress(argument as usize))))
     })
@@ -114,7 +114,7 @@ pub unsafe extern "C" fn cuLaunchHostFunc(
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamBeginCapture_v2(stream: CUstream, mode: CUstreamCaptureMode) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         driver.begin_capture(stream, mode)
     })
@@ -122,26 +122,26 @@ pub unsafe extern "C" fn cuStreamBeginCapture_v2(stream: CUstream, mode: CUstrea
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamEndCapture(stream: CUstream, graph: *mut CUgraph) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
         let ended = driver.end_capture(stream);
-        // SAFETY: the driver's own rule.
-        unsafe { give(graph, *ended.as_ref().unwrap_or(&0) as CUgraph) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(graph, *ended.as_ref().unwrap_or(&0) as CUgraph) };
         ended.map(|_| ())
     })
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamIsCapturing(stream: CUstream, status: *mut Status) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let stream = driver.stream(stream)?;
-        let now = match driver.capture_of(stream) {
+        let now = match driver.capture_validity(stream) {
             None => Status::CU_STREAM_CAPTURE_STATUS_NONE,
             Some(true) => Status::CU_STREAM_CAPTURE_STATUS_ACTIVE,
             Some(false) => Status::CU_STREAM_CAPTURE_STATUS_INVALIDATED,
         };
-        // SAFETY: the driver's own rule.
-        unsafe { give(status, now) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(status, now) };
         Ok(())
     })
 }
@@ -152,11 +152,14 @@ pub unsafe extern "C" fn cuStreamGetCaptureInfo(
     status: *mut Status,
     id: *mut u64,
 ) -> CUresult {
-    let _ = answer(|driver| {
+    let _ = with_driver(|driver| {
         let stream = driver.stream(stream)?;
-        // SAFETY: the driver's own rule.
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
         unsafe {
-            give(id, driver.streams.get(&stream).and_then(|stream| stream.capture).unwrap_or(0) as u64)
+            write_output(
+                id,
+                driver.streams.get(&stream).and_then(|stream| stream.capture).unwrap_or(0) as u64,
+            )
         };
         Ok(())
     });
@@ -164,7 +167,7 @@ pub unsafe extern "C" fn cuStreamGetCaptureInfo(
     unsafe { cuStreamIsCapturing(stream, status) }
 }
 
-/// It shows no nodes.
+/// Does not support returning the capture's dependency nodes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuStreamGetCaptureInfo_v2(
     stream: CUstream,
@@ -178,24 +181,24 @@ pub unsafe extern "C" fn cuStreamGetCaptureInfo_v2(
         return CUresult::CUDA_ERROR_NOT_SUPPORTED;
     }
     let mut capture = 0;
-    // SAFETY: the driver's own rule.
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
     let result = unsafe { cuStreamGetCaptureInfo(stream, status, &raw mut capture) };
     if !id.is_null() {
         // SAFETY: as above.
-        unsafe { give(id, capture) };
+        unsafe { write_output(id, capture) };
     }
     if !graph.is_null() {
         // SAFETY: as above.
-        unsafe { give(graph, capture as CUgraph) };
+        unsafe { write_output(graph, capture as CUgraph) };
     }
     result
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuThreadExchangeStreamCaptureMode(mode: *mut CUstreamCaptureMode) -> CUresult {
-    // SAFETY: the driver's own rule.
+    // SAFETY: the CUDA API requires the caller to pass valid pointers.
     let before = MODE.replace(unsafe { mode.read() });
     // SAFETY: as above.
-    unsafe { give(mode, before) };
+    unsafe { write_output(mode, before) };
     CUresult::CUDA_SUCCESS
 }

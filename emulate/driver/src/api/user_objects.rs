@@ -1,6 +1,8 @@
-//! User objects: a destructor that runs once no graph, instance or launch of one has a reference.
+//! The exported functions for CUDA user objects. A user object is a reference-counted destructor, which runs
+//! when the last reference is released. Graphs, executable graphs and pending graph launches can hold
+//! references.
 
-use super::{answer, give};
+use super::{with_driver, write_output};
 use crate::stream::{Callback, HostAddress, Op, UserObject};
 use core::ffi::{c_uint, c_void};
 use cudarc::driver::sys::{
@@ -18,20 +20,20 @@ pub unsafe extern "C" fn cuUserObjectCreate(
     references: c_uint,
     flags: c_uint,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         if references == 0 || flags != CUuserObject_flags::CU_USER_OBJECT_NO_DESTRUCTOR_SYNC as c_uint {
             return Err(INVALID);
         }
         let new = Arc::new(UserObject(Callback(destructor.ok_or(INVALID)?, HostAddress(argument as usize))));
-        let handle = driver.handle();
+        let handle = driver.new_handle();
         driver.user_objects.insert(handle, vec![new; references as usize]);
-        // SAFETY: the driver's own rule.
-        unsafe { give(object, handle as CUuserObject) };
+        // SAFETY: the CUDA API requires the caller to pass valid pointers.
+        unsafe { write_output(object, handle as CUuserObject) };
         Ok(())
     })
 }
 
-/// Instances that exist already do not get the reference.
+/// Executable graphs that were already instantiated from `graph` do not get the reference.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn cuGraphRetainUserObject(
     graph: CUgraph,
@@ -39,7 +41,7 @@ pub unsafe extern "C" fn cuGraphRetainUserObject(
     count: c_uint,
     flags: c_uint,
 ) -> CUresult {
-    answer(|driver| {
+    with_driver(|driver| {
         let moves = flags == CUuserObjectRetain_flags::CU_GRAPH_USER_OBJECT_MOVE as c_uint;
         let owned = driver.user_objects.get(&(object as usize)).ok_or(INVALID)?;
         let left = owned.len().checked_sub(if moves { count as usize } else { 0 }).ok_or(INVALID)?;
