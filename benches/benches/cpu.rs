@@ -1,4 +1,4 @@
-//! The CPU engine against the standard library, in one run, on the same number of threads.
+//! Benchmarks the CPU engine against the standard library, in one run and on the same number of threads.
 //!
 //! ```text
 //! cargo bench --package cluster-topk-benches --bench cpu                    every case, about half an hour
@@ -6,9 +6,9 @@
 //! cargo bench --package cluster-topk-benches --bench cpu -- f32/normal      some cases, by criterion's filter
 //! ```
 //!
-//! Both sides do the same work under the default contract, and their answers are compared to the bit before
-//! they are timed. Criterion measures and keeps its reports; the table at the end is made of the fastest
-//! samples, since a ratio of those holds still while other things run on the machine.
+//! Both sides do the same work under the default contract, and their results are checked to be bit-identical
+//! before they are timed. Criterion does the timing and writes its usual reports. The final table uses only
+//! the fastest samples, because their ratios stay stable while other programs run on the machine.
 
 use cluster_topk::env::Cpu;
 use cluster_topk::half::f16;

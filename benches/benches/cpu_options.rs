@@ -1,8 +1,8 @@
-//! What the options of a request cost on the CPU engine: the time of the plain call over that with each, on
-//! the same keys.
+//! Measures the cost of a request's options on the CPU engine. For each option it prints the time of the
+//! plain call divided by the time with that option, on the same keys.
 //!
-//! The calls take turns, and the fastest of each counts, so that other work on the machine changes the ratios
-//! little.
+//! The calls are interleaved and only the fastest run of each counts, so other work on the machine has little
+//! effect on the ratios.
 //!
 //! ```text
 //! cargo bench --package cluster-topk-benches --bench cpu_options

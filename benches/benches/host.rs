@@ -1,13 +1,13 @@
-//! What a call costs the host: layout arithmetic, the search for a cluster, planning, and a prepared call
-//! from its entry to the launch.
+//! Measures the host-side cost of a GPU call: layout arithmetic, the search for a cluster shape, planning,
+//! and a prepared call up to its launch.
 //!
 //! ```text
 //! cargo bench --package cluster-topk-benches --bench host
 //! ```
 //!
-//! It runs on the emulated CUDA driver, which takes a launch and runs no kernel until somebody waits. Nobody
-//! does here. The driver's part is not that of a real one, so compare the times with each other only;
-//! `gpu-bench --first-calls` measures on a GPU.
+//! It runs on the emulated CUDA driver, which runs a kernel only when the program waits for it, and this
+//! program never waits. The emulated driver's own overhead differs from a real driver's, so compare these
+//! times only with each other. `gpu-bench --first-calls` measures on a GPU.
 
 use cluster_topk::Gpu;
 use cluster_topk::env::BackendOverride;
@@ -65,10 +65,10 @@ fn arithmetic(criterion: &mut Criterion) {
         });
     });
     let limits = DeviceLimits::H200;
-    let demand = Problem::for_plain_rows(KeyWidth::W32, 64, 131_072, 2048);
+    let problem = Problem::for_plain_rows(KeyWidth::W32, 64, 131_072, 2048);
     criterion.bench_function("search for a cluster", |bencher| {
         bencher.iter(|| {
-            plan_cluster_radix(&policy, black_box(&demand), &limits, |shape| {
+            plan_cluster_radix(&policy, black_box(&problem), &limits, |shape| {
                 limits.sm_count / shape.cluster_width
             })
         });

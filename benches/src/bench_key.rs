@@ -1,33 +1,33 @@
-//! The key types that are measured.
+//! [`BenchKey`], the trait for the key types that the benchmarks measure.
 
 use cluster_topk::Key;
 use cluster_topk::half::{bf16, f16};
 
-/// A key type, with what the generators and the standard library's way need of it.
+/// A key type, with the operations that the key generators and the standard-library baseline need.
 pub trait BenchKey: Key {
-    /// The name in tables.
+    /// The type's name in tables, such as `f32`.
     const NAME: &'static str;
-    /// Unsigned bits that sort ascending as the keys sort descending.
+    /// An unsigned integer whose ascending order is the keys' descending order.
     type Bits: Copy + Ord + Send + Sync;
-    /// Room for [`Bits`](Self::Bits) above a 32-bit index.
+    /// An integer that holds [`Bits`](Self::Bits) above a 32-bit index.
     type Packed: Copy + Ord + Send + Sync;
 
-    /// The key as bits that sort best first. Floats by IEEE total order, which is what the library does but
-    /// for the signs of zeros.
+    /// Maps the key to an integer that sorts best first. Floats use the IEEE total order, which differs from
+    /// the library's order in the signs of zeros.
     fn best_first(self) -> Self::Bits;
     /// The inverse of [`best_first`](Self::best_first).
     fn from_best_first(bits: Self::Bits) -> Self;
-    /// The key above its index: sorts best first, equal keys by ascending index.
+    /// Packs the key above its index, so that the result sorts best first, and equal keys by ascending index.
     fn pack(self, index: u32) -> Self::Packed;
     /// The inverse of [`pack`](Self::pack).
     fn unpack(packed: Self::Packed) -> (Self, u32);
 
-    /// A key at `z` standard deviations from the middle of the type.
+    /// Returns the key that is `z` standard deviations from the middle of the type's range.
     fn at_deviation(z: f64) -> Self;
-    /// The key with these low bits.
+    /// Returns the key whose bit pattern is the low bits of `bits`.
     fn from_low_bits(bits: u64) -> Self;
-    /// A key near 1 (for integers: the middle) that shares its top 11 bits (of a byte: its top 4) with every
-    /// other one.
+    /// Returns a key near 1 (for integers, near the middle of the range) with its low bits from `random`. All
+    /// such keys have the same top 11 bits, or top 4 bits for `u8`.
     fn clustered(random: u64) -> Self;
 }
 

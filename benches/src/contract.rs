@@ -1,24 +1,24 @@
-//! What a call promises and writes, by the names that it has on the command line and in the rows of a
-//! measurement.
+//! A call's outputs and its guarantees on determinism and order, with the names that they have on the command
+//! line and in result rows.
 
 use clap::ValueEnum;
 use cluster_topk::requirement::{self, Determinism, OutputOrdering, TieBreak};
 use std::fmt;
 use std::str::FromStr;
 
-/// What is written of each item.
+/// The outputs that a call writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Outputs {
-    /// Keys alone.
+    /// Only keys.
     Keys,
     /// Keys and their indices.
     Pairs,
-    /// Indices alone.
+    /// Only indices.
     Index,
 }
 
 impl Outputs {
-    /// The name in a row.
+    /// Returns the word for these outputs in the name of a result row.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -29,7 +29,7 @@ impl Outputs {
     }
 }
 
-/// The pair of determinism and tie-break, each after those that promise less.
+/// A pair of determinism and tie-break. Weaker guarantees come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pair {
     /// (`NotGuaranteed`, `Unspecified`)
@@ -44,7 +44,7 @@ pub enum Pair {
     Larger,
 }
 
-/// The order of the items, each after those that promise less.
+/// The order of the output. Weaker guarantees come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
     /// `Unsorted`
@@ -55,24 +55,24 @@ pub enum Order {
     Stable,
 }
 
-/// A requirement: `nondet`, `run-to-run`, `det`, `smaller` or `larger`, alone or with `-sorted` or `-stable`
-/// behind it.
+/// A call's guarantees. Its name is `nondet`, `run-to-run`, `det`, `smaller` or `larger`, optionally followed
+/// by `-sorted` or `-stable`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contract {
-    /// Which items.
+    /// The guarantee on which items are selected.
     pub pair: Pair,
-    /// In what order.
+    /// The guarantee on the order of the items.
     pub order: Order,
 }
 
 impl Contract {
-    /// Whether the contract says which of the tied items are selected.
+    /// Returns whether the contract specifies which of the tied items are selected.
     #[must_use]
     pub const fn pins_the_set(self) -> bool {
         matches!(self.pair, Pair::Smaller | Pair::Larger)
     }
 
-    /// The contract as the library knows it.
+    /// Converts the contract to the library's type.
     #[must_use]
     pub const fn requirement(self) -> requirement::Contract {
         let (determinism, tie_break) = match self.pair {
@@ -90,7 +90,7 @@ impl Contract {
         requirement::Contract { determinism, tie_break, ordering }
     }
 
-    /// Whether a result under this contract is one under `other`, too.
+    /// Returns whether every result that meets this contract also meets `other`.
     #[must_use]
     pub fn includes(self, other: Self) -> bool {
         let pair = self.pair == other.pair || (self.pair > other.pair && !other.pins_the_set());

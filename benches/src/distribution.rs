@@ -1,67 +1,69 @@
-//! The distributions of keys that are measured.
+//! Generates the benchmarks' keys, from various random and adversarial distributions.
 
 use crate::bench_key::BenchKey;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// A distribution of keys.
+/// A distribution of keys. A *deviation* is the standard deviation of [`Normal`](Self::Normal).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Distribution {
-    /// Normally distributed around the middle of the type.
+    /// Normally distributed around the middle of the type's range.
     Normal,
-    /// Every bit pattern equally often: for floats infinities and NaNs among them.
+    /// Uniformly random bit patterns, which for floats include infinities and NaNs.
     UniformBits,
     /// [`Normal`](Self::Normal), each segment ascending: the largest come last.
     Sorted,
     /// [`Normal`](Self::Normal), each segment descending: the largest come first.
     Reversed,
-    /// One key, over and over.
+    /// All keys are equal.
     AllEqual,
-    /// Keys that agree in their top 11 bits (bytes: 4).
+    /// Random keys with the same top 11 bits, or top 4 bits for `u8`.
     Clustered,
-    /// Four keys, over and over, in random order.
+    /// Four distinct values in random order.
     FewDistinct,
-    /// One key in 1,024 is [`Normal`](Self::Normal), and the others are the lowest number, −∞ for floats:
-    /// scores under a mask.
+    /// One key in 1,024 is [`Normal`](Self::Normal), and the others have the lowest value (−∞ for floats),
+    /// like scores under a mask.
     Masked,
-    /// The running sum of [`Normal`](Self::Normal) keys, divided by the root of the length: the best keys lie
-    /// side by side.
+    /// The running sum of [`Normal`](Self::Normal) keys, divided by the square root of the length, so the
+    /// best keys are adjacent.
     RunningSum,
-    /// [`Normal`](Self::Normal), and 10 deviations more where the index modulo 64 is 37.
+    /// [`Normal`](Self::Normal), plus 10 deviations where the index modulo 64 is 37.
     Period64,
-    /// [`Normal`](Self::Normal), and 6 deviations more in the last 24 of every 1,024 keys.
+    /// [`Normal`](Self::Normal), plus 6 deviations in the last 24 of every 1,024 keys.
     Period1024,
-    /// [`Normal`](Self::Normal), and 6 deviations more in the first 32 of every 4,096 keys.
+    /// [`Normal`](Self::Normal), plus 6 deviations in the first 32 of every 4,096 keys.
     Period4096,
-    /// [`Normal`](Self::Normal), and 10 deviations more in the first 8 of every 520 keys.
+    /// [`Normal`](Self::Normal), plus 10 deviations in the first 8 of every 520 keys.
     Period520,
     /// [`Normal`](Self::Normal) around a mean that rises by 8 deviations along the segment.
     Ramp,
-    /// [`Normal`](Self::Normal), and 6 deviations more in the ninth sixteenth of the segment.
+    /// [`Normal`](Self::Normal), plus 6 deviations in the sixteenth of the segment that starts at its middle.
     Window,
-    /// By how much a [`Normal`](Self::Normal) key exceeds 3 deviations: zero for all but one in 741, as
-    /// behind a ReLU.
+    /// The amount by which a [`Normal`](Self::Normal) key exceeds 3 deviations. All but one key in 741 are
+    /// zero, as after a ReLU.
     PlateauZero,
-    /// The first 128th of the segment is [`Normal`](Self::Normal), and the rest the lowest number: padding.
+    /// The first 1/128 of the segment is [`Normal`](Self::Normal), and the rest is padded with the lowest
+    /// value.
     PlateauInf,
     /// Exponential with a mean of 1.5 deviations. As logits these keys follow Zipf's law, as a model's do: a
     /// few tokens have nearly all of the probability.
     Peaked,
-    /// [`Normal`](Self::Normal), with a NaN behind the first third. Integers have a zero there.
+    /// [`Normal`](Self::Normal), with one NaN a third of the way in. Integer types have a zero there.
     OneNan,
-    /// The same with +∞, as for a forced token. Integers have their greatest there.
+    /// [`Normal`](Self::Normal), with one +∞ a third of the way in, as for a forced token. Integer types have
+    /// their maximum there.
     OneInf,
-    /// The softmax of three times [`Normal`](Self::Normal) keys, if their sum is the expected one.
+    /// The softmax of [`Normal`](Self::Normal) keys scaled by 3, normalised by the expected sum.
     Probabilities,
     /// [`Normal`](Self::Normal), rounded to whole deviations.
     WholeNumbers,
-    /// Each 256 keys scatter by a tenth of a deviation around a common [`Normal`](Self::Normal) level, as the
-    /// lists of a vector index do.
+    /// Each run of 256 keys scatters by a tenth of a deviation around a common [`Normal`](Self::Normal)
+    /// level, like the lists of a vector index.
     Levels,
 }
 
 impl Distribution {
-    /// All of them.
+    /// Every distribution, in the order in which plots show them.
     pub const ALL: [Self; 23] = [
         Self::Normal,
         Self::UniformBits,
@@ -88,7 +90,7 @@ impl Distribution {
         Self::Levels,
     ];
 
-    /// The name in tables.
+    /// Returns the distribution's name on the command line and in tables.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -118,13 +120,13 @@ impl Distribution {
         }
     }
 
-    /// `segments` segments of `length` keys, the same ones for the same arguments.
+    /// Generates `segments` consecutive segments of `length` keys. The result depends only on the arguments.
     #[must_use]
     pub fn keys<K: BenchKey>(self, segments: usize, length: usize) -> Vec<K> {
         (0..segments as u64).flat_map(|segment| self.segment(segment, length)).collect()
     }
 
-    /// The `length` keys of segment `segment`, the same ones for the same arguments.
+    /// Generates the `length` keys of one segment, with its number `segment` as the seed.
     #[must_use]
     pub fn segment<K: BenchKey>(self, segment: u64, length: usize) -> Vec<K> {
         let mut rng = SmallRng::seed_from_u64(segment);

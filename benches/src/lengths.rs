@@ -1,23 +1,23 @@
-//! Segments with lengths of their own.
+//! Generates the lengths of a shape's segments, for calls whose segments differ in length.
 
 use crate::shape::Shape;
 use clap::ValueEnum;
 
-/// How long the segments of a shape are. They lie as far apart as full ones.
+/// The distribution of a shape's segment lengths. The pitch is always the shape's full length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub enum Lengths {
-    /// All as long as the shape says, which the host knows. The others are read on the device.
+    /// All segments are full, and the host knows that. With any other kind, the lengths are in device memory.
     Full,
-    /// All as long as the shape says.
+    /// All segments are full, but their lengths are in device memory.
     FullOnDevice,
-    /// Anything from one key to the shape's length, equally often.
+    /// Uniformly random, from one key to the shape's length.
     Uniform,
     /// Two to six times `k`.
     Short,
     /// One in ten is full, the others have half to four times `k` keys.
     Mixed,
-    /// The last chunk of a prompt of the shape's length: each row has one key more than the row before it.
-    /// More rows than keys share their lengths evenly, as if keys were compressed.
+    /// The last chunk of a prompt of the shape's length: each row has one more key than the previous row. If
+    /// there are more rows than keys, the lengths grow evenly instead, as if the keys were compressed.
     Causal,
     /// Four causal requests side by side, as SGLang packs them. Each has a quarter of the rows and of the
     /// shape's length. It needs the option `starts`.
@@ -27,7 +27,7 @@ pub enum Lengths {
 const PACKED_REQUESTS: usize = 4;
 
 impl Lengths {
-    /// The name on the command line and in rows.
+    /// Returns the name on the command line and in result rows.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -41,17 +41,18 @@ impl Lengths {
         }
     }
 
-    /// The most keys of a segment, which the host knows.
+    /// Returns the upper bound on a segment's length that the host passes to the call.
     #[must_use]
     pub const fn bound(self, shape: Shape) -> usize {
         match self {
-            // One less, so that most requests begin within a vector.
+            // Subtracting 1 makes most requests start at an address that is not vector-aligned.
             Self::Packed => (shape.length / PACKED_REQUESTS).saturating_sub(1),
             _ => shape.length,
         }
     }
 
-    /// Where a segment begins in its row, if it has a start. Most begin within a vector.
+    /// Returns the offset of `segment` in its row, for calls with the option `starts`. Most offsets are not
+    /// vector-aligned.
     #[must_use]
     pub fn start(self, shape: Shape, segment: usize) -> usize {
         match self {
@@ -60,10 +61,11 @@ impl Lengths {
         }
     }
 
-    /// Where segment `i` ends in its row, counted through all inputs in rotation. Without a start that is its
-    /// length. `peers/keys.cuh` computes the same.
+    /// Returns the offset in its row at which segment `i` ends, which is its length unless the call has
+    /// `starts`. `i` counts through the segments of all copies of the input. `peers/keys.cuh` computes the
+    /// same values.
     #[must_use]
-    pub fn of(self, shape: Shape, i: usize) -> usize {
+    pub fn end(self, shape: Shape, i: usize) -> usize {
         let Shape { length, k, .. } = shape;
         let random = hash((i as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let within = |least: usize, most: usize| {
@@ -95,7 +97,7 @@ const fn causal_length(row: usize, rows: usize, length: usize) -> usize {
     if rows > length { ((row + 1) * length).div_ceil(rows) } else { length - (rows - 1 - row) }
 }
 
-/// The finalizer of MurmurHash3.
+/// Hashes 64 bits with the finaliser of MurmurHash3.
 #[must_use]
 pub const fn hash(mut x: u64) -> u64 {
     x = (x ^ x >> 33).wrapping_mul(0xFF51_AFD7_ED55_8CCD);
@@ -111,7 +113,7 @@ mod tests {
     #[test]
     fn lengths_are_those_of_the_peers() {
         let shape: Shape = "f32,64,131072,64".parse().unwrap();
-        let of = |lengths: Lengths| [0, 1, 2, 1000].map(|i| lengths.of(shape, i));
+        let of = |lengths: Lengths| [0, 1, 2, 1000].map(|i| lengths.end(shape, i));
         assert_eq!(of(Lengths::Uniform), [43_823, 70_462, 46_778, 92_285]);
         assert_eq!(of(Lengths::Short), [281, 153, 253, 186]);
         assert_eq!(of(Lengths::Mixed), [127, 206, 198, 131_072]);
@@ -119,7 +121,7 @@ mod tests {
 
     #[test]
     fn causal_rows_grow_to_the_length_in_each_input() {
-        let ends = |shape: &str| [0, 1, 2, 3, 4].map(|i| Lengths::Causal.of(shape.parse().unwrap(), i));
+        let ends = |shape: &str| [0, 1, 2, 3, 4].map(|i| Lengths::Causal.end(shape.parse().unwrap(), i));
         assert_eq!(ends("f32,4,4,1"), [1, 2, 3, 4, 1]);
         assert_eq!(ends("f32,4,100,1"), [97, 98, 99, 100, 97]);
         assert_eq!(ends("f32,4,2,1"), [1, 1, 2, 2, 1]);
@@ -128,7 +130,7 @@ mod tests {
     #[test]
     fn packed_requests_lie_side_by_side() {
         let shape: Shape = "f32,8192,32768,2048".parse().unwrap();
-        let window = |row| Lengths::Packed.start(shape, row)..Lengths::Packed.of(shape, row);
+        let window = |row| Lengths::Packed.start(shape, row)..Lengths::Packed.end(shape, row);
         assert_eq!([0, 2047, 2048, 8191].map(window), [0..6144, 0..8191, 8191..14_335, 24_573..32_764]);
         assert_eq!(Lengths::Packed.bound(shape), 8191);
     }

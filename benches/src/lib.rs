@@ -1,17 +1,20 @@
-//! What the benchmarks are made of: shapes, keys to select from, and those that we are compared with.
+//! The code that the benchmarks share: their inputs, their result files, and the reports made from those.
+//!
+//! A *peer* is a baseline library that the benchmarks compare with. A *result row* is one line of a results
+//! file, and gives the time of one call.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`shape`], [`sets`], [`lengths`], [`distribution`], [`bench_key`] | what is selected from |
-//! | [`contract`], [`options`] | what is promised and written |
-//! | [`programs`] | runs our benchmark and those of other libraries (`peers/`), and collects what they print |
-//! | [`results`] | rows of measurements, and their files |
-//! | [`report`] | what these say: the comparison, and the tables of the documentation |
-//! | [`fit`] | the planner's choices beside what was measured |
-//! | [`stage_marks`] | the instructions of the stage clock |
-//! | [`std_peer`] | the standard library's way, for the benchmark of the CPU engine |
+//! | [`shape`], [`sets`], [`lengths`], [`distribution`], [`bench_key`] | the inputs of a call |
+//! | [`contract`], [`options`] | a call's guarantees, outputs and options |
+//! | [`programs`] | runs our benchmark and the peers' programs (`peers/`), and collects their output |
+//! | [`results`] | result rows and their files |
+//! | [`report`] | comparisons, and the tables in the documentation |
+//! | [`fit`] | fits the planner's cost model to timings |
+//! | [`stage_marks`] | instruments PTX for the stage clock |
+//! | [`std_peer`] | top-k with the standard library, the baseline for the CPU engine |
 //!
-//! The benchmarks themselves are in `benches/`, for the CPU, and in `src/bin/gpu/`.
+//! The CPU benchmarks themselves are in `benches/`, and the GPU benchmark is in `src/bin/gpu/`.
 
 pub mod bench_key;
 pub mod contract;

@@ -1,16 +1,16 @@
-//! The options of a request that are measured, by the names that they have on the command line and in rows.
+//! The request options that the benchmarks measure, with their names on the command line and in result rows.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// One option.
+/// One option of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extra {
-    /// `mask`, with a row for each segment that allows half of its keys, at random.
+    /// `mask`, which allows a random half of each segment's keys.
     Mask,
-    /// `always_first`: 4 keys, but at most a quarter of `k`.
+    /// `always_first`, with 4 keys or a quarter of `k`, whichever is less.
     First,
-    /// `always_last`, likewise.
+    /// `always_last`, with 4 keys or a quarter of `k`, whichever is less.
     Last,
     /// `nan_order(NanOrder::Last)`.
     Nan,
@@ -26,22 +26,22 @@ pub enum Extra {
     Fill,
     /// `SortedByIndex`, instead of the contract's order.
     ByIndex,
-    /// `starts` and `ends`, as in a prefill. Each segment [begins](crate::lengths::Lengths::start) within its
-    /// row, and ends where its length says.
+    /// `starts` and `ends`, as in a prefill. Each segment [starts](crate::lengths::Lengths::start) at an
+    /// offset in its row, and the lengths are passed as the ends.
     Starts,
-    /// A `row_map` for the page table, which takes its rows in reverse order.
+    /// A `row_map` that reverses the order of the page table's rows.
     RowMap,
     /// `skip_negative_infinity`.
     Skip,
-    /// Indices of 64 bits.
+    /// 64-bit indices.
     WideIndices,
-    /// Lengths of 64 bits, and likewise starts, ends, offsets, the page table and its row map.
+    /// 64-bit lengths, starts, ends, offsets, page table and row map.
     WideLengths,
     /// `by_magnitude`.
     Magnitude,
-    /// `nan_order(NanOrder::BySignAndPayload)`, which CUB has. [`Nan`](Self::Nan) overrules it.
+    /// `nan_order(NanOrder::BySignAndPayload)`, which is CUB's order. [`Nan`](Self::Nan) overrides it.
     BySign,
-    /// `without_fill`. [`Fill`](Self::Fill) overrules it.
+    /// `without_fill`. [`Fill`](Self::Fill) overrides it.
     NoFill,
 }
 
@@ -66,35 +66,35 @@ const NAMES: [(Extra, &str); 18] = [
     (Extra::NoFill, "no-fill"),
 ];
 
-/// The options of one call: `none`, `all`, or names joined by `+`.
+/// The set of options of one call. It is written as `none`, `all`, or names joined by `+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Options(u32);
 
 impl Options {
-    /// The plain call, which has the library's defaults.
+    /// No options, so the call has the library's defaults.
     pub const NONE: Self = Self(0);
-    /// All together up to [`Extra::ByIndex`].
+    /// All options from [`Extra::Mask`] to [`Extra::ByIndex`], inclusive.
     pub const ALL: Self = Self((1 << Extra::Starts as u32) - 1);
 
-    /// The plain call, each option of [`ALL`](Self::ALL) alone, and these together.
+    /// Returns [`NONE`](Self::NONE), then each option in [`ALL`](Self::ALL) alone, and then `ALL`.
     pub fn each() -> impl Iterator<Item = Self> {
         let alone = NAMES.into_iter().filter(|&(extra, _)| Self::ALL.has(extra));
         [Self::NONE].into_iter().chain(alone.map(|(extra, _)| Self::NONE.with(extra))).chain([Self::ALL])
     }
 
-    /// These and one more.
+    /// Returns this set with `extra` added.
     #[must_use]
     pub const fn with(self, extra: Extra) -> Self {
         Self(self.0 | 1 << extra as u32)
     }
 
-    /// These, but none of `others`.
+    /// Returns this set with `others` removed.
     #[must_use]
     pub const fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
 
-    /// Whether `extra` is among them.
+    /// Returns whether this set contains `extra`.
     #[must_use]
     pub const fn has(self, extra: Extra) -> bool {
         self.0 == self.with(extra).0

@@ -1,9 +1,12 @@
-//! Our benchmark and other libraries' programs, one after the other, and what they took.
+//! Runs our benchmark and the programs that time other libraries, one after another, and collects their
+//! output.
 //!
-//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and `# skipped …`
-//! for what it leaves out. `# lengths NAME` holds for the rows that follow; `# version: …` and `# note: …`
-//! are kept. A program that fails or hangs costs its own rows and no others. Another build of our benchmark
-//! can be such a program: its rows get its name instead of `ours`.
+//! Every program prints lines of `name,dtype,segments,length,k,distribution,microseconds`, and a line
+//! `# skipped …` for each call that it omits. A line `# lengths NAME` applies to the rows that follow. The
+//! lines `# version: …` and `# note: …` are kept for the report.
+//!
+//! A program that fails or hangs does not affect the other programs' rows. Another build of our benchmark can
+//! be one of the programs. Its rows then start with its name instead of `ours`.
 
 use crate::results::Row;
 use std::collections::BTreeSet;
@@ -14,26 +17,27 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-/// How our benchmark begins the line before each step of a run. The step's number and its case follow.
-pub const BEGINS: &str = "# step ";
+/// The start of the line that our benchmark prints before each step. The step's number and its case follow.
+pub const STEP_PREFIX: &str = "# step ";
 
 const OUT_OF_TIME: &str = "out of time; --time-limit gives more";
 
-/// A program that measures.
+/// A benchmark program to run.
 #[derive(Debug)]
 pub struct Program {
-    /// What the progress line and the notes call it.
+    /// The program's name in progress lines and notes.
     pub name: String,
-    /// How to start it; otherwise why it is not there.
+    /// The command that starts the program, or the reason why the program is missing.
     pub command: Result<Command, String>,
 }
 
-/// The programs in a folder: all that can be executed, in alphabetical order. `NAME.failed` says why there is
-/// no program `NAME`.
+/// Returns the programs in `folder` in alphabetical order, each set up to run with `arguments`. A program is
+/// a file without an extension, or a `.py` or `.sh` script. A file `NAME.failed` says why program `NAME` is
+/// missing.
 ///
 /// # Errors
 ///
-/// If the folder cannot be read.
+/// Fails if the folder cannot be read.
 pub fn in_folder(folder: &Path, arguments: &[String]) -> io::Result<Vec<Program>> {
     let mut files =
         fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
@@ -58,24 +62,25 @@ pub fn in_folder(folder: &Path, arguments: &[String]) -> io::Result<Vec<Program>
     Ok(programs)
 }
 
-/// What the programs printed.
+/// The collected output of the programs.
 #[derive(Debug, Default)]
 pub struct Measured {
     /// All rows, in the order in which they were printed.
     pub rows: Vec<Row>,
-    /// What was left out, and why: the program, and a line for each reason.
+    /// The programs' notes on what they skipped and why, each with the program's name.
     pub notes: Vec<(String, String)>,
-    /// Those of the notes that are about our program, or about one that did not come to its end.
+    /// The notes that count as failures: all notes of our program, and those about a program that did not
+    /// finish.
     pub failures: Vec<String>,
     /// The versions of the other libraries.
     pub versions: BTreeSet<String>,
-    /// Every line, behind the name of its program.
+    /// Every line of output, prefixed with its program's name.
     pub log: String,
 }
 
-/// Runs the programs, one after the other, until `limit` has passed, and tells on standard error how far it
-/// is. The first one is ours. `save` gets what there is after each of them, and every second in which one
-/// prints.
+/// Runs `programs` in order within a total time of `limit`, and reports progress on standard error. The first
+/// program must be ours. `save` is called with the results so far after each program, and about once a second
+/// while a program prints.
 pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Measured)) -> Measured {
     let (started, count) = (Instant::now(), programs.len() as u32);
     let mut measured = Measured::default();
@@ -95,7 +100,7 @@ pub fn measure(programs: Vec<Program>, limit: Duration, mut save: impl FnMut(&Me
                 } else if let Some(name) = line.strip_prefix("# lengths ") {
                     lengths = name.into();
                 } else if let Some((_, case)) =
-                    line.strip_prefix(BEGINS).and_then(|rest| rest.split_once(' '))
+                    line.strip_prefix(STEP_PREFIX).and_then(|rest| rest.split_once(' '))
                 {
                     step = Some(case.to_owned());
                 } else if let Some(version) = line.strip_prefix("# version: ") {

@@ -1,64 +1,64 @@
-//! Rows of measurements, as the programs print them and as CSV files hold them.
+//! Result rows, which each give the time of one call, and the CSV files that store them.
 
 use crate::contract::{Contract, Outputs, Pair};
 use crate::options::{Extra, Options};
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// The name of the rows that need no further words: keys and indices, unsorted, any set of tied keys.
+/// The name of our plain call, which writes keys and indices, is unsorted, and may select any of the ties.
 pub const USUAL: &str = "ours-pairs-nondet";
-/// The same with indices only.
+/// The name of our plain call that writes only indices.
 pub const INDICES: &str = "ours-index-nondet";
-/// Our call that does what the indexers of SGLang and vLLM do.
+/// The name of our call that does the same work as the indexers of SGLang and vLLM.
 pub const INDEXER: &str = "ours-index-nondet+fill";
-/// The same with a page table, as SGLang has it.
+/// The name of the [`INDEXER`] call with a page table, as SGLang uses it.
 pub const PAGED: &str = "ours-index-nondet+pages+fill";
-/// What follows the name of one of these two if its indices are ascending.
+/// The suffix of [`INDEXER`] or [`PAGED`] for a call that writes its indices in ascending order.
 pub const ASCENDING: &str = "+by-index";
-/// The adapters' call in a prefill without a page table.
+/// The name of the call that the adapters make in a prefill without a page table.
 pub const PREFILL: &str = "ours-index-nondet+fill+by-index+starts";
-/// The same with a page table and a row map.
+/// The name of the [`PREFILL`] call with a page table and a row map.
 pub const PAGED_PREFILL: &str = "ours-index-nondet+pages+fill+by-index+starts+row-map";
 
-/// The peers that write keys, too, by the names of [`library`].
+/// The peers that write both keys and indices, named as by [`library`].
 pub const LIBRARIES: &[&str] = &["CUB", "FlashInfer", "RAFT", "torch"];
-/// The kernels of servers, which do not.
+/// The peers that are kernels of inference servers, which write only indices.
 pub const SERVERS: &[&str] = &["DeepSelect", "SGLang", "vLLM"];
 
-/// What the line of a file begins with that says that a program did not come to its end, or that a call of
-/// ours was left out.
+/// The start of a comment which says that a program did not finish, or that one of our calls was skipped.
 pub const CUT_SHORT: &str = "# cut short:";
 
-/// The time of a call.
+/// A result row: the time of one call.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
-    /// `WHO-OUTPUTS-CONTRACT`, with what was forced and the options behind it: see [`Name`].
+    /// `WHO-OUTPUTS-CONTRACT`, followed by anything forced and by the options. See [`Name`].
     pub name: String,
-    /// The key type.
+    /// The name of the key type.
     pub dtype: String,
-    /// How many segments.
+    /// The number of segments.
     pub segments: usize,
-    /// Keys per segment, or the most of them.
+    /// The number of keys per segment, or its maximum if the lengths vary.
     pub length: usize,
-    /// Items selected of each segment.
+    /// The number of items selected from each segment.
     pub k: usize,
-    /// How the keys are distributed.
+    /// The name of the keys' [distribution](crate::distribution::Distribution).
     pub distribution: String,
-    /// How long the segments are.
+    /// The name of the segments' [kind of lengths](crate::lengths::Lengths).
     pub lengths: String,
     /// Microseconds per call.
     pub microseconds: f64,
 }
 
 impl Row {
-    /// Its name without `-rt`, which the program of CUB appends if it was not compiled for this `k`.
+    /// Returns the name without the suffix `-rt`, which CUB's program appends if it was not compiled for this
+    /// `k`.
     #[must_use]
     pub fn common_name(&self) -> &str {
         self.name.trim_end_matches("-rt")
     }
 
-    /// Reads `name,dtype,segments,length,k,distribution,microseconds`, which a program prints for each
-    /// measurement.
+    /// Parses a line `name,dtype,segments,length,k,distribution,microseconds` of a program's output. The line
+    /// does not name its kind of lengths, so the caller passes that.
     #[must_use]
     pub fn parse(line: &str, lengths: &str) -> Option<Self> {
         let mut reader =
@@ -70,27 +70,29 @@ impl Row {
         (row.microseconds > 0.0).then_some(row)
     }
 
-    /// Whether it is a time of this library.
+    /// Returns whether the row times this library.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         self.name.starts_with("ours-")
     }
 
-    /// Whose time it is and of which job, if it is one that peers have, too: `flashinfer-route`.
+    /// If the row times a job that peers have too, returns the program and the job. For example,
+    /// `flashinfer-route` gives `("flashinfer", "route")`.
     #[must_use]
     pub fn job(&self) -> Option<(&str, &'static str)> {
         let jobs = ["sample", "sample-unfiltered", "sample-joint", "filter", "route", "route-softmax"];
         jobs.into_iter().find_map(|job| Some((self.name.strip_suffix(job)?.strip_suffix('-')?, job)))
     }
 
-    /// Whose time it is, if it is that of a call or of a [job](Self::job): `ours`, `cub`, …
+    /// Returns the program that was timed, such as `ours` or `cub`, if the row is of a call or a
+    /// [job](Self::job).
     #[must_use]
     pub fn who(&self) -> Option<&str> {
         Name::parse(&self.name).map(|name| name.who).or_else(|| Some(self.job()?.0))
     }
 
-    /// Whether it times the job of `other`, or a call that [does all](Name::includes) that its call does,
-    /// apart from the options `waived`.
+    /// Returns whether this row times the same job as `other`, or a call that [does at least the same
+    /// work](Name::includes), ignoring the options in `waived`.
     #[must_use]
     pub fn includes(&self, other: &Self, waived: Options) -> bool {
         if let (Some((_, job)), Some((_, other_job))) = (self.job(), other.job()) {
@@ -104,14 +106,15 @@ impl Row {
         name.includes(other)
     }
 
-    /// The shape, and what is unusual about the row.
+    /// Returns the shape, followed by the distribution, lengths and name where they differ from the defaults.
     #[must_use]
     pub fn label(&self) -> String {
         let name = (self.name != USUAL).then(|| self.name.trim_start_matches("ours-"));
         self.unusual().chain(name).fold(self.shape(), |label, word| label + ", " + word)
     }
 
-    /// The shape, and in the manual's words what is unusual about the keys and the lengths, and the job.
+    /// Returns the row's label in the manual: the shape, any non-default distribution or lengths, and the
+    /// job.
     #[must_use]
     pub fn case_in_words(&self) -> String {
         let keys = (self.distribution != "normal").then_some(self.distribution.as_str());
@@ -120,13 +123,13 @@ impl Row {
         [keys, lengths, job].into_iter().flatten().fold(self.shape(), |words, word| words + ", " + word)
     }
 
-    /// What was measured, but for who was.
+    /// Returns the fields that describe the call's input, by which rows of different libraries are matched.
     #[must_use]
     pub fn case(&self) -> (&str, usize, usize, usize, &str, &str) {
         (&self.dtype, self.segments, self.length, self.k, &self.distribution, &self.lengths)
     }
 
-    /// The shape in words: `64 × 131,072, 64`, with the key type before it if that is not f32.
+    /// Formats the shape, such as `64 × 131,072, 64`. A key type other than f32 is written in front.
     #[must_use]
     pub fn shape(&self) -> String {
         let Self { dtype, segments, length, k, .. } = self;
@@ -134,14 +137,14 @@ impl Row {
         format!("{dtype}{} × {}, {}", grouped(*segments), grouped(*length), grouped(*k))
     }
 
-    /// Its distribution, unless that is the normal one, and its lengths, unless all segments are full.
+    /// Returns the names of the distribution and the lengths, leaving out the defaults `normal` and `full`.
     pub fn unusual(&self) -> impl Iterator<Item = &str> {
         [(&self.distribution, "normal"), (&self.lengths, "full")]
             .into_iter()
             .filter_map(|(value, usual)| (value != usual).then_some(value.as_str()))
     }
 
-    /// The bytes of the keys of full segments.
+    /// Returns the size of the keys in bytes, assuming that all segments are full.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let size = match self.dtype.as_str() {
@@ -153,38 +156,38 @@ impl Row {
         self.segments * self.length * size
     }
 
-    /// The bytes of keys that the call reads per microsecond, if it reads full segments once.
+    /// Returns the read speed in bytes per microsecond, assuming that the call reads full segments once.
     #[must_use]
     pub fn bytes_per_microsecond(&self) -> f64 {
         self.bytes() as f64 / self.microseconds
     }
 }
 
-/// A CSV file of a comparison. Comments of the form `# field: text` describe it.
+/// A parsed results file. Its header comments have the form `# field: text`.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The GPU and its driver.
     pub machine: Option<String>,
     /// The commit that was measured.
     pub commit: Option<String>,
-    /// How it was measured, in Markdown.
+    /// The command that made the measurements, in Markdown.
     pub command: Option<String>,
     /// The versions of the other libraries.
     pub peers: Option<String>,
-    /// Whether rows are missing that should be there.
+    /// Whether a program did not finish or skipped some of our calls, so that rows are missing.
     pub is_cut_short: bool,
     /// The measurements.
     pub rows: Vec<Row>,
 }
 
 impl Run {
-    /// Reads the text of a file.
+    /// Parses the text of a results file.
     ///
     /// # Errors
     ///
-    /// If it is no CSV file of rows.
+    /// Fails if `text` is not a CSV file of result rows.
     pub fn parse(text: &str) -> Result<Self, csv::Error> {
-        let field = |name| described(text, name);
+        let field = |name| header_field(text, name);
         Ok(Self {
             machine: field("machine"),
             commit: field("commit"),
@@ -195,34 +198,34 @@ impl Run {
         })
     }
 
-    /// The machine and the commit, as far as the file names them.
+    /// Returns the machine and the commit, omitting whichever the file does not name.
     #[must_use]
     pub fn origin(&self) -> String {
         let commit = self.commit.iter().map(|commit| format!("commit {commit}"));
         self.machine.iter().cloned().chain(commit).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether other libraries were measured, too.
+    /// Returns whether the file also has times of other libraries.
     #[must_use]
     pub fn has_peers(&self) -> bool {
         !self.rows.iter().all(Row::is_ours)
     }
 
-    /// The bytes per microsecond of a plain read, if the torch program has measured one.
+    /// Returns the speed of a plain read in bytes per microsecond, if the torch program has measured it.
     #[must_use]
     pub fn read_ceiling(&self) -> Option<f64> {
         self.rows.iter().find(|row| row.name == "read-ceiling").map(Row::bytes_per_microsecond)
     }
 }
 
-/// What follows `# field:` in the comments of a file, unless that is nothing.
-pub(crate) fn described(text: &str, field: &str) -> Option<String> {
+/// Returns the value of the comment `# field: value` in `text`, unless it is missing or empty.
+pub(crate) fn header_field(text: &str, field: &str) -> Option<String> {
     let start = format!("# {field}:");
     let value = text.lines().find_map(|line| line.strip_prefix(&start))?.trim();
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// The library that [`Name::who`] stands for. A library may have several programs.
+/// Returns the name of the library that the program `who` times. A library may have several programs.
 #[must_use]
 pub fn library(who: &str) -> &str {
     match who {
@@ -238,23 +241,23 @@ pub fn library(who: &str) -> &str {
     }
 }
 
-/// What a row's name says.
+/// The parsed name of a result row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Name<'a> {
-    /// Whose time it is: `ours`, `cub`, …
+    /// The program that was timed, such as `ours` or `cub`.
     pub who: &'a str,
-    /// What is written.
+    /// Whether the call writes keys, indices or both.
     pub outputs: Outputs,
-    /// What is promised.
+    /// The guarantees on determinism and order.
     pub contract: Contract,
-    /// Whether calls overlap by dependent launch.
+    /// Whether the calls overlap through programmatic dependent launch.
     pub is_dependent: bool,
-    /// What follows a `+`.
+    /// The options, which follow the first `+` in the name.
     pub options: Options,
 }
 
 impl<'a> Name<'a> {
-    /// Reads a name. There is none for rows that time something else.
+    /// Parses a row's name. Returns `None` for rows that time something other than a selection.
     #[must_use]
     pub fn parse(name: &'a str) -> Option<Self> {
         let (name, options) = name.split_once('+').unwrap_or((name, "none"));
@@ -268,9 +271,10 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// Whether a call of this name does all that one of the name `other` does, and is launched in the same
-    /// way. Its fill of short rows and its order of NaNs do not count, so that more peers do. For the same
-    /// reason an order that repeats counts as the ascending one.
+    /// Returns whether this call does at least the same work as `other`, and is launched in the same way.
+    ///
+    /// So that more peers can be compared, the padding of short rows and the order of NaNs are ignored, and
+    /// any reproducible output order counts as the ascending order.
     #[must_use]
     pub fn includes(self, other: Name<'_>) -> bool {
         let waived = |options: Options| options.with(Extra::Fill).with(Extra::NoFill).with(Extra::BySign);
@@ -290,7 +294,7 @@ impl<'a> Name<'a> {
     }
 }
 
-/// A number with commas between groups of three digits.
+/// Formats a number with commas as thousands separators.
 #[must_use]
 pub fn grouped(number: usize) -> String {
     let digits = number.to_string();
@@ -304,26 +308,26 @@ pub fn grouped(number: usize) -> String {
     text
 }
 
-/// Microseconds as tables show them: with one decimal below 100.
+/// Formats microseconds for a table: with one decimal below 100, and otherwise as a whole number.
 #[must_use]
 pub fn rounded(microseconds: f64) -> String {
     if microseconds < 100.0 { format!("{microseconds:.1}") } else { grouped(microseconds.round() as usize) }
 }
 
-/// Reads a CSV file. Lines that start with `#` are comments.
+/// Reads result rows from a CSV file. Lines that start with `#` are comments.
 ///
 /// # Errors
 ///
-/// If the text is not such a file.
+/// Fails if the input cannot be read, or is not a CSV file of result rows.
 pub fn read(from: impl io::Read) -> Result<Vec<Row>, csv::Error> {
     csv::ReaderBuilder::new().comment(Some(b'#')).from_reader(from).deserialize().collect()
 }
 
-/// Writes a CSV file.
+/// Writes `rows` as CSV, with a header line.
 ///
 /// # Errors
 ///
-/// If `to` does not take it.
+/// Fails if writing to `to` fails.
 pub fn write(rows: &[Row], to: impl io::Write) -> Result<(), csv::Error> {
     let mut writer = csv::Writer::from_writer(to);
     rows.iter().try_for_each(|row| writer.serialize(row))?;

@@ -1,4 +1,4 @@
-//! The shapes that are measured.
+//! The named sets of shapes that `gpu-bench --set` chooses from.
 
 use crate::shape::{Dtype, Shape};
 use clap::ValueEnum;
@@ -18,9 +18,9 @@ pub enum Set {
     Sampling,
     /// Few long segments, of up to 64 Mi keys, and many selected items.
     Long,
-    /// Segments of up to 64 Mi keys, which few clusters or none keep in shared memory.
+    /// Segments of up to 64 Mi keys, most of which do not fit in a cluster's shared memory.
     Streaming,
-    /// For segments with lengths of their own.
+    /// Shapes for calls whose segments differ in length.
     Ragged,
     /// The indexer of sparse attention: 1 to 4,096 rows of 1,024 to 1,048,576 keys, `k` of 512, 1,024 and
     /// 2,048.
@@ -38,7 +38,7 @@ pub enum Set {
 }
 
 impl Set {
-    /// The shapes.
+    /// Returns the shapes in this set.
     #[must_use]
     pub const fn shapes(self) -> &'static [Shape] {
         match self {

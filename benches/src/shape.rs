@@ -1,18 +1,18 @@
-//! What a shape is.
+//! [`Shape`], the key type and dimensions of a benchmarked call.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// `dtype,segments,length,k`.
+/// The key type and dimensions of a call, written as `dtype,segments,length,k`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// The key type.
     pub dtype: Dtype,
-    /// How many segments.
+    /// The number of segments.
     pub segments: usize,
-    /// Keys per segment.
+    /// The number of keys per segment.
     pub length: usize,
-    /// Items selected of each.
+    /// The number of items to select from each segment.
     pub k: usize,
 }
 
@@ -23,7 +23,7 @@ macro_rules! dtypes {
         pub enum Dtype { $(#[allow(missing_docs, reason = "named like the type")] $variant),* }
 
         impl Dtype {
-            /// The type's name.
+            /// Returns the type's name in Rust, such as `f32`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name),* }

@@ -1,48 +1,48 @@
-//! Turns the marks of stages in PTX into instructions that count clock cycles, and reads their counters: the
-//! core of `gpu-bench --stage-clock`.
+//! The core of `gpu-bench --stage-clock`: adds instructions that count clock cycles at the stage markers in
+//! PTX, and reads the resulting counters.
 
 use std::fmt::Write;
 
-/// What stands in front of the name of a stage in the PTX.
+/// The start of a stage marker in the PTX. The stage's name follows.
 const MARK: &str = "// stage: ";
 
 /// The stage from the start of a kernel to its first mark.
 const START: &str = "start";
 
-/// The most stages of all kernels together.
+/// The maximum number of stages in all kernels together.
 const MAX_STAGES: usize = 2048;
 
-/// A stage has this many pairs of counters, one for cycles and one for visits. Blocks share them by their
-/// index, so that few add to the same pair.
+/// The number of pairs of counters (cycles and visits) per stage. A block's index chooses its pair, so that
+/// few blocks contend for each.
 const SLOTS: usize = 128;
 
-/// The number of 32-bit counters.
+/// The number of 32-bit counters that the instrumented kernels need.
 pub const COUNTERS: usize = MAX_STAGES * SLOTS * 2;
 
-/// The stages of the kernels that have been instrumented, in the order of their counters: the entry point,
-/// and the name.
+/// The kernel and the name of each instrumented stage, in the order of their counters.
 #[derive(Debug, Default)]
 pub struct Stages(Vec<(String, String)>);
 
-/// What the first threads of all blocks have spent in a stage.
+/// The total time that the first threads of all blocks spent in one stage.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StageTime<'a> {
-    /// The entry point.
+    /// The kernel's entry point.
     pub kernel: &'a str,
-    /// The stage.
+    /// The stage's name.
     pub name: &'a str,
-    /// Clock cycles.
+    /// The total number of clock cycles.
     pub cycles: u64,
-    /// How often they have come to the stage: at least once.
+    /// How often a block entered the stage, which is at least 1.
     pub visits: u64,
 }
 
 impl Stages {
-    /// The module `ptx` with kernels that add to [`COUNTERS`] counters at the device address `address`.
+    /// Returns the module `ptx` with added instructions that update the [`COUNTERS`] counters at the device
+    /// address `address`.
     ///
     /// # Panics
     ///
-    /// If the stages outnumber the counters.
+    /// Panics if there are too many stages for the counters.
     pub fn instrument(&mut self, ptx: &str, address: u64) -> String {
         let (mut text, mut kernel, mut is_in_head) = (String::new(), "", false);
         for line in ptx.lines() {
@@ -76,7 +76,8 @@ impl Stages {
         })
     }
 
-    /// The stages that a block has come to, by the `counters`, in the order of their first marks in the PTX.
+    /// Returns the time of each stage that any block has entered, in the order in which the stages first
+    /// appear in the PTX. `counters` is a host copy of the device counters.
     pub fn times<'a>(&'a self, counters: &'a [u32]) -> impl Iterator<Item = StageTime<'a>> {
         let times = self.0.iter().zip(counters.chunks(2 * SLOTS)).map(|((kernel, name), pairs)| {
             let sum = |first: usize| pairs[first..].iter().step_by(2).copied().map(u64::from).sum();

@@ -1,13 +1,13 @@
-//! Top-k with the standard library, as well as it can be written.
+//! The baseline for the CPU engine: the fastest top-k that we can write with the standard library.
 //!
-//! Keys are copied to a scratch buffer that is reused from call to call, mapped to integers that sort best
-//! first on the way (faster than a float comparison per step, and NaNs cost nothing). Where indices are
-//! wanted, key and index are packed into one integer, which makes ties go to the smaller index without a
-//! second comparison: the library's default contract, to the bit.
+//! Keys are copied to a reusable scratch buffer, as integers that sort best first. That is faster than
+//! comparing floats, and NaNs cost nothing extra. If indices are needed, each key is packed with its index
+//! into one integer, so ties go to the smaller index without a second comparison. The result is bit-identical
+//! to the library's under its default contract.
 
 use crate::bench_key::BenchKey;
 
-/// How the standard library goes about it.
+/// The standard-library algorithm to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Method {
     /// `select_nth_unstable`, then `sort_unstable` of the k best.
@@ -28,7 +28,8 @@ impl Method {
     }
 }
 
-/// Writes the k best keys of one segment, best first. 1 ≤ `keys_out.len()` ≤ `keys.len()`.
+/// Writes the k best keys of one segment, best first. k is `keys_out.len()`, which must be from 1 to
+/// `keys.len()`.
 pub fn keys<K: BenchKey>(method: Method, keys: &[K], scratch: &mut Vec<K::Bits>, keys_out: &mut [K]) {
     scratch.clear();
     scratch.extend(keys.iter().map(|key| key.best_first()));

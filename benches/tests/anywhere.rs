@@ -1,4 +1,4 @@
-//! The table of random calls in the documentation.
+//! Tests the generator of the documentation's table of random calls.
 
 use cluster_topk_benches::report::anywhere::table;
 

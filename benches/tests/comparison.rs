@@ -1,4 +1,4 @@
-//! A comparison with programs that print what they are told to.
+//! Tests the comparison with other libraries, using fake programs that print fixed rows.
 #![cfg(unix)]
 
 use cluster_topk_benches::programs;

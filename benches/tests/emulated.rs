@@ -1,4 +1,4 @@
-//! The GPU benchmark runs on the emulated CUDA driver: all but the timing, which the driver does not have.
+//! Tests the GPU benchmark on the emulated CUDA driver. This covers everything except the timing itself.
 #![cfg(unix)]
 
 use cluster_topk_abi::arch::ComputeCapability;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// What the benchmark prints with `--check` on a GPU of 8 multiprocessors.
+/// What the benchmark prints with `--check` on a GPU with 8 SMs.
 fn benchmark(arguments: &[&str]) -> String {
     benchmark_on(("EMULATED_MULTIPROCESSORS", "8"), &[&["--check"], arguments].concat())
 }
@@ -184,7 +184,7 @@ fn a_hopeless_launch_is_not_timed() {
     assert!(is_loaded("network"), "{text}");
 }
 
-/// The fit makes a demand of each row, and must find the launches that the library had for the call.
+/// The fit builds a `Problem` from each row, and must find the launches that the library had for the call.
 #[test]
 #[ignore = "long: `cargo test-long` runs it"]
 fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
@@ -198,17 +198,17 @@ fn random_calls_have_a_timing_for_each_launch_that_the_fit_lists() {
     let arguments =
         format!("--host-clock --fit {} --every-draw --seed 2708 --calls 5 --most-keys 128", file.display());
     benchmark_on(("EMULATED_GPU", "A100"), &Vec::from_iter(arguments.split(' ')));
-    let cases = Case::all(&results::read(File::open(file).unwrap()).unwrap());
-    for Case { demand, measured, .. } in &cases {
+    let cases = Case::from_rows(&results::read(File::open(file).unwrap()).unwrap());
+    for Case { problem, measured, .. } in &cases {
         let timed = BTreeSet::from_iter(measured.iter().map(|(variant, _)| variant.to_string()));
-        let listed = a100.supported_variants(demand, Automatic).map(|choice| choice.variant.to_string());
-        assert_eq!(timed, BTreeSet::from_iter(listed), "{demand:?}");
-        assert_eq!(a100.choose(demand, Automatic, u64::MAX).unwrap().variant, measured[0].0, "{demand:?}");
+        let listed = a100.supported_variants(problem, Automatic).map(|choice| choice.variant.to_string());
+        assert_eq!(timed, BTreeSet::from_iter(listed), "{problem:?}");
+        assert_eq!(a100.choose(problem, Automatic, u64::MAX).unwrap().variant, measured[0].0, "{problem:?}");
     }
-    let count = |has: fn(&Problem) -> bool| cases.iter().filter(|case| has(&case.demand)).count();
-    let with_lengths = count(|demand| demand.has_device_lengths);
+    let count = |has: fn(&Problem) -> bool| cases.iter().filter(|case| has(&case.problem)).count();
+    let with_lengths = count(|problem| problem.has_device_lengths);
     assert!(with_lengths > 0 && cases.len() == 5 + with_lengths / 2, "{cases:?}");
-    assert!(count(|demand| demand.is_by_magnitude) > 0 && count(|demand| demand.has_absent_keys) > 0);
+    assert!(count(|problem| problem.is_by_magnitude) > 0 && count(|problem| problem.has_absent_keys) > 0);
     assert!(cases.iter().flat_map(|case| &case.measured).any(|(variant, _)| variant.uses_auxiliary_launches));
 }
 

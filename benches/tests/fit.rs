@@ -1,6 +1,8 @@
-//! The planner chooses what was measured to be the fastest, or nearly so.
+//! Tests the fit of the cost model, and that the planner chooses the fastest measured launch or one close to
+//! it.
 //!
-//! These tests hold for any timings that the cost model can follow. What it chooses is in `abi/plans.txt`.
+//! These tests must pass for any timings that the cost model can fit, so they do not depend on particular
+//! choices. `abi/plans.txt` records those.
 
 use cluster_topk_abi::plan::{Costs, Model, Planner, Problem, PruningRule, Term};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
@@ -28,12 +30,12 @@ fn measured_contests() -> Vec<Case> {
 
 fn cases_of(rows: &str) -> Vec<Case> {
     let file = format!("name,dtype,segments,length,k,distribution,lengths,microseconds\n{rows}");
-    Case::all(&results::read(file.as_bytes()).unwrap())
+    Case::from_rows(&results::read(file.as_bytes()).unwrap())
 }
 
 #[track_caller]
 fn assert_within_limits(slowdowns: &[Option<f64>]) {
-    let of_all = Slowdowns::of(slowdowns.iter().copied()).unwrap();
+    let of_all = Slowdowns::new(slowdowns.iter().copied()).unwrap();
     assert!(of_all.are_within(Slowdowns::LIMITS), "{of_all:?}");
 }
 
@@ -42,7 +44,7 @@ fn the_limits_hold_on_the_measured_calls() {
     let contests = measured_contests();
     let slowdowns = Vec::from_iter(contests.iter().map(|case| case.slowdown(Costs::H200)));
     assert_within_limits(&slowdowns);
-    assert!(Slowdowns::hold(&contests, &slowdowns));
+    assert!(Slowdowns::meet_limits(&contests, &slowdowns));
 }
 
 #[test]
@@ -50,14 +52,14 @@ fn the_limits_hold_on_the_measured_calls() {
 fn the_limits_hold_on_shapes_that_are_left_out() {
     let contests = measured_contests();
     let slowdowns = cross_validated(&contests, &CASES);
-    assert!(Slowdowns::hold(&contests, &slowdowns), "{:?}", Slowdowns::of(slowdowns));
+    assert!(Slowdowns::meet_limits(&contests, &slowdowns), "{:?}", Slowdowns::new(slowdowns));
 }
 
 /// Each of these is too rare to show in the other figures.
 #[test]
 fn one_bad_choice_or_many_unjudged_ones_miss_the_limits() {
     let hold_with = |others: &[Option<f64>]| {
-        Slowdowns::of([&[Some(1.0); 900], others].concat()).unwrap().are_within(Slowdowns::LIMITS)
+        Slowdowns::new([&[Some(1.0); 900], others].concat()).unwrap().are_within(Slowdowns::LIMITS)
     };
     assert!(hold_with(&[Some(1.99)]) && !hold_with(&[Some(2.0)]));
     assert!(hold_with(&[None; 100]) && !hold_with(&[None; 101]));
@@ -101,7 +103,7 @@ fn the_model_is_the_fitted_one() {
 #[test]
 fn a_case_chooses_as_the_planner_does() {
     for case in measured_contests() {
-        let planned = Planner::H200.choose(&case.demand, Automatic, u64::MAX).unwrap();
+        let planned = Planner::H200.choose(&case.problem, Automatic, u64::MAX).unwrap();
         assert_eq!(case.chosen(Costs::H200), Some(planned.variant), "{case:?}");
     }
 }
@@ -118,14 +120,14 @@ fn every_model_has_timings() {
 
 /// The first calls of a run that has no earlier timings, as a GPU with these coefficients would time them.
 fn run_of(seed: u64, calls: usize, costs: &Costs) -> Vec<Case> {
-    let calls = scheduled_calls(seed, MOST_KEYS, Coverage::of([])).take(calls);
+    let calls = scheduled_calls(seed, MOST_KEYS, Coverage::from_cases([])).take(calls);
     calls.flat_map(|call| call.cases(costs)).collect()
 }
 
 /// Only one random call in fifty reaches the rarest model, so without the schedule it takes thousands.
 #[test]
 fn the_first_random_calls_serve_every_model() {
-    assert_eq!(Coverage::of(&run_of(1, 600, Costs::H200)).lacking(), []);
+    assert_eq!(Coverage::from_cases(&run_of(1, 600, Costs::H200)).lacking(), []);
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn a_run_begins_with_the_model_that_has_the_fewest_timings() {
     let reaches = |case: &Case, model| models_of(case).any(|one| one == model);
     let earlier = run_of(1, 60, Costs::H200);
     for (seed, model) in zip(2.., [Model::GridKthKey, Model::Network, Model::Subwarp]) {
-        let coverage = Coverage::of(earlier.iter().filter(|case| !reaches(case, model)));
+        let coverage = Coverage::from_cases(earlier.iter().filter(|case| !reaches(case, model)));
         let fewest = Model::ALL.iter().copied().min_by_key(|&one| coverage.timings(one)).unwrap();
         let first = scheduled_calls(seed, MOST_KEYS, coverage).next().unwrap();
         assert!(first.cases(Costs::H200).any(|case| reaches(&case, fewest)), "{fewest:?}");
@@ -144,12 +146,12 @@ fn a_run_begins_with_the_model_that_has_the_fewest_timings() {
 #[test]
 fn one_run_lets_the_older_rows_of_every_model_expire() {
     let earlier = run_of(1, 500, Costs::H200);
-    let calls = scheduled_calls(2, MOST_KEYS, Coverage::of(&earlier)).take(600);
+    let calls = scheduled_calls(2, MOST_KEYS, Coverage::from_cases(&earlier)).take(600);
     let run = Vec::from_iter(calls.flat_map(|call| call.cases(Costs::H200)).filter(Case::compares_launches));
     let models = Vec::from_iter(run.iter().map(|case| Vec::from_iter(models_of(case))));
     for model in Model::ALL {
         let timings = models.iter().flatten().filter(|&one| one == model).count();
-        let calls = models.iter().filter(|of_call| of_call.contains(model)).count();
+        let calls = models.iter().filter(|for_call| for_call.contains(model)).count();
         assert!(timings >= ENOUGH_TIMINGS && calls >= ENOUGH_CALLS, "{model:?}: {timings} in {calls} calls");
     }
 }
@@ -217,7 +219,7 @@ fn one_run_finds_the_costs_of_another_gpu() {
     let slowdowns = |costs| Vec::from_iter(unseen.iter().map(|case| case.slowdown(costs)));
     assert_within_limits(&slowdowns(&fitted));
     assert!(
-        !Slowdowns::of(slowdowns(Costs::H200)).unwrap().are_within(Slowdowns::LIMITS),
+        !Slowdowns::new(slowdowns(Costs::H200)).unwrap().are_within(Slowdowns::LIMITS),
         "the GPUs are alike"
     );
 }
@@ -331,7 +333,7 @@ fn a_rule_bars_each_launch_that_is_no_rival() {
     for case in run_of(1, 60, Costs::H200) {
         let rivals = Vec::from_iter(case.rivals().map(|(variant, _)| variant));
         for &(variant, _) in &case.measured {
-            let rule = Planner::H200.pruning_rule(variant, &case.demand);
+            let rule = Planner::H200.pruning_rule(variant, &case.problem);
             assert_eq!(rule.is_none(), rivals.contains(&variant), "{variant}: {case:?}");
         }
     }
@@ -424,7 +426,7 @@ fn measurements_can_be_repeated() {
     };
     let shapes = Vec::from_iter(fixed_shapes().into_iter().map(numbers));
     for Problem { num_segments, max_segment_size, max_k, key_width, .. } in
-        cases.iter().map(|case| case.demand)
+        cases.iter().map(|case| case.problem)
     {
         assert!(shapes.contains(&[num_segments, max_segment_size, max_k, key_width.bits().into()]));
     }

@@ -1,4 +1,4 @@
-//! The tables of GPU times in the documentation.
+//! Tests the generators of the documentation's tables of times, and that those tables are up to date.
 
 use cluster_topk_benches::report::figures::Figures;
 use cluster_topk_benches::report::pages::{fill, stale_pages};
@@ -24,7 +24,7 @@ fn the_pages_say_what_was_measured() {
 
 /// The lines of a table, without its head.
 fn rows(runs: &[(String, Run)], name: &str) -> Vec<String> {
-    let table = Figures::of(runs).unwrap().table(name).unwrap();
+    let table = Figures::new(runs).unwrap().table(name).unwrap();
     table.lines().skip(2).take_while(|line| !line.is_empty()).map(String::from).collect()
 }
 
@@ -53,7 +53,7 @@ raft-pairs-nondet,f32,64,1024,512,normal,full,2
         rows(&runs, "standing"),
         [format!("| keys and indices | {speed} | 1/2 | bf16 2 × 1,000, 5, sorted, short |")]
     );
-    assert_eq!(Figures::of(&runs).unwrap().table("other").unwrap_err(), "there is no table `other`");
+    assert_eq!(Figures::new(&runs).unwrap().table("other").unwrap_err(), "there is no table `other`");
 }
 
 #[test]
@@ -139,7 +139,7 @@ eager,host,float32,8,256,8,100,1,right
 ";
     let measured = "ours-pairs-nondet,f32,1,9,1,normal,full,1\ncub-pairs-nondet,f32,1,9,1,normal,full,3\n";
     let (runs, python) = ([run("peers", DESCRIPTION, measured)], AgainstTorch::parse(output).unwrap());
-    let table = Figures::of(&runs).unwrap().with_python(&python).table("headlines").unwrap();
+    let table = Figures::new(&runs).unwrap().with_python(&python).table("headlines").unwrap();
     assert_eq!(
         Vec::from_iter(table.lines().skip(2)),
         [
@@ -264,7 +264,7 @@ fn a_table_names_only_the_runs_of_its_rows_and_says_if_one_was_cut_short() {
         run("peers", &format!("{DESCRIPTION}# cut short: cub: 3 further rows\n"), peers),
     ];
     let last_line =
-        |name| Figures::of(&runs).unwrap().table(name).unwrap().lines().last().unwrap().to_owned();
+        |name| Figures::new(&runs).unwrap().table(name).unwrap().lines().last().unwrap().to_owned();
     let cut = "The run was cut short, so some cases are missing.";
     assert_eq!(last_line("jobs"), "(another GPU, commit 1234567.)");
     assert_eq!(last_line("times"), format!("(a GPU, commit 1234567. {cut})"));
@@ -289,11 +289,11 @@ fn torch_is_named_with_its_version() {
         "ours-pairs-nondet,f32,64,1024,512,normal,full,1\ntorch-pairs-nondet,f32,64,1024,512,normal,full,3\n";
     let runs = [run("peers", &format!("{DESCRIPTION}# peers: RAFT 26.10, torch 2.11.0+cu130\n"), measured)];
     for name in ["headlines", "standing", "times"] {
-        let table = Figures::of(&runs).unwrap().table(name).unwrap();
+        let table = Figures::new(&runs).unwrap().table(name).unwrap();
         assert!(table.contains("| torch 2.11 |"), "{table}");
     }
     assert_eq!(
-        Figures::of(&[run("peers", DESCRIPTION, measured)]).unwrap_err(),
+        Figures::new(&[run("peers", DESCRIPTION, measured)]).unwrap_err(),
         "h200-peers.csv needs the version of torch in its line `# peers: …`"
     );
 }
@@ -302,7 +302,7 @@ fn torch_is_named_with_its_version() {
 #[test]
 fn a_run_names_its_commit() {
     let runs = [run("a", "# machine: a GPU\n# commit:\n# command: `bench`\n", "")];
-    assert_eq!(Figures::of(&runs).unwrap_err(), "h200-a.csv needs a line `# commit: …`");
+    assert_eq!(Figures::new(&runs).unwrap_err(), "h200-a.csv needs a line `# commit: …`");
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn a_section_appears_with_its_first_figure() {
     let page = |text: &str| format!("<!-- table: jobs; ### Jobs -->\n{text}<!-- end -->\n");
     let filled = |page: &str, rows| {
         let runs = [run("jobs", DESCRIPTION, rows)];
-        fill(page, |name| Figures::of(&runs)?.table(name)).unwrap()
+        fill(page, |name| Figures::new(&runs)?.table(name)).unwrap()
     };
     let measured = "ours-route,f32,1,256,8,normal,full,3\nsglang-route,f32,1,256,8,normal,full,4\n";
     let shown = filled(&page(""), measured);

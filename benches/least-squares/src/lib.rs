@@ -1,67 +1,69 @@
-//! Least squares by the method of Levenberg and Marquardt, for numbers that are not negative.
+//! Nonlinear least squares with non-negative parameters, by the Levenberg–Marquardt method.
 //!
 //! It uses only arithmetic that IEEE 754 defines exactly, in a fixed order, so every machine finds the same
-//! numbers. It is a crate of its own so that the tests run it optimised, which they do not do with its user.
+//! parameters. It is a separate crate so that test builds can optimise it without optimising the benchmarks.
 
 use std::iter::zip;
 
-const MOST_STEPS: usize = 30;
-/// A step that leaves more than this share of the squares is the last one.
+const MAX_STEPS: usize = 30;
+/// The search ends after a step that leaves more than this fraction of the sum of squares.
 const LITTLE_GAIN: f64 = 0.9997;
-/// How often a step is made shorter before the search ends.
-const MOST_TRIALS: usize = 8;
-/// How often the solver of a step visits each number.
+/// The maximum number of times that a step is tried, with increasing damping, before the search ends.
+const MAX_TRIALS: usize = 8;
+/// The number of coordinate-descent sweeps over all parameters that compute one step.
 const SWEEPS: usize = 400;
 
-/// An error, and how it changes with the numbers.
+/// A residual, and its partial derivatives with respect to the parameters.
 #[derive(Clone, Debug)]
 pub struct Error {
-    /// Its value.
+    /// The residual before weighting.
     pub value: f64,
-    /// What it is multiplied by before it is squared.
+    /// The factor that `value` is multiplied by before it is squared.
     pub weight: f64,
-    /// The places of the numbers that bear on it, with its slope for each.
+    /// For each parameter that affects the residual, its index and the partial derivative.
     pub slopes: Vec<(usize, f64)>,
 }
 
-/// Errors whose weighted mean counts less than their differences.
+/// Residuals whose common offset (their weighted mean) may be penalised less than the differences between
+/// them.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// At least one.
+    /// The group's residuals, of which there must be at least one.
     pub errors: Vec<Error>,
-    /// How much of the mean counts: from 0 to 1.
-    pub share_of_mean: f64,
+    /// The weight of the common offset, from 0 (it is ignored) to 1 (ordinary least squares).
+    pub mean_weight: f64,
 }
 
-/// Whether the errors are wanted with their slopes.
+/// Whether the solver needs [`Error::slopes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slopes {
-    /// They are.
+    /// The slopes must be computed.
     Wanted,
-    /// They may be left empty.
+    /// The slopes may be left empty.
     Unwanted,
 }
 
-/// Numbers for which the squares of the errors have a small sum. One that bears on no error keeps its value.
-pub fn minimise(mut numbers: Vec<f64>, errors_of: &dyn Fn(&[f64], Slopes) -> Vec<Group>) -> Vec<f64> {
+/// Returns non-negative parameters that approximately minimise the sum of the squared residuals from
+/// `errors_of`. The search starts at `parameters`. A parameter that affects no residual keeps its value.
+pub fn minimise(mut parameters: Vec<f64>, errors_of: &dyn Fn(&[f64], Slopes) -> Vec<Group>) -> Vec<f64> {
     let squares_of = |groups: &[Group]| groups.iter().map(Group::squares).sum::<f64>();
     let mut damping = 0.01;
-    for _ in 0..MOST_STEPS {
-        let groups = errors_of(&numbers, Slopes::Wanted);
-        let (squares, equations) = (squares_of(&groups), NormalEquations::of(&groups, numbers.len()));
-        let better = (0..MOST_TRIALS).find_map(|_| {
-            let trial = equations.step_from(&numbers, damping);
+    for _ in 0..MAX_STEPS {
+        let groups = errors_of(&parameters, Slopes::Wanted);
+        let (squares, equations) = (squares_of(&groups), NormalEquations::of(&groups, parameters.len()));
+        let better = (0..MAX_TRIALS).find_map(|_| {
+            let trial = equations.step_from(&parameters, damping);
             let of_trial = squares_of(&errors_of(&trial, Slopes::Unwanted));
             damping *= if of_trial < squares { 0.2 } else { 5.0 };
             (of_trial < squares).then_some((trial, of_trial))
         });
         let Some((better, of_better)) = better else { break };
-        numbers = better;
+        parameters = better;
         if of_better > LITTLE_GAIN * squares {
             break;
         }
     }
-    numbers
+    parameters
 }
 
 impl Group {
@@ -71,7 +73,7 @@ impl Group {
 
     /// The square of the weighted sum of the errors counts so much less than in their squares.
     fn discount(&self) -> f64 {
-        (1.0 - self.share_of_mean * self.share_of_mean) / self.sum(|_| 1.0)
+        (1.0 - self.mean_weight * self.mean_weight) / self.sum(|_| 1.0)
     }
 
     fn squares(&self) -> f64 {
@@ -80,7 +82,7 @@ impl Group {
     }
 }
 
-/// Those of the step that would be the best if the errors were linear.
+/// The normal equations for the step that would be optimal if the residuals were linear.
 struct NormalEquations {
     matrix: Vec<Vec<f64>>,
     gradient: Vec<f64>,
@@ -93,7 +95,7 @@ impl NormalEquations {
         for group in groups {
             for Error { value, weight, slopes } in &group.errors {
                 equations.add(weight * weight, *value, slopes);
-                slopes.iter().for_each(|&(place, slope)| slopes_of_sum[place] += weight * weight * slope);
+                slopes.iter().for_each(|&(index, slope)| slopes_of_sum[index] += weight * weight * slope);
             }
             let taken = slopes_of_sum.iter_mut().map(std::mem::take).enumerate();
             let slopes = Vec::from_iter(taken.filter(|&(_, slope)| slope != 0.0));
@@ -104,29 +106,29 @@ impl NormalEquations {
 
     /// Adds so many times the square of one error.
     fn add(&mut self, times: f64, value: f64, slopes: &[(usize, f64)]) {
-        for &(place, slope) in slopes {
-            self.gradient[place] += times * slope * value;
-            let row = &mut self.matrix[place];
+        for &(index, slope) in slopes {
+            self.gradient[index] += times * slope * value;
+            let row = &mut self.matrix[index];
             slopes.iter().for_each(|&(other, its_slope)| row[other] += times * slope * its_slope);
         }
     }
 
-    /// Solves for one number after another, which lets each stop at zero. The more damping, the shorter the
-    /// step is.
+    /// Computes a step by coordinate descent, which can clamp each parameter at zero, and returns the new
+    /// parameters. More damping gives a shorter step.
     fn step_from(&self, start: &[f64], damping: f64) -> Vec<f64> {
-        let (mut numbers, mut gradient) = (start.to_vec(), self.gradient.clone());
+        let (mut parameters, mut gradient) = (start.to_vec(), self.gradient.clone());
         for _ in 0..SWEEPS {
-            for (place, row) in self.matrix.iter().enumerate().filter(|(place, row)| row[*place] > 0.0) {
-                let slope = gradient[place] + damping * row[place] * (numbers[place] - start[place]);
+            for (index, row) in self.matrix.iter().enumerate().filter(|(index, row)| row[*index] > 0.0) {
+                let slope = gradient[index] + damping * row[index] * (parameters[index] - start[index]);
                 #[allow(clippy::disallowed_methods, reason = "these are no keys, and never NaN")]
-                let change = (-slope / (row[place] * (1.0 + damping))).max(-numbers[place]);
+                let change = (-slope / (row[index] * (1.0 + damping))).max(-parameters[index]);
                 if change != 0.0 {
-                    numbers[place] += change;
+                    parameters[index] += change;
                     zip(&mut gradient, row).for_each(|(slope, curvature)| *slope += change * curvature);
                 }
             }
         }
-        numbers
+        parameters
     }
 }
 
@@ -134,10 +136,10 @@ impl NormalEquations {
 mod tests {
     use super::*;
 
-    fn group(errors: &[(f64, &[(usize, f64)])], share_of_mean: f64) -> Group {
+    fn group(errors: &[(f64, &[(usize, f64)])], mean_weight: f64) -> Group {
         let errors =
             errors.iter().map(|&(value, slopes)| Error { value, weight: 1.0, slopes: slopes.to_vec() });
-        Group { errors: errors.collect(), share_of_mean }
+        Group { errors: errors.collect(), mean_weight }
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Times the CPU engine for `cpu_peer.py`. By default it selects sorted f32 keys and their indices.
 //!
-//! It writes a line with the milliseconds of one call and of a plain read of the keys. The keys, the selected
-//! indices and any selected keys follow as raw bytes, so that the peers get the same input and the results
-//! can be compared.
+//! It first writes a line with the milliseconds of one call and of a plain read of the keys. The keys, the
+//! selected indices and any selected keys follow as raw bytes, so that the baseline libraries get the same
+//! input and the results can be compared.
 
 use clap::Parser;
 use cluster_topk::prelude::*;

@@ -1,6 +1,7 @@
-//! Fits the planner's coefficients to the timings in `benches/fit`. It prints the coefficients as source
-//! text, and to the standard error how well the planner then chooses. If that misses the limits, it fails
-//! after printing all.
+//! Fits the cost model's coefficients to the timings in `benches/fit`.
+//!
+//! It prints the coefficients as Rust source to standard output, and a report on the quality of the planner's
+//! choices to standard error. If the choices miss their limits, it still prints everything, and then fails.
 
 use cluster_topk_abi::plan::{Costs, PruningRule};
 use cluster_topk_benches::fit::{
@@ -40,12 +41,12 @@ fn main() -> ExitCode {
     print_gaps(&all);
     print!("{}", source_text(&fitted));
     // The tests hold the planner to the limits with either coefficients.
-    let hold = [seen, left_out].into_iter().all(|all| Slowdowns::hold(&contests, &all));
-    let Slowdowns { mean, of_99_percent, worst, unjudged } = Slowdowns::LIMITS;
+    let hold = [seen, left_out].into_iter().all(|all| Slowdowns::meet_limits(&contests, &all));
+    let Slowdowns { mean, percentile_99, worst, unjudged } = Slowdowns::LIMITS;
     let verdict = if hold { "hold" } else { "ARE MISSED" };
-    eprintln!("\nThe limits are {mean} in the mean, {of_99_percent} for 99 % and {worst:.1} at worst,");
+    eprintln!("\nThe limits are {mean} in the mean, {percentile_99} for 99 % and {worst:.1} at worst,");
     eprintln!("with at most {} % of the calls unjudged.", 100.0 * unjudged);
-    let with_pairs = Slowdowns::LIMITS_WITH_PAIRS.of_99_percent;
+    let with_pairs = Slowdowns::LIMITS_WITH_PAIRS.percentile_99;
     eprintln!("With the contests of only two launches, that for 99 % is {with_pairs}. The limits {verdict}.");
     if hold { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -96,23 +97,23 @@ fn print_slowdowns(contests: &[Case], seen: &[Option<f64>], left_out: &[Option<f
                 zip(contests, slowdowns).filter(|(case, _)| kind.is_none_or(|kind| case.kind() == kind));
             Vec::from_iter(of_kind.map(|(_, slowdown)| *slowdown))
         };
-        let (Some(seen), Some(unseen)) = (Slowdowns::of(of_kind(seen)), Slowdowns::of(of_kind(left_out)))
+        let (Some(seen), Some(unseen)) = (Slowdowns::new(of_kind(seen)), Slowdowns::new(of_kind(left_out)))
         else {
             continue;
         };
         let name = kind.map_or("all".into(), |kind| format!("{kind:?}"));
         let calls = of_kind(left_out);
         let (calls, unjudged) = (calls.len(), calls.iter().filter(|slowdown| slowdown.is_none()).count());
-        let Slowdowns { mean, of_99_percent, worst, .. } = unseen;
+        let Slowdowns { mean, percentile_99, worst, .. } = unseen;
         eprintln!(
-            "{name:<8} {calls:>5}  {unjudged:>8}  {:>6.4}  {mean:>8.4}  {of_99_percent:>5.3}  {worst:>5.3}",
+            "{name:<8} {calls:>5}  {unjudged:>8}  {:>6.4}  {mean:>8.4}  {percentile_99:>5.3}  {worst:>5.3}",
             seen.mean
         );
     }
 }
 
 fn print_gaps(all: &[&Case]) {
-    let coverage = Coverage::of(all.iter().copied());
+    let coverage = Coverage::from_cases(all.iter().copied());
     let with_timings = |model| format!("{model:?} {}", coverage.timings(model));
     let lacking = Vec::from_iter(coverage.lacking().into_iter().map(with_timings));
     let lacking = if lacking.is_empty() { "none".into() } else { lacking.join(", ") };

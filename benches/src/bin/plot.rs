@@ -1,14 +1,13 @@
-//! Pictures of a CSV file of measurements: `plot FILE.csv --out FOLDER`.
+//! Plots a CSV file of measurements: `plot FILE.csv --out FOLDER`.
 //!
-//! One SVG file for each way in which a shape can grow while the rest of it stays: by length, by the number
-//! of segments, by `k`; and one for each shape that was measured with several distributions of keys. Each
-//! shows the time per call, and how fast keys are read, as a part of the read ceiling where the file holds
-//! one (`read-ceiling`, from the torch program). The machine and the commit that the file names stand below
-//! the title.
+//! It writes one SVG file for each series in which only one thing varies: the length, the number of segments,
+//! `k` or the distribution of the keys. Each file shows the time per call, and the speed at which keys are
+//! read. That speed is a percentage of the memory bandwidth if the CSV file has the row `read-ceiling`, which
+//! the torch program measures. The subtitle names the machine and the commit.
 //!
-//! If the file has the indexer's call, `indexer-….svg` shows its time against the length, with a chart for
-//! each kind of lengths and one line for each library. As in the tables, a peer's time is that of its fastest
-//! call that does all that ours does.
+//! If the CSV file has the indexer's call, `indexer-….svg` plots its time against the length, with a chart
+//! for each kind of lengths and a line for each library. As in the tables, a baseline library's time is that
+//! of its fastest call that does everything that ours does.
 
 use clap::Parser;
 use cluster_topk_benches::contract::{Order, Outputs, Pair};

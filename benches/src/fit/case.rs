@@ -1,4 +1,4 @@
-//! A call, the times of its launches, and what the planner makes of them.
+//! [`Case`]: a call together with the times of its launches, and the planner's estimates and choice for it.
 
 use crate::contract::{Contract, Order};
 use crate::lengths::Lengths;
@@ -14,12 +14,13 @@ use cluster_topk_abi::plan::{
 use cluster_topk_abi::selector::BackendOverride;
 use std::collections::HashMap;
 
-/// A launch is *hopeless* if its estimate exceeds both so many nanoseconds, and so many times the least one
-/// of its call. Its timing would use up a run, or pass for a hang, and no coefficients would choose it.
+/// A launch is *hopeless* if its estimate exceeds both this many nanoseconds and [`HOPELESS_RATIO`] times the
+/// best estimate for its call. Timing it would use up the run's time or look like a hang, and no coefficients
+/// would make the planner choose it.
 const HOPELESS_NANOSECONDS: u64 = 20_000_000;
 const HOPELESS_RATIO: u64 = 30;
 
-/// The variant in a row's name, such as `ours-pairs-nondet-warp` or
+/// Returns the variant in the name of a result row, such as `ours-pairs-nondet-warp` or
 /// `ours-index-nondet-cluster-radix-w4-half+fill`.
 #[must_use]
 pub fn variant_of(name: &str) -> Option<Variant> {
@@ -28,14 +29,14 @@ pub fn variant_of(name: &str) -> Option<Variant> {
     Variant::from_name(rest.split('+').next()?)
 }
 
-/// The kinds of call that are judged apart.
+/// The kinds of call for which the fit reports separate figures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Full rows without options.
     Plain,
-    /// Lengths on the device, and a page table.
+    /// Lengths in device memory, with options such as a page table.
     Indexer,
-    /// Lengths on the device alone.
+    /// Lengths in device memory, without options.
     Lengths,
     /// Full rows with sorted output, as Python's `topk` has by default.
     Sorted,
@@ -43,46 +44,47 @@ pub enum Kind {
     Options,
 }
 
-/// Where the times of a call are from.
+/// The origin of a case's times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// An H200 has measured them.
+    /// The times were measured on an H200.
     Gpu,
-    /// Likewise, but the times of other launches have [expired](super::unexpired). The fastest may have been
-    /// among those, so the call judges no choice.
+    /// The times were measured on an H200, but the times of some of the call's other launches have
+    /// [expired](super::unexpired). The fastest launch may have been one of those, so the case cannot judge a
+    /// choice.
     Remnant,
-    /// A model of that GPU has computed them from the machine code.
+    /// The times were computed from the machine code, by a performance model of an H200.
     Model,
-    /// It has none, but one launch: that which an earlier planner chose.
+    /// The case has no real times. Its only launch is the one that an earlier planner chose.
     Incumbent,
 }
 
-/// A call, and what was measured of it.
+/// A call, and the times of its launches.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// What the planner knows of it.
-    pub demand: Problem,
-    /// Its options.
+    /// The planner's description of the call.
+    pub problem: Problem,
+    /// The call's options.
     pub options: Options,
-    /// How long the rows were.
+    /// The lengths of the rows that were timed.
     pub lengths: Lengths,
-    /// Whether its engine kept counters, which spare a divided launch its fill.
+    /// Whether the engine had persistent counters, with which a divided launch needs no zero fill.
     pub has_counters: bool,
-    /// Where its times are from.
+    /// The origin of the times in `measured`.
     pub source: Source,
-    /// The launches, and how many microseconds each took.
+    /// The timed launches, each with its time in microseconds.
     pub measured: Vec<(Variant, f64)>,
 }
 
 impl Case {
-    /// The calls in a file. Rows that name no variant of this planner are left out. Of two timings of a
-    /// launch the later one counts.
+    /// Groups result rows into cases, ignoring rows that name no variant of this planner. If a launch was
+    /// timed twice, the later time is used.
     #[must_use]
-    pub fn all(rows: &[Row]) -> Vec<Self> {
+    pub fn from_rows(rows: &[Row]) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
         let mut places = HashMap::new();
-        for new in rows.iter().filter_map(Self::of_row) {
-            let place = *places.entry((new.lengths, new.options, new.demand)).or_insert(cases.len());
+        for new in rows.iter().filter_map(Self::from_row) {
+            let place = *places.entry((new.lengths, new.options, new.problem)).or_insert(cases.len());
             match cases.get_mut(place) {
                 Some(case) => {
                     case.measured.retain(|&(variant, _)| new.time_of(variant).is_none());
@@ -94,7 +96,7 @@ impl Case {
         cases
     }
 
-    fn of_row(row: &Row) -> Option<Self> {
+    fn from_row(row: &Row) -> Option<Self> {
         let variant = variant_of(&row.name)?;
         let Name { options, contract, .. } = Name::parse(&row.name)?;
         // Only incumbents are ragged. Their length is the mean.
@@ -104,21 +106,22 @@ impl Case {
         let mut case =
             Self::untimed(&row.dtype, [row.segments, row.length, row.k], contract, options, lengths);
         if is_ragged {
-            case.demand.max_segment_size = (row.segments * row.length).min(1 << 30) as u64;
-            case.demand.mean_length = Some(row.length as u64);
+            case.problem.max_segment_size = (row.segments * row.length).min(1 << 30) as u64;
+            case.problem.mean_length = Some(row.length as u64);
         }
         case.measured.push((variant, row.microseconds));
         Some(case)
     }
 
-    /// A call that has no timings yet.
+    /// Creates a case without timings.
     #[must_use]
-    pub fn of_call(shape: Shape, contract: Contract, options: Options, lengths: Lengths) -> Self {
+    pub fn for_call(shape: Shape, contract: Contract, options: Options, lengths: Lengths) -> Self {
         let Shape { dtype, segments, length, k } = shape;
         Self::untimed(dtype.name(), [segments, length, k], contract, options, lengths)
     }
 
-    /// The same for a row, whose key type may be one that `gpu-bench` lacks.
+    /// Creates a case without timings from a key type's name, which need not be one that `gpu-bench`
+    /// supports.
     fn untimed(
         dtype: &str,
         [segments, length, k]: [usize; 3],
@@ -148,30 +151,30 @@ impl Case {
         let flags = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
         let size =
             ProblemSize { num_segments: segments as u64, max_segment_size: length as u64, max_k: k as u64 };
-        let demand = Problem::new(key_width, size, flags);
+        let problem = Problem::new(key_width, size, flags);
         // Random calls are made as from Python, whose engine has counters only for calls with lengths.
-        let has_counters = demand.has_device_lengths || !contract.pins_the_set();
-        Self { demand, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }
+        let has_counters = problem.has_device_lengths || !contract.pins_the_set();
+        Self { problem, options, lengths, has_counters, source: Source::Gpu, measured: Vec::new() }
     }
 
     /// The launches that the planner of an H200 lists: those that a run times, and the hopeless ones.
     fn timed_and_hopeless(&self) -> (Vec<Choice>, Vec<Choice>) {
         let listed =
-            Vec::from_iter(Planner::H200.supported_variants(&self.demand, BackendOverride::Automatic));
-        let least = listed.iter().map(|choice| choice.time_ns).min().unwrap_or_default();
-        let most = HOPELESS_NANOSECONDS.max(least.saturating_mul(HOPELESS_RATIO));
-        listed.into_iter().partition(|choice| choice.time_ns <= most)
+            Vec::from_iter(Planner::H200.supported_variants(&self.problem, BackendOverride::Automatic));
+        let min_ns = listed.iter().map(|choice| choice.time_ns).min().unwrap_or_default();
+        let max_ns = HOPELESS_NANOSECONDS.max(min_ns.saturating_mul(HOPELESS_RATIO));
+        listed.into_iter().partition(|choice| choice.time_ns <= max_ns)
     }
 
-    /// The launches that a run does not time, since their estimates are far too long.
+    /// Returns the launches that a run does not time, because their estimates are far too long.
     #[must_use]
     pub fn hopeless(&self) -> Vec<Variant> {
         self.timed_and_hopeless().1.iter().map(|choice| choice.variant).collect()
     }
 
-    /// The same call as an H200 would time it if these coefficients were true: with every launch but the
-    /// [hopeless](Self::hopeless) ones. It has none if its [lengths have no
-    /// estimate](Self::has_estimated_lengths).
+    /// Returns this call with simulated timings: the estimates under `costs` for every launch that is not
+    /// [hopeless](Self::hopeless). There are no timings unless
+    /// [`has_estimated_lengths`](Self::has_estimated_lengths) is true.
     #[must_use]
     pub fn timed_by(&self, costs: &Costs) -> Self {
         let (timed, _) = self.timed_and_hopeless();
@@ -179,11 +182,11 @@ impl Case {
         Self { measured: timed.iter().filter_map(|choice| timing(choice.variant)).collect(), ..self.clone() }
     }
 
-    /// Which kind of call it is.
+    /// Classifies the call for the fit's report.
     #[must_use]
     pub const fn kind(&self) -> Kind {
-        match (self.demand.has_device_lengths, self.demand.has_options) {
-            (false, false) if self.demand.is_sorted => Kind::Sorted,
+        match (self.problem.has_device_lengths, self.problem.has_options) {
+            (false, false) if self.problem.is_sorted => Kind::Sorted,
             (false, false) => Kind::Plain,
             (true, true) => Kind::Indexer,
             (true, false) => Kind::Lengths,
@@ -191,27 +194,28 @@ impl Case {
         }
     }
 
-    /// The bits of a key, the length, the rows and k.
+    /// Returns the key width in bits, the row length, the number of rows and k.
     #[must_use]
     pub fn shape(&self) -> [u64; 4] {
-        let Problem { key_width, max_segment_size, num_segments, max_k, .. } = self.demand;
+        let Problem { key_width, max_segment_size, num_segments, max_k, .. } = self.problem;
         [key_width.bits().into(), max_segment_size, num_segments, max_k]
     }
 
-    /// Whether a GPU has timed several launches of it, even if a rule bars some.
+    /// Returns whether several of the call's launches were timed on a GPU, counting those that a rule
+    /// excludes.
     #[must_use]
     pub fn compares_launches(&self) -> bool {
         self.source == Source::Gpu && self.measured.len() > 1
     }
 
-    /// Whether a GPU has timed two or more of its [rivals](Self::rivals). Only such a call can judge a
-    /// choice.
+    /// Returns whether the call is a *contest*: at least two of its [rivals](Self::rivals) were timed on a
+    /// GPU. Only a contest can judge the planner's choice.
     #[must_use]
     pub fn is_contest(&self) -> bool {
         self.compares_launches() && self.clone().among_rivals().measured.len() > 1
     }
 
-    /// What the planner of an H200 would choose with these coefficients.
+    /// Returns the variant that the planner would choose on an H200, with the coefficients `costs`.
     #[must_use]
     pub fn chosen(&self, costs: &Costs) -> Option<Variant> {
         self.rivals()
@@ -221,68 +225,72 @@ impl Case {
             .map(|(variant, _)| variant)
     }
 
-    /// The launches that it chooses among.
+    /// Returns the call's *rivals*: the launches that the planner chooses among, because no rule excludes
+    /// them.
     pub fn rivals(&self) -> impl Iterator<Item = (Variant, Estimate)> {
-        let all = Planner::H200.feasible_variants(&self.demand);
+        let all = Planner::H200.feasible_variants(&self.problem);
         all.map(|choice| (choice.variant, Estimate::for_choice(&choice, self.row_lengths(), &Planner::H200)))
     }
 
-    /// The same without the launches that a rule of the planner bars. No coefficients could choose those.
+    /// Drops the timings of launches that a rule excludes, since no coefficients could make the planner
+    /// choose them.
     #[must_use]
     pub fn among_rivals(mut self) -> Self {
         let rivals =
-            Vec::from_iter(Planner::H200.feasible_variants(&self.demand).map(|choice| choice.variant));
+            Vec::from_iter(Planner::H200.feasible_variants(&self.problem).map(|choice| choice.variant));
         self.measured.retain(|(variant, _)| rivals.contains(variant));
         self
     }
 
     const fn row_lengths(&self) -> AssumedLengths {
-        if self.demand.has_device_lengths { AssumedLengths::MayBeShort } else { AssumedLengths::Full }
+        if self.problem.has_device_lengths { AssumedLengths::MayBeShort } else { AssumedLengths::Full }
     }
 
-    /// How long a launch took, if it was measured.
+    /// Returns the time of a launch in microseconds, if it was timed.
     #[must_use]
     pub fn time_of(&self, wanted: Variant) -> Option<f64> {
         self.measured.iter().find(|(variant, _)| *variant == wanted).map(|&(_, time)| time)
     }
 
-    /// The launch that took the least time, and that time.
+    /// Returns the fastest timed launch and its time in microseconds.
     ///
     /// # Panics
     ///
-    /// If nothing was measured.
+    /// Panics if the case has no timings.
     #[must_use]
     pub fn fastest(&self) -> (Variant, f64) {
         let fastest = self.measured.iter().min_by(|(_, one), (_, other)| one.total_cmp(other));
         *fastest.expect("a case has a timing")
     }
 
-    /// The time of the [chosen](Self::chosen) launch over that of the fastest. None if it has no timing: the
-    /// case is then *unjudged*.
+    /// Returns the time of the [chosen](Self::chosen) launch divided by the time of the fastest one. If the
+    /// chosen launch has no timing, it returns `None`, and the case is *unjudged*.
     #[must_use]
     pub fn slowdown(&self, costs: &Costs) -> Option<f64> {
         Some(self.time_of(self.chosen(costs)?)? / self.fastest().1)
     }
 
-    /// The work of a launch as it was timed. None if the planner has no such launch.
+    /// Returns the cost model's description of a launch's work, under the conditions in which it was timed.
+    /// Returns `None` if the variant does not support the call.
     #[must_use]
     pub fn estimate(&self, variant: Variant) -> Option<Estimate> {
         // Clusters that are wider than the default need estimates, too.
         let mut planner = Planner::H200;
         planner.policy.max_cluster_width = Some(planner.limits.max_cluster_width);
-        let offer = planner.evaluate(variant, &self.demand, self.row_lengths())?;
-        let mut estimate = Estimate::for_choice(&offer, self.row_lengths(), &planner);
+        let choice = planner.evaluate(variant, &self.problem, self.row_lengths())?;
+        let mut estimate = Estimate::for_choice(&choice, self.row_lengths(), &planner);
         estimate.zero_fill_work.take_if(|_| self.has_counters);
         Some(estimate)
     }
 
-    /// Whether the planner estimates a time for rows of such lengths.
+    /// Returns whether the cost model can estimate a time for this case's kind of lengths.
     #[must_use]
     pub const fn has_estimated_lengths(&self) -> bool {
         matches!(self.lengths, Lengths::Full | Lengths::FullOnDevice | Lengths::Mixed)
     }
 
-    /// What it is expected to take. None if the planner has no estimate for such lengths.
+    /// Converts `estimate` to microseconds with `costs`, or returns `None` if the cost model cannot estimate
+    /// this case's kind of lengths.
     #[must_use]
     pub fn microseconds(&self, estimate: &Estimate, costs: &Costs) -> Option<f64> {
         let nanoseconds = match self.lengths {

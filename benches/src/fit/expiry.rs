@@ -1,4 +1,5 @@
-//! Which of a GPU's timings still count. Kernels change, so those of later commits replace the older ones.
+//! Decides which measured timings have expired. Kernels change, so timings from later commits replace older
+//! ones.
 
 use super::evidence::{Coverage, ENOUGH_TIMINGS, models_of};
 use super::{Case, Source};
@@ -7,29 +8,32 @@ use cluster_topk_abi::plan::Model;
 use std::collections::HashMap;
 use std::slice;
 
-/// One call can give a model a dozen timings, and a few calls say little about other shapes. So the timings
-/// that replace older ones must be from so many calls.
+/// The number of different calls from which a model needs new timings before its older ones expire. One call
+/// can give a model a dozen timings, but a few calls say little about other shapes.
 pub const ENOUGH_CALLS: usize = 30;
 
-/// The calls of a file like `fit/h200.csv`, in which later commits come later, without the expired rows.
+/// Parses a file like `fit/h200.csv`, which lists its commits oldest first, and returns its cases without the
+/// expired rows.
 ///
-/// A row expires once later commits have renewed all models of its launch, or the only timings of a
-/// rare sort would go with those of the common selection before it. What is left of its call is a
-/// [`Source::Remnant`]. A model is *renewed* by [enough timings](Coverage::lacks) from [`ENOUGH_CALLS`].
+/// A model is *renewed* once later commits have [enough timings](Coverage::lacks) of it, from
+/// [`ENOUGH_CALLS`] calls. A row expires only when all models of its launch are renewed. Otherwise, renewing
+/// a common selection kernel could discard the only timings of a rare sort that follows it. A call that has
+/// lost the timings of some launches becomes a [`Source::Remnant`].
 ///
 /// # Errors
 ///
-/// If the text is no table of rows.
+/// Fails if `file` is not a CSV file of result rows.
 pub fn unexpired(file: &str) -> Result<Vec<Case>, csv::Error> {
     let (mut later, mut expired) = (Renewal::new(), Vec::new());
     let mut commits = by_commit(file)?;
     for (_, rows) in commits.iter_mut().rev() {
         expired.extend(rows.extract_if(.., |row| later.replaces(row)));
-        Case::all(rows).iter().for_each(|case| later.add(case));
+        Case::from_rows(rows).iter().for_each(|case| later.add(case));
     }
-    let call = |case: &Case| (case.lengths, case.options, case.demand);
-    let expired = HashMap::<_, _>::from_iter(Case::all(&expired).into_iter().map(|case| (call(&case), case)));
-    let mut cases = Case::all(&Vec::from_iter(commits.into_iter().flat_map(|(_, rows)| rows)));
+    let call = |case: &Case| (case.lengths, case.options, case.problem);
+    let expired =
+        HashMap::<_, _>::from_iter(Case::from_rows(&expired).into_iter().map(|case| (call(&case), case)));
+    let mut cases = Case::from_rows(&Vec::from_iter(commits.into_iter().flat_map(|(_, rows)| rows)));
     for case in &mut cases {
         let gone = expired.get(&call(case)).map_or(&[][..], |old| &old.measured);
         if gone.iter().any(|&(variant, _)| case.time_of(variant).is_none()) {
@@ -39,17 +43,17 @@ pub fn unexpired(file: &str) -> Result<Vec<Case>, csv::Error> {
     Ok(cases)
 }
 
-/// The commits of such a file, each with the models for which it is the oldest one that counts: it has timed
-/// them, and later commits have not renewed them. If their kernels have changed since, they need a run.
+/// Returns the commits in a file like `fit/h200.csv`, each with the models whose oldest unexpired timings
+/// come from that commit. If a model's kernels have changed since then, it needs a new run.
 ///
 /// # Errors
 ///
-/// If the text is no table of rows.
+/// Fails if `file` is not a CSV file of result rows.
 pub fn oldest_commits(file: &str) -> Result<Vec<(&str, Vec<Model>)>, csv::Error> {
     let (mut later, mut oldest) = (Renewal::new(), [None; Model::ALL.len()]);
     let commits = by_commit(file)?;
     for (commit, rows) in commits.iter().rev() {
-        let cases = Case::all(rows);
+        let cases = Case::from_rows(rows);
         for model in cases.iter().flat_map(models_of).filter(|&model| !later.renews(model)) {
             oldest[model as usize] = Some(commit);
         }
@@ -63,16 +67,16 @@ pub fn oldest_commits(file: &str) -> Result<Vec<(&str, Vec<Model>)>, csv::Error>
     Ok(all.filter(|(_, models)| !models.is_empty()).collect())
 }
 
-/// Timings that are to replace older ones.
+/// Counts newer timings, to decide which models they [renew](unexpired).
 pub(super) struct Renewal {
     coverage: Coverage,
-    /// For each model, the calls that these timings are from.
+    /// For each model, the number of calls that its timings come from.
     calls: [usize; Model::ALL.len()],
 }
 
 impl Renewal {
     pub(super) fn new() -> Self {
-        Self { coverage: Coverage::of([]), calls: [0; Model::ALL.len()] }
+        Self { coverage: Coverage::from_cases([]), calls: [0; Model::ALL.len()] }
     }
 
     pub(super) fn add(&mut self, case: &Case) {
@@ -89,7 +93,8 @@ impl Renewal {
         self.coverage.timings(model)
     }
 
-    /// The percentage that a model has of the timings or of the calls that it needs, whichever is less.
+    /// Returns a model's progress towards renewal: the lower of its percentages of the needed timings and
+    /// calls.
     pub(super) fn percent(&self, model: Model) -> usize {
         (100 * self.timings(model) / ENOUGH_TIMINGS).min(100 * self.calls[model as usize] / ENOUGH_CALLS)
     }
@@ -100,7 +105,7 @@ impl Renewal {
 
     fn replaces(&self, row: &Row) -> bool {
         let estimate =
-            Case::all(slice::from_ref(row)).first().and_then(|case| case.estimate(case.fastest().0));
+            Case::from_rows(slice::from_ref(row)).first().and_then(|case| case.estimate(case.fastest().0));
         estimate.is_some_and(|estimate| estimate.models().all(|model| self.renews(model)))
     }
 }

@@ -1,4 +1,4 @@
-//! The calls whose launches `gpu-bench --fit` times on fixed shapes.
+//! The calls that `gpu-bench --fit` times on fixed shapes, as opposed to random ones.
 
 use super::{Case, fixed_shapes};
 use crate::contract::{Contract, Order, Outputs, Pair};
@@ -10,39 +10,39 @@ use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 
-/// The calls of one part of a run.
+/// A group of calls to time on each fixed shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum FixedCalls {
     /// Full rows without options.
     Plain,
-    /// Those with lengths on the device, with options or with sorted output.
+    /// Calls with lengths in device memory, with options or with sorted output.
     Options,
 }
 
-/// One of them, without its shape.
+/// One call of a [`FixedCalls`] group, without its shape.
 #[derive(Clone, Copy, Debug)]
 pub struct FixedCall {
-    /// What it promises.
+    /// The guarantees on determinism and order.
     pub contract: Contract,
-    /// What it writes.
+    /// Whether the call writes keys, indices or both.
     pub outputs: Outputs,
-    /// Its options.
+    /// The call's options.
     pub options: Options,
-    /// How long its rows are.
+    /// The lengths of the rows.
     pub lengths: Lengths,
 }
 
 impl FixedCall {
-    /// Its case on a shape, without timings.
+    /// Returns the case for this call on `shape`, without timings.
     #[must_use]
     pub fn case(self, shape: Shape) -> Case {
-        Case::of_call(shape, self.contract, self.options, self.lengths)
+        Case::for_call(shape, self.contract, self.options, self.lengths)
     }
 }
 
 impl FixedCalls {
-    /// The shapes on which the cost model has such calls. They are shuffled, so that a run which is cut short
-    /// has timed a fair sample.
+    /// Returns the shapes on which the cost model has timings of these calls. They are shuffled, so that a
+    /// run that is cut short still times a representative sample.
     #[must_use]
     pub fn shapes(self, seed: u64) -> Vec<Shape> {
         let known = [Set::Indexer, Set::Variants].map(Set::shapes).concat();
@@ -60,9 +60,10 @@ impl FixedCalls {
         shapes
     }
 
-    /// The calls that each shape gets. Those with the same lengths are neighbours, since they share buffers.
+    /// Returns the calls to time on each shape. Calls with the same lengths are adjacent, since they share
+    /// buffers.
     #[must_use]
-    pub fn of_each_shape(self) -> Vec<FixedCall> {
+    pub fn calls_per_shape(self) -> Vec<FixedCall> {
         let plain = FixedCall {
             contract: Contract { pair: Pair::Nondet, order: Order::Unsorted },
             outputs: Outputs::Pairs,

@@ -1,4 +1,4 @@
-//! How well the planner chooses on shapes that the fit has not seen.
+//! Judges the quality of the planner's choices, including on shapes that were left out of the fit.
 
 use super::{Case, fit};
 use cluster_topk_abi::plan::Variant;
@@ -6,40 +6,44 @@ use rayon::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::zip;
 
-/// The groups of shapes that are left out in turn.
+/// The number of folds in the cross-validation.
 pub const FOLDS: usize = 5;
 
-/// The [slowdowns](Case::slowdown) of many calls.
+/// Statistics of the [slowdowns](Case::slowdown) of many calls.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Slowdowns {
-    /// Their mean.
+    /// The arithmetic mean.
     pub mean: f64,
-    /// What 99 of 100 do not exceed.
-    pub of_99_percent: f64,
-    /// The greatest.
+    /// The 99th percentile.
+    pub percentile_99: f64,
+    /// The maximum.
     pub worst: f64,
-    /// The share of the calls whose choice has no timing, and which the other figures leave out.
+    /// The fraction of calls whose chosen launch has no timing. The other fields ignore those calls.
     pub unjudged: f64,
 }
 
 impl Slowdowns {
-    /// The most that the [`cross_validated`] ones may be, for contests of three or more launches.
-    pub const LIMITS: Self = Self { mean: 1.03, of_99_percent: 1.25, worst: 2.0, unjudged: 0.1 };
+    /// The limits for contests of three or more launches, which also apply under
+    /// [cross-validation](cross_validated).
+    pub const LIMITS: Self = Self { mean: 1.03, percentile_99: 1.25, worst: 2.0, unjudged: 0.1 };
 
-    /// The same for all contests together. Most have only two launches, on which the planners of two commits
-    /// disagreed. Those are the hardest calls, and one input decides each.
-    pub const LIMITS_WITH_PAIRS: Self = Self { of_99_percent: 1.3, ..Self::LIMITS };
+    /// The limits for all contests together. They are looser because most contests have only two launches, on
+    /// which the planners of two commits disagreed. Those are the hardest calls, and each is decided by a
+    /// single input.
+    pub const LIMITS_WITH_PAIRS: Self = Self { percentile_99: 1.3, ..Self::LIMITS };
 
-    /// Whether these slowdowns of the `contests` keep both kinds of limits.
+    /// Returns whether `slowdowns`, one per contest, meet both [`Self::LIMITS`] and
+    /// [`Self::LIMITS_WITH_PAIRS`].
     #[must_use]
-    pub fn hold(contests: &[Case], slowdowns: &[Option<f64>]) -> bool {
+    pub fn meet_limits(contests: &[Case], slowdowns: &[Option<f64>]) -> bool {
         let of_several = zip(contests, slowdowns).filter(|(case, _)| case.measured.len() > 2);
-        Self::of(of_several.map(|(_, slowdown)| *slowdown)).is_some_and(|all| all.are_within(Self::LIMITS))
-            && Self::of(slowdowns.iter().copied()).is_some_and(|all| all.are_within(Self::LIMITS_WITH_PAIRS))
+        Self::new(of_several.map(|(_, slowdown)| *slowdown)).is_some_and(|all| all.are_within(Self::LIMITS))
+            && Self::new(slowdowns.iter().copied()).is_some_and(|all| all.are_within(Self::LIMITS_WITH_PAIRS))
     }
 
-    /// None if no call is judged.
-    pub fn of(slowdowns: impl IntoIterator<Item = Option<f64>>) -> Option<Self> {
+    /// Computes the statistics, where `None` stands for an unjudged call. Returns `None` if no call is
+    /// judged.
+    pub fn new(slowdowns: impl IntoIterator<Item = Option<f64>>) -> Option<Self> {
         let all = Vec::from_iter(slowdowns);
         let mut judged = Vec::from_iter(all.iter().copied().flatten());
         judged.sort_by(f64::total_cmp);
@@ -47,22 +51,23 @@ impl Slowdowns {
             worst: *judged.last()?,
             unjudged: (all.len() - judged.len()) as f64 / all.len() as f64,
             mean: judged.iter().sum::<f64>() / judged.len() as f64,
-            of_99_percent: judged[(judged.len() * 99).div_ceil(100) - 1],
+            percentile_99: judged[(judged.len() * 99).div_ceil(100) - 1],
         })
     }
 
-    /// Whether they keep all these limits.
+    /// Returns whether these statistics meet the given limits.
     #[must_use]
-    pub fn are_within(self, Self { mean, of_99_percent, worst, unjudged }: Self) -> bool {
+    pub fn are_within(self, Self { mean, percentile_99, worst, unjudged }: Self) -> bool {
         self.mean <= mean
-            && self.of_99_percent <= of_99_percent
+            && self.percentile_99 <= percentile_99
             && self.worst < worst
             && self.unjudged <= unjudged
     }
 }
 
-/// The [slowdown](Case::slowdown) of each of the `contests`, under coefficients that are fitted to `all`
-/// cases but those of its shape and a share of the other shapes.
+/// Returns the [slowdown](Case::slowdown) of each contest under cross-validation. The shapes are divided into
+/// [`FOLDS`] folds, and each contest is judged with coefficients fitted to the cases in `all` outside its
+/// fold.
 #[must_use]
 pub fn cross_validated(contests: &[Case], all: &[Case]) -> Vec<Option<f64>> {
     let shapes = BTreeSet::from_iter(all.iter().map(Case::shape));
@@ -74,8 +79,8 @@ pub fn cross_validated(contests: &[Case], all: &[Case]) -> Vec<Option<f64>> {
     contests.iter().map(|case| case.slowdown(&fits[folds[&case.shape()]])).collect()
 }
 
-/// For each variant with timings in the `contests`: their number, and the most that its fastest rival took as
-/// a multiple of its time. A variant whose lead is nowhere much above 1 may not be worth its code.
+/// Returns each timed variant with its number of contests and its largest *lead*: the time of its fastest
+/// rival divided by its own time. A variant whose lead is never much above 1 may not be worth its code.
 #[must_use]
 pub fn leads(contests: &[&Case]) -> Vec<(Variant, usize, f64)> {
     let of_variant = |variant: Variant| {

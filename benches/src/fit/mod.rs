@@ -1,15 +1,25 @@
-//! The planner's coefficients: their fit to timings, and how well the planner then chooses.
+//! Fits the cost model's coefficients to timings, and judges the choices that the planner then makes.
 //!
-//! | question | file |
+//! `docs/maintainers/measuring.md` describes the process. These modules share its terms:
+//!
+//! | term | meaning |
 //! | --- | --- |
-//! | which calls are timed | `fixed.rs`; `random.rs`, and in which order: `schedule.rs` |
-//! | what was timed, and what does the planner choose there | `case.rs` |
-//! | which timings have expired | `expiry.rs` |
-//! | which cases count, and which models lack timings | `evidence.rs` |
-//! | how are the coefficients fitted and written | `coefficients.rs`, `numbers.rs`, `source_text.rs` |
-//! | which launches are to win | `favourite.rs` |
-//! | how well does the planner choose, also on shapes that are left out | `judge.rs` |
-//! | what do its rules cost | `rules.rs` |
+//! | model | the coefficients for one kind of kernel |
+//! | case | a call together with the times of its launches |
+//! | rivals | the launches for a call that no rule of the planner excludes |
+//! | contest | a call for which two or more rivals were timed |
+//! | incumbent | the launch that an earlier, rule-based planner chose for a call |
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `fixed`, `random`, `schedule` | generate the calls to time |
+//! | `case` | groups timings into cases, and finds the planner's choice for each |
+//! | `expiry` | drops old timings |
+//! | `evidence` | chooses the cases to fit, and finds the models that lack timings |
+//! | `coefficients`, `numbers`, `source_text` | fit the coefficients and write them as Rust |
+//! | `favourite` | chooses the launches that should win |
+//! | `judge` | measures the quality of the planner's choices |
+//! | `rules` | measures what the planner's rules cost |
 
 mod case;
 mod coefficients;
@@ -38,41 +48,41 @@ pub use source_text::source_text;
 use crate::results::{self, Name, Row};
 use crate::shape::Shape;
 
-/// All timings of a GPU, below the commit of each run.
+/// The text of `fit/h200.csv`, which holds all measured timings, grouped by the commit of each run.
 pub const MEASURED: &str = include_str!("../../fit/h200.csv");
 
-/// The calls of the [`unexpired`] ones, which the planner is fitted to.
+/// Returns the measured cases, without their [expired](unexpired) timings.
 ///
 /// # Panics
 ///
-/// If `fit/h200.csv` is not a table of rows.
+/// Panics if `fit/h200.csv` is not a CSV file of result rows.
 #[must_use]
 pub fn measurements() -> Vec<Case> {
     unexpired(MEASURED).expect("the file holds rows")
 }
 
-/// These calls, those of the modelled times, and the incumbents.
+/// Returns all cases: the [measured](measurements) ones, the modelled ones and the incumbents.
 ///
 /// # Panics
 ///
-/// If a file in `fit` is not a table of rows.
+/// Panics if a file in `fit` is not a CSV file of result rows.
 #[must_use]
 pub fn cases() -> Vec<Case> {
     let of = |source, file: &[u8]| {
         let rows = results::read(file).expect("the file holds rows");
-        Case::all(&rows).into_iter().map(move |case| Case { source, ..case })
+        Case::from_rows(&rows).into_iter().map(move |case| Case { source, ..case })
     };
     let modelled = of(Source::Model, include_bytes!("../../fit/modelled.csv"));
     let incumbents = of(Source::Incumbent, include_bytes!("../../fit/incumbents.csv"));
     measurements().into_iter().chain(modelled).chain(incumbents).collect()
 }
 
-/// The shapes of the measurements, each once, but for those of random calls. Those of expired rows are among
-/// them, so that the next run times them again.
+/// Returns the distinct shapes in `fit/h200.csv`, except those of random calls. The shapes of expired rows
+/// are included, so that the next run times them again.
 ///
 /// # Panics
 ///
-/// If `fit/h200.csv` is not a table of rows.
+/// Panics if `fit/h200.csv` is not a CSV file of result rows.
 #[must_use]
 pub fn fixed_shapes() -> Vec<Shape> {
     let is_random = |row: &Row| Name::parse(&row.name).is_some_and(|name| name.contract.pins_the_set());

@@ -1,4 +1,4 @@
-//! Random calls, whose launches `gpu-bench --fit` times.
+//! Generates the random calls that `gpu-bench --fit` times.
 
 use super::Case;
 use crate::contract::{Contract, Order, Outputs, Pair};
@@ -10,7 +10,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-/// What a call may have, and how often it has that.
+/// The key types, each with its relative frequency.
 const DTYPES: [(Dtype, u32); 5] =
     [(Dtype::F32, 44), (Dtype::Bf16, 24), (Dtype::I32, 12), (Dtype::F64, 13), (Dtype::U8, 7)];
 const EXTRAS: [(Option<Extra>, u32); 6] = [
@@ -23,52 +23,54 @@ const EXTRAS: [(Option<Extra>, u32); 6] = [
 ];
 const SHARE_SORTED: f64 = 0.55;
 const SHARE_WITH_LENGTHS: f64 = 0.12;
-/// Half of the rows have 16 keys up to so many, where the most families compete.
+/// Half of the calls have a length between 16 and this value, where the most kernel families compete.
 const CONTESTED_LENGTH: usize = 32_768;
 
 /// A call with a random shape, key type, order and option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RandomCall {
-    /// Its shape.
+    /// The key type, the number and length of the rows, and k.
     pub shape: Shape,
-    /// That of Python's `topk`, sorted or not.
+    /// The contract of Python's `topk`, with or without sorting.
     pub contract: Contract,
-    /// What it writes.
+    /// Whether the call writes keys, indices or both.
     pub outputs: Outputs,
-    /// Its options.
+    /// The call's options.
     pub options: Options,
-    /// Whether the lengths of its rows are on the device.
+    /// Whether the lengths of the rows are in device memory.
     pub has_lengths: bool,
 }
 
 impl RandomCall {
-    /// The lengths that it is timed with. The planner's choice must suit both kinds that only the device
-    /// knows.
+    /// Returns the kinds of lengths to time the call with. The planner cannot see lengths in device memory,
+    /// so its choice must suit both full and mixed rows.
     #[must_use]
     pub const fn lengths(self) -> &'static [Lengths] {
         if self.has_lengths { &[Lengths::FullOnDevice, Lengths::Mixed] } else { &[Lengths::Full] }
     }
 
-    /// Its case for each of these, as a GPU would time it if these coefficients were true.
+    /// Returns a case for each of the call's [kinds of lengths](Self::lengths), with timings simulated from
+    /// `costs`.
     pub fn cases(self, costs: &Costs) -> impl Iterator<Item = Case> {
         let Self { shape, contract, options, .. } = self;
         self.lengths()
             .iter()
-            .map(move |&lengths| Case::of_call(shape, contract, options, lengths).timed_by(costs))
+            .map(move |&lengths| Case::for_call(shape, contract, options, lengths).timed_by(costs))
     }
 }
 
-/// The endless calls of a seed. Each has at most `most_keys` keys, which counts as at least 128.
-pub fn random_calls(seed: u64, most_keys: usize) -> impl Iterator<Item = RandomCall> {
+/// Returns an endless sequence of random calls, each with at most `max_keys` keys. A limit below 128 is
+/// raised to 128.
+pub fn random_calls(seed: u64, max_keys: usize) -> impl Iterator<Item = RandomCall> {
     let mut draws = Draws(Xoshiro256PlusPlus::seed_from_u64(seed));
-    std::iter::repeat_with(move || draws.call(most_keys.max(128)))
+    std::iter::repeat_with(move || draws.call(max_keys.max(128)))
 }
 
 struct Draws(Xoshiro256PlusPlus);
 
 impl Draws {
-    fn call(&mut self, most_keys: usize) -> RandomCall {
-        let shape = self.shape(most_keys);
+    fn call(&mut self, max_keys: usize) -> RandomCall {
+        let shape = self.shape(max_keys);
         let extra = self.weighted(&EXTRAS);
         let has_lengths = self.0.random_bool(SHARE_WITH_LENGTHS);
         let is_sorted = self.0.random_bool(SHARE_SORTED) && extra != Some(Extra::ByIndex);
@@ -78,18 +80,18 @@ impl Draws {
         RandomCall { shape, contract, outputs: Outputs::Pairs, options, has_lengths }
     }
 
-    fn shape(&mut self, most_keys: usize) -> Shape {
+    fn shape(&mut self, max_keys: usize) -> Shape {
         let length = if self.0.random_bool(0.5) {
-            self.between(2, most_keys / 4)
+            self.between(2, max_keys / 4)
         } else {
-            self.between(16, most_keys.min(CONTESTED_LENGTH))
+            self.between(16, max_keys.min(CONTESTED_LENGTH))
         };
         let (any, few) = (self.between(1, length), self.between(1, length.min(128)));
         let k = self.weighted(&[(any, 58), (few, 27), (1, 5), (length, 5), (length / 2, 5)]);
-        // The launches differ most where the rows fill the GPU, so large numbers are drawn more often.
-        let mut segments = self.between(1, most_keys / length);
+        // The launches differ most where the rows fill the GPU, so large row counts are more likely.
+        let mut segments = self.between(1, max_keys / length);
         if self.0.random_bool(0.5) {
-            segments = segments.max(self.between(1, most_keys / length));
+            segments = segments.max(self.between(1, max_keys / length));
         }
         Shape { dtype: self.weighted(&DTYPES), segments, length, k }
     }

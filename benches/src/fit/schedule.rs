@@ -1,5 +1,7 @@
-//! The order in which random calls are timed. A run is to renew every model, since any kernel may have
-//! changed since the timings that there are. It may be short, so it begins with the models that lack timings.
+//! Chooses which random calls a run times, and in which order.
+//!
+//! A run should [renew](super::unexpired) every model, since any kernel may have changed since it was last
+//! timed. The run may be short, so it starts with the models that lack timings.
 
 use super::Case;
 use super::evidence::{Coverage, ENOUGH_TIMINGS, models_of};
@@ -7,11 +9,12 @@ use super::expiry::Renewal;
 use super::random::{RandomCall, random_calls};
 use cluster_topk_abi::plan::{Costs, Model};
 
-/// Of so many calls that reach a model, the one with the least effort for each model is taken. With
-/// more, only small calls would be left.
+/// The number of calls that use a model, from which the cheapest to time is chosen. With more candidates,
+/// only small calls would be chosen.
 const CANDIDATES: usize = 3;
-/// A model that none of so many calls reaches is given up. With few keys, some have no launch.
-const MOST_DRAWS: usize = 2000;
+/// A model is skipped if none of this many random calls uses it. With a low limit on keys, some have no
+/// launch.
+const MAX_DRAWS: usize = 2000;
 /// Rough microseconds that timing a launch takes beside its runs, and that checking an item takes. They only
 /// rank the candidates.
 const EFFORT_OF_LAUNCH: f64 = 4000.0;
@@ -19,11 +22,13 @@ const EFFORT_OF_ITEM: f64 = 0.02;
 /// A slow launch runs for its check, to warm up, and for its time.
 const RUNS: f64 = 3.0;
 
-/// The endless calls of a seed, each with at most `most_keys` keys. Each reaches a model that the calls
-/// before it have not renewed. The timings of `earlier` runs renew nothing, and only decide which of these
-/// models is first. Once all are renewed, no draw is passed over.
-pub fn scheduled_calls(seed: u64, most_keys: usize, earlier: Coverage) -> impl Iterator<Item = RandomCall> {
-    let mut draws = random_calls(seed, most_keys);
+/// Returns an endless sequence of random calls, each with at most `max_keys` keys.
+///
+/// Each call uses a model that the previous calls have not yet renewed. The timings of `earlier` runs do not
+/// count towards renewal, and only decide which model comes first. Once all models are renewed, the random
+/// calls are no longer filtered.
+pub fn scheduled_calls(seed: u64, max_keys: usize, earlier: Coverage) -> impl Iterator<Item = RandomCall> {
+    let mut draws = random_calls(seed, max_keys);
     let (mut run, mut wanted) = (Renewal::new(), Model::ALL.to_vec());
     std::iter::from_fn(move || {
         wanted.retain(|&model| !run.renews(model));
@@ -32,7 +37,7 @@ pub fn scheduled_calls(seed: u64, most_keys: usize, earlier: Coverage) -> impl I
             (of_all_runs.min(ENOUGH_TIMINGS), run.percent(model))
         });
         while let Some(model) = wanted.first() {
-            let candidates = draws.by_ref().take(MOST_DRAWS).map(Candidate::of);
+            let candidates = draws.by_ref().take(MAX_DRAWS).map(Candidate::of);
             let reaching = candidates.filter(|one| one.models.contains(model)).take(CANDIDATES);
             if let Some(best) = reaching.min_by_key(|one| one.effort_for_a_model(&wanted)) {
                 best.cases.iter().for_each(|case| run.add(case));

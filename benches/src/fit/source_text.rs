@@ -1,11 +1,11 @@
-//! The coefficients as Rust source.
+//! Writes the fitted coefficients as Rust source.
 
 use cluster_topk_abi::plan::{Costs, MixedLengthFactors, Model, Term};
 use std::iter::zip;
 
 const TERMS_IN_A_LINE: usize = 3;
 
-/// The source text of `abi/src/plan/cost/h200.rs`.
+/// Returns the text of `abi/src/plan/cost/h200.rs` for `costs`.
 #[must_use]
 pub fn source_text(costs: &Costs) -> String {
     let models = String::from_iter(zip(Model::ALL, &costs.models).map(|(&model, all)| of_model(model, all)));

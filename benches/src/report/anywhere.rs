@@ -1,7 +1,8 @@
-//! Random calls from Python beside the same work in torch, as `python/benches/anywhere.py` has timed them.
+//! Generates the table that compares random calls from Python with the same work in torch, from the output of
+//! `python/benches/anywhere.py`.
 
 use super::{Ratio, Summary, Table};
-use crate::results::described;
+use crate::results::header_field;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -28,7 +29,7 @@ struct Timing {
     number: u64,
 }
 
-/// The [`table`] of the workspace at `root`. It is empty as long as no GPU has run the script.
+/// Returns the [`table`] for the workspace at `root`, or an empty string if the script has not run on a GPU.
 pub(super) fn published(root: &Path) -> Result<String, String> {
     match fs::read_to_string(root.join(FILE)) {
         Ok(text) => table(&text).map_err(|error| format!("{FILE}: {error}")),
@@ -37,14 +38,14 @@ pub(super) fn published(root: &Path) -> Result<String, String> {
     }
 }
 
-/// A row for each function in the script's file, and a sentence on the run. `run-gpu.sh --release`
-/// completes its line `# commit:`.
+/// Converts the script's output to a Markdown table with a row per function, followed by a sentence about the
+/// run. `run-gpu.sh --release` fills in the output's line `# commit:`.
 ///
 /// # Errors
 ///
-/// If the file names no machine or no commit, has no calls, or has one that was not right.
+/// Fails if `text` lacks the machine or the commit, has no calls, or has a call whose result was not correct.
 pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
-    let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
+    let field = |name| header_field(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
     let (machine, commit) = (field("machine")?, field("commit")?);
 
     let mut speeds = BTreeMap::<String, Vec<Ratio<String>>>::new();
@@ -55,7 +56,7 @@ pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
         };
         let top_k = if k > 0 { format!(", {k}") } else { String::new() };
         let call = format!("{dtype} {rows} × {length}{top_k}, {case}");
-        speeds.entry(function).or_default().push(Ratio { value: torch / ours, of: call });
+        speeds.entry(function).or_default().push(Ratio { value: torch / ours, subject: call });
     }
     if speeds.is_empty() {
         return Err("it has no calls".into());
@@ -63,14 +64,14 @@ pub fn table(text: &str) -> Result<String, Box<dyn Error>> {
 
     let mut table = Table::new(&["function", "calls", "speedup", "calls slower", "worst call"]);
     for (function, speeds) in speeds {
-        let speeds = Summary::of(speeds).expect("each function has a call");
-        let (worst, lost) = (speeds.least(), speeds.below(1.0 / LOSS).count());
+        let speeds = Summary::new(speeds).expect("each function has a call");
+        let (worst, lost) = (speeds.min(), speeds.below(1.0 / LOSS).count());
         table.push(vec![
             format!("`{function}`"),
             speeds.count().to_string(),
             format!("**{:.2}**", speeds.mean()),
             format!("{lost} ({:.1} %)", 100.0 * lost as f64 / speeds.count() as f64),
-            format!("{:.2}: {}", worst.value, worst.of),
+            format!("{:.2}: {}", worst.value, worst.subject),
         ]);
     }
     Ok(format!(

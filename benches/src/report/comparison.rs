@@ -1,4 +1,5 @@
-//! The end of a comparison: the time of the fastest peer over ours.
+//! The table that `gpu-bench --peers` prints at the end, which compares our times with the baseline
+//! libraries'.
 
 use super::{Align, Line, Pair, Summary, Table};
 use crate::programs::Measured;
@@ -6,7 +7,8 @@ use crate::results::{Row, rounded};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Prints a row for each of ours: our time, that of each peer, and the ratio; then what was left out.
+/// Displays a row for each of our calls, with our time, each peer's time and our speedup over the fastest
+/// peer. A list of skipped calls follows.
 #[derive(Debug)]
 pub struct Comparison<'a>(pub &'a Measured);
 
@@ -16,13 +18,13 @@ impl fmt::Display for Comparison<'_> {
         let lines = Line::beside_peers(rows);
         writeln!(f, "Microseconds per call; the ratio is the fastest peer's time over ours.\n")?;
         write!(f, "{}", times(&lines))?;
-        if let Some(ratios) = Summary::of(lines.iter().filter_map(Line::fastest).map(Pair::speedup)) {
+        if let Some(ratios) = Summary::new(lines.iter().filter_map(Line::fastest).map(Pair::speedup)) {
             writeln!(
                 f,
                 "\n{} ratios: geometric mean {:.2}, least {:.2}, {} below 1",
                 ratios.count(),
                 ratios.mean(),
-                ratios.least().value,
+                ratios.min().value,
                 ratios.below(1.0).count()
             )?;
         }

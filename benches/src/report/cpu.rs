@@ -1,37 +1,37 @@
-//! The end of the CPU engine's benchmark: the standard library's time over ours.
+//! The table that the benchmark `cpu` prints at the end, with our speedups over the standard library.
 
 use super::{Align, Ratio, Summary, Table};
 use core::fmt;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// What is measured, but for how.
+/// The input and outputs of a measurement, apart from `k`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Case {
     /// `1 thread`, `2 threads`, …
     pub threads: String,
-    /// The key type.
+    /// The name of the key type.
     pub key: &'static str,
-    /// The distribution.
+    /// The name of the keys' distribution.
     pub distribution: &'static str,
     /// `keys` or `keys+indices`.
     pub outputs: &'static str,
-    /// Keys per segment.
+    /// The number of keys per segment.
     pub length: usize,
 }
 
-/// Who was measured.
+/// The implementation that was measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Who {
-    /// This library, with the `k` of this position in [`Samples::new`]'s list.
+    /// This library. The field is the index of `k` in the list passed to [`Samples::new`].
     Ours(usize),
-    /// `select_nth_unstable` and a sort of the k best, likewise.
+    /// `select_nth_unstable` followed by a sort of the k best keys. The field is the index of `k`.
     SelectNth(usize),
-    /// A full sort, whatever the `k`.
+    /// A full sort, which does not depend on `k`.
     Sort,
 }
 
-/// The fastest sample of each measurement: what is least disturbed by whatever else the machine does.
+/// The fastest sample of each measurement, which is the one least disturbed by other work on the machine.
 #[derive(Debug)]
 pub struct Samples {
     ks: &'static [&'static str],
@@ -40,13 +40,13 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// No measurement yet; `ks` names the columns.
+    /// Creates an empty set of samples. `ks` has a column heading for each value of `k`.
     #[must_use]
     pub fn new(ks: &'static [&'static str]) -> Self {
         Self { ks, order: Vec::new(), fastest: HashMap::new() }
     }
 
-    /// Takes down one sample: `elapsed` for `iterations`.
+    /// Records a sample in which `iterations` calls took `elapsed` in total.
     pub fn add(&mut self, case: &Case, who: Who, iterations: u64, elapsed: Duration) {
         if !self.order.contains(case) {
             self.order.push(case.clone());
@@ -70,7 +70,7 @@ impl Samples {
             let value = self.seconds(case, peer)? / self.seconds(case, Who::Ours(column))?;
             Some(Ratio {
                 value,
-                of: format!("{name}: {threads} {key} {distribution} {outputs} n={length} k={k}"),
+                subject: format!("{name}: {threads} {key} {distribution} {outputs} n={length} k={k}"),
             })
         })
     }
@@ -120,16 +120,16 @@ impl fmt::Display for Samples {
         write!(f, "{}", self.table())?;
 
         let of_case = |case| (0..self.ks.len()).flat_map(move |column| self.ratios(case, column));
-        let Some(ratios) = Summary::of(self.order.iter().flat_map(of_case).flatten()) else { return Ok(()) };
+        let Some(ratios) = Summary::new(self.order.iter().flat_map(of_case).flatten()) else { return Ok(()) };
         let mut lost =
-            Vec::from_iter(ratios.below(1.0).map(|ratio| format!("{:.2} {}", ratio.value, ratio.of)));
+            Vec::from_iter(ratios.below(1.0).map(|ratio| format!("{:.2} {}", ratio.value, ratio.subject)));
         lost.sort();
         writeln!(
             f,
             "\n{} ratios, geometric mean {:.2}, least {:.2}; {} below 1.0",
             ratios.count(),
             ratios.mean(),
-            ratios.least().value,
+            ratios.min().value,
             lost.len()
         )?;
         lost.iter().try_for_each(|line| writeln!(f, "  below 1.0: {line}"))

@@ -1,5 +1,7 @@
-//! The text of each table of the documentation. A figure comes from one part of a run, so a peer's time is
-//! always from the same minutes as ours.
+//! Generates the documentation's tables of GPU times.
+//!
+//! Each figure comes from a single *part* of a run, that is, from one file in `benches/results`. A baseline
+//! library's time was therefore always measured within minutes of ours.
 
 use super::origins::{Origins, marked, peer_of_run, torch_of};
 use super::python::AgainstTorch;
@@ -88,11 +90,11 @@ impl Times<'_> {
             }
             table.push(row);
         }
-        Origins::of([run]).below(&table.markdown())
+        Origins::from_runs([run]).append_to(&table.markdown())
     }
 }
 
-/// All measurements.
+/// All measurements from which the tables are generated.
 #[derive(Debug)]
 pub struct Figures<'a> {
     runs: &'a [(String, Run)],
@@ -100,12 +102,13 @@ pub struct Figures<'a> {
 }
 
 impl<'a> Figures<'a> {
-    /// Takes runs with the names of their files.
+    /// Takes the runs in `benches/results`, each with the name of its file.
     ///
     /// # Errors
     ///
-    /// If a run does not name its machine, commit and command, or the version of a torch that it has timed.
-    pub fn of(runs: &'a [(String, Run)]) -> Result<Self, String> {
+    /// Fails if a run does not name its machine, commit and command, or has timed torch without naming its
+    /// version.
+    pub fn new(runs: &'a [(String, Run)]) -> Result<Self, String> {
         for (file, run) in runs {
             let fields = [("machine", &run.machine), ("commit", &run.commit), ("command", &run.command)];
             if let Some((field, _)) = fields.iter().find(|(_, value)| value.is_none()) {
@@ -118,18 +121,18 @@ impl<'a> Figures<'a> {
         Ok(Self { runs, python: None })
     }
 
-    /// With the times from Python, which head README's table.
+    /// Adds the times from Python, which become the first row of README's table.
     #[must_use]
     pub const fn with_python(self, python: &'a AgainstTorch) -> Self {
         Self { python: Some(python), ..self }
     }
 
-    /// The table `standing`, `headlines`, `times`, `indexer`, `prefill`, `jobs`, `slowdowns`, `first-calls`
-    /// or `runs`. A table without rows is an empty text.
+    /// Returns the Markdown of the table `standing`, `headlines`, `times`, `indexer`, `prefill`, `jobs`,
+    /// `slowdowns`, `first-calls` or `runs`. The result is empty if the table has no rows.
     ///
     /// # Errors
     ///
-    /// If there is no such table.
+    /// Fails if there is no table named `name`.
     pub fn table(&self, name: &str) -> Result<String, String> {
         Ok(match name {
             "standing" => standing::summary(&self.standings()),
@@ -162,7 +165,7 @@ impl<'a> Figures<'a> {
     }
 
     fn standings(&self) -> Vec<Standing<'a>> {
-        KINDS.iter().filter_map(|&kind| Standing::of(kind, self.run(kind.part)?)).collect()
+        KINDS.iter().filter_map(|&kind| Standing::new(kind, self.run(kind.part)?)).collect()
     }
 
     /// The files of each machine and commit, the versions of the peers, and how fast the memory is.
@@ -197,41 +200,43 @@ impl<'a> Figures<'a> {
         ] {
             let Some(run) = self.run(part) else { continue };
             let all = if what == "options" {
-                let mut options = Slowdown::of_options(&run.rows);
+                let mut options = Slowdown::for_options(&run.rows);
                 options.retain(|one| one.name.parse() != Ok(Options::ALL));
                 options
             } else {
-                Slowdown::of_distributions(&run.rows)
+                Slowdown::for_distributions(&run.rows)
             };
-            let means = Summary::of(all.iter().map(|one| Ratio { value: one.ratios.mean(), of: one.name }));
+            let means =
+                Summary::new(all.iter().map(|one| Ratio { value: one.ratios.mean(), subject: one.name }));
             let (Some(means), Some(Slowdown { name, ratios })) = (means, Slowdown::worst(all)) else {
                 continue;
             };
-            let Ratio { value, of: worst } = ratios.least();
+            let Ratio { value, subject: worst } = ratios.min();
             table.push(vec![
                 marked(&format!("{call}, {} {what}", means.count()), run.is_cut_short),
-                format!("{:.2} to {:.2}", means.least().value, means.greatest().value),
+                format!("{:.2} to {:.2}", means.min().value, means.max().value),
                 format!("{value:.2}: `{name}`, {}", worst.ours.shape()),
             ]);
             shown.push(run);
         }
-        Origins::of(shown).below(&table.markdown())
+        Origins::from_runs(shown).append_to(&table.markdown())
     }
 
     /// What loading a kernel takes, and what a call costs the host.
     fn first_calls(&self) -> Option<String> {
         let run = self.run("first-calls")?;
         let loads = run.rows.iter().filter(|row| row.name.starts_with("ours-load-"));
-        let milliseconds = Summary::of(loads.map(|row| Ratio { value: row.microseconds * 1e-3, of: () }))?;
+        let milliseconds =
+            Summary::new(loads.map(|row| Ratio { value: row.microseconds * 1e-3, subject: () }))?;
         let host = run.rows.iter().find(|row| row.name == "ours-host-cost")?;
         let text = format!(
             "A call from Rust takes {} µs of host time. Without the driver's cache, loading one of {} \
              kernels took {:.1} to {:.1} ms.\n",
             rounded(host.microseconds),
             milliseconds.count(),
-            milliseconds.least().value,
-            milliseconds.greatest().value,
+            milliseconds.min().value,
+            milliseconds.max().value,
         );
-        Some(Origins::of([run]).below(&text))
+        Some(Origins::from_runs([run]).append_to(&text))
     }
 }

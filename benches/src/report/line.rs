@@ -1,30 +1,31 @@
-//! One of our rows beside those that it is held against.
+//! Matches each of our result rows with the rows that it is compared with.
 
 use super::Ratio;
 use crate::options::Options;
 use crate::results::{Row, library};
 use std::collections::BTreeSet;
 
-/// One of our rows, and the rows of the same run that it is held against.
+/// One of our result rows, and the rows of the same run that it is compared with. It becomes a line of a
+/// table.
 #[derive(Debug)]
 pub struct Line<'a> {
-    /// Our row.
+    /// The row that times this library.
     pub ours: &'a Row,
     others: Vec<&'a Row>,
 }
 
-/// One of our rows, and one that it is held against.
+/// One of our result rows, and one row that it is compared with.
 #[derive(Clone, Copy, Debug)]
 pub struct Pair<'a> {
-    /// Our row.
+    /// The row that times this library.
     pub ours: &'a Row,
-    /// The other.
+    /// The baseline: a peer's row, or another of ours.
     pub other: &'a Row,
 }
 
 impl<'a> Line<'a> {
-    /// A line for each of our rows that `counts`, in their order. `belongs` says of our row and any other
-    /// whether the line has that one.
+    /// Returns a line for each of our rows that `counts` accepts, in their original order. The line is
+    /// compared with each row for which `belongs(ours, row)` is true.
     pub fn all(
         rows: &'a [Row],
         counts: impl Fn(&Row) -> bool,
@@ -35,13 +36,13 @@ impl<'a> Line<'a> {
         rows.iter().filter(|row| row.is_ours() && counts(row)).map(line).collect()
     }
 
-    /// Our calls and jobs beside those of other libraries that do all that ours do.
+    /// Matches our calls and jobs with the calls of other libraries that do at least the same work.
     #[must_use]
     pub fn beside_peers(rows: &'a [Row]) -> Vec<Self> {
         Self::beside_peers_without(rows, Options::NONE)
     }
 
-    /// The same, but a peer need not have the options `waived`.
+    /// Like [`beside_peers`](Self::beside_peers), but a peer's call need not have the options in `waived`.
     #[must_use]
     pub fn beside_peers_without(rows: &'a [Row], waived: Options) -> Vec<Self> {
         let belongs = |ours: &Row, peer: &Row| {
@@ -50,7 +51,7 @@ impl<'a> Line<'a> {
         Self::all(rows, |row| row.who().is_some(), belongs)
     }
 
-    /// Our calls with options beside the same calls without.
+    /// Matches our calls that have options with the same calls without options.
     #[must_use]
     pub fn beside_plain_calls(rows: &'a [Row]) -> Vec<Self> {
         let belongs = |ours: &Row, other: &Row| {
@@ -60,7 +61,7 @@ impl<'a> Line<'a> {
         Self::all(rows, |row| row.name.contains('+'), belongs)
     }
 
-    /// Our calls on other keys than normal ones, beside the same calls on normal ones.
+    /// Matches our calls on other distributions with the same calls on normally distributed keys.
     #[must_use]
     pub fn beside_normal_keys(rows: &'a [Row]) -> Vec<Self> {
         let belongs = |ours: &Row, other: &Row| {
@@ -70,31 +71,31 @@ impl<'a> Line<'a> {
         Self::all(rows, |row| row.distribution != "normal", belongs)
     }
 
-    /// [Whose](Row::who) the other rows are.
+    /// Returns the [programs](Row::who) that the compared rows come from.
     #[must_use]
     pub fn peers(&self) -> BTreeSet<&'a str> {
         self.others.iter().filter_map(|row| row.who()).collect()
     }
 
-    /// With the other row that was measured first.
+    /// Pairs our row with the compared row that was measured first.
     #[must_use]
     pub fn first(&self) -> Option<Pair<'a>> {
         Some(Pair { ours: self.ours, other: self.others.first()? })
     }
 
-    /// With the fastest of the other rows.
+    /// Pairs our row with the fastest compared row.
     #[must_use]
     pub fn fastest(&self) -> Option<Pair<'a>> {
         self.fastest_where(|_| true)
     }
 
-    /// With the fastest row of one of the [`peers`](Self::peers).
+    /// Pairs our row with the fastest row of `who`, which is one of the [`peers`](Self::peers).
     #[must_use]
     pub fn fastest_of_peer(&self, who: &str) -> Option<Pair<'a>> {
         self.fastest_where(|row| row.who() == Some(who))
     }
 
-    /// With the fastest row of some [libraries](library).
+    /// Pairs our row with the fastest row of any of these [libraries](library).
     #[must_use]
     pub fn fastest_of(&self, libraries: &[&str]) -> Option<Pair<'a>> {
         self.fastest_where(|row| row.who().is_some_and(|who| libraries.contains(&library(who))))
@@ -110,9 +111,9 @@ impl<'a> Line<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// The other time over ours.
+    /// Returns the other row's time divided by ours.
     #[must_use]
     pub fn speedup(self) -> Ratio<Self> {
-        Ratio { value: self.other.microseconds / self.ours.microseconds, of: self }
+        Ratio { value: self.other.microseconds / self.ours.microseconds, subject: self }
     }
 }

@@ -1,17 +1,17 @@
-//! What the measurements say. Every report takes the same steps:
+//! Turns measurements into reports. Every report takes the same steps:
 //!
-//! | step | by |
+//! | step | type |
 //! | --- | --- |
-//! | read the rows of a run | [`Run`](crate::results::Run) |
-//! | pair each of our rows with the rows that it is held against | [`Line`], and a [`Pair`] for one of these |
+//! | read the result rows of a run | [`Run`](crate::results::Run) |
+//! | match each of our rows with the rows that it is compared with | [`Line`], [`Pair`] |
 //! | summarise the ratios of their times | [`Summary`] |
-//! | print | [`Table`] |
+//! | format the result | [`Table`] |
 //!
-//! | report | for |
+//! | module | report |
 //! | --- | --- |
-//! | [`comparison`] | the end of `gpu-bench --peers` |
-//! | [`figures`], [`programs`] and [`python_times`], placed by [`pages`] | the tables of the documentation |
-//! | [`cpu`] | the end of the benchmark `cpu`, which has samples in place of rows |
+//! | [`comparison`] | the table at the end of `gpu-bench --peers` |
+//! | [`figures`], [`anywhere`], [`programs`], [`python_times`] | the documentation's tables, which [`pages`] inserts |
+//! | [`cpu`] | the table at the end of the benchmark `cpu`, which uses Criterion's samples instead of result rows |
 
 pub mod anywhere;
 pub mod comparison;

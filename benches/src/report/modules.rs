@@ -1,4 +1,4 @@
-//! Which of a user's calls run the kernels of a module, in the words of the manual.
+//! Describes which public calls run each kernel module, for the manual's list of calls with untested kernels.
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,13 @@
-//! Where the figures of a table come from: the machines and commits, whether a run was cut short, and the
-//! version of the library that we are held against.
+//! Labels a table with the origin of its figures: the machines and commits, whether a run was cut short, and
+//! the baseline library's version.
 
 use crate::results::{CUT_SHORT, Run};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What marks the figures of a run that was cut short.
+/// The mark on the figures of a run that was cut short.
 const MARK: &str = "†";
 
-/// The runs that have given a table its rows.
+/// The machines and commits of the runs that a table's rows come from.
 #[derive(Debug, Default)]
 pub(super) struct Origins {
     commits_by_machine: BTreeMap<String, BTreeSet<String>>,
@@ -15,8 +15,8 @@ pub(super) struct Origins {
 }
 
 impl Origins {
-    /// Those of runs in `benches/results`.
-    pub(super) fn of<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Self {
+    /// Collects the origins of runs from `benches/results`.
+    pub(super) fn from_runs<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Self {
         let mut origins = Self::default();
         for run in runs {
             origins.add(run.machine.as_deref().unwrap_or_default(), run.commit.as_deref(), run.is_cut_short);
@@ -24,15 +24,14 @@ impl Origins {
         origins
     }
 
-    /// Adds a run.
     pub(super) fn add(&mut self, machine: &str, commit: Option<&str>, is_cut_short: bool) {
         self.commits_by_machine.entry(machine.into()).or_default().extend(commit.map(String::from));
         self.is_any_cut_short |= is_cut_short;
     }
 
-    /// A `table` with the line below it that names the runs, and explains the [mark](marked). An empty text
+    /// Returns `table` followed by a line that names the runs and explains the [mark](marked). An empty table
     /// stays empty.
-    pub(super) fn below(&self, table: &str) -> String {
+    pub(super) fn append_to(&self, table: &str) -> String {
         if table.is_empty() {
             return String::new();
         }
@@ -53,18 +52,18 @@ impl Origins {
     }
 }
 
-/// Whether a comment in the output of a script in `python/benches` says so, with or without a colon.
+/// Returns whether the output of a script in `python/benches` has a comment that says that it was cut short.
 pub(super) fn says_cut_short(output: &str) -> bool {
     output.contains(CUT_SHORT.trim_end_matches(':'))
 }
 
-/// The first cell of a row, in a table whose rows come from several runs.
+/// Returns `words` as a row's first cell, with [`MARK`] appended if the row's run was cut short.
 pub(super) fn marked(words: &str, is_cut_short: bool) -> String {
     if is_cut_short { format!("{words} {MARK}") } else { words.into() }
 }
 
-/// A `library` with the first two numbers of the version that follows its name in a `text`: `torch 2.11` for
-/// `torch 2.11.0+cu130`.
+/// Finds the version after `library` in `text`, and returns the name with its major and minor version. For
+/// example, `torch 2.11.0+cu130` gives `torch 2.11`.
 pub(super) fn with_version(library: &str, text: &str) -> Option<String> {
     text.split(&format!("{library} ")).skip(1).find_map(|rest| {
         let mut numbers = rest.split(|letter: char| !letter.is_ascii_digit());
@@ -73,18 +72,18 @@ pub(super) fn with_version(library: &str, text: &str) -> Option<String> {
     })
 }
 
-/// The same for the output of a script.
+/// Like [`with_version`], but fails if the script's `output` names no version.
 pub(super) fn peer_of_script(library: &str, output: &str) -> Result<String, String> {
     with_version(library, output).ok_or_else(|| format!("it names no version of {library}"))
 }
 
-/// What a table calls a `library` of a run. torch gets its version, since its kernels differ much between the
-/// versions in use. The table `runs` has those of the others.
+/// Returns the name of `library` in a table. Only torch gets its version, since its kernels differ greatly
+/// between the versions in use. The table `runs` lists the other libraries' versions.
 pub(super) fn peer_of_run(library: &str, run: &Run) -> String {
     torch_of(run).filter(|_| library == "torch").unwrap_or_else(|| library.into())
 }
 
-/// torch with the version that a run names.
+/// Returns `torch` with the version that `run` names, such as `torch 2.11`.
 pub(super) fn torch_of(run: &Run) -> Option<String> {
     with_version("torch", run.peers.as_deref()?)
 }

@@ -1,10 +1,10 @@
-//! The tables of times in the documentation, written from the CSV files in `benches/results` and from
-//! those in `python/benches`.
+//! Inserts generated tables into the documentation's pages. The data comes from the CSV files in
+//! `benches/results` and `python/benches`.
 //!
-//! A page marks the place of a table by the lines `<!-- table: NAME -->` and `<!-- end -->`.
-//! [`Figures::table`] lists the names, but for `tested`, `anywhere`, `programs`, `python-on-gpu`,
-//! `python-on-cpu` and `python-cpu`. With `<!-- table: NAME; HEADING -->` the table gets that
-//! heading, and both are left out as long as nothing was measured.
+//! A page marks a table's position with the lines `<!-- table: NAME -->` and `<!-- end -->`. The name is one
+//! that [`Figures::table`] lists, or `tested`, `anywhere`, `programs`, `python-on-gpu`, `python-on-cpu` or
+//! `python-cpu`. With `<!-- table: NAME; HEADING -->` the table also gets a heading, and both are omitted
+//! while there are no measurements.
 
 use super::anywhere;
 use super::figures::Figures;
@@ -24,12 +24,12 @@ const RESULTS: &str = "benches/results";
 const AGAINST_TORCH: &str = "python/benches/h200.csv";
 const END: &str = "<!-- end -->";
 
-/// The pages whose tables differ from the measurements, each with the text that it should have. `root` is the
-/// root of the workspace.
+/// Returns the path and the up-to-date text of each page whose tables are stale. `root` is the workspace's
+/// root.
 ///
 /// # Errors
 ///
-/// If a file cannot be read, a run is not described, or a page has a wrong marker.
+/// Fails if a file cannot be read, a run lacks its header comments, or a page has an invalid marker.
 pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn Error>> {
     let read = |file: &str| fs::read_to_string(root.join(file)).map_err(|error| format!("{file}: {error}"));
     let mut runs = Vec::new();
@@ -44,7 +44,7 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     runs.sort_by(|a, b| a.0.cmp(&b.0));
     let python =
         AgainstTorch::parse(&read(AGAINST_TORCH)?).map_err(|error| format!("{AGAINST_TORCH}: {error}"))?;
-    let (figures, tested) = (Figures::of(&runs)?.with_python(&python), Tested::of(root)?);
+    let (figures, tested) = (Figures::new(&runs)?.with_python(&python), Tested::read(root)?);
     let table = |name: &str| match name {
         "tested" => Ok(tested.count() + &tested.details()),
         "python-on-gpu" => python_times::gpu_table(read),
@@ -66,11 +66,11 @@ pub fn stale_pages(root: &Path) -> Result<Vec<(&'static str, String)>, Box<dyn E
     Ok(stale)
 }
 
-/// `page` with what `table` gives between each pair of markers.
+/// Returns `page` with the text between each pair of markers replaced by `table(name)`.
 ///
 /// # Errors
 ///
-/// Those of `table`, and if a table has no end.
+/// Fails if `table` fails, or if a table has no end marker.
 pub fn fill(page: &str, table: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     fn name_in(line: &str) -> Option<&str> {
         line.strip_circumfix("<!-- table: ", " -->")

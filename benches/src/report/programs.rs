@@ -1,9 +1,9 @@
-//! Whole programs with and without the patch of `torch.topk`, as `against_torch.py --programs` has timed
-//! them.
+//! Generates the table that compares whole programs with and without the patch of `torch.topk`, from the
+//! output of `against_torch.py --programs`.
 
 use super::Table;
 use super::origins::{Origins, peer_of_script, says_cut_short};
-use crate::results::described;
+use crate::results::header_field;
 use serde::Deserialize;
 use std::error::Error;
 use std::path::Path;
@@ -35,7 +35,7 @@ impl Timing {
     }
 }
 
-/// What one of the script's files says.
+/// The parsed output of one run of the script.
 #[derive(Debug)]
 pub struct Programs {
     /// The device, as a link to the file.
@@ -48,13 +48,13 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Reads the `text` of a `file`, whose times the table will say are those of `device`.
+    /// Parses `text`, the contents of `file`. `device` is the name of the hardware in the table's heading.
     ///
     /// # Errors
     ///
-    /// If it names no machine, commit or version of torch, or if a program has a wrong result.
+    /// Fails if `text` lacks the machine, the commit or torch's version, or if a program gave a wrong result.
     pub fn parse(device: &str, file: &str, text: &str) -> Result<Self, Box<dyn Error>> {
-        let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
+        let field = |name| header_field(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
         let machine = format!("{}, {}", field("machine")?, peer_of_script("torch", text)?);
         let mut reader = csv::ReaderBuilder::new().comment(Some(b'#')).from_reader(text.as_bytes());
         let timings: Vec<Timing> = reader.deserialize().collect::<Result<_, _>>()?;
@@ -66,7 +66,7 @@ impl Programs {
     }
 }
 
-/// The [`table`] of the workspace at `root`, without the devices that have not run the script.
+/// Returns the [`table`] for the workspace at `root`, omitting any device on which the script has not run.
 pub(super) fn published(root: &Path) -> Result<String, String> {
     let mut runs = Vec::new();
     for (device, file) in FILES {
@@ -81,7 +81,7 @@ pub(super) fn published(root: &Path) -> Result<String, String> {
     Ok(table(&runs))
 }
 
-/// A row for each program, and two columns for each run.
+/// Returns a Markdown table with a row for each program, and two columns for each run.
 #[must_use]
 pub fn table(runs: &[Programs]) -> String {
     let mut head = vec!["program".to_owned()];
@@ -106,5 +106,5 @@ pub fn table(runs: &[Programs]) -> String {
         }
         table.push(row);
     }
-    origins.below(&table.markdown())
+    origins.append_to(&table.markdown())
 }

@@ -1,8 +1,9 @@
-//! The default `topk` from Python beside `torch.topk`, as `python/benches/against_torch.py` has timed it.
+//! Reads the speedups of Python's default `topk` over `torch.topk`, from the output of
+//! `python/benches/against_torch.py`.
 
 use super::origins::{peer_of_script, says_cut_short};
 use super::{Ratio, Summary};
-use crate::results::described;
+use crate::results::header_field;
 use serde::Deserialize;
 use std::error::Error;
 
@@ -16,28 +17,28 @@ struct Timing {
     verdict: String,
 }
 
-/// What the script's output says.
+/// The script's timings of the default call, and their origin.
 #[derive(Debug)]
 pub struct AgainstTorch {
     pub(super) machine: String,
     pub(super) commit: String,
     pub(super) is_cut_short: bool,
-    /// Its name with its version.
+    /// The name of torch with its version, such as `torch 2.11`.
     pub(super) torch: String,
-    /// torch's time over ours, for each shape.
+    /// For each shape, torch's time divided by ours.
     pub(super) speedups: Summary<()>,
 }
 
 impl AgainstTorch {
-    /// Reads the output. `run-gpu.sh --release` completes its line `# commit:`, since the script does not
-    /// know the commit.
+    /// Parses the script's output. The script does not know the commit, so `run-gpu.sh --release` fills in
+    /// the line `# commit:`.
     ///
     /// # Errors
     ///
-    /// If it lacks the machine, the commit, torch's version or the default calls, or if one of these calls
-    /// gave a wrong result.
+    /// Fails if `text` lacks the machine, the commit, torch's version or the default calls, or if one of
+    /// those calls gave a wrong result.
     pub fn parse(text: &str) -> Result<Self, Box<dyn Error>> {
-        let field = |name| described(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
+        let field = |name| header_field(text, name).ok_or_else(|| format!("it needs a line `# {name}: …`"));
         let (machine, commit, torch) = (field("machine")?, field("commit")?, peer_of_script("torch", text)?);
 
         let mut speedups = Vec::new();
@@ -48,10 +49,10 @@ impl AgainstTorch {
                 if verdict != "right" {
                     return Err(format!("a default call has the verdict `{verdict}`").into());
                 }
-                speedups.push(Ratio { value: torch / ours, of: () });
+                speedups.push(Ratio { value: torch / ours, subject: () });
             }
         }
-        let speedups = Summary::of(speedups).ok_or("it has no default calls")?;
+        let speedups = Summary::new(speedups).ok_or("it has no default calls")?;
         Ok(Self { machine, commit, is_cut_short: says_cut_short(text), torch, speedups })
     }
 }

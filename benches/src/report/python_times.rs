@@ -1,9 +1,10 @@
-//! The times from Python beside torch's and JAX's, from what the scripts in `python/benches` have printed.
+//! Generates the tables that compare the Python package with torch and JAX, from the output of the scripts in
+//! `python/benches`.
 
 use super::origins::{Origins, marked, peer_of_script, says_cut_short};
 use super::standing::speed;
 use super::{Ratio, Summary, Table};
-use crate::results::{described, rounded};
+use crate::results::{header_field, rounded};
 use std::collections::BTreeMap;
 use std::error::Error;
 
@@ -72,7 +73,7 @@ fn field<'a>(record: &'a Record, column: &str) -> Result<&'a str, String> {
 /// The other library's time over ours, of our time.
 fn ratio(ours: &str, other: &str) -> Result<Ratio<f64>, Box<dyn Error>> {
     let (ours, other): (f64, f64) = (ours.parse()?, other.parse()?);
-    Ok(Ratio { value: other / ours, of: ours })
+    Ok(Ratio { value: other / ours, subject: ours })
 }
 
 impl Times {
@@ -124,21 +125,21 @@ impl Kind {
     }
 }
 
-/// The table of `docs/gpu-performance.md`, without the rows that nobody has measured. `read` gives the text
-/// of a file, by its path from the root of the workspace.
+/// Returns the table for `docs/gpu-performance.md`, omitting rows without measurements. `read` returns the
+/// text of a file, given its path relative to the workspace's root.
 ///
 /// # Errors
 ///
-/// Those of `read`, and if a file is not its script's output, names no machine, or has a wrong result.
+/// Fails if `read` fails, or if a file is malformed, names no machine or has a wrong result.
 pub fn gpu_table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     table(&ON_A_GPU, read)
 }
 
-/// That of `docs/cpu-performance.md`.
+/// Returns the table for `docs/cpu-performance.md`.
 ///
 /// # Errors
 ///
-/// As for [`gpu_table`].
+/// Fails in the same cases as [`gpu_table`].
 pub fn cpu_table(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     table(&ON_A_CPU, read)
 }
@@ -149,8 +150,8 @@ fn table(kinds: &[Kind], read: impl Fn(&str) -> Result<String, String>) -> Resul
     for kind in kinds {
         let text = read(&kind.path())?;
         let ratios = kind.ratios(&text)?;
-        let least_time = ratios.iter().map(|ratio| ratio.of).min_by(f64::total_cmp);
-        let (Some(least_time), Some(speedups)) = (least_time, Summary::of(ratios)) else { continue };
+        let least_time = ratios.iter().map(|ratio| ratio.subject).min_by(f64::total_cmp);
+        let (Some(least_time), Some(speedups)) = (least_time, Summary::new(ratios)) else { continue };
         let is_cut_short = says_cut_short(&text);
         table.push(vec![
             marked(&format!("[{}](../{})", kind.words, kind.path()), is_cut_short),
@@ -159,21 +160,21 @@ fn table(kinds: &[Kind], read: impl Fn(&str) -> Result<String, String>) -> Resul
             format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
             rounded(least_time),
         ]);
-        let machine = described(&text, "machine");
+        let machine = header_field(&text, "machine");
         let machine = machine.ok_or_else(|| format!("{}: it needs a line `# machine: …`", kind.path()))?;
-        origins.add(&machine, described(&text, "commit").as_deref(), is_cut_short);
+        origins.add(&machine, header_field(&text, "commit").as_deref(), is_cut_short);
     }
-    Ok(origins.below(&table.markdown()))
+    Ok(origins.append_to(&table.markdown()))
 }
 
-/// README's sentence on the CPU.
+/// Returns README's sentence about the speedup on a CPU.
 ///
 /// # Errors
 ///
-/// As for [`gpu_table`], and if the file has no default calls.
+/// Fails if `read` fails, or if the file is malformed, has a wrong result or has no default calls.
 pub fn cpu_sentence(read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
     let text = read(&CPU.path())?;
-    let speedups = Summary::of(CPU.ratios(&text)?);
+    let speedups = Summary::new(CPU.ratios(&text)?);
     let speedups = speedups.ok_or_else(|| format!("{}: it has no default calls", CPU.path()))?;
     let note = if says_cut_short(&text) { ", in a run that was cut short" } else { "" };
     Ok(format!(

@@ -1,32 +1,33 @@
-//! How much longer our calls take with options, or with other keys than normal ones.
+//! Computes how much an option, or a distribution other than the normal one, slows down our calls.
 
 use super::{Line, Pair, Summary};
 use crate::results::Row;
 
-/// What an option or a distribution costs on the shapes that it was measured with.
+/// The cost of one set of options or one distribution, on the shapes that it was measured with.
 #[derive(Debug)]
 pub(super) struct Slowdown<'a> {
-    /// The options or the distribution.
+    /// The name of the options or of the distribution.
     pub(super) name: &'a str,
-    /// The times without it over those with it, so that less is worse, as beside a peer.
+    /// The plain call's time divided by the time with this option or distribution. As with speedups, lower is
+    /// worse.
     pub(super) ratios: Summary<Pair<'a>>,
 }
 
 impl<'a> Slowdown<'a> {
-    /// One for each set of options in the rows of a run.
-    pub(super) fn of_options(rows: &'a [Row]) -> Vec<Self> {
+    /// Returns the slowdown of each set of options in a run's `rows`.
+    pub(super) fn for_options(rows: &'a [Row]) -> Vec<Self> {
         let options = |row: &'a Row| row.name.split_once('+').map_or("", |(_, options)| options);
         Self::grouped(&Line::beside_plain_calls(rows), options)
     }
 
-    /// One for each distribution in the rows of a run.
-    pub(super) fn of_distributions(rows: &'a [Row]) -> Vec<Self> {
+    /// Returns the slowdown of each distribution in a run's `rows`, relative to normal keys.
+    pub(super) fn for_distributions(rows: &'a [Row]) -> Vec<Self> {
         Self::grouped(&Line::beside_normal_keys(rows), |row| &row.distribution)
     }
 
-    /// The one with the least single ratio.
+    /// Returns the slowdown that contains the lowest single ratio.
     pub(super) fn worst(all: impl IntoIterator<Item = Self>) -> Option<Self> {
-        all.into_iter().min_by(|a, b| a.ratios.least().value.total_cmp(&b.ratios.least().value))
+        all.into_iter().min_by(|a, b| a.ratios.min().value.total_cmp(&b.ratios.min().value))
     }
 
     /// One for each name, in the order in which they first appear.
@@ -37,7 +38,7 @@ impl<'a> Slowdown<'a> {
             if all.iter().all(|known| known.name != name) {
                 let of_name = pairs.iter().filter(|pair| name_of(pair.ours) == name);
                 all.extend(
-                    Summary::of(of_name.map(|pair| pair.speedup())).map(|ratios| Self { name, ratios }),
+                    Summary::new(of_name.map(|pair| pair.speedup())).map(|ratios| Self { name, ratios }),
                 );
             }
         }

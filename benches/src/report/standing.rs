@@ -1,4 +1,4 @@
-//! Who is faster in each kind of call: the summary of the manual, and README's choice of its rows.
+//! Generates the manual's summary of our speedup in each kind of call, and README's excerpt of that summary.
 
 use super::origins::{Origins, marked, peer_of_run};
 use super::python::AgainstTorch;
@@ -15,24 +15,25 @@ const SHORTEST: usize = 1024;
 const FEW_KEYS: usize = 1 << 20;
 const FEW_TOKENS: usize = 256;
 
-/// What a server's indexer need not do to be held against ours. None of them has an ascending order, and a
-/// prefill counts even if the peer was timed on rows that begin at their first key.
+/// The options that an inference server's indexer need not have to be compared with ours. None of those
+/// indexers has an ascending order, and a prefill is compared even if the peer was timed without start
+/// offsets.
 pub(super) const WAIVED_FOR_SERVERS: Options =
     Options::NONE.with(Extra::ByIndex).with(Extra::Starts).with(Extra::RowMap);
 
-/// A row of the summary.
+/// A kind of call, which becomes one row of the summary.
 #[derive(Clone, Copy)]
 pub(super) struct Kind {
     words: &'static str,
-    /// The part of the run that has measured it.
+    /// The part of a run (the file in `benches/results`) that measures this kind.
     pub(super) part: &'static str,
-    /// Which of our rows are of this kind.
+    /// Returns whether one of our result rows is of this kind.
     counts: fn(&Row) -> bool,
-    /// The libraries of which the fastest counts.
+    /// The baseline libraries. Each call is compared with the fastest of them.
     rivals: &'static [&'static str],
-    /// Our options that they need not have.
+    /// The options of our call that the baseline libraries need not have.
     waived: Options,
-    /// What README calls it, if README shows it. Its readers do not know the summary's words.
+    /// The row's label in README, if README shows it. README's readers do not know the summary's terms.
     headline: Option<&'static str>,
 }
 
@@ -123,23 +124,24 @@ const fn is_small(row: &Row) -> bool {
     row.segments * row.length <= FEW_KEYS
 }
 
-/// How a kind of call has done.
+/// Our speedups in one kind of call.
 pub(super) struct Standing<'a> {
     kind: Kind,
     run: &'a Run,
-    /// Those of the rivals that were timed.
+    /// The names of the baseline libraries that were timed.
     rivals: String,
-    /// The time of the fastest of them over ours.
+    /// For each call, the fastest baseline's time divided by ours.
     speedups: Summary<Pair<'a>>,
 }
 
 impl<'a> Standing<'a> {
-    /// From the run of its part. There is none if no rival was timed.
-    pub(super) fn of(kind: Kind, run: &'a Run) -> Option<Self> {
+    /// Computes the speedups from `run`, which must be the kind's part. Returns `None` if no baseline was
+    /// timed.
+    pub(super) fn new(kind: Kind, run: &'a Run) -> Option<Self> {
         let mut lines = Line::beside_peers_without(&run.rows, kind.waived);
         lines.retain(|line| (kind.counts)(line.ours));
         let speedups =
-            Summary::of(lines.iter().filter_map(|line| line.fastest_of(kind.rivals)).map(Pair::speedup))?;
+            Summary::new(lines.iter().filter_map(|line| line.fastest_of(kind.rivals)).map(Pair::speedup))?;
         let is_timed = |rival: &&str| lines.iter().any(|line| line.fastest_of(&[rival]).is_some());
         let timed = kind.rivals.iter().copied().filter(is_timed);
         let rivals = Vec::from_iter(timed.map(|rival| peer_of_run(rival, run))).join(", ");
@@ -147,32 +149,32 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// The geometric mean, and the least and the greatest ratio.
+/// Formats speedups as their geometric mean, followed by their range in parentheses.
 pub(super) fn speed<T>(speedups: &Summary<T>) -> String {
-    format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.least().value, speedups.greatest().value)
+    format!("**{:.2}** ({:.2}–{:.2})", speedups.mean(), speedups.min().value, speedups.max().value)
 }
 
-/// All kinds, each with its worst case if a rival is faster in it.
+/// Returns the manual's summary table. A row also names its worst case if we are slower in that case.
 pub(super) fn summary(standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "baseline", "speedup", "cases slower", "worst: rows × keys, k"]);
     for Standing { kind, run, rivals, speedups } in standings {
-        let worst = speedups.least();
+        let worst = speedups.min();
         table.push(vec![
             marked(kind.words, run.is_cut_short),
             rivals.clone(),
             speed(speedups),
             format!("{}/{}", speedups.below(1.0).count(), speedups.count()),
-            if worst.value < 1.0 { worst.of.ours.case_in_words() } else { String::new() },
+            if worst.value < 1.0 { worst.subject.ours.case_in_words() } else { String::new() },
         ]);
     }
-    Origins::of(standings.iter().map(|standing| standing.run)).below(&table.markdown())
+    Origins::from_runs(standings.iter().map(|standing| standing.run)).append_to(&table.markdown())
 }
 
-/// README's kinds, behind the call that most of its readers will make.
+/// Returns README's table: Python's default `topk` first, and then the kinds that have a headline.
 pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>]) -> String {
     let mut table = Table::new(&["call", "baseline", "speedup"]);
     let shown = Vec::from_iter(standings.iter().filter_map(|one| Some((one.kind.headline?, one))));
-    let mut origins = Origins::of(shown.iter().map(|(_, standing)| standing.run));
+    let mut origins = Origins::from_runs(shown.iter().map(|(_, standing)| standing.run));
     if let Some(AgainstTorch { machine, commit, is_cut_short, torch, speedups }) = python {
         let words = "`topk` from Python, with its defaults, in a CUDA graph";
         table.push(vec![marked(words, *is_cut_short), torch.clone(), speed(speedups)]);
@@ -181,5 +183,5 @@ pub(super) fn headlines(python: Option<&AgainstTorch>, standings: &[Standing<'_>
     for (words, Standing { run, rivals, speedups, .. }) in shown {
         table.push(vec![marked(words, run.is_cut_short), rivals.clone(), speed(speedups)]);
     }
-    origins.below(&table.markdown())
+    origins.append_to(&table.markdown())
 }

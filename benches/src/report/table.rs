@@ -1,6 +1,6 @@
-//! Rows of cells, for a terminal or for a page.
+//! Formats a table as plain text or as Markdown.
 
-/// The side of its column that a cell keeps to, and the least width of the column.
+/// A column's alignment and minimum width.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Align {
@@ -8,7 +8,7 @@ pub enum Align {
     Right(usize),
 }
 
-/// A head, and rows of as many cells.
+/// A header row, and rows with the same number of cells.
 #[derive(Debug)]
 pub struct Table {
     head: Vec<String>,
@@ -16,18 +16,18 @@ pub struct Table {
 }
 
 impl Table {
-    /// One without rows.
+    /// Creates a table with the column headings `head`, and no rows.
     #[must_use]
     pub fn new(head: &[&str]) -> Self {
         Self { head: head.iter().map(|&cell| cell.into()).collect(), rows: Vec::new() }
     }
 
-    /// Adds a row.
+    /// Appends a row, which should have one cell per column.
     pub fn push(&mut self, row: Vec<String>) {
         self.rows.push(row);
     }
 
-    /// In columns with a space between them.
+    /// Formats the table for a terminal, with a space between the columns.
     #[must_use]
     pub fn text(&self, columns: &[Align]) -> String {
         let cell = |(text, align): (&String, &Align)| match *align {
@@ -38,7 +38,7 @@ impl Table {
         [&self.head].into_iter().chain(&self.rows).map(line).collect()
     }
 
-    /// In Markdown. A table without rows is an empty text.
+    /// Formats the table as Markdown. The result is empty if the table has no rows.
     #[must_use]
     pub fn markdown(&self) -> String {
         if self.rows.is_empty() {

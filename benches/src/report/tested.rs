@@ -1,4 +1,5 @@
-//! What the tests have proven on a GPU: when all of them last passed, and which modules they have yet to run.
+//! Generates the manual's statement of when all tests last passed on a GPU, and of which kernel modules have
+//! not been tested on one in their current version.
 
 use super::modules::{Calls, calls_of, listed};
 use sha2::{Digest, Sha256};
@@ -16,7 +17,7 @@ const PTX: &str = "host/prebuilt/modules";
 /// The cubins for the only GPU that has run the tests.
 const CUBINS: &str = "cubins/sm_90/modules";
 
-/// The records, held against today's modules.
+/// The result of comparing the records of passed tests with the current modules.
 pub(super) struct Tested {
     /// The machine and the commit of the last run in which all tests passed.
     machine: String,
@@ -27,8 +28,8 @@ pub(super) struct Tested {
 }
 
 impl Tested {
-    /// `root` is the root of the workspace.
-    pub(super) fn of(root: &Path) -> Result<Self, Box<dyn Error>> {
+    /// Reads the records and hashes the modules of the workspace at `root`.
+    pub(super) fn read(root: &Path) -> Result<Self, Box<dyn Error>> {
         let read =
             |file: &str| fs::read_to_string(root.join(file)).map_err(|error| format!("{file}: {error}"));
         let (passed, all_passed) = (read(PASSED)?, read(ALL_PASSED)?);
@@ -54,7 +55,7 @@ impl Tested {
         Ok(Self { machine: machine.into(), commit: commit.into(), modules: modules.len(), untested })
     }
 
-    /// How many modules have not passed.
+    /// Returns a sentence that says how many modules are untested.
     pub(super) fn count(&self) -> String {
         let modules = self.modules;
         match self.untested.len() {
@@ -67,7 +68,7 @@ impl Tested {
         }
     }
 
-    /// When all tests last passed, and which calls run untested modules.
+    /// Returns sentences that say when all tests last passed, and which calls can run untested modules.
     pub(super) fn details(&self) -> String {
         let Self { machine, commit, untested, .. } = self;
         let mut text = format!("All Rust GPU tests last passed at commit {commit}, on an {machine}.\n");
@@ -104,12 +105,12 @@ mod tests {
             fs::write(root.join(name), text).unwrap();
         };
         let named = || {
-            let text = Tested::of(root).unwrap().details();
+            let text = Tested::read(root).unwrap().details();
             let second = text.strip_prefix(FIRST).unwrap();
             second.split_once(": ").map_or(second, |(_, calls)| calls).to_owned()
         };
         let [ptx, cubin] = [PTX, CUBINS].map(|folder| format!("{folder}/route_32.zst"));
-        let count = || Tested::of(root).unwrap().count();
+        let count = || Tested::read(root).unwrap().count();
         // A later run that was cut has passed the module.
         write(ALL_PASSED, "# NVIDIA H200, driver 1.2, commit 1234567\n");
         write(PASSED, RECORD);
@@ -144,7 +145,7 @@ mod tests {
         );
 
         write(&format!("{PTX}/draw_twice_32.zst"), "abc");
-        let error = Tested::of(root).err().unwrap().to_string();
+        let error = Tested::read(root).err().unwrap().to_string();
         assert!(error.contains("`draw_twice_32` has no description"), "{error}");
     }
 

@@ -1,4 +1,5 @@
-//! A run survives kernels that the emulated driver makes fail, hang or write nothing.
+//! Tests that a benchmark run survives kernels that fail, hang or write nothing. The emulated driver injects
+//! the faults.
 
 use super::{gathered, measured, release, release_with, write_script};
 use cluster_topk_benches::results::Row;

@@ -1,5 +1,5 @@
-//! `run-gpu.sh --release` on the emulated driver, with the real benchmark, and scripts in place of the tests
-//! and the peers.
+//! Tests `run-gpu.sh --release` on the emulated driver. It uses the real benchmark, and fake scripts instead
+//! of the GPU tests and the baseline libraries.
 #![cfg(target_os = "linux")]
 
 mod faults;
@@ -21,7 +21,8 @@ fn write_script(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// A folder as `cargo xtask gather` makes it, with these scripts.
+/// Creates a folder like the one that `cargo xtask gather` builds, with the given `(name, text)` shell
+/// scripts.
 fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = fs::remove_dir_all(&folder);
@@ -40,12 +41,12 @@ fn gathered(name: &str, scripts: &[(&str, &str)]) -> PathBuf {
     folder
 }
 
-/// Runs the script, and returns whether it has passed, and its summary.
+/// Runs `run-gpu.sh` in `folder`, and returns whether it succeeded, together with its summary.
 fn release(folder: &Path, name: &str, arguments: &str) -> (bool, String) {
     release_with("", folder, name, arguments)
 }
 
-/// The same if the emulated driver gives kernels these faults.
+/// Like [`release`], but the emulated driver injects `faults`, in the format of `EMULATED_FAULTS`.
 fn release_with(faults: &str, folder: &Path, name: &str, arguments: &str) -> (bool, String) {
     let mut command = Command::new("bash");
     command.env("EMULATED_FAULTS", faults);
@@ -105,7 +106,7 @@ fn the_parts_survive_each_other_and_give_tables() {
     for name in ["ours-index-nondet+fill+by-index", "ours-index-nondet+pages+fill+by-index"] {
         assert!(runs[0].1.rows.iter().any(|row| row.name == name), "{name}");
     }
-    let figures = Figures::of(&runs).unwrap();
+    let figures = Figures::new(&runs).unwrap();
     let table = |name| figures.table(name).unwrap();
     let command = runs[0].1.command.as_deref().unwrap();
     assert!(command.starts_with("`./run-gpu.sh --release --only indexer -- "), "{command}");
@@ -143,7 +144,7 @@ fn the_tests_leave_their_verdicts_and_the_modules_that_they_reach() {
     );
 }
 
-/// The rows of a part.
+/// Reads the results file of one part of the run.
 fn measured(folder: &Path, part: &str) -> Run {
     Run::parse(&fs::read_to_string(folder.join(format!("work/release/{part}.csv"))).unwrap()).unwrap()
 }
@@ -181,7 +182,7 @@ fn the_fit_has_calls_with_lengths_and_options_which_pass_for_no_plain_ones() {
         "ours-pairs-nondet-sorted-serving-t256 full",
     ];
     assert_eq!(Vec::from_iter(calls), expected);
-    let kinds = Vec::from_iter(Case::all(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
+    let kinds = Vec::from_iter(Case::from_rows(&rows).iter().map(|case| (case.kind(), case.lengths.name())));
     let with_lengths =
         [(Kind::Indexer, "full-on-device"), (Kind::Lengths, "full-on-device"), (Kind::Indexer, "mixed")];
     // A run that is cut short has every kind.
@@ -210,7 +211,10 @@ fn each_run_of_random_calls_adds_other_ones_and_names_its_commit() {
     };
     assert_eq!(BTreeSet::from_iter(parts.iter().map(seed)).len(), 2, "{parts:?}");
     for run in parts.iter().map(|part| measured(&folder, part)) {
-        assert!(!Case::all(&run.rows).is_empty() && run.commit.as_deref() == Some("1234567"), "{run:?}");
+        assert!(
+            !Case::from_rows(&run.rows).is_empty() && run.commit.as_deref() == Some("1234567"),
+            "{run:?}"
+        );
     }
 }
 
@@ -279,7 +283,7 @@ fn jobs_are_compared_with_the_same_job_of_a_peer() {
         format!("{of_logits} {of_router} --distribution normal\n{of_logits} --distribution peaked\n")
     );
     let runs = [("jobs.csv".to_owned(), measured(&folder, "jobs"))];
-    let table = Figures::of(&runs).unwrap().table("jobs").unwrap();
+    let table = Figures::new(&runs).unwrap().table("jobs").unwrap();
     let with_peer = Vec::from_iter(table.lines().filter(|line| line.ends_with("| 7.0 |")));
     assert_matches!(with_peer[..], [line] if line.contains(", route |"), "{table}");
     assert_eq!(table.lines().filter(|line| line.starts_with('|')).count(), 2 + 6, "{table}");
@@ -302,7 +306,7 @@ fn the_prefills_come_with_packed_rows_and_all_launches() {
 
     let runs =
         ["prefill", "prefill-packed"].map(|part| (format!("h200-{part}.csv"), measured(&folder, part)));
-    let table = Figures::of(&runs).unwrap().table("standing").unwrap();
+    let table = Figures::new(&runs).unwrap().table("standing").unwrap();
     for (call, lengths) in [("paged", "causal"), ("packed", "packed")] {
         let (start, end) =
             (format!("| {call} prefill, ascending | SGLang |"), format!("| 1/1 | 4 × 128, 4, {lengths} |"));

@@ -1,4 +1,4 @@
-//! Each part of `release.sh` has the seconds that it needs on an H200.
+//! Tests that the time limit of each part of `release.sh` is long enough on an H200.
 
 use cluster_topk_abi::plan::Costs;
 use cluster_topk_benches::fit::FixedCalls;
@@ -21,7 +21,7 @@ fn the_fit_has_time_for_its_launches() {
     for (part, calls, of_a_launch) in
         [("fit", FixedCalls::Plain, 126.0 / 3423.0), ("fit-options", FixedCalls::Options, 118.0 / 4951.0)]
     {
-        let of_shape = |shape| calls.of_each_shape().into_iter().map(move |call| call.case(shape));
+        let of_shape = |shape| calls.calls_per_shape().into_iter().map(move |call| call.case(shape));
         let cases = calls.shapes(0).into_iter().flat_map(of_shape);
         let launches: usize = cases.map(|case| case.timed_by(Costs::H200).measured.len()).sum();
         let needed = MARGIN * of_a_launch * launches as f64;

@@ -1,9 +1,9 @@
-//! The command line.
+//! The command-line arguments of `gpu-bench`, and the shapes and settings that they ask for.
 
 use super::every_kernel::Variants;
 use super::fit_calls::{RandomCalls, fixed_rounds};
 use super::jobs::Job;
-use super::progress::Orders;
+use super::progress::SupervisorOrders;
 use super::setting::{Backend, Setting, Streams};
 use clap::Parser;
 use cluster_topk::gpu::ClusterCaps;
@@ -23,18 +23,18 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(about = "Times the GPU engine, alone or beside other libraries", args_override_self = true)]
 pub(crate) struct Arguments {
-    /// `dtype,segments,length,k`; those of `--set` where none is given.
+    /// Shapes as `dtype,segments,length,k`. If none is given, the shapes of `--set` are used.
     shapes: Vec<Shape>,
-    /// The shapes where none is given; by default `quick` beside peers, `ragged` with `--lengths`, else
-    /// `peers`.
+    /// The sets of shapes to use if no shape is given. The default is `ragged` with `--lengths`, `quick` with
+    /// `--peers`, and otherwise `peers`.
     #[arg(long, value_enum)]
     set: Vec<Set>,
-    /// Time these instead of plain selections, by default on shapes of their own.
+    /// Time these functions instead of plain selections. Each has its own default shapes.
     #[arg(long, value_enum, conflicts_with_all = [
         "lengths", "options", "outputs", "contract", "backend", "element_stride", "stage_clock", "fit",
     ])]
     pub(crate) job: Vec<Job>,
-    /// The key type of all shapes, instead of their own.
+    /// Override the key type of all shapes.
     #[arg(long)]
     pub(crate) dtype: Option<Dtype>,
     /// How the keys are distributed: normal, uniform-bits, sorted, reversed, all-equal, clustered,
@@ -42,70 +42,70 @@ pub(crate) struct Arguments {
     /// plateau-zero, plateau-inf, peaked, one-nan, one-inf, probabilities, whole-numbers, levels or all.
     #[arg(long, default_values = ["normal"])]
     distribution: Vec<String>,
-    /// How long the segments are; but for full ones, the GPU reads their lengths.
+    /// The lengths of the segments. Except with `full`, the lengths are in device memory.
     #[arg(long, value_enum, default_values = ["full"])]
     pub(crate) lengths: Vec<Lengths>,
     /// The options of a call, joined by `+`: mask, first, last, nan, kth, better, offsets, pages, fill,
-    /// by-index; or none or all. `each` stands for none, each one alone, and all. A prefill also has
-    /// starts and row-map. Further there are skip, magnitude, by-sign, no-fill, int64-indices, and
-    /// int64-lengths, which also widens the other numbers in device memory. Appended to a row's name.
+    /// by-index; or none or all. `each` runs none, each of these alone, and all. A prefill also has starts
+    /// and row-map. The other options are skip, magnitude, by-sign, no-fill, int64-indices and int64-lengths,
+    /// which also widens the other per-row arguments. Appended to a row's name.
     #[arg(long, value_parser = option_sets, default_values = ["none"])]
     options: Vec<Box<[Options]>>,
-    /// What is written of each item.
+    /// Whether to write keys, indices or both.
     #[arg(long, value_enum, default_values = ["pairs"])]
     pub(crate) outputs: Vec<Outputs>,
-    /// nondet, run-to-run, det, smaller or larger, with -sorted or -stable behind it or not; the end of a
-    /// row's name.
+    /// nondet, run-to-run, det, smaller or larger, optionally followed by -sorted or -stable. Part of a row's
+    /// name.
     #[arg(long, default_values = ["nondet"])]
     pub(crate) contract: Vec<Contract>,
-    /// Who chooses the backend; a forced one is appended to a row's name.
+    /// The backend to use. A forced backend is appended to a row's name.
     #[arg(long, value_enum, default_values = ["auto"])]
     pub(crate) backend: Vec<Backend>,
-    /// The most blocks of a cluster; appended to a row's name as `-wN`.
+    /// The maximum number of blocks per cluster; appended to a row's name as `-wN`.
     #[arg(long)]
     max_cluster_width: Option<u32>,
-    /// The most chunks of 16 KiB in the shared memory of a block; appended to a row's name as `-sN`.
+    /// The maximum number of 16 KiB chunks in a block's shared memory; appended to a row's name as `-sN`.
     #[arg(long)]
     max_resident_chunks: Option<u32>,
     /// The largest k for which clusters may read all keys once, 0 for never; appended to a row's name as
     /// `-rN`.
     #[arg(long)]
     read_once_max_k: Option<u32>,
-    /// How keys come in that do not fit shared memory; appended to a row's name.
+    /// How to load keys that do not fit in shared memory; appended to a row's name.
     #[arg(long, value_enum, default_value = "estimated")]
     streaming: Streams,
-    /// Clusters of 8 blocks with 48 KiB each, and nothing asked of the driver; appended to a row's name as
+    /// Use clusters of 8 blocks with 48 KiB each, without querying the driver; appended to a row's name as
     /// `-portable`.
     #[arg(long)]
     portable: bool,
     /// Programmatic dependent launch; appended to a row's name as `-dependent`.
     #[arg(long)]
     pub(crate) dependent_launches: bool,
-    /// Elements from a key to the next; appended to a row's name as `-eN` if not 1.
+    /// The distance between consecutive keys, in elements; appended to a row's name as `-eN` if not 1.
     #[arg(long, default_value = "1")]
     pub(crate) element_stride: NonZeroUsize,
     /// The inner size of the keys' shape, `[segments / N, length, N]`, along whose middle axis the call
     /// selects; appended to a row's name as `-iN` if not 1.
     #[arg(long, value_name = "N", default_value = "1", conflicts_with_all = ["job", "lengths", "fit", "peers"])]
     inner: NonZeroUsize,
-    /// The device.
+    /// The index of the GPU.
     #[arg(long, default_value_t = 0)]
     pub(crate) device: usize,
     /// Only load all kernels for the keys of `--dtype`, which fills the driver's cache.
     #[arg(long, requires = "dtype")]
     pub(crate) prepare: bool,
-    /// Only load the kernels that the other arguments need, for the I-th of N shares of the shapes. N such
-    /// processes fill the driver's cache side by side.
+    /// Only load the kernels that the other arguments need, for the I-th of N parts of the shapes. N such
+    /// processes can fill the driver's cache in parallel.
     #[arg(long, value_name = "I/N", value_parser = share, conflicts_with_all = ["job", "prepare", "first_calls"])]
     pub(crate) warm: Option<(usize, usize)>,
-    /// The launch that serves every call that it can. For tests; a row's name does not show it.
+    /// Force this variant for every call that it supports. For tests; a row's name does not show it.
     #[arg(long, hide = true, value_parser = variant)]
     pub(crate) variant: Option<Variant>,
     /// Time one launch by the host's clock. For the emulated driver, whose events have no times.
     #[arg(long, hide = true)]
     pub(crate) host_clock: bool,
-    /// Also print how long kernels take to load, for keys as wide as those of `--dtype` or else for all, and
-    /// what a call costs the host.
+    /// Also print how long kernels take to load, and the host time of a call. `--dtype` limits this to one
+    /// key width.
     #[arg(long)]
     pub(crate) first_calls: bool,
     /// Check the results, and time nothing.
@@ -115,15 +115,15 @@ pub(crate) struct Arguments {
     /// name as `-clocked`.
     #[arg(long)]
     pub(crate) stage_clock: bool,
-    /// Time every launch that can serve a call, but for hopeless ones, and write the rows to this file, for
-    /// `cargo xtask plan fit`. The calls are random, unless there are shapes: each then gets a plain call,
-    /// and calls with lengths, options or sorted output.
+    /// Time every launch that supports a call, except hopelessly slow ones, and write the rows to this file
+    /// for `cargo xtask plan fit`. The calls are random unless shapes are given. Each given shape gets a
+    /// plain call, and calls with lengths, options or sorted output.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "distribution", "lengths", "outputs", "contract", "backend", "max_cluster_width", "max_resident_chunks",
         "read_once_max_k", "streaming", "portable", "dependent_launches", "element_stride", "stage_clock", "peers", "options", "csv",
     ])]
     pub(crate) fit: Option<PathBuf>,
-    /// With `--fit`: only these calls, by default on the shapes on which the cost model has them.
+    /// With `--fit`: time only these calls, by default on the shapes that the cost model has timings for.
     #[arg(long, value_enum, requires = "fit")]
     fit_only: Option<FixedCalls>,
     #[command(flatten)]
@@ -136,7 +136,7 @@ pub(crate) struct Arguments {
         conflicts_with_all = ["fit", "job", "distribution", "backend", "stage_clock", "peers", "csv", "check"]
     )]
     pub(crate) tune: Option<PathBuf>,
-    /// With `--tune`: after this time no further launch of a call is begun.
+    /// With `--tune`: the time per call after which no further launch is tried.
     #[arg(long, default_value_t = 30_000)]
     pub(crate) tune_milliseconds: u64,
 
@@ -152,16 +152,16 @@ pub(crate) struct Arguments {
     /// Also run the programs in this folder, on the same shapes, and print a table of ratios.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) peers: Option<PathBuf>,
-    /// Where the rows go that the table is made of; with `--peers` by default to `comparison.csv`.
+    /// The file for the rows of the comparison. With `--peers` the default is `comparison.csv`.
     #[arg(long)]
     pub(crate) csv: Option<PathBuf>,
-    /// With `--peers` or `--csv`: where everything goes that the programs print, the plans among it.
+    /// With `--peers` or `--csv`: a file for all output of the programs, including the plans.
     #[arg(long, value_name = "FILE")]
     pub(crate) log: Option<PathBuf>,
-    /// With `--peers` or `--csv`: the most seconds that all programs take together.
+    /// With `--peers` or `--csv`: the time limit for all programs together, in seconds.
     #[arg(long, default_value_t = 110)]
     pub(crate) time_limit: u64,
-    /// Given by a comparison to the process that measures this library.
+    /// Passed by a comparison to the child process that measures this library.
     #[arg(long, hide = true)]
     pub(crate) alone: bool,
     /// With `--fit`, `--peers` or `--csv`: a launch that takes longer to check and time has hung. By default
@@ -169,10 +169,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SECONDS")]
     hang_after: Option<u64>,
     #[command(flatten)]
-    pub(crate) orders: Orders,
+    pub(crate) orders: SupervisorOrders,
 }
 
-/// Settings that share their buffers, and the shapes that they are measured on.
+/// Settings that share their buffers, and the shapes to measure them on.
 pub(crate) struct Round {
     pub(crate) settings: Vec<Setting>,
     pub(crate) shapes: Vec<Shape>,
@@ -197,7 +197,7 @@ impl Arguments {
         self.options.concat()
     }
 
-    /// The launches that are timed besides the planner's.
+    /// Returns which launches to time in addition to the planner's choice.
     pub(crate) const fn variants(&self) -> Option<Variants> {
         if self.all_variants {
             Some(Variants::All)
@@ -216,6 +216,7 @@ impl Arguments {
         ClusterCaps { max_cluster_width, max_resident_chunks, streaming, read_once_max_k, ..unrestricted }
     }
 
+    /// Returns the rounds to measure, in order.
     pub(crate) fn rounds(&self) -> Box<dyn Iterator<Item = Round> + '_> {
         if self.fit.is_none() {
             let round = |&lengths| Round { settings: self.settings(lengths), shapes: self.shapes() };
@@ -231,17 +232,18 @@ impl Arguments {
         Box::new(Vec::from_iter(self.shapes().into_iter().flat_map(of_shape)).into_iter())
     }
 
-    /// That of the calls of `--fit`, unless the arguments name their shapes.
+    /// Returns the seed that chooses or orders the calls of `--fit`, or `None` if the arguments name the
+    /// shapes.
     pub(crate) fn seed(&self) -> Option<u64> {
         (!self.names_shapes()).then_some(self.random_calls.seed)
     }
 
-    /// What a process that goes on with this run needs beside the same arguments.
-    pub(crate) fn to_go_on_after(&self, elapsed: Duration) -> impl Iterator<Item = String> {
-        self.fit.iter().flat_map(move |_| self.random_calls.to_go_on_after(elapsed))
+    /// Returns the extra arguments that a new process needs to continue this run after `elapsed`.
+    pub(crate) fn resume_arguments(&self, elapsed: Duration) -> impl Iterator<Item = String> {
+        self.fit.iter().flat_map(move |_| self.random_calls.resume_arguments(elapsed))
     }
 
-    pub(crate) fn time_limit_of_a_launch(&self) -> Option<Duration> {
+    pub(crate) fn launch_time_limit(&self) -> Option<Duration> {
         // The emulated driver takes minutes for some launches.
         let may_be_emulated = self.check || self.host_clock;
         self.hang_after.or((!may_be_emulated).then_some(10)).map(Duration::from_secs)
@@ -251,7 +253,8 @@ impl Arguments {
         !self.shapes.is_empty() || !self.set.is_empty()
     }
 
-    /// All combinations that were asked for: at least one.
+    /// Returns every combination of the requested options, outputs, backends and contracts. There is at least
+    /// one.
     pub(crate) fn settings(&self, lengths: Lengths) -> Vec<Setting> {
         let mut settings = Vec::new();
         for (options, &outputs) in
@@ -300,7 +303,7 @@ impl Arguments {
             shape.dtype = self.dtype.unwrap_or(shape.dtype);
         }
         if let Some((i, n)) = self.warm {
-            // Like shapes have the same kernels, which only one process should compile.
+            // Similar shapes use the same kernels, which only one process should compile.
             shapes.sort_by_key(|shape| (shape.dtype.name(), shape.length, shape.segments, shape.k));
             shapes = shapes[(i - 1) * shapes.len() / n..i * shapes.len() / n].to_vec();
         }

@@ -1,4 +1,4 @@
-//! Whether a result is right.
+//! Checks the result of a GPU selection against the CPU engine.
 
 use super::Setting;
 use super::extras::{self, NO_INDEX};
@@ -25,7 +25,7 @@ impl fmt::Display for Wrong {
 
 impl Error for Wrong {}
 
-/// What a call has written, into buffers of zeros.
+/// The outputs of a call. The buffers were zeroed before the call.
 #[derive(Clone)]
 pub(crate) struct Written<K> {
     pub(crate) keys: Vec<K>,
@@ -34,15 +34,15 @@ pub(crate) struct Written<K> {
     pub(crate) better: Vec<u32>,
 }
 
-/// What `fill_with` writes as a key: not zero, so that it shows.
+/// Returns the padding key for `fill_with`. It is not zero, so it can be told from an unwritten slot.
 pub(crate) fn no_key<K: Key>() -> K {
     bytemuck::pod_read_unaligned(&[0xFF; 8][..size_of::<K>()])
 }
 
-/// The result of the CPU engine: stable-sorted, with plain indices, and filled.
+/// The CPU engine's result for a call: stable-sorted and padded, with unmapped indices.
 pub(crate) struct Reference<K> {
     shape: Shape,
-    /// What it depends on.
+    /// The parts of the setting that the result depends on.
     asked: (Pair, Options),
     lengths: Vec<u32>,
     mask: Vec<u32>,
@@ -84,12 +84,13 @@ impl<K: Key> Reference<K> {
         })
     }
 
-    /// Whether it judges the calls of `setting`, too.
-    pub(crate) fn serves(&self, setting: Setting) -> bool {
+    /// Returns whether this result is also the reference for calls with `setting`.
+    pub(crate) fn applies_to(&self, setting: Setting) -> bool {
         self.asked == asked(setting)
     }
 
-    /// Finds the first wrong segment.
+    /// Compares `found` with this reference, and reports the first wrong segment. `host` holds the input
+    /// keys.
     pub(crate) fn check(&self, host: &[K], setting: Setting, found: &Written<K>) -> Result<(), Wrong> {
         let fault = (0..self.shape.segments).into_par_iter().find_map_first(|segment| {
             let fault = self.segment(host, setting, found, segment).err()?;

@@ -1,4 +1,5 @@
-//! This program and those of other libraries, one after the other.
+//! Runs this benchmark and the programs of the baseline libraries one after another, and compares their
+//! times.
 
 use super::Arguments;
 use cluster_topk_benches::contract::Contract;
@@ -85,7 +86,8 @@ fn machine() -> String {
     text.lines().next().map_or("a GPU".into(), |gpu| gpu.replace(", ", ", driver "))
 }
 
-/// The first lines of a file of rows: the fields of a `results::Run` that say where they are from.
+/// Returns the header comments of a results file, which name the machine, the commit and the command.
+/// `results::Run` reads them.
 pub(crate) fn origin() -> String {
     // `cargo xtask gather` writes this file.
     let commit =

@@ -1,4 +1,4 @@
-//! Times the launches that the planner chooses between: the measurements that the cost model is fitted to.
+//! Times all launches that the planner chooses between. The cost model is fitted to these timings.
 
 use super::input::Input;
 use super::measure;
@@ -11,7 +11,7 @@ use cluster_topk_benches::bench_key::BenchKey;
 use cluster_topk_benches::fit::Case;
 use std::error::Error;
 
-/// Checks and times each launch once, but for the hopeless ones.
+/// Checks and times every launch that supports the call, except the [hopeless](Case::hopeless) ones.
 pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
@@ -19,7 +19,7 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     progress: &mut Progress,
 ) -> Result<(), Box<dyn Error>> {
     let hopeless =
-        Case::of_call(input.shape, unforced.contract, unforced.options, unforced.lengths).hopeless();
+        Case::for_call(input.shape, unforced.contract, unforced.options, unforced.lengths).hopeless();
     for variant in input.every_variant(gpu, unforced)? {
         if hopeless.contains(&variant) {
             println!("# hopeless {variant}");
@@ -31,16 +31,16 @@ pub(crate) fn measure<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     Ok(())
 }
 
-/// Some of the launches that the planner lists for a call.
+/// A subset of the launches that the planner lists for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variants {
-    /// Those of the serving kernel.
+    /// The launches of the serving kernel.
     Serving,
-    /// Those of any kernel that applies the call's options itself.
+    /// The launches of every kernel that applies the call's options itself.
     All,
 }
 
-/// Checks and times each of these launches.
+/// Checks and times the launches that `which` selects.
 pub(crate) fn variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,

@@ -1,4 +1,4 @@
-//! What the options of a call read and write.
+//! Creates the extra inputs and outputs that a call's options need, and adds those options to a request.
 
 use cluster_topk::args::DeferredSequence;
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream, DeviceRepr, DriverError, ValidAsZeroBits};
@@ -12,17 +12,17 @@ use cluster_topk_benches::shape::Shape;
 use std::sync::Arc;
 
 const PAGE_SIZE: usize = 64;
-/// What `fill_with` writes as an index.
+/// The padding index for `fill_with`.
 pub(crate) const NO_INDEX: i8 = -1;
 
-/// Numbers in device memory, of 32 bits and of 64.
+/// An array of integers in device memory, as both 32-bit and 64-bit values.
 pub(crate) struct BothWidths {
     pub(crate) narrow: CudaSlice<i32>,
     pub(crate) wide: CudaSlice<i64>,
 }
 
 impl BothWidths {
-    /// Has those of 64 bits only if one of the `options` asks for them by `extra`.
+    /// Uploads `numbers`. The 64-bit array is complete only if one of `options` includes `extra`.
     pub(crate) fn new(
         stream: &Arc<CudaStream>,
         numbers: impl Iterator<Item = i32>,
@@ -35,7 +35,7 @@ impl BothWidths {
     }
 }
 
-/// Evaluates `$body` with `$numbers`, which are [`BothWidths`], bound to those that the options ask for.
+/// Rebinds `$numbers`, a [`BothWidths`], to the array that the options ask for, and evaluates `$body`.
 macro_rules! in_width {
     ($options:expr, |$numbers:ident| $body:expr) => {
         if $options.has(Extra::WideLengths) {
@@ -49,7 +49,7 @@ macro_rules! in_width {
 }
 pub(crate) use in_width;
 
-/// The tables and the outputs of the options. All inputs in rotation share them.
+/// The device buffers that the options read and write. All copies of the keys share them.
 pub(crate) struct Extras<K> {
     pub(crate) mask: CudaSlice<u32>,
     pub(crate) offsets: BothWidths,
@@ -61,7 +61,8 @@ pub(crate) struct Extras<K> {
 }
 
 impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
-    /// Makes the large tables only if they are among `options`.
+    /// Allocates the buffers. The mask and the page table have their full size only if one of `options` uses
+    /// them.
     pub(crate) fn new(
         stream: &Arc<CudaStream>,
         shape: Shape,
@@ -89,21 +90,22 @@ impl<K: DeviceRepr + ValidAsZeroBits> Extras<K> {
     }
 }
 
-/// The words of a row of the mask.
+/// Returns the number of 32-bit words per row of the mask.
 pub(crate) const fn mask_pitch(shape: Shape) -> usize {
     shape.length.div_ceil(32)
 }
 
+/// Returns a pseudo-random packed bitmask for all segments.
 pub(crate) fn mask(shape: Shape) -> Vec<u32> {
     (1..=shape.segments * mask_pitch(shape)).map(|i| hash(i as u64) as u32).collect()
 }
 
-/// The numbers of first and of last keys that are always selected.
+/// Returns the arguments for `always_first` and `always_last`.
 pub(crate) fn always(options: Options, k: usize) -> [usize; 2] {
     [Extra::First, Extra::Last].map(|extra| if options.has(extra) { k.div_ceil(4).min(4) } else { 0 })
 }
 
-/// Where each segment begins in its row, if it has a start.
+/// Returns the offset of each segment in its row, for calls with the option `starts`.
 pub(crate) fn starts(shape: Shape, lengths: Lengths) -> Vec<u32> {
     (0..shape.segments).map(|segment| lengths.start(shape, segment) as u32).collect()
 }
@@ -123,7 +125,8 @@ const fn page_entry(shape: Shape, segment: usize, page: i64) -> i64 {
     ((segment + 1) * pages(shape)) as i64 - 1 - page
 }
 
-/// The position in its segment of an index that a call has written. Of a wrong index it may be anything.
+/// Maps an index that a call has written back to a position in its segment, by undoing the page table and the
+/// offset. A wrong index gives an arbitrary result.
 pub(crate) fn position(options: Options, shape: Shape, segment: usize, mut index: i64) -> i64 {
     let size = PAGE_SIZE as i64;
     if options.has(Extra::Pages) {
@@ -133,7 +136,7 @@ pub(crate) fn position(options: Options, shape: Shape, segment: usize, mut index
     index - if options.has(Extra::Offsets) { i64::from(offset(segment)) } else { 0 }
 }
 
-/// A request with those of the options that suit any outputs, on either engine.
+/// Adds to `request` those options that work with any outputs and on either engine.
 pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     mut request: Request<'i, 'o, K, M, S, O>,
     (options, shape): (Options, Shape),
@@ -169,7 +172,7 @@ pub(crate) fn with_options<'i, 'o, K: Key, M: Memory, S, O>(
     request.always_first(first).always_last(last)
 }
 
-/// A request with those of the options that change indices.
+/// Adds to `request` the options that map indices: offsets, the page table and its row map.
 pub(crate) fn with_index_map<'i, 'o, K: Key, S, O: WithIndices>(
     mut request: Request<'i, 'o, K, DeviceMemory, S, O>,
     (options, shape): (Options, Shape),

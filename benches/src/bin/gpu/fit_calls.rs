@@ -1,4 +1,4 @@
-//! The calls whose launches `--fit` times.
+//! Generates the calls whose launches `--fit` times, either at random or on fixed shapes.
 
 use super::arguments::Round;
 use super::setting::Setting;
@@ -11,43 +11,44 @@ use std::time::{Duration, Instant};
 
 static NEW_SEED: LazyLock<u64> = LazyLock::new(|| rand::random::<u32>().into());
 
-/// How `--fit` draws its calls if it is given no shapes.
+/// The arguments that control the random calls of `--fit`.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct RandomCalls {
-    /// With `--fit`: the seed of the random calls, or of the order of the fixed shapes. By default each run
-    /// has another, which its file names.
+    /// With `--fit`: the seed for the random calls, or for the order of the fixed shapes. By default each run
+    /// gets a new seed, which is written to its file.
     #[arg(long, default_value_t = *NEW_SEED, hide_default_value = true, requires = "fit")]
     pub(crate) seed: u64,
-    /// With `--fit`: after so many seconds no further random call is begun.
+    /// With `--fit`: start no further random call after this many seconds.
     #[arg(long, default_value_t = 200, requires = "fit")]
     seconds: u64,
-    /// With `--fit`: at most so many random calls.
+    /// With `--fit`: the maximum number of random calls.
     #[arg(long, requires = "fit")]
     calls: Option<usize>,
-    /// With `--fit`: the most keys of a random call.
+    /// With `--fit`: the maximum number of keys in a random call.
     #[arg(long, default_value_t = 1 << 25, requires = "fit")]
     most_keys: usize,
-    /// With `--fit`: no draw is passed over, so the calls of a seed do not depend on the last fit. For
+    /// With `--fit`: use every random call, so that the calls of a seed do not depend on the last fit. For
     /// tests.
     #[arg(long, hide = true, requires = "fit")]
     every_draw: bool,
 }
 
 impl RandomCalls {
-    /// The arguments with which another process draws the same calls, for the time that is left.
-    pub(crate) fn to_go_on_after(self, elapsed: Duration) -> [String; 2] {
+    /// Returns the arguments with which a new process generates the same calls, for the remaining time.
+    pub(crate) fn resume_arguments(self, elapsed: Duration) -> [String; 2] {
         [
             format!("--seed={}", self.seed),
             format!("--seconds={}", self.seconds.saturating_sub(elapsed.as_secs())),
         ]
     }
 
-    /// A round for each call and each of its kinds of lengths.
+    /// Returns one round for each random call and each kind of lengths that it is timed with. `plain`
+    /// supplies the rest of the setting.
     pub(crate) fn rounds(self, plain: Setting) -> impl Iterator<Item = Round> {
         let calls: Box<dyn Iterator<Item = RandomCall>> = if self.every_draw {
             Box::new(random_calls(self.seed, self.most_keys))
         } else {
-            Box::new(scheduled_calls(self.seed, self.most_keys, Coverage::of(&fit::measurements())))
+            Box::new(scheduled_calls(self.seed, self.most_keys, Coverage::from_cases(&fit::measurements())))
         };
         let calls = calls.take(self.calls.unwrap_or(usize::MAX));
         let started = Instant::now();
@@ -62,8 +63,8 @@ impl RandomCalls {
     }
 }
 
-/// The rounds of these calls on one shape. A shape gets all of them before the next, so that a run which is
-/// cut short has every kind.
+/// Returns the rounds that time `calls` on one shape. A run finishes each shape before the next, so even a
+/// run that is cut short has every kind of call.
 pub(crate) fn fixed_rounds(calls: FixedCalls, plain: Setting, shape: Shape) -> Vec<Round> {
     let setting = |&FixedCall { contract, outputs, options, lengths }: &FixedCall| Setting {
         contract,
@@ -74,5 +75,5 @@ pub(crate) fn fixed_rounds(calls: FixedCalls, plain: Setting, shape: Shape) -> V
     };
     let round =
         |calls: &[FixedCall]| Round { settings: calls.iter().map(setting).collect(), shapes: vec![shape] };
-    calls.of_each_shape().chunk_by(|a, b| a.lengths == b.lengths).map(round).collect()
+    calls.calls_per_shape().chunk_by(|a, b| a.lengths == b.lengths).map(round).collect()
 }

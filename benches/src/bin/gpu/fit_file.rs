@@ -1,4 +1,5 @@
-//! The file of `--fit`: the rows of whole calls, and a comment for each launch that has failed.
+//! Writes the output file of `--fit`, which has the timings of complete calls and a comment for each failed
+//! launch.
 
 use super::compare;
 use cluster_topk_benches::results::{self, Row};
@@ -8,14 +9,14 @@ use std::io::{self, Write};
 use std::mem;
 use std::path::PathBuf;
 
-/// Without rows or failures the file stays as it is.
+/// The output file of `--fit`. An existing file is replaced only once there is something to write.
 pub(crate) struct FitFile {
     path: PathBuf,
-    /// That of its calls, if chance has chosen or ordered them.
+    /// The seed that chose or ordered the calls, if they are random.
     seed: Option<u64>,
     file: Option<File>,
     has_columns: bool,
-    /// Those of the call that is being measured.
+    /// The timings of the call that is being measured.
     rows: Vec<Row>,
 }
 
@@ -28,7 +29,7 @@ impl FitFile {
         self.rows.push(row);
     }
 
-    /// Appends all launches of a call in one write, so that a run that is ended at any moment leaves whole
+    /// Appends the timings of the current call in a single write, so that a killed run leaves only complete
     /// calls.
     pub(crate) fn end_call(&mut self) -> Result<(), Box<dyn Error>> {
         let mut text = Vec::new();
@@ -39,7 +40,7 @@ impl FitFile {
         Ok(self.append(if has_columns { rows } else { &text })?)
     }
 
-    /// Appends a comment at once.
+    /// Appends a comment immediately.
     pub(crate) fn note(&mut self, comment: &str) -> io::Result<()> {
         self.append(&format!("{comment}\n"))
     }

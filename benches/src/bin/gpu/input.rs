@@ -1,4 +1,4 @@
-//! The keys and the outputs of a shape, and the calls on them.
+//! [`Input`], which holds the buffers for one shape and makes the calls that use them.
 
 use super::Setting;
 use super::check::{Reference, Written, no_key};
@@ -24,18 +24,20 @@ use std::error::Error;
 use std::iter;
 use std::time::{Duration, Instant};
 
-/// How long the graph of a brief setting takes at most, unless one call takes longer. Some launches take a
-/// thousand times as long as the best one, and would use up a run. Fewer copies of the keys may stay in the
-/// L2 cache, but only for a launch that reads too slowly to gain by that.
+/// The maximum duration of the graph of a [brief](Setting::is_brief) setting, unless one call takes longer.
+/// Some launches take a thousand times as long as the best one, and would use up the run's time. A shorter
+/// graph reads fewer copies of the keys, which may then stay in the L2 cache, but such a slow launch gains
+/// nothing from that.
 const BRIEF_GRAPH: Duration = Duration::from_millis(2);
 
-/// The buffers of one shape. They serve all settings with the same lengths, element stride and inner size.
+/// The buffers for one shape. All settings with the same lengths, element stride and inner size can share
+/// them.
 pub(crate) struct Input<K> {
     pub(crate) shape: Shape,
     pub(crate) distribution: Distribution,
-    /// The keys.
+    /// The keys in host memory.
     host: Vec<K>,
-    /// Copies of them on the GPU, which calls use in turn.
+    /// Copies of the keys in device memory. Consecutive calls rotate through them, to defeat the L2 cache.
     copies: Vec<CudaSlice<K>>,
     /// The lengths of each copy's segments, unless all are full.
     lengths: Vec<BothWidths>,
@@ -43,7 +45,7 @@ pub(crate) struct Input<K> {
     indices: BothWidths,
     extras: Extras<K>,
     workspace: Option<CudaSlice<u8>>,
-    /// That of the last check. Many settings have the same.
+    /// The reference result of the last check, kept because many settings have the same one.
     reference: Option<Reference<K>>,
 }
 
@@ -118,7 +120,7 @@ macro_rules! with_request {
 }
 
 impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
-    /// Makes the buffers. A setting that only loads kernels gets no keys.
+    /// Allocates the buffers. If the setting only loads kernels, no keys are generated.
     pub(crate) fn new(
         gpu: &Gpu,
         distribution: Distribution,
@@ -193,7 +195,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         Ok(with_request!(self, setting, 0, |request| request.plan(env)?))
     }
 
-    /// The launches that can serve a setting, the planner's first.
+    /// Returns the launches that the tuner would try for `setting`, with the planner's choice first.
     pub(crate) fn variants(
         &mut self,
         gpu: &Gpu,
@@ -203,7 +205,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         with_request!(self, setting, 0, |request| request.variants(env))
     }
 
-    /// The same with those that the tuner skips.
+    /// Returns all launches that support `setting`, including those that the tuner skips.
     pub(crate) fn every_variant(
         &mut self,
         gpu: &Gpu,
@@ -230,13 +232,14 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         with_request!(self, setting, 0, |request| request.prepare(env))
     }
 
-    /// Runs the call that was [prepared](Self::prepare) last, checks its result, and captures a call for each
-    /// copy, or for fewer if the setting is brief and the call slow. Returns the graph and its number of
-    /// calls.
+    /// Runs the most recently [prepared](Self::prepare) call and checks its result. Then captures a graph
+    /// with one call per copy of the keys, or with fewer calls if the setting is brief and the call is slow.
+    /// Returns the graph and its number of calls.
     ///
     /// # Safety
     ///
-    /// The graph is not launched after the next plan, nor after `self` or `gpu` is dropped.
+    /// The graph must not be launched after the next call of [`plan`](Self::plan) or [`tune`](Self::tune),
+    /// which free the workspace, or after `self` or `gpu` is dropped.
     pub(crate) unsafe fn checked_graph(
         &mut self,
         gpu: &Gpu,
@@ -275,7 +278,7 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         stream.synchronize()?;
         found.keys = transposed(&found.keys, [self.shape.k, setting.inner]).into_owned();
         found.indices = transposed(&found.indices, [self.shape.k, setting.inner]).into_owned();
-        let reference = match self.reference.take().filter(|reference| reference.serves(setting)) {
+        let reference = match self.reference.take().filter(|reference| reference.applies_to(setting)) {
             Some(reference) => reference,
             None => Reference::new(&self.host, self.shape, lengths_of(0, self.shape, setting), setting)?,
         };
@@ -284,7 +287,8 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
         stream.begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED)?;
         let captured = (0..calls).try_for_each(|rotation| {
             with_request!(self, setting, rotation, |request| {
-                // SAFETY: engine and buffers outlive the graph's launches, and all work is on one stream.
+                // SAFETY: the caller guarantees that the engine and the buffers outlive the graph's launches,
+                // and all work is on one stream.
                 unsafe { request.capture(env) }
             })
         });
@@ -295,9 +299,12 @@ impl<K: BenchKey + DeviceRepr + ValidAsZeroBits> Input<K> {
     }
 }
 
-/// The number of inputs in rotation: so many that calls read 512 MiB of keys in all, but at most 32. So
-/// inputs of less than about 1.5 MiB are read from the L2 cache, which has 50 MB on an H200, and larger ones
-/// from memory. Short segments far apart take at most 48 GiB.
+/// Returns how many copies of the keys to rotate through, if a call reads `read` bytes of a copy that
+/// occupies `bytes`.
+///
+/// The aim is to read 512 MiB in total, with 2 to 32 copies. So inputs below about 1.5 MiB are read from the
+/// L2 cache, which has 50 MB on an H200, and larger ones from memory. There are fewer copies if they would
+/// occupy more than 48 GiB, as short segments with a large pitch can.
 pub(crate) fn rotations(read: usize, bytes: usize) -> usize {
     let wanted = ((512 << 20) / read.max(1)).clamp(2, 32);
     ((48 << 30) / bytes.max(1)).clamp(2, wanted)
@@ -306,7 +313,7 @@ pub(crate) fn rotations(read: usize, bytes: usize) -> usize {
 /// The lengths of the segments of input `rotation`.
 fn lengths_of(rotation: usize, shape: Shape, setting: Setting) -> Vec<u32> {
     let all = rotation * shape.segments..(rotation + 1) * shape.segments;
-    all.map(|i| setting.lengths.of(shape, i) as u32).collect()
+    all.map(|i| setting.lengths.end(shape, i) as u32).collect()
 }
 
 /// The segments in a buffer of keys that are [apart].

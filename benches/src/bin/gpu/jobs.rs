@@ -1,5 +1,5 @@
-//! Times what is built on the selection: sampling, filtering, routing from logits and merging. Each result is
-//! compared with the CPU engine's.
+//! Times the *jobs*, which are the functions built on selection: sampling, filtering, routing and merging.
+//! Each result is checked against the CPU engine.
 
 use super::arguments::Arguments;
 use super::check::Wrong;
@@ -23,39 +23,38 @@ use std::time::Instant;
 const TEMPERATURE: f32 = 0.8;
 const TOP_P: f32 = 0.95;
 
-/// What is timed instead of a plain selection.
+/// A function to time instead of a plain selection.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Job {
-    /// Rows of logits to tokens, with temperature and top-p; a k of the whole length turns top-k off.
+    /// Sampling with a temperature, top-k and top-p. A k equal to the length turns top-k off.
     Sample,
-    /// The same with a temperature alone. It ignores k.
+    /// Sampling with only a temperature. It ignores k.
     SampleUnfiltered,
-    /// SGLang's batch with a top-k and a top-p, which is a share of the whole row: a draw with a k for each
-    /// row, as the adapter calls it.
+    /// Sampling as the SGLang adapter calls it: a k for each row, and a top-p over the whole vocabulary.
     SampleJoint,
-    /// `sample-unfiltered` with the token's log-probability among the vocabulary.
+    /// `sample-unfiltered` that also returns the token's log-probability over the whole vocabulary.
     SampleScored,
     /// `sample-unfiltered` with one list of ids for all rows, as for a draft model's vocabulary.
     SampleIds,
-    /// vLLM's batch with a top-k and a top-p: a draw with a k for each row, as the adapter calls it.
+    /// Sampling as the vLLM adapter calls it: a k for each row, and a top-p that is applied after top-k.
     SampleKs,
     /// The k best log-probabilities of rows of logits.
     LogSoftmaxTopk,
-    /// Rows of logits to rows with −∞ for the tokens that `sample` would remove.
+    /// `filter_logits`, which writes −∞ for the tokens that `sample` would remove.
     Filter,
-    /// Tokens to experts by a sigmoid, as many experts as the length; from 256 on in 8 groups, of which 4
-    /// serve a token.
+    /// Routing with a sigmoid, where the length is the number of experts. With 256 or more experts, each
+    /// token uses the best 4 of 8 groups.
     Route,
-    /// Tokens to experts by a softmax, without groups and bias.
+    /// Routing with a softmax, without groups or bias.
     RouteSoftmax,
-    /// For each query, length / k lists of k items with an id offset each.
+    /// Merging length / k lists of k items for each query, with an id offset for each list.
     Merge,
-    /// One more chunk of that length, with ids.
+    /// Adding a chunk of the given length, with ids, to an `Accumulator`.
     Accumulate,
 }
 
 impl Job {
-    /// The shapes where none is given.
+    /// Returns the job's default shapes.
     pub(crate) fn shapes(self) -> Vec<Shape> {
         const ALL: usize = 151_936;
         let (dtype, shapes): (_, &[_]) = match self {
@@ -88,13 +87,13 @@ impl Job {
         shapes.iter().map(|&(segments, length, k)| Shape { dtype, segments, length, k }).collect()
     }
 
-    /// As on the command line, and behind `ours-` in the name of a row.
+    /// Returns the job's name on the command line, which also follows `ours-` in the name of a result row.
     pub(crate) fn name(self) -> String {
         clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
-/// A job on one shape.
+/// A job to be timed on one shape.
 pub(crate) struct Timed<'a> {
     pub(crate) gpu: &'a Gpu,
     pub(crate) arguments: &'a Arguments,
@@ -196,7 +195,7 @@ impl Timed<'_> {
             return Ok(Some(start.elapsed().as_secs_f64() * 1e6));
         }
         Ok((!self.arguments.check)
-            .then(|| measure::time_of(&graph, stream, copies.len(), measure::Repeats::USUAL))
+            .then(|| measure::time_of(&graph, stream, copies.len(), measure::Repeats::DEFAULT))
             .transpose()?)
     }
 

@@ -1,4 +1,4 @@
-//! The engine, and how long the first calls take, which load the kernels.
+//! Creates the GPU engine for the benchmark, and measures how long its kernels take to load.
 
 use super::measure::row;
 use cluster_topk::cudarc::driver::{CudaContext, DeviceRepr, ValidAsZeroBits};
@@ -10,9 +10,9 @@ use cluster_topk_benches::shape::Dtype;
 use std::error::Error;
 use std::time::Instant;
 
-/// An engine that measures.
+/// Creates an engine on a new stream of device `ordinal`, with event tracking turned off.
 pub(crate) fn engine(ordinal: usize) -> Result<Gpu, Box<dyn Error>> {
-    // Says what is missing where there is no driver or no such device; cudarc panics.
+    // `Gpu::new` reports a missing driver or device as an error, where cudarc would panic.
     let _is_there = Gpu::new(ordinal)?;
     let context = CudaContext::new(ordinal)?;
     // SAFETY: everything runs on one stream, so nothing needs events; a capture could not wait for them.
@@ -20,14 +20,15 @@ pub(crate) fn engine(ordinal: usize) -> Result<Gpu, Box<dyn Error>> {
     Ok(Gpu::on(context.new_stream()?)?)
 }
 
-/// The same engine with counters, as a server keeps them.
+/// Gives `gpu` persistent counters, as an inference server would.
 pub(crate) fn with_counters(gpu: Gpu) -> Result<Gpu, Box<dyn Error>> {
     let counters = cluster_topk::gpu::Counters::new(&gpu)?;
     // SAFETY: the benchmark launches all calls and graphs on the one stream of its engine.
     Ok(unsafe { gpu.with_counters(&counters) }?)
 }
 
-/// Prints how long each family of kernels takes to load: for keys as wide as `only`, or else for each width.
+/// Prints how long each family of kernels takes to load, for the key width of `only`, or else for every
+/// width.
 pub(crate) fn first_calls(gpu: &Gpu, only: Option<Dtype>) -> Result<(), Box<dyn Error>> {
     let all = [Dtype::U8, Dtype::F16, Dtype::F32, Dtype::U64];
     for &dtype in only.as_ref().map_or(&all[..], std::slice::from_ref) {

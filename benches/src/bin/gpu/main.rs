@@ -1,8 +1,9 @@
-//! Times the GPU engine: graph replays over rotated inputs, every result checked before it is timed.
+//! `gpu-bench`, which times the GPU engine. It checks each call's result, and then times a CUDA graph of
+//! calls that rotate through several copies of the input.
 //!
-//! Prints rows of `name,key type,segments,length,k,distribution,microseconds`, and lines that start with `#`,
-//! the plan of each shape among them. With `--peers` it runs itself and the programs in a folder, and
-//! compares their times.
+//! It prints a row `name,key type,segments,length,k,distribution,microseconds` for each measurement. Other
+//! output, such as each call's plan, is on lines that start with `#`. With `--peers` it also runs the
+//! programs that time the baseline libraries (the *peers*), and compares the times.
 //!
 //! ```text
 //! gpu --contract nondet --contract det-stable --backend cluster f32,64,131072,2048
@@ -17,7 +18,7 @@
 //! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
 //! ```
 
-/// Evaluates `$body` with `$key` as the type that a `Dtype` names.
+/// Evaluates `$body` with `$key` as an alias of the key type that `$dtype` names.
 macro_rules! with_key {
     ($dtype:expr, |$key:ident| $body:expr) => {
         with_key!($dtype, $key, $body,

@@ -1,4 +1,4 @@
-//! How a shape is measured.
+//! Checks and times one launch, and prints its result row.
 
 use super::Setting;
 use super::input::Input;
@@ -17,7 +17,7 @@ use std::error::Error;
 use std::iter;
 use std::time::Instant;
 
-/// Prints what a call costs the host: many enqueued in a row, none waited for.
+/// Prints the host time per call, measured by enqueueing many calls without waiting for them.
 pub(crate) fn host_cost(gpu: &Gpu) -> Result<(), Box<dyn Error>> {
     const CALLS: usize = 1000;
     let stream = gpu.stream();
@@ -47,7 +47,7 @@ pub(crate) fn host_cost(gpu: &Gpu) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Prints a row, as the programs in `peers/` do.
+/// Prints a result row, in the same format as the programs in `peers/`.
 pub(crate) fn row(
     name: &str,
     dtype: &str,
@@ -63,7 +63,8 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Checks and times the launch that a setting names, or else the planner's, and prints its plan and its row.
+/// Checks and times the variant that `setting` forces, or else the planner's choice. Prints its plan and its
+/// row.
 pub(crate) fn launch<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     input: &mut Input<K>,
@@ -118,37 +119,38 @@ fn planned<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
         println!("# checked {setting} {shape}");
         return Ok(());
     }
-    let repeats = if setting.is_brief { Repeats::BRIEF } else { Repeats::USUAL };
+    let repeats = if setting.is_brief { Repeats::BRIEF } else { Repeats::DEFAULT };
     let time = if setting.by_host_clock { first_launch } else { time_of(&graph, stream, calls, repeats)? };
     let Shape { dtype, segments, length, k } = shape;
     row(&setting.to_string(), dtype.name(), [segments, length, k], input.distribution, time);
     Ok(())
 }
 
-/// How often a graph is launched: between the least and the most times, until these took long enough.
+/// How often a graph is timed: at least `min` times, and then until the total reaches `enough_microseconds`
+/// or there are `max` timings.
 #[derive(Clone, Copy)]
 pub(crate) struct Repeats {
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
     enough_microseconds: f64,
 }
 
 impl Repeats {
-    /// `peers/timing.cuh` and `peers/torch_topk.py` have the same rule.
-    pub(crate) const USUAL: Self = Self { least: 5, most: 30, enough_microseconds: 15e3 };
-    const BRIEF: Self = Self { least: 1, most: 9, enough_microseconds: 1e3 };
+    /// The normal limits. `peers/timing.cuh` and `peers/torch_topk.py` use the same ones.
+    pub(crate) const DEFAULT: Self = Self { min: 5, max: 30, enough_microseconds: 15e3 };
+    const BRIEF: Self = Self { min: 1, max: 9, enough_microseconds: 1e3 };
 }
 
-/// The median time of a launch of `graph`, in microseconds, divided by `calls`.
+/// Returns the median time of a launch of `graph` divided by its number of `calls`, in microseconds.
 pub(crate) fn time_of(
     graph: &CudaGraph,
     stream: &CudaStream,
     calls: usize,
-    Repeats { least, most, enough_microseconds }: Repeats,
+    Repeats { min, max, enough_microseconds }: Repeats,
 ) -> Result<f64, DriverError> {
     let (calls, mut times) = (calls as f64, Vec::new());
     let took_long_enough = |times: &[f64]| times.iter().sum::<f64>() * calls >= enough_microseconds;
-    while times.len() < least || (times.len() < most && !took_long_enough(&times)) {
+    while times.len() < min || (times.len() < max && !took_long_enough(&times)) {
         let timing = Some(CUevent_flags::CU_EVENT_DEFAULT);
         let start = stream.record_event(timing)?;
         graph.launch()?;

@@ -1,39 +1,39 @@
-//! How far the process that measures has come, and what a failure costs it.
+//! Tracks the steps of the measuring process, and handles a step that fails.
 //!
-//! Under a [supervisor](super::supervisor) it announces each step before it takes it, so that the one to
-//! blame is known even if the process never says another word.
+//! Under a [supervisor](super::supervisor), the process announces each step before it starts. The supervisor
+//! then knows which step to blame, even if the process crashes or hangs.
 
 use super::suspects::has_all;
 use cluster_topk::cudarc::driver::DriverError;
 use cluster_topk::cudarc::driver::sys::CUresult;
-use cluster_topk_benches::programs::BEGINS;
+use cluster_topk_benches::programs::STEP_PREFIX;
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::{io, process, thread};
 
-/// How the line begins that names a launch's kernels, before they are loaded.
-pub(crate) const RUNS: &str = "# runs ";
-/// The line with which a launch's time limit begins.
+/// The start of the line that names a launch's kernels, which is printed before they are loaded.
+pub(crate) const KERNELS_PREFIX: &str = "# runs ";
+/// The line that starts a launch's time limit.
 pub(crate) const CLOCK_STARTS: &str = "# the time limit begins";
-/// The line behind the last launch of a call.
+/// The line that follows the last launch of a call.
 pub(crate) const CALL_ENDS: &str = "# end of the call";
-/// What marks the note of a launch that was wrong, had an error or hung. `release.sh` and `cargo xtask
-/// results` look for it.
+/// Marks the message about a launch that gave a wrong result, had an error or hung. `release.sh` and
+/// `cargo xtask results` search for it.
 pub(crate) const FAILED: &str = ": FAILED: ";
-/// The exit code of a process that has printed such a note and cannot go on.
-pub(crate) const HAS_SAID_WHY: i32 = 3;
+/// The exit code of a process that has already reported its failure with [`FAILED`].
+pub(crate) const EXIT_CODE_REPORTED: i32 = 3;
 
-/// A place in a run, which is the same in each process with the same arguments.
+/// A position in a run. Processes with the same arguments number their steps in the same way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Step {
     call: usize,
-    /// The launches of a call count from 1. Before them its buffers are made.
+    /// The launch within the call, starting at 1. Step 0 allocates the call's buffers.
     launch: usize,
 }
 
 impl Step {
-    /// Where a run goes on if this step has failed.
+    /// Returns the step at which a run continues if this step fails.
     pub(crate) const fn after_failure(self) -> Self {
         match self.launch {
             0 => Self { call: self.call + 1, launch: 0 },
@@ -58,19 +58,20 @@ impl FromStr for Step {
     }
 }
 
-/// What a supervisor tells the process that it starts.
+/// The hidden arguments that a supervisor passes to its child process.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Orders {
-    /// The first step that is taken.
+pub(crate) struct SupervisorOrders {
+    /// The step to start at.
     #[arg(long, hide = true)]
     pub(crate) from_step: Option<Step>,
-    /// Kernels, joined by `+`. A launch that has them all is left out.
+    /// Kernel names joined by `+`. Launches that use all of these kernels are skipped.
     #[arg(long, hide = true)]
     without: Vec<String>,
 }
 
-impl Orders {
-    /// Starts a launch's time limit. Its inputs must be made and its kernels loaded, which can take longer.
+impl SupervisorOrders {
+    /// Tells the supervisor to start a launch's time limit. Call this after creating the inputs and loading
+    /// the kernels, which can take longer than the limit.
     pub(crate) fn start_clock(&self) {
         self.announce(CLOCK_STARTS);
     }
@@ -82,15 +83,16 @@ impl Orders {
     }
 }
 
+/// The current step of the measuring process.
 pub(crate) struct Progress {
-    pub(crate) orders: Orders,
+    pub(crate) orders: SupervisorOrders,
     step: Step,
     /// The number of steps that have failed so far.
     failures: usize,
 }
 
 impl Progress {
-    pub(crate) fn new(orders: Orders) -> Self {
+    pub(crate) fn new(orders: SupervisorOrders) -> Self {
         if orders.from_step.is_some() {
             // The input closes if the supervisor is killed. A hung kernel must not keep the GPU from the next
             // program then, and the driver's handlers for an orderly exit might wait for it.
@@ -102,12 +104,13 @@ impl Progress {
         Self { orders, step: Step::default(), failures: 0 }
     }
 
-    /// Whether no earlier process has begun this run.
+    /// Returns whether this is the first process of the run.
     pub(crate) fn is_fresh(&self) -> bool {
         self.orders.from_step.is_none_or(|first| first == Step::default())
     }
 
-    /// Measures a call, unless an earlier process has.
+    /// Runs `measure` as the next call, unless an earlier process has completed that call. `case` names it in
+    /// messages.
     pub(crate) fn call(&mut self, case: &str, measure: impl FnOnce(&mut Self) -> Result<(), Box<dyn Error>>) {
         self.step = Step { call: self.step.call + 1, launch: 0 };
         if self.orders.from_step.is_none_or(|first| self.step.call >= first.call) {
@@ -116,7 +119,8 @@ impl Progress {
         }
     }
 
-    /// Likewise one of its launches.
+    /// Runs `measure` as the current call's next launch, unless an earlier process has already tried that
+    /// launch.
     pub(crate) fn launch(
         &mut self,
         case: &str,
@@ -128,14 +132,15 @@ impl Progress {
         }
     }
 
-    /// Whether the launch may run these kernels.
+    /// Announces a launch's `kernels`, joined by `+`, and returns whether the supervisor allows them to run.
     pub(crate) fn may_run(&self, kernels: &str) -> bool {
         let is_left_out = self.orders.without.iter().any(|group| has_all(kernels, group));
-        self.orders.announce(format_args!("{}{kernels}", if is_left_out { "# left out " } else { RUNS }));
+        self.orders
+            .announce(format_args!("{}{kernels}", if is_left_out { "# left out " } else { KERNELS_PREFIX }));
         !is_left_out
     }
 
-    /// An error if a step has failed, unless a supervisor has counted those.
+    /// Ends the run. Returns an error if a step has failed, unless a supervisor is counting the failures.
     pub(crate) fn finish(self) -> Result<(), Box<dyn Error>> {
         match self.failures {
             failures @ 1.. if self.orders.from_step.is_none() => {
@@ -145,25 +150,26 @@ impl Progress {
         }
     }
 
-    /// Prints a note and goes on if the library has refused a call, if the GPU has no room for the buffers,
-    /// or if the library cannot load a kernel. Anything else ends the process, or later launches would
-    /// get the blame: after a kernel's fault the driver fails all calls, and a kernel with a wrong result
-    /// may have left the counters dirty.
+    /// Runs one step. If the library rejects the call, the GPU is out of memory or a kernel does not load, it
+    /// prints a message and continues.
+    ///
+    /// Any other error ends the process, because later launches would otherwise get the blame. After a kernel
+    /// faults, the driver fails all calls, and a kernel with a wrong result may have left the counters dirty.
     fn take_step(&mut self, case: &str, measure: impl FnOnce(&mut Self) -> Result<(), Box<dyn Error>>) {
-        self.orders.announce(format_args!("{BEGINS}{} {case}", self.step));
+        self.orders.announce(format_args!("{STEP_PREFIX}{} {case}", self.step));
         let Err(error) = measure(self) else { return };
         if is_refusal(&*error) {
             return println!("# skipped {case}: {error}");
         }
         println!("{}", failure(case, &error));
         if !error.downcast_ref().is_some_and(is_not_loaded) {
-            process::exit(HAS_SAID_WHY);
+            process::exit(EXIT_CODE_REPORTED);
         }
         self.failures += 1;
     }
 }
 
-/// The note of a step that has failed, in one line.
+/// Returns the one-line message for a failed step.
 pub(crate) fn failure(case: &str, why: impl Display) -> String {
     format!("# skipped {case}{FAILED}{why}").replace('\n', " ")
 }

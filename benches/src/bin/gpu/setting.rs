@@ -1,4 +1,4 @@
-//! What is measured of a shape: under which contract, on which backend, what is written.
+//! [`Setting`], which describes how a shape is measured: the contract, backend, outputs, options and so on.
 
 use clap::ValueEnum;
 use cluster_topk::env::{BackendOverride, Env};
@@ -13,10 +13,10 @@ use cluster_topk_benches::options::{Extra, Options};
 use cluster_topk_benches::shape::Shape;
 use std::fmt;
 
-/// Who chooses the backend.
+/// The backend to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Backend {
-    /// The library.
+    /// The library chooses.
     Auto,
     /// The baseline is forced.
     Baseline,
@@ -26,10 +26,10 @@ pub(crate) enum Backend {
     Grid,
 }
 
-/// How keys come in that do not fit shared memory.
+/// How to load keys that do not fit in shared memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Streams {
-    /// As the plan estimates.
+    /// The planner chooses.
     Estimated,
     /// Through shared memory.
     Always,
@@ -58,7 +58,7 @@ impl Backend {
     }
 }
 
-/// One of the combinations that were asked for.
+/// One combination of the requested parameters. It describes a call except for its shape and keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setting {
     pub(crate) contract: Contract,
@@ -67,9 +67,9 @@ pub(crate) struct Setting {
     pub(crate) outputs: Outputs,
     pub(crate) options: Options,
     pub(crate) lengths: Lengths,
-    /// Elements from a key to the next.
+    /// The distance between consecutive keys, in elements.
     pub(crate) element_stride: usize,
-    /// The segments that lie side by side.
+    /// The size of the innermost axis, that is, the number of segments that are interleaved in memory.
     pub(crate) inner: usize,
     pub(crate) dependent_launches: bool,
     /// Whether the kernels have the stage clock, which slows them down.
@@ -79,21 +79,21 @@ pub(crate) struct Setting {
     /// Whether the kernels are loaded and not launched.
     pub(crate) loads_only: bool,
     pub(crate) by_host_clock: bool,
-    /// Whether a graph is launched only a few times, so that more calls are timed.
+    /// Whether the graph is timed only a few times, so that a run covers more calls.
     pub(crate) is_brief: bool,
     /// Whether all calls read the same keys.
     pub(crate) has_one_input: bool,
-    /// The launch that is forced.
+    /// The variant to force, if any.
     pub(crate) variant: Option<Variant>,
 }
 
 impl Setting {
-    /// What a note calls its measurement on these keys.
+    /// Returns the name by which messages refer to this setting's call on the given shape and distribution.
     pub(crate) fn case(self, shape: Shape, distribution: Distribution) -> String {
         format!("{self},{shape},{},{}", distribution.name(), self.lengths.name())
     }
 
-    /// The environment of its calls.
+    /// Returns the environment for this setting's calls.
     pub(crate) fn env(self, gpu: &Gpu) -> Result<Env<Gpu>, Error> {
         let mut contract = self.contract.requirement();
         if self.options.has(Extra::ByIndex) {
@@ -104,8 +104,8 @@ impl Setting {
 }
 
 impl fmt::Display for Setting {
-    /// The name of a row: `ours-pairs-det-stable`, with what was forced or capped and then the options behind
-    /// it.
+    /// Writes the name of a result row, such as `ours-pairs-det-stable`. Anything forced or capped follows,
+    /// and then the options.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let backend = match self.backend {
             Backend::Auto => "",

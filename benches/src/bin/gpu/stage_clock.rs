@@ -1,12 +1,14 @@
-//! The stage clock: how many cycles a thread block spends in each stage of a kernel.
+//! The stage clock, which measures how many cycles a thread block spends in each stage of a kernel.
 //!
-//! The kernels' PTX has a comment where a stage begins (`begin_stage!` in the device crate). Before a module
-//! is loaded, each comment is replaced by instructions with which the first thread of a block adds the cycles
-//! of the stage that has ended to a counter. So the kernels that users run have no code for the clock.
+//! `begin_stage!` in the device crate leaves a comment in the PTX where a stage begins. Before a module is
+//! loaded, the clock adds instructions at each such comment, with which a block's first thread adds the
+//! previous stage's cycles to a counter. The kernels that users run therefore contain no code for the clock.
 //!
-//! A thread waits for a load where it first uses the value, which may be in a later stage. The clock takes
-//! registers, so a kernel may spill more: compare its time with that of a run without the clock. On the
-//! emulated driver a cycle is an instruction of the thread.
+//! When you read the figures, keep in mind:
+//!
+//! * A thread waits for a load where it first uses the value, which may be in a later stage.
+//! * The clock needs registers, so a kernel may spill more. Compare its time with a run without the clock.
+//! * On the emulated driver, a cycle is one instruction of the thread.
 
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaGraph, CudaSlice, CudaStream, DevicePtr, DriverError};
@@ -26,21 +28,21 @@ impl StageClock {
         Ok(Self { counters: stream.alloc_zeros(COUNTERS)?, stream, stages: Arc::default() })
     }
 
-    /// The same engine, with kernels that add to this clock's counters.
+    /// Returns `gpu` with its kernels instrumented to add to this clock's counters.
     ///
     /// # Safety
     ///
-    /// The clock is not dropped before the engine's last kernel has ended.
+    /// The clock must not be dropped until the returned engine's last kernel has finished.
     pub(crate) unsafe fn engine(&self, gpu: Gpu) -> Gpu {
         let ((address, _), stages) = (self.counters.device_ptr(&self.stream), self.stages.clone());
         let edit =
             move |ptx: &str| stages.lock().unwrap_or_else(PoisonError::into_inner).instrument(ptx, address);
-        // SAFETY: the added instructions use registers of their own and the counters, which the caller keeps
-        // alive.
+        // SAFETY: the added instructions write only their own registers and the counters, which the caller
+        // keeps alive.
         unsafe { gpu.with_edited_ptx(edit) }
     }
 
-    /// Launches a graph of `calls` calls, and prints a line for each stage that a block has come to.
+    /// Launches a graph of `calls` calls, and prints a line for each stage that any block has entered.
     pub(crate) fn print(&mut self, graph: &CudaGraph, calls: usize) -> Result<(), DriverError> {
         self.stream.memset_zeros(&mut self.counters)?;
         graph.launch()?;

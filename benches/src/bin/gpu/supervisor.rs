@@ -1,12 +1,14 @@
-//! A run that survives bad kernels. A child process measures, and after a wrong result, a driver's error, a
-//! crash or a hang another one goes on behind the guilty launch. `peers/rows.hpp` does the same for the
-//! peers.
+//! The supervisor, which lets a run survive faulty kernels.
+//!
+//! A child process does the measuring. After a wrong result, a driver error, a crash or a hang, the
+//! supervisor starts a new child, which continues after the failed launch. `peers/rows.hpp` does the same for
+//! the baseline libraries.
 
 use super::arguments::Arguments;
 use super::fit_file::FitFile;
-use super::progress::{CALL_ENDS, CLOCK_STARTS, FAILED, HAS_SAID_WHY, RUNS, Step, failure};
+use super::progress::{CALL_ENDS, CLOCK_STARTS, EXIT_CODE_REPORTED, FAILED, KERNELS_PREFIX, Step, failure};
 use super::suspects::Suspects;
-use cluster_topk_benches::programs::BEGINS;
+use cluster_topk_benches::programs::STEP_PREFIX;
 use cluster_topk_benches::results::Row;
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -16,24 +18,24 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{env, mem, thread};
 
-/// Measures all that the arguments ask for. An error if a launch has failed.
+/// Measures everything that `arguments` asks for, in child processes. Returns an error if any launch failed.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     let mut run = Run {
         file: arguments.fit.clone().map(|path| FitFile::new(path, arguments.seed())),
-        time_limit: arguments.time_limit_of_a_launch(),
+        time_limit: arguments.launch_time_limit(),
         failures: 0,
         suspects: Suspects::default(),
     };
     let (started, mut first, mut left_out) = (Instant::now(), Step::default(), BTreeSet::new());
     loop {
         let mut command = Command::new(env::current_exe()?);
-        command.args(env::args_os().skip(1)).args(arguments.to_go_on_after(started.elapsed()));
+        command.args(env::args_os().skip(1)).args(arguments.resume_arguments(started.elapsed()));
         command.arg(format!("--from-step={first}"));
         command.args(left_out.iter().map(|kernels| format!("--without={kernels}")));
         let Some(Guilty { step, kernels, has_hung, .. }) = run.child(command)? else { break };
         first = step.after_failure();
         let Some(kernels) = kernels else { continue };
-        run.suspects.has_failed(&kernels, has_hung);
+        run.suspects.record_failure(&kernels, has_hung);
         let before = mem::replace(&mut left_out, run.suspects.left_out());
         for kernels in left_out.difference(&before) {
             println!("# skipped: all further launches of {kernels}");
@@ -85,16 +87,16 @@ impl Run {
                 Err(end) => break end == RecvTimeoutError::Timeout,
             };
             self.pass_on(&line, guilty.as_ref(), &complaint)?;
-            if line.starts_with(BEGINS) || line == CALL_ENDS {
+            if line.starts_with(STEP_PREFIX) || line == CALL_ENDS {
                 // Kernels that were not loaded have not started the clock, and prove nothing.
                 let launch = guilty.take().and_then(|last| last.kernels).filter(|_| has_started);
-                launch.iter().for_each(|kernels| self.suspects.has_returned(kernels));
+                launch.iter().for_each(|kernels| self.suspects.record_success(kernels));
                 (deadline, has_started, complaint) = (None, false, String::new());
             }
-            if let Some((step, case)) = line.strip_prefix(BEGINS).and_then(|rest| rest.split_once(' ')) {
+            if let Some((step, case)) = line.strip_prefix(STEP_PREFIX).and_then(|rest| rest.split_once(' ')) {
                 guilty =
                     Some(Guilty { step: step.parse()?, case: case.into(), kernels: None, has_hung: false });
-            } else if let (Some(kernels), Some(guilty)) = (line.strip_prefix(RUNS), &mut guilty) {
+            } else if let (Some(kernels), Some(guilty)) = (line.strip_prefix(KERNELS_PREFIX), &mut guilty) {
                 guilty.kernels = Some(kernels.into());
             } else if line == CLOCK_STARTS {
                 has_started = true;
@@ -121,7 +123,7 @@ impl Run {
             return Ok(None);
         }
         let Some(guilty) = guilty else { return Err(format!("{status} {complaint}").into()) };
-        if !has_hung && status.code() != Some(HAS_SAID_WHY) {
+        if !has_hung && status.code() != Some(EXIT_CODE_REPORTED) {
             self.pass_on(&failure(&guilty.case, status), Some(&guilty), &complaint)?;
         }
         Ok(Some(Guilty { has_hung, ..guilty }))

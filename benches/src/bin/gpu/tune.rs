@@ -1,4 +1,4 @@
-//! Makes a table of the tuner.
+//! Implements `--tune`, which runs the tuner and saves its results in a tuning table.
 
 use super::arguments::Arguments;
 use super::input::Input;
@@ -12,8 +12,9 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-/// Tunes each setting of a shape, and adds the winners to the file. Lengths of one class, such as full and
-/// mixed ones on the device, get the launch that is the fastest over both.
+/// Tunes every setting on `shape`, and adds the fastest launches to the table in `file`. If the tuner puts
+/// several kinds of lengths in one class, such as full and mixed lengths in device memory, the class gets the
+/// launch that is fastest over all of them.
 pub(crate) fn shape<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
     gpu: &Gpu,
     arguments: &Arguments,
