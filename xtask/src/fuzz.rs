@@ -1,4 +1,4 @@
-//! `fuzz`: more seeds of the fuzzer in `tests/tests/gpu/fuzz.rs`.
+//! `cargo xtask fuzz`: runs the fuzzer in `tests/tests/gpu/fuzz.rs` with more seeds, on the emulated driver.
 
 use crate::process;
 use anyhow::{Result, ensure};
@@ -13,8 +13,7 @@ pub(crate) struct Fuzz {
     /// The first seed. `--from SEED --cases 1` replays a failure.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Only the calls of an indexer: rows of up to 1 Mi keys, mixed lengths, page tables, and keys that
-    /// mislead.
+    /// Only an indexer's calls: rows of up to 1 Mi keys, mixed lengths, page tables and adversarial keys.
     #[arg(long)]
     indexer: bool,
     /// Only calls for indices in ascending order, most of them an indexer's.

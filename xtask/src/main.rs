@@ -1,4 +1,4 @@
-//! Maintenance tasks: `cargo xtask --help`.
+//! The project's maintenance tasks. `cargo xtask --help` lists them.
 #![forbid(unsafe_code)]
 
 #[path = "../../host/cubin_index.rs"]
@@ -33,7 +33,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The device code: build it to PTX, check it with ptxas.
+    /// Build the device code, or check it with ptxas.
     #[command(subcommand)]
     Device(device::Command),
     /// Check random calls against the oracle, on the emulated driver. A failure is shrunk, and names its
@@ -44,7 +44,7 @@ enum Command {
     Gather(gather::Gather),
     /// Build the packages to publish, and test them outside the workspace.
     Package(package::Package),
-    /// The planner's cost model.
+    /// Fit the planner's cost model.
     #[command(subcommand)]
     Plan(plan::Command),
     /// Plot the measurements in a CSV file.
@@ -52,8 +52,8 @@ enum Command {
     /// Build the wheels, the source package and the crates, and run each outside the checkout. Uploads
     /// nothing.
     Release(release::Release),
-    /// Turn what `run-gpu.sh --release` has measured into the tables, the pictures and the cost model.
-    /// If a launch has failed there, it names that, fits nothing, and fails.
+    /// Update the tables, the plots and the cost model from the results of `run-gpu.sh --release`. If a
+    /// launch failed in that run, this names the launch and fails without fitting.
     Results(results::Results),
     /// Write the documentation's tables of GPU times from the files in `benches/results`.
     Tables(tables::Tables),

@@ -1,24 +1,25 @@
-//! Which kernel modules have passed the tests on a GPU: those that a test has loaded, unless a test that
-//! reaches them has failed or has not ended.
+//! Keeps the record of which kernel modules have passed the tests on a GPU.
 //!
-//! A run leaves a line `VERDICT GROUP MODULE…` for each group of tests, and one for each test that has
-//! failed. It ends with `failed part` unless all went well. What a group reaches that has not ended is known
-//! from the last run in which it did. Without such a run it may reach anything.
+//! A test *reaches* the modules that it loads. A module has passed if a finished group of tests reached it,
+//! and no failed test or unfinished group did. The record has one line for the PTX of such a module, and one
+//! for the cubin that ran.
 //!
-//! The record has a line for the PTX of such a module, and one for the cubin that has run.
+//! A run reports its *verdicts* as a line `VERDICT GROUP MODULE…` for each group of tests, and one for each
+//! failed test. Its last line is `failed part` unless everything passed. An unfinished group is assumed to
+//! reach the modules that it reached when it last finished, or all modules if it has never finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The files of `benches/results` that say so.
+/// The contents of the record's three files in `benches/results`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// For each run, the newest first: a comment that names it, and the lines of `sha256sum` for the modules
-    /// that it has passed.
+    /// For each run, newest first: a comment that names the run, and the `sha256sum` lines of the modules
+    /// that passed in it.
     pub(crate) passed: String,
-    /// A line `GROUP MODULE…` for each group.
+    /// A line `GROUP MODULE…` for each group of tests, with the modules that the group reaches.
     pub(crate) reached: String,
-    /// The part of `passed` that the last run without a failure or an open group has given. The manual
-    /// names that run, so one that was cut leaves it as it is.
+    /// The section of `passed` from the last run in which every group finished and passed. The manual names
+    /// that run, so an incomplete run leaves this unchanged.
     pub(crate) all_passed: String,
 }
 
@@ -103,8 +104,8 @@ fn without_empty_runs(lines: &[&str]) -> String {
 }
 
 impl Record {
-    /// The record after a run. `tested` has a comment that names it and the lines of `sha256sum` for all its
-    /// modules, and `verdicts` its lines.
+    /// Returns the record updated with a new run. `tested` has a comment that names the run, and the
+    /// `sha256sum` lines of all its modules. `verdicts` has the run's verdict lines.
     pub(crate) fn after(&self, tested: &str, verdicts: &str) -> Self {
         let have_all_passed = !verdicts.is_empty() && verdicts.lines().all(|line| line.starts_with("ended "));
         let mut reached = self.reached_by_group();

@@ -1,4 +1,4 @@
-//! The planner's cost model.
+//! `cargo xtask plan fit`: refits the planner's cost model, and writes it to the sources.
 
 use crate::{process, workspace};
 use anyhow::{Result, ensure};
@@ -9,10 +9,10 @@ use std::process::Stdio;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Fit the cost model to the measurements in `benches/fit/`, write it to the sources, and renew
-    /// `abi/plans.txt`. Prints how well the planner then chooses, also on shapes that are left out of the
-    /// fit, and the models that lack timings or rest on old ones. Fails, after writing, if the choices miss
-    /// their limits.
+    /// Fit the cost model to the measurements in `benches/fit/`, write it to the sources, and regenerate
+    /// `abi/plans.txt`. Prints how well the planner then chooses, including under cross-validation, and which
+    /// models lack timings or depend on old ones. If the choices miss their limits, it writes the files and
+    /// then fails.
     Fit,
 }
 

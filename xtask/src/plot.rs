@@ -1,5 +1,5 @@
-//! Pictures of measurements. A program of the benchmarks draws them, so that this one compiles without the
-//! crate that it takes.
+//! `cargo xtask plot`: plots a file of measurements. A program in the benchmarks crate does the drawing, so
+//! that xtask need not depend on the plotting library.
 
 use crate::process;
 use anyhow::Result;
@@ -10,7 +10,7 @@ use std::path::{PathBuf, absolute};
 pub(crate) struct Plot {
     /// A file that `run-gpu.sh --bench` wrote.
     pub(crate) csv: PathBuf,
-    /// The folder for the pictures.
+    /// The folder for the plots.
     #[arg(long, default_value = "target/plots")]
     pub(crate) out: PathBuf,
 }

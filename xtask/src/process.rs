@@ -1,10 +1,10 @@
-//! Running other programs.
+//! Runs other programs, and turns their failures into errors that name the command.
 
 use crate::workspace;
 use anyhow::{Context, Result, bail};
 use std::process::{Command, Output, Stdio};
 
-/// The cargo that runs this program, in the workspace's root.
+/// Returns a command for the cargo that started this program, to run in the workspace's root.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace::root());
@@ -16,7 +16,7 @@ fn shown(command: &Command) -> String {
     words.map(|w| w.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
 
-/// Runs `command`, which talks to the user itself.
+/// Runs `command` with its output going to the terminal. Fails if the command fails.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot start `{}`", shown(command)))?;
     if !status.success() {
@@ -25,7 +25,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs `command` and gives what it wrote. A failure quotes it.
+/// Runs `command` and returns its captured output. If the command fails, the error includes that output.
 pub(crate) fn output(command: &mut Command) -> Result<Output> {
     let output = command
         .stdin(Stdio::null())
@@ -38,7 +38,7 @@ pub(crate) fn output(command: &mut Command) -> Result<Output> {
     Ok(output)
 }
 
-/// Runs `command` and gives its standard output as text.
+/// Runs `command` like [`output`], and returns its standard output as text.
 pub(crate) fn stdout(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output(command)?.stdout)?)
 }

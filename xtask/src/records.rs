@@ -1,16 +1,16 @@
-//! Reading what benchmarks and the emulated driver write.
+//! Reads the comma-separated output of the benchmarks and of the emulated driver.
 
 use csv::{ReaderBuilder, StringRecord};
 
-/// The cells of each line of `text`, comments and headings too. These programs quote nothing, and a message
-/// in a comment may hold a single quotation mark.
+/// Splits every line of `text` at its commas, including comments and headers. Quotation marks are ordinary
+/// characters, because these programs never quote a field, and a comment may contain an unmatched one.
 pub(crate) fn records(text: &str) -> impl Iterator<Item = StringRecord> {
     let reader =
         ReaderBuilder::new().has_headers(false).flexible(true).quoting(false).from_reader(text.as_bytes());
     reader.into_records().map(|record| record.expect("text in memory, with any number of cells"))
 }
 
-/// The line that these cells were read from.
+/// Joins `cells` with commas, which reverses [`records`] for one line.
 pub(crate) fn line<'c>(cells: impl IntoIterator<Item = &'c str>) -> String {
     Vec::from_iter(cells).join(",")
 }

@@ -1,4 +1,4 @@
-//! A folder outside the checkout, in which packages are tried.
+//! A temporary folder outside the checkout, in which packages are tested.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-/// The folder goes away with this value.
+/// A temporary folder, which is deleted when this value is dropped.
 pub(crate) struct Scratch(TempDir);
 
 impl Scratch {
@@ -19,7 +19,7 @@ impl Scratch {
         self.0.path().join(name)
     }
 
-    /// Unpacks a crate, a source package or a wheel, and gives the folder of its files.
+    /// Unpacks a crate, a source package or a wheel, and returns the folder with its files.
     pub(crate) fn unpack(&self, file: &Path) -> Result<PathBuf> {
         let folder = self.join(file.file_stem().context("a package file has a name")?);
         fs::create_dir_all(&folder)?;
@@ -34,7 +34,7 @@ impl Scratch {
         Ok(folder)
     }
 
-    /// Copies a Rust program of one source file from that folder of the workspace to `program`.
+    /// Copies the single-file Cargo package in the workspace's folder `from` to the subfolder `program`.
     pub(crate) fn copy_program(&self, from: &str) -> Result<()> {
         fs::create_dir_all(self.join("program/src"))?;
         for file in ["Cargo.toml", "src/main.rs"] {

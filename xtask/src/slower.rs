@@ -1,9 +1,10 @@
-//! Which of our calls a new run has found slower than the run before it. A mean over many rows hides them.
+//! Lists our calls that are slower in a new run than in the previous one. A mean over many calls would hide
+//! them.
 
 use crate::records::{line, records};
 use std::collections::BTreeMap;
 
-/// A row counts as slower if its time has grown by more than this.
+/// A call counts as slower if its time has grown by more than this percentage.
 pub(crate) const PERCENT: f64 = 5.0;
 
 /// Our times in a file of measurements, by all that stands before the time in the row.
@@ -16,7 +17,8 @@ fn times(text: &str) -> BTreeMap<String, f64> {
     .collect()
 }
 
-/// A line for each of our rows that is slower in the text `new` than in `old`, the worst first.
+/// Returns a message for each of our calls that is slower in the results file `new` than in `old`, worst
+/// first.
 pub(crate) fn rows(old: &str, new: &str) -> Vec<String> {
     let old = times(old);
     let mut slower = Vec::new();

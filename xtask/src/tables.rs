@@ -1,5 +1,5 @@
-//! The documentation's tables of GPU times. A program of the benchmarks writes them, since these know the
-//! files of measurements.
+//! `cargo xtask tables`: regenerates the documentation's tables of times. A program in the benchmarks crate
+//! does the work, because that crate knows the format of the results files.
 
 use crate::process;
 use anyhow::Result;

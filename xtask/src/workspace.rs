@@ -1,14 +1,14 @@
-//! Where things are.
+//! The paths of the workspace, and of the device build's output.
 
 use std::path::{Path, PathBuf};
 
-/// The workspace's root.
+/// Returns the workspace's root folder.
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Everything about device code that is built or fetched. Fixed, so that other crates' build scripts find it
-/// wherever cargo's own target directory is.
+/// Returns the folder for everything that the device build produces or downloads. It does not follow cargo's
+/// target directory, so that other crates' build scripts can always find it.
 pub(crate) fn device_dir() -> PathBuf {
     root().join("target/device")
 }

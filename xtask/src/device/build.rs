@@ -1,4 +1,4 @@
-//! From Rust to PTX.
+//! Compiles the device crate to PTX with the nightly toolchain, and splits the result into modules.
 
 use super::manifest::{Manifest, Module};
 use super::prebuilt;

@@ -1,6 +1,7 @@
-//! `device check`: prints what every kernel uses, and fails with its faults.
+//! `cargo xtask device check`: prints each kernel's resource usage, and fails if it finds faults in the
+//! device code.
 
-use super::cubins::{Folder, IN_WHEELS};
+use super::cubins::{CubinFolder, IN_WHEELS};
 use super::cuda_tools::Assembler;
 use super::expected::{self, Expected};
 use super::faults::{convergence_fault, text_faults, usage_fault};
@@ -18,27 +19,27 @@ use std::path::Path;
 
 #[derive(Args, Default)]
 pub(crate) struct Check {
-    /// Write what is found to `device/expected-barriers.toml` and `device/assembled.csv`. A run that was
-    /// stopped goes on where it was.
+    /// Write the results to `device/expected-barriers.toml` and `device/assembled.csv`. An interrupted run
+    /// can be resumed.
     #[arg(long)]
     bless: bool,
-    /// Also look for abandoned barriers in what ptxas 12.8, 12.9, 13.0 and 13.5 make of the PTX, as a driver
-    /// does if no cubin runs.
+    /// Also look for abandoned barriers in the output of ptxas 12.8, 12.9, 13.0 and 13.5, which drivers use
+    /// if no cubin fits.
     #[arg(long)]
     all: bool,
-    /// Also assemble what `device/assembled.csv` has, and fail if the result is another.
+    /// Also reassemble the modules that are in `device/assembled.csv`, and fail if a result differs.
     #[arg(long)]
     reassemble: bool,
-    /// Spare the compilation if `host/prebuilt` is of these sources, and `device/assembled.csv` has each of
-    /// its modules. Only a check that has compiled a module records it. That the sources compile to these
-    /// bytes is then not checked again.
+    /// Skip the compilation if `host/prebuilt` was built from these sources, and all of its modules are in
+    /// `device/assembled.csv`. A module is recorded there only by a check that has compiled it. This does not
+    /// check again that the sources compile to the same bytes.
     #[arg(long, conflicts_with_all = ["bless", "reassemble"])]
     trust_record: bool,
-    /// Assemble and judge only the modules whose name contains one of these. The record keeps its rows of
-    /// the others.
+    /// Assemble and check only the modules whose name contains one of these strings. The other modules keep
+    /// their rows in the record.
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<String>,
-    /// Leave out the modules whose name contains one of these. The record keeps their rows.
+    /// Skip the modules whose name contains one of these strings. They keep their rows in the record.
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     except: Vec<String>,
 }
@@ -54,11 +55,12 @@ impl Check {
     }
 }
 
-/// Makes the cubins that only the wheels of a release have, in `out`, and examines them.
+/// Builds and checks the cubins that ship only in a release's wheels, with a subfolder of `out` per
+/// architecture.
 pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
     let (manifest, record) = check(&Check { trust_record: true, ..Check::default() })?;
     for arch in IN_WHEELS {
-        let folder = Folder { path: out.join(arch), arch };
+        let folder = CubinFolder { path: out.join(arch), arch };
         folder.renew(&manifest)?;
         let faults = folder.faults(&manifest, &record, |_| true)?;
         ensure!(faults.is_empty(), "{}", faults.join("\n"));
@@ -66,7 +68,8 @@ pub(crate) fn cubins_for_wheels(out: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Prints a table; fails with all faults found. Gives the modules, and the reports on them.
+/// Runs the check and prints a table of the kernels. Returns the modules and their reports, or an error that
+/// lists all faults.
 pub(super) fn check(arguments: &Check) -> Result<(Manifest, Record)> {
     let recorded = if arguments.trust_record { recorded_modules()? } else { None };
     let mut faults = Vec::new();
@@ -92,7 +95,7 @@ pub(super) fn check(arguments: &Check) -> Result<(Manifest, Record)> {
             found.entry(module.target.clone()).or_default().insert(entry.clone(), sites::count(&alone));
         }
         if arguments.covers(&module.name) {
-            jobs.extend(Job::all_of(module, &text, arguments.extent())?);
+            jobs.extend(Job::all_for(module, &text, arguments.extent())?);
         }
     }
     if jobs.is_empty() {
@@ -104,7 +107,7 @@ pub(super) fn check(arguments: &Check) -> Result<(Manifest, Record)> {
         faults.extend(expected::changes(&expected::read()?, &found));
     }
     let record = completed_record(arguments, &jobs, &mut faults)?;
-    for folder in Folder::in_git() {
+    for folder in CubinFolder::in_git() {
         faults.extend(folder.faults(&manifest, &record, |module| arguments.covers(module))?);
     }
     println!(
@@ -126,7 +129,7 @@ fn recorded_modules() -> Result<Option<Manifest>> {
     let hashes: BTreeSet<String> = record::read()?.into_keys().map(|assembly| assembly.hash).collect();
     for module in &manifest.modules {
         let text = fs::read_to_string(module.path())?;
-        let job = Job::of(module, &text, Assembler::shipped_for("sm_90"), "sm_90")?;
+        let job = Job::new(module, &text, Assembler::shipped_for("sm_90"), "sm_90")?;
         if !hashes.contains(&job.assembly.hash) {
             println!("the record lacks {}", module.name);
             return Ok(None);

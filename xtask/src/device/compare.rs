@@ -1,4 +1,5 @@
-//! `device compare`: whether two builds have the same machine code, up to the names of kernels and labels.
+//! `cargo xtask device compare`: checks whether two builds have the same machine code, ignoring the names of
+//! kernels and labels.
 
 use super::build;
 use super::cuda_tools::{Assembler, CudaTools};
@@ -21,8 +22,8 @@ struct Code {
     usage: Usage,
 }
 
-/// Compiles the sources, and prints which of their kernels those in `before`, a copy of `host/prebuilt`, do
-/// not have. Fails if there are any.
+/// Compiles the sources, and prints the kernels whose machine code for `arch` differs from that in `before`,
+/// a copy of `host/prebuilt`. Fails if any current kernel has new machine code.
 pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     let (mut old, mut new) = (Kernels::new(), Kernels::new());
     for file in

@@ -1,25 +1,30 @@
-//! Convergence barriers that ptxas abandons.
+//! Finds convergence barriers that ptxas abandons, by analysing a kernel's machine code.
 //!
-//! `BSSY Bn` enrols the lanes of a warp in a barrier, and `BSYNC Bn` brings them together again. A lane that
-//! leaves by another way must pass `BREAK Bn`. A barrier is *abandoned* if a thread can reach another `BSSY
-//! Bn` without either. That is *harmful* if the second `BSSY` lies within the region of another barrier,
-//! where a part of the warp may come without the rest, and a collective follows that takes the warp for
-//! whole.
+//! `BSSY Bn` enrols a warp's lanes in barrier `Bn`, and `BSYNC Bn` reconverges them. The code between the two
+//! is the barrier's *region*. A lane that leaves the region in any other way must execute `BREAK Bn`. A
+//! barrier is *abandoned* if a thread can reach another `BSSY Bn` without executing either `BSYNC Bn` or
+//! `BREAK Bn`.
+//!
+//! An abandoned barrier is *harmful* if both of these hold:
+//!
+//! * The second `BSSY` is inside another barrier's region, so only part of the warp may reach it.
+//! * A collective instruction follows that assumes a converged warp.
 
 use super::listing::{Barrier, Instruction, Operation};
 use super::predicates::Predicates;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What is found in a kernel.
+/// The abandoned barriers of one kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Verdict {
-    /// How many barriers are abandoned, the harmful ones among them.
+    /// The number of abandoned barriers, including the harmful ones.
     pub(super) abandoned: u32,
-    /// The places of the harmful ones, in words. Empty if there are none.
+    /// A description of the harmful barriers with their addresses, or an empty string if there are none.
     pub(super) harmful: String,
 }
 
+/// Finds the abandoned barriers in a kernel's `code`.
 pub(super) fn judge(code: &[Instruction<'_>]) -> Verdict {
     let mut abandoned = 0;
     let mut places = Vec::new();
@@ -73,7 +78,7 @@ impl Walk {
             each_step(instruction, at, facts, Some(barrier), |to, facts| {
                 match &mut visits[to] {
                     Some(visit) if facts.contains(visit.facts) => return,
-                    Some(visit) => visit.facts = visit.facts.common(facts),
+                    Some(visit) => visit.facts = visit.facts.intersection(facts),
                     unvisited @ None => *unvisited = Some(Visit { from: Some(at), facts }),
                 }
                 queue.push_back(to);
@@ -118,7 +123,7 @@ fn each_step(
     }
     let [guard, operand] = instruction.conditions;
     let conditions = guard.with(operand);
-    if facts.common(conditions.negated()) == Predicates::NONE {
+    if facts.intersection(conditions.negated()) == Predicates::NONE {
         for &to in targets {
             step(to, facts.with(conditions).without(instruction.overwrites));
         }

@@ -1,4 +1,5 @@
-//! The cubins that ship: those in git, under `cubins`, and those that a release adds to the wheels.
+//! Builds and verifies the shipped cubins: those checked in under `cubins`, and those that a release adds to
+//! the wheels.
 
 use super::cuda_tools::{Assembler, CudaTools};
 use super::job::{Extent, Job};
@@ -14,9 +15,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// The architectures whose cubins are in git.
+/// The architectures whose cubins are checked in.
 pub(crate) const IN_GIT: [&str; 2] = ["sm_80", "sm_90"];
-/// Those that only the wheels of a release have.
+/// The architectures whose cubins ship only in a release's wheels.
 pub(super) const IN_WHEELS: [&str; 2] = ["sm_100", "sm_120"];
 
 const HEAD: &str = "# Written by `cargo xtask device build`. Each line has a module and three hashes: of its PTX as the library\n\
@@ -29,7 +30,7 @@ static EMPTY_MODULE: LazyLock<Module> = LazyLock::new(|| Module {
 });
 
 /// A folder with the cubins for one architecture.
-pub(super) struct Folder {
+pub(super) struct CubinFolder {
     pub(super) path: PathBuf,
     pub(super) arch: &'static str,
 }
@@ -43,12 +44,12 @@ fn text_hash(Assembly { ptxas, hash, .. }: &Assembly) -> String {
     format!("{hash}/{ptxas}")
 }
 
-impl Folder {
+impl CubinFolder {
     pub(super) fn in_git() -> [Self; 2] {
         IN_GIT.map(|arch| Self { path: workspace::root().join("cubins").join(arch), arch })
     }
 
-    /// Whether the library would embed all of its cubins.
+    /// Returns whether all cubins in the folder are up to date, so that the library would embed them.
     pub(super) fn is_current(&self) -> bool {
         let index = cubin_index::read_entries(&self.path);
         !index.is_empty() && index.iter().all(|entry| entry.is_up_to_date(&host(), &self.path))
@@ -57,16 +58,17 @@ impl Folder {
     /// One for each module that the architecture runs, and one for the empty kernel.
     fn jobs<'a>(&self, manifest: &'a Manifest) -> Result<Vec<Job<'a>>> {
         let empty = fs::read_to_string(host().join("src/gpu/driver/empty.ptx"))?;
-        let mut jobs = vec![Job::of(&EMPTY_MODULE, &empty, Assembler::shipped_for(self.arch), self.arch)?];
+        let mut jobs = vec![Job::new(&EMPTY_MODULE, &empty, Assembler::shipped_for(self.arch), self.arch)?];
         for module in &manifest.modules {
-            jobs.extend(Job::all_of(module, &fs::read_to_string(module.path())?, Extent::Shipped)?);
+            jobs.extend(Job::all_for(module, &fs::read_to_string(module.path())?, Extent::Shipped)?);
         }
         jobs.retain(|job| job.assembly.arch == self.arch);
         jobs.sort_by(|one, other| one.assembly.cmp(&other.assembly));
         Ok(jobs)
     }
 
-    /// Assembles the modules whose PTX has changed. The other cubins keep their bytes.
+    /// Assembles the modules whose PTX has changed, deletes obsolete cubins and rewrites the index. The other
+    /// cubins stay unchanged.
     pub(super) fn renew(&self, manifest: &Manifest) -> Result<()> {
         let (jobs, index) = (self.jobs(manifest)?, cubin_index::read_entries(&self.path));
         let is_current = |Job { assembly, .. }: &Job<'_>| {
@@ -121,8 +123,9 @@ impl Folder {
         Ok(files.collect::<Result<Vec<_>>>()?.into_iter().filter(|file| !is_wanted(file)).collect())
     }
 
-    /// What is wrong, unless the folder has the cubins of these modules, with the very bytes that `record`
-    /// reports on. Only the modules that `is_covered` are looked up there.
+    /// Checks that the folder has exactly the cubins of the modules in `manifest`, and that each has the hash
+    /// in `record`. Returns a message for each fault. Only modules for which `is_covered` is true are looked
+    /// up in `record`.
     pub(super) fn faults(
         &self,
         manifest: &Manifest,

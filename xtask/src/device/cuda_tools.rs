@@ -1,4 +1,4 @@
-//! ptxas and nvdisasm, from their Python packages, installed nowhere but under `target/device`.
+//! Fetches ptxas and nvdisasm from NVIDIA's Python packages, and installs them only under `target/device`.
 
 use crate::process;
 use crate::workspace;
@@ -11,7 +11,8 @@ use std::process::Command;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Assembler {
     package: &'static str,
-    /// What `device/assembled.csv` knows it by. After a change the check assembles everything for it again.
+    /// The version, which is part of the key in `device/assembled.csv`. If it changes, the check reassembles
+    /// everything.
     pub(crate) version: &'static str,
 }
 
@@ -21,11 +22,11 @@ impl Assembler {
     pub(crate) const V13_0: Self = Self { package: "nvidia-cuda-nvcc", version: "13.0.88" };
     pub(crate) const V13_5: Self = Self { package: "nvidia-cuda-nvcc", version: "13.5.79" };
 
-    /// The one that makes the cubins for `arch`. The library's `driver/machine.rs` says which drivers load
-    /// its output.
+    /// Returns the assembler that builds the shipped cubins for `arch`. The library's
+    /// `gpu/driver/platform.rs` says which drivers can load its output.
     pub(crate) fn shipped_for(arch: &str) -> Self {
         match arch {
-            // The last whose output loads on every driver for CUDA 12.
+            // The last version whose output loads on every CUDA 12 driver.
             "sm_80" | "sm_90" => Self::V12_9,
             // NVIDIA lists miscompiles of 12.8 to 13.0 for Blackwell. One comes with high register pressure,
             // and our kernels spill most there.
@@ -34,7 +35,7 @@ impl Assembler {
     }
 }
 
-/// Where the tools are.
+/// The paths of ptxas and nvdisasm.
 #[derive(Debug)]
 pub(crate) struct CudaTools {
     ptxas: PathBuf,
@@ -42,7 +43,7 @@ pub(crate) struct CudaTools {
 }
 
 impl CudaTools {
-    /// The tools, fetched on first use. One nvdisasm reads what any of the assemblers writes.
+    /// Returns the tools for `assembler`, and downloads them on first use. All assemblers share one nvdisasm.
     pub(crate) fn fetch(assembler: Assembler) -> Result<Self> {
         let tools = Self {
             ptxas: fetch("ptxas", assembler.package, assembler.version)?,

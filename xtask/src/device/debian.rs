@@ -1,7 +1,7 @@
-//! The standard library's sources from Debian's package `rust-src`, without installing anything.
+//! Fetches the standard library's sources from Debian's package `rust-src`, without installing anything.
 //!
-//! A private configuration of apt, with lists and cache of its own, reads the mirror from the machine's
-//! sources files and looks in the suites that carry current compilers.
+//! It uses a private apt configuration with its own package lists and cache. That configuration takes the
+//! mirror from the machine's sources files, and searches the Debian suites that have current compilers.
 
 use super::toolchain::major_minor;
 use crate::process;
@@ -14,11 +14,12 @@ use std::process::{Command, Stdio};
 /// Suites that follow Rust's releases.
 const SUITES: &[&str] = &["trixie-backports", "forky", "sid"];
 
-/// The `library` directory of Debian's `rust-src` of version `wanted` (major and minor).
+/// Returns the `library` directory of Debian's `rust-src` with the major and minor version `wanted`, and
+/// downloads it on first use.
 ///
-/// All checkouts share it, under cargo's home. Its path is part of the hash of every crate that depends on
-/// `core`, and with other hashes the compiler may order instructions differently. With a copy in each
-/// checkout, `device check` could fail in a clone.
+/// All checkouts share one copy under `CARGO_HOME`. Its path is part of the hash of every crate that depends
+/// on `core`, and different hashes can make the compiler order instructions differently. With a copy in each
+/// checkout, `device check` could therefore fail in a fresh clone.
 pub(crate) fn library(wanted: &str) -> Result<PathBuf> {
     let home = std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set: run this as `cargo xtask`")?;
     let cache = Path::new(&home).join("cluster-topk/rust-src");

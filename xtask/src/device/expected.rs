@@ -1,4 +1,5 @@
-//! The file of the synchronisation sites that each kernel is expected to have.
+//! Reads and writes `device/expected-barriers.toml`, which lists the expected [synchronisation
+//! sites](super::sites) of each kernel.
 
 use super::sites::Sites;
 use crate::workspace;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-/// Sites by kernel, by target.
+/// The counts of synchronisation sites, by target and then by kernel.
 pub(super) type Expected = BTreeMap<String, BTreeMap<String, Sites>>;
 
 fn path() -> PathBuf {
@@ -29,7 +30,7 @@ pub(super) fn write(found: &Expected) -> Result<()> {
     Ok(())
 }
 
-/// What differs between the sites expected and those found.
+/// Returns a message for each kernel whose sites differ between `expected` and `found`.
 pub(super) fn changes(expected: &Expected, found: &Expected) -> Vec<String> {
     let flat = |all: &Expected| -> BTreeMap<(String, String), Sites> {
         let kernels = all.iter().flat_map(|(target, kernels)| kernels.iter().map(move |k| (target, k)));

@@ -1,14 +1,15 @@
-//! What a kernel must not have: local memory, panics, instructions that ptxas gets wrong, and harmful
-//! abandoned barriers.
+//! Detects what a kernel must not contain: local memory, panics, instructions that ptxas miscompiles, and
+//! harmful abandoned barriers.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
 use super::record::Assembly;
 use std::collections::BTreeMap;
 
-/// Faults that show in the PTX: local memory, what panics leave, and what some ptxas gets wrong, which the
-/// emulator cannot see. Of each kind the first line, and how many.
-pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
+/// Searches PTX for local memory, panic paths, traps, and instructions that some versions of ptxas
+/// miscompile, which the emulator cannot detect. Returns one message per kind of fault, with its count and
+/// its first line. `source_name` identifies `text` in the messages.
+pub(super) fn text_faults(source_name: &str, text: &str) -> Vec<String> {
     let mut faults: BTreeMap<&str, (String, u32)> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default().trim();
@@ -31,7 +32,7 @@ pub(super) fn text_faults(place: &str, text: &str) -> Vec<String> {
     }
     faults
         .into_iter()
-        .map(|(kind, (first, lines))| format!("{place}: {kind} in {lines} lines, first {first}"))
+        .map(|(kind, (first, lines))| format!("{source_name}: {kind} in {lines} lines, first {first}"))
         .collect()
 }
 
@@ -44,15 +45,15 @@ fn has_instruction(code: &str, operation: &str, of_type: &str) -> bool {
     })
 }
 
-/// The fault that ptxas reports. Spills are none: the diff of `device/assembled.csv` shows every change of
-/// them.
+/// Returns a message if kernel `name` has a stack frame but no spills, which means that it uses local memory.
+/// Spills themselves are allowed, because the diff of `device/assembled.csv` shows any change in them.
 pub(super) fn usage_fault(name: &str, arch: &str, usage: Usage) -> Option<String> {
     let Usage { stack, spill_stores, spill_loads, .. } = usage;
     (spill_stores + spill_loads == 0 && stack > 0)
         .then(|| format!("{name} ({arch}): a stack frame of {stack} bytes that holds no spills"))
 }
 
-/// The fault that shows in the machine code of the kernel `name`.
+/// Returns a message if kernel `name` has a harmful abandoned barrier.
 pub(super) fn convergence_fault(name: &str, assembly: &Assembly, verdict: &Verdict) -> Option<String> {
     if verdict.harmful.is_empty() {
         return None;

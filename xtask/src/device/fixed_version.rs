@@ -1,8 +1,12 @@
-//! A copy of the device code's sources whose version never changes, and whose planner is empty.
+//! Copies the device code's sources to a separate workspace, with a fixed package version and an empty
+//! planner.
 //!
-//! Cargo hashes a package's version into the names of its symbols, and their order affects what LLVM makes of
-//! a kernel. Compiled in the workspace, modules would change with each release. The hash of the sources
-//! leaves the planner out, so a kernel that used it could go out of date unnoticed.
+//! Cargo hashes a package's version into its symbol names, and the order of the symbols affects LLVM's
+//! output. If the kernels were compiled in the real workspace, the modules would therefore change with every
+//! release.
+//!
+//! The planner is removed because the hash of the sources excludes it. A kernel that used the planner could
+//! become stale without anyone noticing.
 
 use super::source_hash::PLANNER_DIR;
 use crate::workspace;
@@ -17,7 +21,7 @@ const VERSION: &str = "0.2.0";
 /// The device crate and the packages that its manifest names.
 const MEMBERS: [&str; 3] = ["abi", "device", "emulate"];
 
-/// Makes the copy, a workspace of its own, and gives its root.
+/// Creates the copy, and returns the root of its workspace.
 pub(super) fn copy() -> Result<PathBuf> {
     let to = workspace::device_dir().join("sources");
     if to.exists() {

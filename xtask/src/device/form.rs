@@ -1,23 +1,24 @@
-//! The text of a module as ptxas gets it for one architecture. The library gives the driver the same text of
-//! each kernel, if it falls back to PTX.
+//! Produces the PTX of a module that ptxas gets for one architecture. If the library falls back to PTX, it
+//! gives the driver the same text for each kernel.
 
 use super::kernel_text::{ENTRY_DIRECTIVE, PORTABLE_SUFFIX, extract_kernel, with_grid_dependency_wait};
 use super::manifest::Module;
 use anyhow::{Context, Result};
 
-/// The stored kernels that also have a form with the width of its clusters compiled in.
+/// Returns the kernels of `module` that also have a *portable* form, with the cluster width compiled in.
 fn with_portable_form(module: &Module) -> &[String] {
     // The planner asks for no other portable kernel: see `radix_launch`.
     if module.name.starts_with("radix_resident_") { &module.entries } else { &[] }
 }
 
-/// The kernels of a module's [`text`].
+/// Returns the names of the kernels in a module's [`text`], including the portable forms.
 pub(super) fn entries(module: &Module) -> impl Iterator<Item = String> {
     let portable = with_portable_form(module).iter().map(|entry| format!("{entry}{PORTABLE_SUFFIX}"));
     module.entries.iter().cloned().chain(portable)
 }
 
-/// All kernels of `module`, whose text is `stored`, and their portable forms, for `arch`.
+/// Returns the PTX to assemble for `arch`: the module's `stored` text plus the portable forms of its kernels.
+/// From sm_90 on, each kernel starts with `griddepcontrol.wait`.
 pub(super) fn text(module: &Module, stored: &str, arch: &str) -> Result<String> {
     let mut text = stored.to_owned();
     for entry in with_portable_form(module) {

@@ -1,4 +1,4 @@
-//! What is assembled: which module, for which architecture, by which ptxas.
+//! Assembly jobs. A job assembles one module for one architecture with one version of ptxas.
 
 use super::cuda_tools::{Assembler, CudaTools};
 use super::form;
@@ -12,15 +12,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-/// How much is checked.
+/// Which combinations of assembler and architecture are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// The cubins that are in git, and those that a release adds to the wheels.
+    /// Only the shipped cubins: those that are checked in, and those that a release adds to the wheels.
     Shipped,
-    /// Also what drivers make of the PTX.
+    /// Also the code that drivers would compile from the PTX.
     All,
 }
 
+/// One module to assemble, for one architecture and with one version of ptxas.
 #[derive(Debug)]
 pub(super) struct Job<'a> {
     pub(super) module: &'a Module,
@@ -30,12 +31,13 @@ pub(super) struct Job<'a> {
     text: String,
 }
 
-/// The compilers of drivers in use, for the fallback.
-const OF_DRIVERS: [Assembler; 4] = [Assembler::V12_8, Assembler::V12_9, Assembler::V13_0, Assembler::V13_5];
+/// The ptxas versions in current drivers, which compile the PTX if no cubin fits.
+const DRIVER_ASSEMBLERS: [Assembler; 4] =
+    [Assembler::V12_8, Assembler::V12_9, Assembler::V13_0, Assembler::V13_5];
 
 impl<'a> Job<'a> {
-    /// `stored` is the text of `module`.
-    pub(super) fn of(module: &'a Module, stored: &str, assembler: Assembler, arch: &str) -> Result<Self> {
+    /// Creates a job from `stored`, the PTX of `module` as the build wrote it.
+    pub(super) fn new(module: &'a Module, stored: &str, assembler: Assembler, arch: &str) -> Result<Self> {
         let text = form::text(module, stored, arch)?;
         let assembly = Assembly {
             module: module.name.clone(),
@@ -46,24 +48,27 @@ impl<'a> Job<'a> {
         Ok(Self { module, assembler, assembly, text })
     }
 
-    /// Those for `module`, on each architecture that can run it.
-    pub(super) fn all_of(module: &'a Module, stored: &str, extent: Extent) -> Result<Vec<Self>> {
+    /// Returns all jobs for `module`, covering each architecture that can run it.
+    pub(super) fn all_for(module: &'a Module, stored: &str, extent: Extent) -> Result<Vec<Self>> {
         let cases = cases(module, extent)?.into_iter();
-        cases.map(|(assembler, arch)| Self::of(module, stored, assembler, arch)).collect()
+        cases.map(|(assembler, arch)| Self::new(module, stored, assembler, arch)).collect()
     }
 
-    /// Whether its cubin ships. The record must have these.
+    /// Returns whether the job's cubin is shipped. `device/assembled.csv` must have a report for every such
+    /// job.
     pub(super) fn ships(&self) -> bool {
         self.assembler == Assembler::shipped_for(&self.assembly.arch)
     }
 
-    /// The lower, the sooner it is done: a long run shows first what is wrong where the kernels are run most.
-    pub(super) fn rank(&self) -> impl Ord + use<> {
+    /// Returns a key that sorts the most widely used cubins first, so that a long run reports their faults
+    /// early.
+    pub(super) fn priority(&self) -> impl Ord + use<> {
         (!self.ships(), self.assembly.arch != "sm_90", self.assembly.arch != "sm_80")
     }
 
-    /// The cubin's file, and what each kernel uses. Both stay under `target/device`, so that the build and
-    /// the check assemble a text once, and for whoever wants to look at the place of a fault.
+    /// Assembles the module, and returns the cubin's path and each kernel's resource usage. Both are cached
+    /// under `target/device`, so that the build and the check need not repeat the work, and faults can be
+    /// inspected there.
     pub(super) fn assemble(&self, tools: &CudaTools) -> Result<(PathBuf, BTreeMap<String, Usage>)> {
         let Assembly { module, arch, ptxas, hash } = &self.assembly;
         let directory = workspace::device_dir().join("cubin").join(ptxas).join(arch);
@@ -91,7 +96,7 @@ fn cases(module: &Module, extent: Extent) -> Result<Vec<(Assembler, &'static str
     let archs = target.assembled_for.iter();
     let mut cases = Vec::from_iter(archs.clone().map(|&arch| (Assembler::shipped_for(arch), arch)));
     if extent == Extent::All {
-        for assembler in OF_DRIVERS {
+        for assembler in DRIVER_ASSEMBLERS {
             let others = archs.clone().filter(|arch| Assembler::shipped_for(arch) != assembler);
             cases.extend(others.map(|&arch| (assembler, arch)));
         }

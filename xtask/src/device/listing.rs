@@ -1,4 +1,4 @@
-//! The output of `nvdisasm --print-code`, read for what decides where a thread goes.
+//! Parses the control flow of each kernel from the output of `nvdisasm --print-code`.
 
 use super::predicates::Predicates;
 use anyhow::{Context, Result, ensure};
@@ -7,36 +7,38 @@ use std::collections::{BTreeMap, HashMap};
 /// The number of a convergence barrier: `B0` to `B15`.
 pub(super) type Barrier = u8;
 
+/// A machine instruction, reduced to its effect on control flow and predicates.
 #[derive(Debug)]
 pub(super) struct Instruction<'a> {
-    /// In hexadecimal, as the listing has it.
+    /// The address in hexadecimal, as in the listing.
     pub(super) address: &'a str,
     pub(super) operation: Operation,
-    /// It acts only if both hold: its guard, and the predicate that is the first operand of a branch. Either
-    /// may be empty.
+    /// The instruction's guard, and the predicate that is a branch's first operand. The instruction takes
+    /// effect only if both are true. Either may be empty.
     pub(super) conditions: [Predicates; 2],
-    /// The statements that may be false after it.
+    /// The facts about predicates that the instruction may invalidate.
     pub(super) overwrites: Predicates,
 }
 
-/// A target is an index into the kernel's instructions.
+/// An instruction's effect on control flow. Branch targets are indices into the kernel's instructions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     /// `BSSY` makes the thread a member of a barrier.
     Enrol(Barrier),
     /// `BSYNC` waits for the other members, and ends the barrier's region.
     Join(Barrier),
-    /// `BREAK` takes the thread out of a barrier. After `BMOV` the barrier's state is the program's affair.
+    /// `BREAK` removes the thread from a barrier. `BMOV` counts too, because the program then manages the
+    /// barrier's state itself.
     Leave(Barrier),
-    /// Goes on at one of the targets. `EXIT` has none.
+    /// Continues at one of the targets. `EXIT` has none.
     Jump(Vec<usize>),
-    /// Goes on at the target or behind itself, as the other lanes decide.
+    /// Continues at the target or at the next instruction, depending on the other lanes.
     JumpWithWarp(Vec<usize>),
-    /// `BRA.DIV` goes to the target unless the warp is whole.
+    /// `BRA.DIV` branches to the target if the warp has diverged.
     JumpIfDiverged(Vec<usize>),
-    /// `WARPSYNC` makes the warp whole.
+    /// `WARPSYNC` reconverges the warp.
     Converge,
-    /// Takes for granted that the warp is whole.
+    /// A shuffle, vote or barrier, which assumes a converged warp.
     Collective,
     /// Starts a bulk copy to shared memory.
     BulkCopy,
@@ -48,7 +50,7 @@ fn section(line: &str) -> Option<&str> {
     line.trim_ascii_start().strip_prefix(".section")?.trim_start().strip_prefix(".text.")?.split(',').next()
 }
 
-/// The instructions of each kernel, by its name.
+/// Returns the instructions of each kernel in `listing`, by the kernel's name.
 pub(super) fn parse(listing: &str) -> Result<BTreeMap<&str, Vec<Instruction<'_>>>> {
     let mut sections: Vec<Section<'_>> = Vec::new();
     for line in listing.lines() {

@@ -1,4 +1,4 @@
-//! What the device build leaves for others: `target/device/manifest.json`.
+//! `target/device/manifest.json`, which describes the output of the last device build.
 
 use crate::workspace;
 use anyhow::{Context, Result};
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::PathBuf;
 
-/// What was built, from what, and by whom.
+/// The modules of a device build, and the sources and compiler that produced them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
-    /// The hash of the sources: see `source_hash`.
+    /// The hash of the device code's sources, from `source_hash`.
     pub(crate) source_hash: String,
     /// The hash of the code that runs the compiler and splits its output.
     pub(crate) builder_hash: String,
@@ -41,7 +41,7 @@ impl Manifest {
         workspace::device_dir().join("manifest.json")
     }
 
-    /// The manifest of the last build, if it and all of its modules are there.
+    /// Returns the manifest of the last build, unless it or one of its modules is missing.
     pub(crate) fn read() -> Option<Self> {
         let manifest: Self = serde_json::from_str(&fs::read_to_string(Self::path()).ok()?).ok()?;
         manifest.modules.iter().all(|module| module.path().exists()).then_some(manifest)
@@ -52,7 +52,8 @@ impl Manifest {
         fs::write(Self::path(), text).with_context(|| format!("cannot write {}", Self::path().display()))
     }
 
-    /// Before the modules change: no manifest speaks for them until the new one does.
+    /// Deletes the manifest. Call this before changing the modules, so that an old manifest never describes
+    /// new files.
     pub(crate) fn remove() -> Result<()> {
         match fs::remove_file(Self::path()) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),

@@ -1,8 +1,9 @@
-//! The device code: from Rust to PTX, and from PTX to cubins and numbers.
+//! `cargo xtask device`: compiles the device code to PTX, assembles the PTX to cubins, and checks both.
 //!
-//! One cargo build per target gives one PTX file with every entry point; it is then split into modules, one
-//! per agent family and key width, as the device crate's table says. Compiling each module by itself would
-//! repeat the link-time optimisation of `core` for each, which costs more than the kernels do.
+//! One cargo build per target produces one PTX file with all of that target's kernels. The file is then split
+//! into modules, one per kernel family and key width, according to the device crate's table of kernels.
+//! Compiling each module separately would repeat the link-time optimisation of `core`, which takes longer
+//! than the kernels do.
 
 mod build;
 mod check;
@@ -37,7 +38,7 @@ use crate::source_hash;
 use anyhow::Result;
 pub(crate) use check::cubins_for_wheels;
 use clap::Subcommand;
-use cubins::Folder;
+use cubins::CubinFolder;
 pub(crate) use cubins::IN_GIT as ARCHITECTURES_IN_GIT;
 pub(crate) use prebuilt::is_current;
 pub(crate) use rust_src::{OVERRIDE as RUST_SRC_VARIABLE, find as rust_src};
@@ -46,30 +47,30 @@ pub(crate) use toolchain::Toolchain;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Compile the device crate to PTX, and write the modules, compressed, to `host/prebuilt`, and their
-    /// cubins to `cubins`. Both are in git.
+    /// Compile the device crate to PTX, and write the compressed modules to `host/prebuilt` and their cubins
+    /// to `cubins`. Both folders are checked in.
     ///
-    /// The PTX stays under `target/device`. Nothing is compiled when it was made from these sources by this
-    /// compiler.
+    /// The plain PTX stays under `target/device`. The compilation is skipped if the same compiler has already
+    /// built it from the same sources.
     Build {
-        /// Build even so.
+        /// Compile even if the PTX is up to date.
         #[arg(long)]
         force: bool,
-        /// Have kernels trap where they would wait for a bulk copy for ever: to find a hang, not to be
-        /// measured.
+        /// Make kernels trap instead of waiting forever for a bulk copy. This is for debugging hangs, not for
+        /// benchmarks.
         #[arg(long)]
         bounded_waits: bool,
-        /// Make no cubins, for quick trials on the emulated driver. The library leaves out those of changed
-        /// modules.
+        /// Do not build cubins, for quick trials on the emulated driver. The library ignores the cubins of
+        /// changed modules.
         #[arg(long)]
         ptx_only: bool,
     },
     /// Compile, then print each kernel's registers, memory and barrier sites. ptxas assembles the modules
     /// that `device/assembled.csv` lacks.
     ///
-    /// Fails if `host/prebuilt` or `cubins` holds other modules, if the record lacks one, and on local
-    /// memory, a panic path or trap, a harmful abandoned convergence barrier, or a count of barrier sites
-    /// that `device/expected-barriers.toml` does not have.
+    /// Fails if `host/prebuilt` or `cubins` is stale, or if `device/assembled.csv` lacks a module. Also fails
+    /// on local memory, a panic path or trap, a harmful abandoned convergence barrier, or a number of barrier
+    /// sites that differs from `device/expected-barriers.toml`.
     Check(check::Check),
     /// Compile, then list the kernels whose machine code differs from that of an earlier build, up to names
     /// and labels.
@@ -93,7 +94,7 @@ pub(crate) fn run(command: Command) -> Result<()> {
             if ptx_only {
                 return Ok(());
             }
-            Folder::in_git().iter().try_for_each(|folder| folder.renew(&manifest))
+            CubinFolder::in_git().iter().try_for_each(|folder| folder.renew(&manifest))
         }
         Command::Check(arguments) => check::check(&arguments).map(drop),
         Command::Compare { before, arch } => compare::compare(&before, &arch),

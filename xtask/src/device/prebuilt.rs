@@ -1,7 +1,8 @@
-//! `host/prebuilt`: the modules as the library embeds them, compressed, and what they were built from. They
-//! are in git: whoever builds the library needs no compiler for device code.
+//! Reads and writes `host/prebuilt`, which holds the compressed PTX modules that the library embeds, and a
+//! record of what they were built from. The folder is checked in, so building the library needs no device
+//! compiler.
 
-use super::cubins::Folder;
+use super::cubins::CubinFolder;
 use super::manifest::Manifest;
 use super::numbering;
 use super::source_hash::{hash_paths, source_hash};
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-/// How hard zstd tries: the least bytes that a decoder with its usual window unpacks.
+/// The zstd compression level: the highest whose output a decoder with the default window size can read.
 pub(super) const LEVEL: i32 = 19;
 
 /// What `host/prebuilt/manifest.json` states. `host/build.rs` compares the first three with what it finds.
@@ -58,10 +59,10 @@ impl Statement {
     }
 }
 
-/// Whether the modules were built from the sources as they are now, and the cubins from these modules.
+/// Returns whether the modules were built from the current sources, and the cubins from those modules.
 pub(crate) fn is_current() -> Result<bool> {
     let hash = source_hash(workspace::root())?;
-    let are_cubins_current = Folder::in_git().iter().all(Folder::is_current);
+    let are_cubins_current = CubinFolder::in_git().iter().all(CubinFolder::is_current);
     Ok(are_cubins_current && Statement::read().is_some_and(|statement| statement.source_hash == hash))
 }
 
@@ -106,7 +107,7 @@ fn stored_texts() -> Result<BTreeMap<String, Vec<u8>>> {
     stored()?.into_iter().map(unpack).collect()
 }
 
-/// Replaces the modules by those just compiled, if they differ.
+/// Stores the newly compiled modules of `manifest` in `host/prebuilt`, if they differ from the ones there.
 pub(crate) fn write(manifest: &Manifest) -> Result<()> {
     let modules = compressed(manifest)?;
     let directory = directory();
@@ -129,8 +130,8 @@ pub(crate) fn write(manifest: &Manifest) -> Result<()> {
     Ok(())
 }
 
-/// Writes the modules to where a compilation would, if they were built as `manifest` says. Returns whether
-/// they were.
+/// Decompresses the prebuilt modules to where a compilation would write them, provided that they were built
+/// as `manifest` describes. Returns whether they were.
 pub(crate) fn unpack(manifest: &Manifest) -> Result<bool> {
     if Statement::read() != Some(Statement::of(manifest)?) {
         return Ok(false);
@@ -150,7 +151,7 @@ pub(crate) fn unpack(manifest: &Manifest) -> Result<bool> {
     Ok(true)
 }
 
-/// What is wrong with the modules there, if they are not those just compiled.
+/// Returns a message if the prebuilt modules differ from the newly compiled ones of `manifest`.
 pub(crate) fn fault(manifest: &Manifest) -> Result<Option<String>> {
     const REMEDY: &str = "`cargo xtask device build` renews the modules under host/prebuilt";
     let Some(statement) = Statement::read() else {

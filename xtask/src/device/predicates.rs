@@ -1,6 +1,6 @@
-//! Sets of statements about a thread's predicate registers, such as `P4` and `!UP0`.
+//! Sets of facts about a thread's predicate registers, such as `P4` (P4 is true) and `!UP0` (UP0 is false).
 
-/// One bit for each statement. The upper half has the negations of the lower.
+/// A set of facts, with one bit for each. The upper 32 bits are the negations of the lower 32.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Predicates(u64);
 
@@ -8,7 +8,7 @@ impl Predicates {
     pub(super) const NONE: Self = Self(0);
     pub(super) const ALL: Self = Self(u64::MAX);
 
-    /// The statement that an operand or a guard makes, if it is a predicate.
+    /// Returns the fact that an operand or a guard states, or `None` if it is not a predicate.
     pub(super) fn parse(operand: &[u8]) -> Option<Self> {
         match operand {
             [b'!', rest @ ..] => Self::parse(rest).map(Self::negated),
@@ -30,7 +30,7 @@ impl Predicates {
         Self(self.0 & !others.0)
     }
 
-    pub(super) fn common(self, others: Self) -> Self {
+    pub(super) fn intersection(self, others: Self) -> Self {
         Self(self.0 & others.0)
     }
 

@@ -1,4 +1,4 @@
-//! Taking PTX apart and putting modules together.
+//! Splits a PTX file into its kernels, functions and variables, and builds modules from subsets of them.
 
 use anyhow::{Context, Result, bail};
 use cluster_topk_device::Kernel;

@@ -1,4 +1,4 @@
-//! Assembling a module, and what ptxas says about each kernel.
+//! Runs ptxas on a module, and parses its report of each kernel's resource usage.
 
 use super::cuda_tools::CudaTools;
 use crate::process;
@@ -7,20 +7,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What one kernel uses.
+/// The resources that one kernel uses. Memory sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Usage {
     pub(crate) registers: u32,
-    /// Statically allocated shared memory; the dynamic part is the launch's.
+    /// The statically allocated shared memory, which excludes the dynamic part that a launch requests.
     pub(crate) shared: u32,
     pub(crate) stack: u32,
     pub(crate) spill_stores: u32,
     pub(crate) spill_loads: u32,
-    /// The instructions that start a bulk copy to shared memory. The check counts them in the machine code.
+    /// The number of instructions that start a bulk copy. ptxas does not report it, so the check fills it in
+    /// from the machine code.
     pub(crate) bulk_copies: u32,
 }
 
-/// Assembles `module` for `arch` into `cubin`.
+/// Assembles the PTX file `module` for `arch` into the file `cubin`, and returns each kernel's resource
+/// usage.
 pub(crate) fn assemble(
     tools: &CudaTools,
     module: &Path,

@@ -1,5 +1,7 @@
-//! `device/assembled.csv`: what ptxas has made of each kernel. The same text, architecture and ptxas give the
-//! same report, so the check assembles only what the file lacks.
+//! Reads and writes the *record*, `device/assembled.csv`, which stores a report on each assembled kernel.
+//!
+//! The same PTX, architecture and ptxas version always give the same report, so the check assembles only what
+//! the record lacks.
 
 use super::convergence::Verdict;
 use super::ptxas::Usage;
@@ -11,8 +13,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::{fmt, fs};
 
-/// What a report is kept under. After a change of the flags of ptxas, or of how machine code is judged,
-/// reassemble.
+/// The key of a report in the record. It covers neither the flags of ptxas nor the analysis of the machine
+/// code, so run the check with `--reassemble` after changing either.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Assembly {
     pub(super) module: String,
@@ -28,17 +30,18 @@ impl fmt::Display for Assembly {
     }
 }
 
-/// What has come of an assembly.
+/// The result of assembling one module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
-    /// The [`hash`] of the cubin. Another text may give the same one, which then need not be disassembled.
+    /// The [`hash`] of the cubin. Different PTX may give the same cubin, which then need not be disassembled
+    /// again.
     pub(super) cubin: String,
     pub(super) kernels: BTreeMap<String, (Usage, Verdict)>,
 }
 
 pub(super) type Record = BTreeMap<Assembly, Report>;
 
-/// The first 64 bits of the SHA-256.
+/// Returns the first 64 bits of the SHA-256 of `bytes`, in hexadecimal.
 pub(super) fn hash(bytes: &[u8]) -> String {
     Sha256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -56,7 +59,7 @@ pub(super) fn read() -> Result<Record> {
     parse(&text).with_context(|| format!("{} is damaged; `--reassemble --bless` renews it", path().display()))
 }
 
-/// Replaces the file in one step, so that a run that is killed leaves a whole one.
+/// Replaces the file atomically, so that a killed run never leaves a partial one.
 pub(super) fn save(record: &Record) -> Result<()> {
     let draft = path().with_extension("csv.new");
     fs::write(&draft, text(record)?)?;

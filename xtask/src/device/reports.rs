@@ -1,4 +1,4 @@
-//! Makes the reports that a record lacks: assembles, disassembles and judges.
+//! Creates the reports that the [record] lacks, by assembling, disassembling and analysing modules.
 
 use super::convergence;
 use super::cuda_tools::CudaTools;
@@ -17,15 +17,15 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Adds the reports of those `jobs` that `record` lacks, and calls `save` after each. Returns how many they
-/// were.
+/// Runs the `jobs` for which `record` has no report, and calls `save` after adding each report. Returns the
+/// number of jobs that it ran.
 pub(super) fn complete(
     record: &mut Record,
     jobs: &[Job<'_>],
     save: impl Fn(&Record) -> Result<()> + Sync,
 ) -> Result<usize> {
     let mut lacking: Vec<&Job<'_>> = jobs.iter().filter(|job| !record.contains_key(&job.assembly)).collect();
-    lacking.sort_by_key(|job| job.rank());
+    lacking.sort_by_key(|job| job.priority());
     let mut tools = BTreeMap::new();
     for job in &lacking {
         if let Entry::Vacant(entry) = tools.entry(job.assembler.version) {

@@ -1,4 +1,4 @@
-//! Finding the standard library's sources, of which the device build compiles `core`.
+//! Locates the standard library's sources, from which the device build compiles `core`.
 
 use super::debian;
 use super::toolchain::{Toolchain, major_minor};
@@ -6,11 +6,11 @@ use anyhow::{Context, Result, bail};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Names a `library` directory of the standard library's sources.
+/// The environment variable that can name the `library` directory of the standard library's sources.
 pub(crate) const OVERRIDE: &str = "CLUSTER_TOPK_RUST_SRC";
 
-/// The `library` directory for `toolchain`: rustup's component, else what the environment names, else
-/// Debian's package.
+/// Returns the `library` directory for `toolchain`. It tries rustup's component `rust-src`, then
+/// [`OVERRIDE`], and then Debian's package.
 pub(crate) fn find(toolchain: &Toolchain) -> Result<PathBuf> {
     let component = toolchain.sysroot.join("lib/rustlib/src/rust/library");
     if component.join("core/src/lib.rs").exists() {

@@ -1,11 +1,11 @@
-//! Synchronisation sites: how often each synchronising instruction stands in a kernel's PTX.
+//! Counts a kernel's *synchronisation sites*: the occurrences of each synchronising instruction in its PTX.
 //!
-//! The compiler must not duplicate them, and a bulk copy in an unrolled loop is a known cause of slow code:
-//! the counts are kept in a file, and a change is a decision.
+//! The compiler must not duplicate these instructions, and a bulk copy in an unrolled loop is a known cause
+//! of slow code. The counts are therefore checked in, so that any change has to be reviewed.
 
 use std::collections::BTreeMap;
 
-/// What starts a bulk copy.
+/// The instruction that starts a bulk copy.
 pub(crate) const COPY: &str = "cp.async.bulk";
 
 /// Instructions counted, by their first words; the longest that fits names the site.
@@ -35,10 +35,10 @@ const BLOCK: &[&str] =
     &["bar.arrive", "bar.red", "bar.sync", "barrier.arrive", "barrier.red", "barrier.sync"];
 const CLUSTER: &[&str] = &["barrier.cluster.arrive", "barrier.cluster.wait"];
 
-/// How often each instruction occurs.
+/// The number of occurrences of each synchronising instruction.
 pub(crate) type Sites = BTreeMap<String, u32>;
 
-/// Counts the sites in `text`.
+/// Counts the synchronisation sites in the PTX `text`.
 pub(crate) fn count(text: &str) -> Sites {
     let mut sites = Sites::new();
     for word in text.lines().filter_map(instruction) {
@@ -60,7 +60,7 @@ fn instruction(line: &str) -> Option<&str> {
     line.split([' ', '\t', ';']).next().filter(|word| !word.is_empty())
 }
 
-/// The barrier sites of a block and of a cluster.
+/// Returns the total numbers of block barrier sites and of cluster barrier sites.
 pub(crate) fn barriers(sites: &Sites) -> (u32, u32) {
     let sum = |names: &[&str]| names.iter().filter_map(|name| sites.get(*name)).sum();
     (sum(BLOCK), sum(CLUSTER))

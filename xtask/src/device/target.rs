@@ -1,4 +1,4 @@
-//! What is compiled for.
+//! The targets of the device build. Each target is one compilation, for one architecture and set of features.
 
 /// What one compilation makes: the kernels without clusters, for every GPU, or those with; plain ones, their
 /// options forms, the serving kernels, their ascending form, or the prefill kernels.

@@ -1,21 +1,21 @@
-//! Which compiler builds the device code.
+//! Finds the nightly toolchain that builds the device code.
 //!
-//! One, the tested one: what nightlies make of barriers, unrolled loops and registers differs, and shows on a
-//! GPU only.
+//! Only the tested nightly is accepted by default. Nightlies differ in how they treat barriers, unrolled
+//! loops and registers, and those differences show only on a GPU.
 
 use crate::process;
 use anyhow::{Context, Result, bail};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The toolchain that the device code was tested with, by its name.
+/// The name of the toolchain that the device code was tested with.
 const TESTED: &str = "nightly-2026-05-20";
-/// Its compiler's commit, by which it is known whatever the toolchain is called.
+/// The commit of the tested compiler, which identifies it whatever the toolchain is called.
 const TESTED_COMMIT: &str = "e50aa6fba4e63ab34c72bf9acfd2c307c1155d1a";
-/// Names a toolchain to use in its place, for those who try another.
+/// The environment variable that names a toolchain to use instead of the tested one.
 const OVERRIDE: &str = "CLUSTER_TOPK_DEVICE_TOOLCHAIN";
 
-/// A toolchain of rustup.
+/// A toolchain that rustup has installed.
 #[derive(Debug)]
 pub(crate) struct Toolchain {
     /// The name by which rustup knows it.
@@ -28,11 +28,13 @@ pub(crate) struct Toolchain {
 }
 
 impl Toolchain {
-    /// The toolchain that [`OVERRIDE`] names; else the tested one, by its own name or as `nightly`.
+    /// Returns the toolchain that [`OVERRIDE`] names, or else the tested one, which may be installed as
+    /// `nightly`.
     ///
     /// # Errors
     ///
-    /// When neither is installed, or `nightly` is another.
+    /// Fails if the toolchain is not installed, or if it falls back to a `nightly` that is not the tested
+    /// one.
     pub(crate) fn find() -> Result<Self> {
         if let Ok(name) = std::env::var(OVERRIDE) {
             let other = Self::named(name)?;
@@ -55,7 +57,7 @@ impl Toolchain {
         Ok(found)
     }
 
-    /// The toolchain that rustup knows as `name`.
+    /// Returns the toolchain that rustup knows as `name`.
     pub(crate) fn named(name: String) -> Result<Self> {
         let run = |arguments: &[&str]| {
             let mut rustc = clean(Command::new("rustup"));
@@ -76,12 +78,13 @@ impl Toolchain {
         Ok(Self { name, release, commit, sysroot })
     }
 
-    /// The compiler's release and commit.
+    /// Returns the compiler's release and commit.
     pub(crate) fn compiler(&self) -> String {
         format!("{} ({})", self.release, self.commit)
     }
 
-    /// The toolchain's cargo, in an environment that no enclosing cargo has left its mark on.
+    /// Returns a command for the toolchain's cargo, without the environment variables that an enclosing cargo
+    /// has set.
     pub(crate) fn cargo(&self) -> Command {
         let mut command = clean(Command::new("rustup"));
         command.args(["run", &self.name, "cargo"]);
@@ -94,7 +97,7 @@ fn is_tested(commit: &str) -> bool {
     commit.split(' ').next_back() == Some(TESTED_COMMIT)
 }
 
-/// `1.97` of `1.97.0-nightly`.
+/// Returns the major and minor part of a version, such as `1.97` for `1.97.0-nightly`.
 pub(crate) fn major_minor(version: &str) -> Option<&str> {
     let (first, rest) = version.split_once('.')?;
     let minor = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());

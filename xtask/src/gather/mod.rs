@@ -1,4 +1,5 @@
-//! One folder with everything a machine without Rust needs to test and time the GPU engine.
+//! `cargo xtask gather`: builds a folder with everything needed to test and time the GPU engine on a machine
+//! without Rust.
 
 mod pack;
 mod peers;
@@ -14,7 +15,7 @@ use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Gather {
-    /// The folder; what it held before is removed.
+    /// The output folder. Its previous contents are removed.
     #[arg(long, default_value = "target/gather")]
     out: PathBuf,
     /// Also build programs that time CUB, DeepSelect, FlashInfer, GVR V2, RAFT, SGLang, vLLM and torch, with
@@ -27,7 +28,7 @@ pub(crate) struct Gather {
     /// Also copy this folder into it, such as `candle-tests` with its `run.sh`.
     #[arg(long, value_name = "FOLDER")]
     with: Vec<PathBuf>,
-    /// Also write it as one file, with `.tar.xz` behind its name.
+    /// Also pack the folder into `FOLDER.tar.xz`.
     #[arg(long)]
     pack: bool,
 }

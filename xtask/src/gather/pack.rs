@@ -1,4 +1,4 @@
-//! The gathered folder as one small file.
+//! Compresses the folder that `cargo xtask gather` has built into one small archive.
 
 use crate::process;
 use anyhow::{Context, Result};

@@ -1,4 +1,4 @@
-//! The programs that time other libraries, built without a GPU.
+//! Builds the programs that time the baseline libraries (the *peers*). Building them needs no GPU.
 
 use crate::{process, workspace};
 use anyhow::{Context, Result};
@@ -27,8 +27,8 @@ const PEERS: [&str; 14] = [
 /// The modules of the scripts.
 const LIB: &str = "lib";
 
-/// Builds the programs and copies them to `out`; answers with the bytes copied. For one that does not build
-/// there is a file `NAME.failed` with the reason, which the comparison shows.
+/// Builds the programs, copies them to `out`, and returns the number of bytes copied. A program that fails to
+/// build gets a file `NAME.failed` with the reason, which the comparison later prints.
 pub(super) fn gather(out: &Path) -> Result<u64> {
     let built = workspace::root().join("target/peers");
     fs::create_dir_all(out.join(LIB))?;

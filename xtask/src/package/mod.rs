@@ -1,4 +1,4 @@
-//! The packages to publish, made and tried.
+//! `cargo xtask package`: builds the crate files to publish, and tests them outside the workspace.
 
 mod trial;
 
@@ -16,15 +16,15 @@ pub(crate) struct Package {
     /// The folder for the package files.
     #[arg(long, default_value = "target/packages")]
     out: PathBuf,
-    /// The toolchain that makes and tries the packages, as users have it.
+    /// The toolchain that builds and tests the packages. It should be one that users have.
     #[arg(long, default_value = "stable")]
     toolchain: String,
-    /// Where the trial builds; by default a folder that is removed afterwards.
+    /// The target directory for testing the packages; by default a temporary folder.
     #[arg(long)]
     trial_target: Option<PathBuf>,
 }
 
-/// In the order of publication.
+/// The workspace's published crates, in the order in which they must be published.
 pub(crate) const PACKAGES: [&str; 4] =
     ["cluster-topk-abi", "cluster-topk-sm80", "cluster-topk-sm90", "cluster-topk"];
 
@@ -64,14 +64,14 @@ pub(crate) fn print_publication(toolchain: &str) {
     println!("  cargo +{toolchain} publish --manifest-path candle/Cargo.toml");
 }
 
-/// The version of the packages.
+/// Returns the workspace's version, which all packages share.
 pub(crate) fn version() -> Result<String> {
     let manifest: toml::Table = toml::from_str(&fs::read_to_string(workspace::root().join("Cargo.toml"))?)?;
     let version = manifest.get("workspace").and_then(|w| w.get("package")?.get("version")?.as_str());
     Ok(version.context("the workspace has no version")?.to_owned())
 }
 
-/// Makes the package files.
+/// Builds the `.crate` files of [`PACKAGES`] in `out`, and returns their paths.
 pub(crate) fn package(out: &Path, toolchain: &str) -> Result<Vec<PathBuf>> {
     ensure!(device::is_current()?, "the device modules are stale: `cargo xtask device build`");
     let version = version()?;
@@ -99,7 +99,7 @@ pub(crate) fn package(out: &Path, toolchain: &str) -> Result<Vec<PathBuf>> {
     files.iter().map(place).collect()
 }
 
-/// Fails unless an unpacked package has both licences.
+/// Fails unless an unpacked package has both licence files.
 pub(crate) fn check_licences(package: &Path) -> Result<()> {
     for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
         ensure!(package.join(file).is_file(), "{} lacks {file}", package.display());
@@ -107,17 +107,18 @@ pub(crate) fn check_licences(package: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The arguments by which cargo takes an unpacked package for that of the registry.
+/// Returns the cargo arguments that replace the registry's crate `name` with the unpacked `package`.
 pub(crate) fn patch(name: &str, package: &Path) -> [String; 2] {
     ["--config".to_owned(), format!("patch.crates-io.{name}.path='{}'", package.display())]
 }
 
-/// The cargo of a toolchain.
+/// Returns a command for the cargo of `toolchain`, with the environment of [`with_toolchain`].
 pub(crate) fn cargo(toolchain: &str) -> Command {
     with_toolchain(toolchain, "cargo")
 }
 
-/// A program that uses a toolchain, in an environment that this cargo and CUDA have left no mark on.
+/// Returns a command that runs `program` under `toolchain`, without the variables that configure the
+/// enclosing cargo or locate CUDA.
 pub(crate) fn with_toolchain(toolchain: &str, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("rustup");
     command.args(["run", toolchain]).arg(program);

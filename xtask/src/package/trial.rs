@@ -1,5 +1,4 @@
-//! Whether the packages do for a user what they should: built from their files alone, away from the
-//! workspace.
+//! Tests the crates as a user would get them: built from their package files alone, outside the workspace.
 
 use super::{PACKAGES, cargo, check_licences, patch};
 use crate::process;
@@ -18,15 +17,15 @@ struct Trial<'a> {
     target: PathBuf,
 }
 
-/// How much device code a build of the library has.
+/// The numbers of PTX modules and cubins that a build of the library embeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Embedded {
     pub(super) modules: usize,
     pub(super) cubins: usize,
 }
 
-/// Unpacks `files`, and builds and runs a program with them, which must find `all`; then again with faults,
-/// each of which must keep out what it concerns.
+/// Unpacks `files`, and builds and runs a program with them, which must embed `all` device code. Then
+/// corrupts one file at a time, and checks that the library leaves out exactly the affected code.
 pub(super) fn run(files: &[PathBuf], all: Embedded, toolchain: &str, target: Option<&Path>) -> Result<()> {
     let scratch = Scratch::new()?;
     let target = match target {

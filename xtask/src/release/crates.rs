@@ -1,4 +1,4 @@
-//! The crates: made, and used by a program that has only their files.
+//! Packages a release's crates, and tests them with a program that uses only the package files.
 
 use super::driver::Driver;
 use super::tools::Tools;
@@ -11,7 +11,7 @@ use std::process::Command;
 
 const CANDLE: &str = "cluster-topk-candle";
 
-/// Makes the files of [`PACKAGES`] and of [`CANDLE`], in that order.
+/// Builds the `.crate` files of [`PACKAGES`] and of [`CANDLE`], and returns their paths in that order.
 pub(super) fn package(tools: &Tools, out: &Path) -> Result<Vec<PathBuf>> {
     let mut files = package::package(out, &tools.toolchain)?;
     let target = out.join("candle");
@@ -24,8 +24,8 @@ pub(super) fn package(tools: &Tools, out: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Builds `ci/release` with the `unpacked` files of [`package()`], and runs it.
-pub(super) fn try_them(
+/// Builds the program in `ci/release` against the `unpacked` crates from [`package()`], and runs it.
+pub(super) fn build_and_run(
     tools: &Tools,
     unpacked: &[PathBuf],
     driver: &Driver,

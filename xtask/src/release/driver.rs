@@ -1,4 +1,5 @@
-//! The emulated driver of a platform, and the proof that a program has run a kernel on it.
+//! Builds the emulated CUDA driver for a platform, and uses it to verify that a program really launches
+//! kernels.
 
 use super::glibc;
 use super::tools::{Platform, Tools};
@@ -10,14 +11,16 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+/// The emulated driver for one platform, and the GPU that it should emulate.
 pub(super) struct Driver {
-    /// It holds `libcuda.so`.
+    /// The folder that contains the driver as `libcuda.so`.
     pub(super) folder: PathBuf,
     gpu: &'static str,
 }
 
 impl Driver {
-    /// Builds it for the oldest glibc. It runs few kernels, so optimising it would cost more than it saves.
+    /// Builds the driver for the oldest supported glibc. It runs few kernels, so optimising it would not pay
+    /// off.
     pub(super) fn build(tools: &Tools, platform: &Platform) -> Result<Self> {
         println!("=== the emulated driver for {}", platform.arch);
         let directory = tools.work.join(format!("driver-{}", platform.arch));
@@ -34,8 +37,9 @@ impl Driver {
         Ok(Self { folder, gpu: platform.gpu })
     }
 
-    /// Runs `program` with the argument `cpu` and then `gpu`. It checks its answer itself; the driver's
-    /// record shows which engine gave it. Returns what the program says.
+    /// Runs `program` with the argument `cpu` and then with `gpu`, and returns the output of the second run.
+    /// The program checks its own result, and the driver's profile confirms that only the second run launched
+    /// kernels.
     pub(super) fn run_on_both_engines(
         &self,
         program: impl Fn() -> Result<Command>,

@@ -1,4 +1,4 @@
-//! Which glibc a wheel needs, by its libraries and not by its tag.
+//! Checks which glibc version a wheel needs, by inspecting its shared libraries instead of trusting its tag.
 
 use super::files_under;
 use crate::process;
@@ -10,7 +10,7 @@ use std::process::Command;
 /// The oldest glibc that the wheels run on.
 pub(super) const OLDEST: &str = "2.28";
 
-/// Fails if a library of the unpacked wheel needs a newer one.
+/// Fails if a library in the unpacked `wheel` needs a glibc newer than [`OLDEST`].
 pub(super) fn check(wheel: &Path) -> Result<()> {
     let mut libraries = files_under(wheel)?;
     libraries.retain(|file| file.extension().is_some_and(|extension| extension == "so"));

@@ -1,12 +1,12 @@
-//! `release`: the files of a release, built and then run away from the checkout. Each must agree with a
-//! stable sort, on the CPU and on the emulated driver.
+//! `cargo xtask release`: builds the files of a release, and tests each one outside the checkout. Each must
+//! give the same result as a stable sort, both on the CPU and on the emulated driver.
 //!
-//! | file | tried with |
+//! | file | tested with |
 //! | --- | --- |
-//! | x86-64 wheel | Python 3.10, glibc 2.28, an emulated H200; a bad call through torch 2.10 |
-//! | aarch64 wheel | the same under QEMU but without torch, an emulated GB10 |
-//! | source package | pip, unoptimised |
-//! | five crates | the program in `ci/release`; candle only on the CPU |
+//! | x86-64 wheel | Python 3.10, glibc 2.28 and an emulated H200; also an invalid call through torch 2.10 |
+//! | aarch64 wheel | Python 3.10 and glibc 2.28 under QEMU, and an emulated GB10 |
+//! | source package | an unoptimised build by pip |
+//! | five crates | the program in `ci/release`; the candle crate only on the CPU |
 
 mod crates;
 mod driver;
@@ -31,7 +31,8 @@ use tools::{AARCH64, Platform, Tools, X86_64};
 
 #[derive(Args)]
 pub(crate) struct Release {
-    /// The folder that gets the files, in place of those of an earlier release, once all have passed.
+    /// The output folder. Once all files have passed their tests, they replace those of any earlier release
+    /// there.
     #[arg(long, default_value = "dist")]
     out: PathBuf,
     /// The folder for tools and target directories, which make a second run faster.
@@ -40,7 +41,7 @@ pub(crate) struct Release {
     /// The toolchain that builds everything.
     #[arg(long, default_value = "stable")]
     toolchain: String,
-    /// Only renew `python/LICENSE-THIRD-PARTY`, as a change of the wheel's dependencies requires.
+    /// Only regenerate `python/LICENSE-THIRD-PARTY`, which is needed after the wheel's dependencies change.
     #[arg(long)]
     only_notices: bool,
 }
@@ -68,7 +69,7 @@ pub(crate) fn run(arguments: &Release) -> Result<()> {
 
     let driver = Driver::build(&tools, &X86_64)?;
     println!("=== the crates");
-    crates::try_them(&tools, &unpacked, &driver, &scratch)?;
+    crates::build_and_run(&tools, &unpacked, &driver, &scratch)?;
     println!("=== the source package");
     python::try_source_package(&tools, &source, &driver, &scratch)?;
     files.push(source);
@@ -154,7 +155,7 @@ fn deliver(files: &[PathBuf], out: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The files in `folder` and below it.
+/// Returns all files in `folder` and its subfolders.
 fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

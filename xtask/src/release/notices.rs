@@ -1,4 +1,5 @@
-//! The notices of the crates in a wheel, and the licence that its metadata states.
+//! Generates the third-party licence notices for the crates in a wheel, and checks that the wheel's metadata
+//! states their licences.
 
 use super::{files_under, standard_library};
 use crate::{package, process, workspace};
@@ -18,11 +19,11 @@ const PLACEHOLDER: &str = "<copyright holders>";
 /// Such crates, each with one from the same repository whose file is for both.
 const SHARED_FILES: &[(&str, &str)] = &[("mini-internal", "miniserde")];
 
-/// The text of a licence, and the crates that have it.
+/// A licence text, and the crates that it applies to.
 pub(super) struct Notice {
-    /// Its SPDX identifier.
+    /// The licence's SPDX identifier.
     pub(super) licence: String,
-    /// Such as `half 2.7.1, rayon 1.12.0`.
+    /// The crates with their versions, such as `half 2.7.1, rayon 1.12.0`.
     pub(super) crates: String,
     pub(super) text: String,
 }
@@ -40,7 +41,8 @@ impl Notice {
     }
 }
 
-/// Gives the notices of today's dependencies. If the file in git has others, it renews that and fails.
+/// Returns the notices for the current dependencies. If the checked-in file is stale, this rewrites it and
+/// fails.
 pub(super) fn current(toolchain: &str, work: &Path) -> Result<String> {
     let root = work.join("tools");
     let mut install = package::cargo(toolchain);
@@ -84,7 +86,8 @@ fn completed(generated: &str, further: Vec<Notice>) -> Result<String> {
     Ok(file)
 }
 
-/// Fails unless an unpacked wheel or source package has the `notices`, and states all their licences.
+/// Fails unless an unpacked wheel or source package contains `notices`, and its metadata states all their
+/// licences.
 pub(super) fn check(package: &Path, notices: &str) -> Result<()> {
     let files = files_under(package)?;
     let read = |names: &[&str]| {

@@ -1,5 +1,5 @@
-//! The folders of the machine that builds, which a wheel must not name. rustc writes the path of a source
-//! file into every message of a panic.
+//! Keeps the build machine's paths out of a wheel. By default, rustc embeds a source file's path in every
+//! panic message.
 
 use super::files_under;
 use super::tools::Tools;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each folder that has sources, and the name that stands for it.
+/// The build machine's folders that contain sources, each with the neutral name that replaces its path.
 pub(super) struct BuilderPaths(Vec<(PathBuf, &'static str)>);
 
 impl BuilderPaths {
@@ -30,14 +30,15 @@ impl BuilderPaths {
         Ok(Self(folders))
     }
 
-    /// The value of `CARGO_ENCODED_RUSTFLAGS` that has rustc write the names.
+    /// Returns the value of `CARGO_ENCODED_RUSTFLAGS` that makes rustc replace the paths by their neutral
+    /// names.
     pub(super) fn rustflags(&self) -> String {
         let flags =
             self.0.iter().map(|(folder, name)| format!("--remap-path-prefix={}={name}", folder.display()));
         Vec::from_iter(flags).join("\x1f")
     }
 
-    /// Fails if a file of the unpacked wheel has a path within one of the folders.
+    /// Fails if any file in the unpacked `wheel` contains a path inside one of the folders.
     pub(super) fn check(&self, wheel: &Path) -> Result<()> {
         for file in files_under(wheel)? {
             let bytes = fs::read(&file)?;

@@ -1,4 +1,4 @@
-//! The wheels and the source package: made, installed and run.
+//! Builds, installs and tests the Python wheels and the source package.
 
 use super::driver::Driver;
 use super::paths::BuilderPaths;
@@ -15,7 +15,7 @@ pub(super) fn source_package(tools: &Tools, out: &Path) -> Result<PathBuf> {
     made_by(tools.command("maturin")?.arg("sdist"), &out.join("source"))
 }
 
-/// The folder with the cubins that only the wheels have.
+/// Returns the folder for the cubins that ship only in the wheels.
 pub(super) fn further_cubins(tools: &Tools) -> PathBuf {
     tools.work.join("cubins")
 }
@@ -50,8 +50,8 @@ fn made_by(maturin: &mut Command, out: &Path) -> Result<PathBuf> {
     files_under(out)?.pop().context("maturin has made no file")
 }
 
-/// Installs the wheel for the oldest Python and glibc, and runs it with them. It must have a cubin for each
-/// architecture.
+/// Installs `wheel` for the oldest supported Python and glibc, and tests it with them. Also checks that it
+/// has a cubin for each architecture.
 pub(super) fn try_wheel(
     tools: &Tools,
     platform: &Platform,
@@ -96,7 +96,7 @@ fn try_bad_call(tools: &Tools, platform: &Platform, site: &Path) -> Result<()> {
     process::run(python.env_remove("CLUSTER_TOPK_CHECK").env_remove("TORCH_DEVICE_BACKEND_AUTOLOAD"))
 }
 
-/// Has pip build and install the source package, unoptimised, and runs it.
+/// Makes pip build and install the source package without optimisation, and then tests it.
 pub(super) fn try_source_package(
     tools: &Tools,
     source: &Path,

@@ -1,4 +1,5 @@
-//! A published README is shown without the files around it, so a relative link or image breaks.
+//! Checks that published READMEs have no relative links or images. A registry shows a README without the
+//! files around it, so those would break.
 
 use super::files_under;
 use anyhow::{Result, ensure};
@@ -7,7 +8,7 @@ use regex_lite::Regex;
 use std::fs;
 use std::path::Path;
 
-/// Checks every README of an unpacked package, and the one in its metadata for PyPI.
+/// Checks every README in an unpacked package, including the copy in its PyPI metadata.
 pub(super) fn check(package: &Path) -> Result<()> {
     for file in files_under(package)? {
         let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -1,5 +1,5 @@
-//! The notices of Rust's standard library and of the crates that it links. They are in every wheel, but in no
-//! lock file, so cargo-about does not see them.
+//! Collects the licence notices of Rust's standard library and of the crates that it links. That code is in
+//! every wheel but in no lock file, so cargo-about misses it.
 
 use super::notices::Notice;
 use crate::device::Toolchain;
@@ -28,7 +28,8 @@ const OWN: &[&str] = &[
 const UNLINKED: &[&str] =
     &["getopts", "proc_macro", "profiler_builtins", "rustc_literal_escaper", "sysroot", "test"];
 
-/// All notices for the named toolchain. The crates are fetched for a package in the folder `work`.
+/// Returns the notices for the standard library of `toolchain`. Its dependencies are fetched through a dummy
+/// package in the folder `work`.
 pub(super) fn notices(toolchain: &str, work: &Path) -> Result<Vec<Notice>> {
     let Toolchain { sysroot, release, .. } = Toolchain::named(toolchain.to_owned())?;
     let mut notices = of_own_sources(&sysroot.join("share/doc/rust"), &release)?;
@@ -90,7 +91,8 @@ fn of_own_sources(documents: &Path, release: &str) -> Result<Vec<Notice>> {
     ])
 }
 
-/// The versions of the other libraries of a toolchain, by the names of their crates.
+/// Returns the third-party crates that the standard library in `sysroot` links, as a map from name to
+/// version.
 pub(super) fn linked_crates(sysroot: &Path) -> Result<BTreeMap<String, String>> {
     let folder = sysroot.join(format!("lib/rustlib/{}-unknown-linux-gnu/lib", std::env::consts::ARCH));
     let mut crates = BTreeMap::new();

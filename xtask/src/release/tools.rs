@@ -1,4 +1,4 @@
-//! The platforms of the wheels, and what builds and runs programs for them.
+//! The platforms that wheels are built for, and the tools that build and run programs for those platforms.
 
 use super::glibc;
 use crate::device::{self, Toolchain};
@@ -8,17 +8,17 @@ use std::env::{self, consts};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Linux on one kind of processor.
+/// Linux on one processor architecture.
 pub(super) struct Platform {
-    /// As Rust and the wheels' tags call it.
+    /// The architecture's name in Rust targets and in wheel tags.
     pub(super) arch: &'static str,
-    /// As conda calls it.
+    /// The platform's name in conda.
     conda: &'static str,
     /// glibc's dynamic loader.
     loader: &'static str,
-    /// What runs its programs here, if this machine cannot.
+    /// The emulator that runs the platform's programs, if the build machine cannot run them natively.
     emulator: Option<&'static str>,
-    /// The emulated GPU that its wheel is tried with.
+    /// The emulated GPU that the platform's wheel is tested with.
     pub(super) gpu: &'static str,
 }
 
@@ -39,21 +39,21 @@ pub(super) const AARCH64: Platform = Platform {
 };
 
 impl Platform {
-    /// Rust's name for it.
+    /// Returns the Rust target triple.
     pub(super) fn target(&self) -> String {
         format!("{}-unknown-linux-gnu", self.arch)
     }
 
-    /// Whether this machine runs its programs without an emulator.
+    /// Returns whether the build machine runs the platform's programs without an emulator.
     pub(super) const fn is_native(&self) -> bool {
         self.emulator.is_none()
     }
 }
 
-/// The oldest that `python/pyproject.toml` allows.
+/// The oldest Python version that `python/pyproject.toml` allows.
 pub(super) const OLDEST_PYTHON: &str = "3.10";
 
-/// The oldest that the wheel can patch, without CUDA.
+/// The conda specification of the oldest torch that the wheel can patch, in its build without CUDA.
 const OLDEST_PATCHED_TORCH: &str = "pytorch=2.10.*=cpu_generic*";
 
 /// What the machine must have, and where it comes from.
@@ -68,14 +68,16 @@ const PROGRAMS: [(&str, &str); 5] = [
 /// What pip installs. zig links against an old glibc, for any processor.
 const REQUIREMENTS: [&str; 3] = ["maturin==1.17.*", "cargo-zigbuild==0.25.*", "ziglang==0.17.*"];
 
+/// The Rust toolchain and the virtual environment that build a release.
 pub(super) struct Tools {
-    /// Where tools and target directories are kept.
+    /// The folder that holds the tools and the target directories.
     pub(super) work: PathBuf,
     pub(super) toolchain: String,
 }
 
 impl Tools {
-    /// Names every program that the machine lacks, and installs the others under `work`.
+    /// Installs the Python tools in a virtual environment under `work`. Fails with a list of any required
+    /// system programs that are missing.
     pub(super) fn install(work: PathBuf, toolchain: &str) -> Result<Self> {
         ensure!((consts::OS, consts::ARCH) == ("linux", X86_64.arch), "a release is built on x86-64 Linux");
         let missing: Vec<String> = PROGRAMS
@@ -97,7 +99,7 @@ impl Tools {
         Ok(tools)
     }
 
-    /// A program of the virtual environment, which finds the toolchain and zig.
+    /// Returns a command for a program in the virtual environment, set up to find the toolchain and zig.
     pub(super) fn command(&self, program: &str) -> Result<Command> {
         let programs = self.work.join("tools/bin");
         let mut command = package::with_toolchain(&self.toolchain, programs.join(program));
@@ -113,8 +115,8 @@ impl Tools {
         Ok(pip)
     }
 
-    /// A program of the virtual environment that runs cargo for `platform`. If rustup has not installed that
-    /// target, cargo builds the standard library from its sources.
+    /// Like [`command`](Self::command), for a program that runs cargo for `platform`. If rustup has not
+    /// installed that target, cargo builds the standard library from source.
     pub(super) fn builder(&self, program: &str, platform: &Platform) -> Result<Command> {
         let mut command = self.command(program)?;
         let (toolchain, target) = (Toolchain::named(self.toolchain.clone())?, platform.target());
@@ -129,13 +131,13 @@ impl Tools {
         Ok(command)
     }
 
-    /// The oldest Python on the oldest glibc, both from conda-forge. It also loads libraries from
-    /// `libraries`.
+    /// Returns a command for the oldest supported Python on the oldest supported glibc, both from
+    /// conda-forge. The folder `libraries` is added to its library path.
     pub(super) fn oldest_python(&self, platform: &Platform, libraries: &Path) -> Result<Command> {
         self.oldest_python_with("python", &[], platform, &[libraries])
     }
 
-    /// The same with torch among its own packages.
+    /// Like [`oldest_python`](Self::oldest_python), but in an environment that also has torch.
     pub(super) fn oldest_python_with_torch(&self, platform: &Platform) -> Result<Command> {
         self.oldest_python_with("torch", &[OLDEST_PATCHED_TORCH], platform, &[])
     }

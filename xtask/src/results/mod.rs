@@ -1,5 +1,5 @@
-//! From what `run-gpu.sh --release` has packed to the documentation's tables and pictures, and the cost
-//! model.
+//! `cargo xtask results`: updates the documentation's tables and plots, and the cost model, from the archive
+//! that `run-gpu.sh --release` writes. The archive has a CSV file for each *part* of the run.
 
 mod timings;
 
@@ -15,8 +15,8 @@ use std::process::Command;
 
 #[derive(Args)]
 pub(crate) struct Results {
-    /// Files `release.tar.gz`. A part in a later one replaces that in an earlier one, but random calls add
-    /// up.
+    /// One or more `release.tar.gz` files. A part in a later archive replaces the same part in an earlier
+    /// one, except that random calls accumulate.
     #[arg(required = true)]
     archives: Vec<PathBuf>,
 }

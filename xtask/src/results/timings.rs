@@ -1,7 +1,7 @@
-//! How the timings of a run join those in `benches/fit/h200.csv`.
+//! Merges the timings of a new run into `benches/fit/h200.csv`.
 //!
-//! That file has the names of the columns, and then a section for each part of a run: comments that name its
-//! machine and commit, and its rows.
+//! That file starts with the column names. It then has a section for each part of a run, which consists of
+//! comments that name the machine and the commit, followed by the rows.
 
 use crate::records::{line, records};
 use csv::StringRecord;
@@ -13,21 +13,22 @@ const FAILED: &str = ": FAILED: ";
 /// The parts that time fixed shapes.
 const FIXED: [&str; 4] = ["fit.csv", "fit-options.csv", "prefill-variants.csv", "variants.csv"];
 
-/// Whether a file of an archive has timings for the cost model. Each run of random calls has a file of its
-/// own.
+/// Returns whether the archive's file `name` has timings for the cost model. Each run of random calls has its
+/// own file.
 pub(super) fn is_for_the_fit(name: &str) -> bool {
     name.starts_with("fit-random") || FIXED.contains(&name)
 }
 
-/// The launches of ours that have failed in a part, each with its call and the cause.
+/// Returns the messages about our failed launches in the text of a `part`. Each names the call and the cause.
 pub(super) fn failures(part: &str) -> impl Iterator<Item = &str> {
     let comments = part.lines().filter(|line| line.starts_with('#') && line.contains(FAILED));
     comments.map(|line| line.find("ours-").map_or(line, |start| &line[start..]))
 }
 
-/// The timings after a run that may have been cut. It replaces all launches of each call that it has, since
-/// times of two runs must not compete. The other calls stay, so the model is never fitted to fewer; they come
-/// first, where the next run begins.
+/// Merges the `new` timings, from a possibly incomplete run, into the `old` ones.
+///
+/// A call in `new` replaces all old launches of that call, since times from two runs must not compete. The
+/// other calls are kept, so the model is never fitted to fewer calls. They come first in the result.
 pub(super) fn merged(old: &str, new: &str) -> String {
     let calls = BTreeSet::from_iter(records(new).filter_map(|row| call(&row)));
     let mut sections = Section::all(old);
