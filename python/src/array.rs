@@ -172,7 +172,7 @@ impl<'a> StridedView<'a> {
 }
 
 /// Implements [`StridedView::merged_stride`].
-fn merged_stride(
+pub(crate) fn merged_stride(
     shape: &[usize],
     strides: &[i64],
     dims: impl DoubleEndedIterator<Item = usize>,

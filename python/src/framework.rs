@@ -311,6 +311,17 @@ impl<'py> Framework<'py> {
         )
     }
 
+    /// Returns `mask` as bytes if it is a boolean array on a GPU, after checking that it fits keys of this `shape`.
+    pub(crate) fn mask_bytes(
+        &self,
+        mask: &Object<'py>,
+        shape: &[usize],
+        dim: usize,
+    ) -> PyResult<Option<Object<'py>>> {
+        let bytes = self.call_adapter(intern!(self.py(), "mask_bytes"), (mask, shape, dim))?;
+        Ok((!bytes.is_none()).then_some(bytes))
+    }
+
     /// Returns the array for a boolean result: `given` if the caller has passed one, and otherwise a new
     /// array.
     pub(crate) fn boolean_output(

@@ -19,7 +19,7 @@ from process import run
 from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
 
 from cluster_topk import _native
-from cluster_topk.jax import _workspaces
+from cluster_topk.jax import _workspace_sizes
 
 pytestmark = pytest.mark.only("emulated")
 NOT_READY = 600
@@ -48,7 +48,7 @@ def wanted_of(x, k):
 def problem(shape=(2, 3, 100), dtype="float32", k=5):
     """The buffers on the current device, as `top_k` asks XLA for them, and what the first two results must become."""
     x = keys(shape, dtype)
-    return buffers(x, k, *_workspaces(x.dtype.name, shape[:2], shape[2], k)), wanted_of(x, k)
+    return buffers(x, k, *_workspace_sizes(x.dtype.name, shape[:2], shape[2], k)), wanted_of(x, k)
 
 
 def is_untouched(arrays):
@@ -238,7 +238,7 @@ CALLS = [
 # One of each size of shared memory with and without clusters, a slice of a GPU, and the largest that a call can use.
 GPUS = [{"EMULATED_GPU": name} for name in ("A100", "RTX-4090", "H200", "H100-MIG-1g", "RTX-5090")]
 GPUS.append({"EMULATED_GPU": "B200", "EMULATED_MULTIPROCESSORS": "256"})
-workspaces_of = cache(_workspaces)
+workspaces_of = cache(_workspace_sizes)
 
 
 def usable(workspaces, rows):
@@ -303,14 +303,14 @@ def test_no_device_reserves_much_more_than_its_own_rows_need(dtype, length, k, d
 # No block holds such a row, so there is no launch that does without. The graph is never launched.
 ON_A_LARGER_GPU = """
 import os, emulated
-from cluster_topk.jax import _workspaces
+from cluster_topk.jax import _workspace_sizes
 from xla_runtime import EXECUTE, INITIALIZE, Xla
 
 xla, rows, length, k = Xla(os.environ["XLA"]), 129, 17_000, 4200
 sizes = [(length, "uint8"), (k, "uint8"), (k, "int32")]
 with emulated.stream():
     arrays = [emulated.empty((1, rows, last), dtype) for last, dtype in sizes]
-    arrays.append(emulated.empty((1, 1, _workspaces("uint8", [rows], length, k).per_device), "uint8"))
+    arrays.append(emulated.empty((1, 1, _workspace_sizes("uint8", [rows], length, k).per_device), "uint8"))
     assert xla.call(INITIALIZE, arrays) is None
     with emulated.graph():
         print(xla.call(EXECUTE, arrays))
@@ -325,13 +325,13 @@ def test_the_workspace_suffices_on_a_gpu_that_is_larger_than_any_today(library):
 UNDER_LIMITS = """
 import os, emulated, jax
 from cluster_topk import set_cooperative_share
-from cluster_topk.jax import _workspaces, top_k
+from cluster_topk.jax import _workspace_sizes, top_k
 from xla_runtime import EXECUTE, INITIALIZE, Xla
 
 xla, length, k = Xla(os.environ["XLA"]), int(os.environ.get("LENGTH", LENGTH)), K
 traced = jax.jit(lambda x: top_k(x, k)).trace(jax.ShapeDtypeStruct((1, length), "float32"))
 traced.lower(lowering_platforms=("cuda",))
-sizes = [(length, "float32"), (k, "float32"), (k, "int32"), (max(_workspaces("float32", [1], length, k)), "uint8")]
+sizes = [(length, "float32"), (k, "float32"), (k, "int32"), (max(_workspace_sizes("float32", [1], length, k)), "uint8")]
 arrays, seen = [emulated.empty((1, 1, last), dtype) for last, dtype in sizes], []
 for share in (None, 1, 0.25, 0):
     set_cooperative_share(share)

@@ -49,6 +49,9 @@ pub struct ColumnPlan {
 impl Columns {
     /// The maximum length of ordinary rows for which the column kernel [is faster](Self::is_faster).
     pub const MAX_ROW_LEN: u32 = 1024;
+    /// The maximum distance between consecutive keys of a segment, or between their booleans in a mask. The kernel
+    /// multiplies it as a signed 32-bit number.
+    pub const MAX_STRIDE_BYTES: u64 = i32::MAX as u64;
 
     /// Returns whether the column kernel is faster than the kernels that the planner would choose.
     ///
@@ -98,12 +101,6 @@ impl Columns {
         let can_merge = partial_items.len <= self.max_keys_per_block() && self.count < 1 << 28;
         let fits = (parts == 1 || can_merge) && blocks_per_part * u64::from(parts) <= crate::MAX_GRID_BLOCKS;
         fits.then_some(ColumnPlan { columns: self, parts, keys_per_part, block, merge_block })
-    }
-
-    /// Returns an upper bound of [`ColumnPlan::workspace_bytes`] for every GPU with up to `sm_count` SMs.
-    pub fn max_workspace_bytes(self, sm_count: u32) -> u64 {
-        let plans = (1..=sm_count).filter_map(|sms| self.plan(sms));
-        plans.map(|plan| plan.workspace_bytes()).max().unwrap_or(0)
     }
 
     /// Returns the length of a thread's list.

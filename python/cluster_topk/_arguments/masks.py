@@ -72,6 +72,15 @@ def mask_words(
     return framework.module.broadcast_to(packed, (*shape[:dim], *shape[dim + 1 :], packed.shape[-1]))
 
 
+def mask_bytes(framework: Framework, mask: Any, shape: Sequence[int], dim: int) -> Any:
+    """Returns a view of `mask` as bytes if it is a boolean array on a GPU, and None otherwise."""
+    if not issubclass(type(mask), framework.array) or framework.dtype_name(mask.dtype) != "bool":
+        return None
+    mask = framework.readable("mask", mask)
+    expect_booleans(list(mask.shape), list(shape), dim)
+    return mask.view(framework.module.uint8) if framework.is_plain_on_gpu(mask) else None
+
+
 def expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
     """Refuses words of the `given` shape, unless a row needs exactly so many. The keys have this `shape`.
 

@@ -27,6 +27,7 @@ class Framework(ABC):
     listed = lists.listed
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
+    mask_bytes = masks.mask_bytes
     rows_in_pages = rows.rows_in_pages
     row_starts = rows.row_starts
 

@@ -1,5 +1,6 @@
 //! The keys of a selection: how the engine reads `x`, and the shapes of the results.
 
+use super::booleans::UnpackedMask;
 use super::options::{IndexOffsets, Options, RowLengths, RowOptions};
 use super::ragged::RaggedRows;
 use super::rows::{AllowedLayouts, RowLayout, outer_length_inner};
@@ -24,6 +25,8 @@ pub(super) struct SelectionKeys<'py> {
     /// The ragged rows into which a one-dimensional `x` is divided, if any.
     pub(super) ragged: Option<RaggedRows>,
     pub(super) row_options: RowOptions,
+    /// The caller's mask if it has not been packed.
+    pub(super) mask_to_pack: Option<Argument<'py>>,
     /// The copy of `x` that owns `buffer`, if `x` had to be copied.
     pub(super) copy: Option<Array<'py>>,
     /// The dimension of the results along which a row's `k` items are stored.
@@ -50,6 +53,8 @@ pub(super) struct CallProperties {
     pub(super) allows_large_k: bool,
     /// Whether any result has one element per row.
     pub(super) has_row_results: bool,
+    /// Whether the call stands for calls of other shapes, which may all need a packed mask.
+    pub(super) is_template: bool,
 }
 
 impl<'py> SelectionKeys<'py> {
@@ -61,7 +66,7 @@ impl<'py> SelectionKeys<'py> {
         x: &Array<'py>,
         options: &mut Options<'py>,
         [dim, k]: [i128; 2],
-        CallProperties { allows_large_k, has_row_results }: CallProperties,
+        CallProperties { allows_large_k, has_row_results, is_template }: CallProperties,
     ) -> PyResult<Self> {
         let mut ragged = RaggedRows::from_options(options, inputs, x)?;
         let large_k_policy = if allows_large_k || ragged.is_some() {
@@ -88,8 +93,17 @@ impl<'py> SelectionKeys<'py> {
             (None, None) => outer_length_inner(&x.shape, dim)[1],
         };
         check_shape_limits(element_count(&batch_shape), max_row_length).map_err(to_py_err)?;
+        let has_whole_rows = ragged.is_none() && options.starts.is_none() && options.mask_rows.is_none();
+        let unpacked_mask = match &options.mask {
+            Some(mask) if has_whole_rows && !is_template => {
+                UnpackedMask::try_import(inputs, mask, x, dim, k)?
+            }
+            _ => None,
+        };
+        let mask_to_pack = options.mask.take_if(|_| unpacked_mask.is_some());
         let mut row_options =
             options.import_row_options(inputs, &batch_shape, (&x.shape, dim), ragged.is_some())?;
+        row_options.unpacked_mask = unpacked_mask;
         let has_lengths = row_options.lengths.is_some() || ragged.is_some();
         let [_, length, inner] = outer_length_inner(&x.shape, dim);
         let mut is_clamped_by_framework = false;
@@ -117,6 +131,7 @@ impl<'py> SelectionKeys<'py> {
         let may_have_short_rows = row_options.lengths.is_some()
             || row_options.ks.is_some()
             || row_options.mask.is_some()
+            || unpacked_mask.is_some()
             || row_options.skips_negative_infinity
             || ragged.is_some()
             || k > length;
@@ -150,6 +165,7 @@ impl<'py> SelectionKeys<'py> {
             uneven,
             ragged,
             row_options,
+            mask_to_pack,
             copy,
             dim,
             k,

@@ -15,6 +15,7 @@
 //! | `prepare` | loading kernels in advance |
 //! | `plain` | `topk` without options, for torch's `aten::topk` |
 
+mod booleans;
 mod fill;
 pub(crate) mod keys;
 pub(crate) mod options;
@@ -34,7 +35,7 @@ use crate::dtype::{self, INDEX_DTYPES};
 use crate::engine::Engine;
 use crate::error::catch_panic;
 use crate::framework::Framework;
-use crate::inputs::CallInputs;
+use crate::inputs::{CallInputs, MaskedKeys};
 use crate::output::PreparedOutput;
 use crate::tuning::Status;
 use cluster_topk::plan::EnginePlan;
@@ -43,7 +44,7 @@ use cluster_topk::{Direction, KeyType, NanOrder};
 use cluster_topk_abi::plan::Variant;
 use fill::OutputFills;
 use keys::{CallProperties, SelectionKeys};
-use options::{Options, check_prerequisite, parse_nan_order, take_option};
+use options::{Options, RowOptions, check_prerequisite, parse_nan_order, take_option};
 use prepare::KernelPreparation;
 pub(crate) use prepare::repeat_preparations;
 use pyo3::exceptions::PyValueError;
@@ -129,7 +130,7 @@ pub(crate) fn prepare_select<'py>(
     outputs: [Object<'py>; 7],
     shapes: Vec<[usize; 2]>,
 ) -> PyResult<()> {
-    with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Select, |call| {
+    with_checked_call(adapter, arguments, Outputs::for_select(outputs)?, EntryPoint::Prepare, |call| {
         match (Engine::for_call(call.framework)?, call.framework.device) {
             (Engine::Gpu(gpu), Device::Gpu(ordinal)) => {
                 KernelPreparation::new(&call.selection, shapes).load_and_register(adapter.py(), &gpu, ordinal)
@@ -187,6 +188,8 @@ pub(crate) fn variants<'py>(
 enum EntryPoint {
     TopK,
     Select,
+    /// `select`, but only to load the kernels for other shapes.
+    Prepare,
 }
 
 /// A call whose arguments have been checked, and whose arrays have all been imported or allocated.
@@ -267,7 +270,8 @@ fn with_checked_call<'py, T>(
         let (framework, x) = &Framework::from_first_array(adapter, "x", &x, &KeyType::ALL)?;
         let inputs = &mut CallInputs::new(framework);
         let properties = CallProperties {
-            allows_large_k: entry_point == EntryPoint::Select,
+            allows_large_k: entry_point != EntryPoint::TopK,
+            is_template: entry_point == EntryPoint::Prepare,
             has_row_results: requests.has_row_results(),
         };
         let keys = &SelectionKeys::import(inputs, x, options, [dim, k], properties)?;
@@ -282,7 +286,8 @@ fn with_checked_call<'py, T>(
 
         let &SelectionKeys { buffer, rows, ragged, k, ref row_options, .. } = keys;
         let outputs = &prepared_outputs.buffers()?;
-        let selection = RawSelection {
+        let with_packed_mask;
+        let mut selection = RawSelection {
             direction,
             contract: framework.reproducible_contract(contract, cheapest_fixed_order(keys))?,
             nans,
@@ -295,6 +300,15 @@ fn with_checked_call<'py, T>(
             outputs,
             output_pitch,
         };
+        if let Some(mask) = &keys.mask_to_pack
+            && !run::is_supported_on_gpu(framework, &selection)?
+        {
+            let masked_keys = MaskedKeys { shape: &x.shape, dim: keys.dim, options: None };
+            let mask = Argument::new(mask.name, mask.value.clone());
+            let mask = Some(inputs.import_mask((mask, None), &keys.batch_shape, masked_keys)?);
+            with_packed_mask = RowOptions { mask, unpacked_mask: None, ..*row_options };
+            selection.row_options = &with_packed_mask;
+        }
         action(&CheckedCall { framework, selection, prepared_outputs: &prepared_outputs, keys })
     })
 }

@@ -1,5 +1,6 @@
 //! The keyword options of `topk` and `select`. `Options` in `_options.py` documents them.
 
+use super::booleans::UnpackedMask;
 use crate::argument::Argument;
 use crate::array::{Device, Dims};
 use crate::buffer::Buffer;
@@ -77,6 +78,8 @@ pub(super) struct RowOptions {
     /// where that would rule out the fast path, so the outputs are filled in advance instead.
     pub(super) fills_to_pitch: bool,
     pub(super) mask: Option<RowTable>,
+    /// Takes the place of `mask` if a GPU reads the booleans in place.
+    pub(super) unpacked_mask: Option<UnpackedMask>,
     pub(super) skips_negative_infinity: bool,
     pub(super) by_magnitude: bool,
     /// The numbers of keys at the beginning and at the end of a row that are always selected.
@@ -281,6 +284,7 @@ impl<'py> Options<'py> {
             ks,
             fills_to_pitch: ks.is_some() && inputs.framework.device == Device::Cpu,
             mask,
+            unpacked_mask: None,
             skips_negative_infinity,
             by_magnitude,
             always_selected,

@@ -2,6 +2,7 @@
 //!
 //! The `unsafe` functions here need *valid buffers*, which [`RawSelection::apply`] defines.
 
+use super::booleans::UnpackedMask;
 use super::fill::element_from_bytes;
 use super::options::{IndexOffsets, RowLengths, RowOptions};
 use super::ragged::RaggedRows;
@@ -14,7 +15,7 @@ use crate::inputs::lower_with_max;
 use cluster_topk::args::{Argument, Deferred, DeferredSequence, LoweredArg, OffsetArg};
 use cluster_topk::request::WithIndices;
 use cluster_topk::requirement::Contract;
-use cluster_topk::{Key, NanOrder, Request, Segments};
+use cluster_topk::{Key, Mask, NanOrder, Request, Segments};
 
 /// A selection whose arrays are untyped [`Buffer`]s. It does not keep the arrays alive.
 pub(super) struct RawSelection<'t> {
@@ -236,7 +237,12 @@ impl RawSelection<'_> {
         request: Request<'a, 'a, K, M, S, O>,
     ) -> Request<'a, 'a, K, M, S, O> {
         let &RowOptions {
-            mask, always_selected: [first, last], skips_negative_infinity, by_magnitude, ..
+            mask,
+            unpacked_mask,
+            always_selected: [first, last],
+            skips_negative_infinity,
+            by_magnitude,
+            ..
         } = self.row_options;
         let outputs = self.outputs;
         let mut request = request.nan_order(self.nans).always_first(first).always_last(last);
@@ -249,6 +255,9 @@ impl RawSelection<'_> {
         if let Some(mask) = mask {
             // SAFETY: the caller guarantees that the mask and its row map stay readable in `M`.
             request = request.mask(unsafe { mask.as_mask() });
+        }
+        if let Some(UnpackedMask { bytes, layout }) = unpacked_mask {
+            request = request.mask(Mask::booleans(borrow_input!(bytes, u8), layout));
         }
         if skips_negative_infinity {
             request = request.skip_negative_infinity();

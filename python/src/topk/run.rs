@@ -181,6 +181,14 @@ pub(super) unsafe fn execute_uneven(
     Ok(OperationResult::None)
 }
 
+/// Returns whether the framework's device is a GPU whose engine can plan `selection`.
+pub(super) fn is_supported_on_gpu(framework: &Framework<'_>, selection: &RawSelection<'_>) -> PyResult<bool> {
+    let Engine::Gpu(gpu) = Engine::for_call(framework)? else { return Ok(false) };
+    let env = Env::gpu(Gpu::clone(&gpu)).require_contract(selection.contract).map_err(to_py_err)?;
+    // SAFETY: computing the size of the workspace accesses no buffer.
+    Ok(unsafe { selection.apply(WorkspaceBytesAction(&env)) }.is_ok())
+}
+
 /// Loads the kernels of a selection. Its buffers are not accessed, so they may be placeholders.
 pub(super) fn load_kernels(gpu: &Gpu, selection: &RawSelection<'_>) -> Result<(), Error> {
     let env = Env::gpu(gpu.clone()).require_contract(selection.contract)?;

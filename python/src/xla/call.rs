@@ -1,5 +1,5 @@
-//! Parses and checks the buffers of a custom call. The call has no attributes: `k` is the last dimension of
-//! its results.
+//! Parses and checks the buffers of a custom call. The call has no attributes. Its handler determines
+//! the axis to select along, and `k` is the size of that axis in the results.
 //!
 //! After the values and the indices, there may be up to two more results that serve as workspaces. The call
 //! uses the larger one, and `jax.py` explains why there are two. Because the workspaces are results, XLA
@@ -17,14 +17,14 @@ use smallvec::SmallVec;
 use std::ffi::c_int;
 use std::slice;
 
-/// A selection of the `k` largest keys of each row. All of its buffers are contiguous.
+/// A selection of the `k` largest keys along one axis. All of its buffers are contiguous.
 pub(super) struct CustomCall {
     keys: Buffer,
     values: Buffer,
     indices: Buffer,
     workspace: Option<Buffer>,
-    rows: usize,
-    length: usize,
+    /// The numbers of keys before, along and after the selected axis.
+    shape: [usize; 3],
     k: usize,
 }
 
@@ -32,8 +32,8 @@ pub(super) struct CustomCall {
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct CallSignature {
     key_type: KeyType,
-    rows: usize,
-    length: usize,
+    /// The numbers of keys before, along and after the selected axis.
+    shape: [usize; 3],
     k: usize,
     workspace_bytes: usize,
     limits: LaunchLimits,
@@ -43,8 +43,17 @@ pub(super) struct CallSignature {
 #[derive(Clone, Copy)]
 struct XlaArray<'x> {
     buffer: Buffer,
-    leading_dims: &'x [i64],
-    last_dim: usize,
+    /// The sizes of the dimensions, of which there is at least one.
+    dims: &'x [i64],
+}
+
+impl XlaArray<'_> {
+    /// Returns whether the two arrays have the same shape, apart from the size of `axis`.
+    fn matches_except_along(self, other: Self, axis: usize) -> bool {
+        let mut pairs = self.dims.iter().zip(other.dims).enumerate();
+        self.dims.len() == other.dims.len()
+            && pairs.all(|(i, (size, other_size))| i == axis || size == other_size)
+    }
 }
 
 fn invalid_argument(text: &str) -> HandlerError {
@@ -52,7 +61,8 @@ fn invalid_argument(text: &str) -> HandlerError {
 }
 
 impl CustomCall {
-    pub(super) fn from_frame(frame: &CallFrame<'_>) -> Result<Self, HandlerError> {
+    /// Parses a call that selects along the last axis, or along the one before it if it `selects_columns`.
+    pub(super) fn from_frame(frame: &CallFrame<'_>, selects_columns: bool) -> Result<Self, HandlerError> {
         let XLA_FFI_CallFrame { args, rets, .. } = frame.raw();
         // SAFETY: XLA's operand list has `args.size` types and entries, which live as long as the frame.
         let operands = unsafe { parse_arrays(args.size, args.types, XLA_FFI_ArgType_BUFFER, args.args) };
@@ -83,29 +93,24 @@ impl CustomCall {
                 "the values must have the dtype of the operand, and the indices int32",
             ));
         }
-        if values.leading_dims != keys.leading_dims
-            || indices.leading_dims != keys.leading_dims
-            || indices.last_dim != values.last_dim
-        {
+        let Some(axis) = keys.dims.len().checked_sub(1 + usize::from(selects_columns)) else {
+            return Err(invalid_argument("an operand with columns must have at least two dimensions"));
+        };
+        if !values.matches_except_along(keys, axis) || indices.dims != values.dims {
             return Err(invalid_argument(
-                "both results must have the shape of the operand, with k as its last size",
+                "both results must have the shape of the operand, with k as the size of the selected axis",
             ));
         }
-        if values.last_dim > keys.last_dim {
+        let (length, k) = (keys.dims[axis] as usize, values.dims[axis] as usize);
+        if k > length {
             return Err(invalid_argument(&format!(
-                "k is {}: it must be at most {}, the length of a row",
-                values.last_dim, keys.last_dim
+                "k is {k}: it must be at most {length}, the length of a row"
             )));
         }
-        Ok(Self {
-            keys: keys.buffer,
-            values: values.buffer,
-            indices: indices.buffer,
-            workspace,
-            rows: keys.buffer.len.checked_div(keys.last_dim).unwrap_or(0),
-            length: keys.last_dim,
-            k: values.last_dim,
-        })
+        let inner = keys.dims.get(axis + 1).map_or(1, |&size| size as usize);
+        let outer = keys.buffer.len.checked_div(length.saturating_mul(inner)).unwrap_or(0);
+        let shape = [outer, length, inner];
+        Ok(Self { keys: keys.buffer, values: values.buffer, indices: indices.buffer, workspace, shape, k })
     }
 
     pub(super) const fn key_type(&self) -> KeyType {
@@ -117,9 +122,9 @@ impl CustomCall {
     }
 
     pub(super) fn signature(&self, limits: LaunchLimits) -> CallSignature {
-        let Self { rows, length, k, .. } = *self;
+        let Self { shape, k, .. } = *self;
         let workspace_bytes = self.workspace.map_or(0, |workspace| workspace.len);
-        CallSignature { key_type: self.key_type(), rows, length, k, workspace_bytes, limits }
+        CallSignature { key_type: self.key_type(), shape, k, workspace_bytes, limits }
     }
 
     /// Rejects unaligned or overlapping buffers, which cannot be borrowed as Rust slices. Only the CPU
@@ -155,8 +160,7 @@ impl CustomCall {
         // they are int32.
         let indices = unsafe { M::borrow_output::<i32>(self.indices) };
         // XLA compares floats by the total order of IEEE 754.
-        max_keys_and_indices(Segments::rows(keys, self.rows, self.length), self.k, values, indices)
-            .nan_order(NanOrder::BySignAndPayload)
+        max_keys_and_indices(Segments::axis(keys, self.shape), self.k, values, indices).nan_order(NanOrder::BySignAndPayload)
     }
 }
 
@@ -200,10 +204,9 @@ impl<'x> XlaArray<'x> {
         let rank = usize::try_from(raw.rank).ok().filter(|&rank| rank > 0)?;
         // SAFETY: `dims` has `rank` elements. `rank` is positive, so the pointer is not null.
         let shape = unsafe { slice::from_raw_parts(raw.dims, rank) };
-        let (&last, leading_dims) = shape.split_last()?;
         // The product can overflow only for an empty array, and then the dimension of size 0 resets it to 0.
         let len = shape.iter().fold(1usize, |len, &size| len.saturating_mul(size as usize));
         let buffer = Buffer { address: raw.data.expose_provenance(), len, dtype };
-        Some(Self { buffer, leading_dims, last_dim: last as usize })
+        Some(Self { buffer, dims: shape })
     }
 }

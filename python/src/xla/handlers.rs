@@ -33,11 +33,11 @@ fn unexpected_stage(frame: &CallFrame<'_>) -> HandlerError {
 /// # Safety
 ///
 /// The frame's buffers must be in host memory.
-pub(super) unsafe fn handle_cpu_call(frame: &CallFrame<'_>) -> Result<(), HandlerError> {
+pub(super) unsafe fn handle_cpu_call<const COLUMNS: bool>(frame: &CallFrame<'_>) -> Result<(), HandlerError> {
     if frame.raw().stage != XLA_FFI_ExecutionStage_EXECUTE {
         return Err(unexpected_stage(frame));
     }
-    let call = CustomCall::from_frame(frame)?;
+    let call = CustomCall::from_frame(frame, COLUMNS)?;
     call.check_addresses()?;
     let env = Env::new(CPU_ENGINE.clone()?).require_contract(LAX_TOP_K_CONTRACT)?;
     // SAFETY: the caller guarantees that the buffers are in host memory, and `check_addresses` has shown them
@@ -63,14 +63,16 @@ enum GpuStage {
 /// # Safety
 ///
 /// The frame's buffers must be on the device of the frame's stream.
-pub(super) unsafe fn handle_cuda_call(frame: &CallFrame<'_>) -> Result<(), HandlerError> {
+pub(super) unsafe fn handle_cuda_call<const COLUMNS: bool>(
+    frame: &CallFrame<'_>,
+) -> Result<(), HandlerError> {
     #[allow(non_upper_case_globals, reason = "the names of the header")]
     let stage = match frame.raw().stage {
         XLA_FFI_ExecutionStage_INITIALIZE => GpuStage::LoadKernels,
         XLA_FFI_ExecutionStage_EXECUTE => GpuStage::Enqueue,
         _ => return Err(unexpected_stage(frame)),
     };
-    let call = CustomCall::from_frame(frame)?;
+    let call = CustomCall::from_frame(frame, COLUMNS)?;
     let handle = frame.stream()?;
     Ok(with_context_restored(|| {
         // SAFETY: XLA has just returned this stream, and keeps it alive until the handler returns.

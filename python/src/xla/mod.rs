@@ -21,7 +21,7 @@ mod frame;
 mod handlers;
 mod workspace;
 
-pub(crate) use workspace::xla_workspace_bytes;
+pub(crate) use workspace::{xla_column_workspace_bytes, xla_workspace_bytes};
 
 use crate::error::panic_message;
 use abi::{Handler, Status, XLA_FFI_CallFrame, XLA_FFI_Error_Code_INTERNAL};
@@ -30,10 +30,17 @@ use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
 
-/// Returns the addresses of the handlers for the CPU and for CUDA.
+/// Returns the addresses of the handlers for the CPU and for CUDA. They select along the last axis, or along the
+/// one before it if `for_columns` is true.
 #[pyfunction]
-pub(crate) fn xla_handlers() -> (usize, usize) {
-    (cpu_handler as Handler as usize, cuda_handler as Handler as usize)
+#[pyo3(signature = (*, for_columns = false))]
+pub(crate) fn xla_handlers(for_columns: bool) -> [usize; 2] {
+    let handlers: [Handler; 2] = if for_columns {
+        [cpu_handler::<true>, cuda_handler::<true>]
+    } else {
+        [cpu_handler::<false>, cuda_handler::<false>]
+    };
+    handlers.map(|handler| handler as usize)
 }
 
 /// Returns pairs of a C expression and its expected value, which a test checks against XLA's header.
@@ -47,9 +54,9 @@ pub(crate) fn xla_layout() -> Vec<(String, usize)> {
 /// # Safety
 ///
 /// `frame` must be a live call frame from XLA, whose buffers are in host memory.
-unsafe extern "C" fn cpu_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
+unsafe extern "C" fn cpu_handler<const COLUMNS: bool>(frame: *mut XLA_FFI_CallFrame) -> Status {
     // SAFETY: the caller guarantees a live frame with buffers in host memory, as `handle_cpu_call` requires.
-    unsafe { dispatch_frame(frame, handlers::handle_cpu_call) }
+    unsafe { dispatch_frame(frame, handlers::handle_cpu_call::<COLUMNS>) }
 }
 
 /// The entry point that XLA calls for CUDA.
@@ -57,10 +64,10 @@ unsafe extern "C" fn cpu_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
 /// # Safety
 ///
 /// `frame` must be a live call frame from XLA, whose buffers are on the device of the frame's stream.
-unsafe extern "C" fn cuda_handler(frame: *mut XLA_FFI_CallFrame) -> Status {
+unsafe extern "C" fn cuda_handler<const COLUMNS: bool>(frame: *mut XLA_FFI_CallFrame) -> Status {
     // SAFETY: the caller guarantees a live frame with buffers on its stream's device, as `handle_cuda_call`
     // requires.
-    unsafe { dispatch_frame(frame, handlers::handle_cuda_call) }
+    unsafe { dispatch_frame(frame, handlers::handle_cuda_call::<COLUMNS>) }
 }
 
 /// Answers a metadata query, or else calls `handle_call`. A panic in `handle_call` becomes an XLA error.

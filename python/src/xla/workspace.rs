@@ -5,8 +5,9 @@ use super::abi::DATA_TYPES;
 use super::handlers::LAX_TOP_K_CONTRACT;
 use crate::dtype;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::key_order::KeyKind;
-use cluster_topk_abi::plan::{CallFlags, DeviceLimits, Planner, Problem, ProblemSize};
+use cluster_topk_abi::key_order::{KeyKind, KeyType};
+use cluster_topk_abi::params::ColumnParams;
+use cluster_topk_abi::plan::{CallFlags, Columns, DeviceLimits, Planner, Problem, ProblemSize};
 use cluster_topk_abi::selector::BackendOverride;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -21,10 +22,7 @@ pub(super) const MAX_SM_COUNT: u32 = 256;
 /// SMs of grid kernels.
 #[pyfunction]
 pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -> PyResult<u64> {
-    let Some(&(.., key_type)) = DATA_TYPES.iter().find(|&&(.., key_type)| dtype::name(key_type) == dtype)
-    else {
-        return Err(PyTypeError::new_err(format!("the custom call takes no keys of the dtype {dtype}")));
-    };
+    let key_type = parse_key_type(dtype)?;
     let mut flags = CallFlags::empty();
     flags.set(CallFlags::SORTED, LAX_TOP_K_CONTRACT.is_sorted());
     flags.set(CallFlags::FLOAT_KEYS | CallFlags::SUPPORTS_FAST_PATH, key_type.kind() == KeyKind::Float);
@@ -40,6 +38,34 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
             .max()
     };
     Ok(planners_for_largest_gpus().filter_map(max_workspace_bytes).max().unwrap_or(0))
+}
+
+/// Returns a workspace size in bytes that is sufficient on every GPU to select along the middle axis of `shape`.
+/// Returns `None` if the call would not use the column kernel. XLA then transposes the operand, because it can
+/// fuse that copy with other operations.
+#[pyfunction]
+pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -> PyResult<Option<u64>> {
+    let (key_width, [outer, length, inner]) = (parse_key_type(dtype)?.width(), shape);
+    let is_supported = outer > 0
+        && inner > 1
+        && (1..=length.min(ColumnParams::MAX_K.into())).contains(&k.into())
+        && outer.saturating_mul(inner).max(length) <= i32::MAX as u64
+        && inner * u64::from(key_width.bytes()) <= Columns::MAX_STRIDE_BYTES;
+    let (count, adjacent) = (outer.wrapping_mul(inner) as u32, inner as u32);
+    let columns = Columns { key_width, count, adjacent, len: length as u32, items: k };
+    if !is_supported || !columns.is_faster(false) {
+        return Ok(None);
+    }
+    let workspace_sizes =
+        (1..=MAX_SM_COUNT).map(|sm_count| columns.plan(sm_count).map(|plan| plan.workspace_bytes()));
+    Ok(workspace_sizes.collect::<Option<Vec<_>>>().and_then(|sizes| sizes.into_iter().max()))
+}
+
+fn parse_key_type(dtype: &str) -> PyResult<KeyType> {
+    let key_type =
+        DATA_TYPES.iter().map(|&(.., key_type)| key_type).find(|&key_type| dtype::name(key_type) == dtype);
+    key_type
+        .ok_or_else(|| PyTypeError::new_err(format!("the custom call takes no keys of the dtype {dtype}")))
 }
 
 /// Returns a planner for each architecture that the library knows, each for a GPU with [`MAX_SM_COUNT`] SMs.

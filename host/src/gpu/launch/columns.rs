@@ -38,11 +38,10 @@ fn is_supported(call: &DeviceCall, shape: &DeviceShape) -> bool {
         || call.maps_indices()
         || IndexerOptions { mask_row_map: None, ..call.indexer } != IndexerOptions::NONE
         || writes_keys_separately(call, shape);
-    // The kernel multiplies a position by a signed 32-bit stride in bytes.
     let key_stride_bytes = call.element_stride.saturating_mul(call.key_type.width().bytes() as usize);
     let mask_stride_bytes = booleans.map_or(0, |rows| rows.strides[2]);
     !has_other_options
-        && key_stride_bytes.max(mask_stride_bytes) <= i32::MAX as usize
+        && key_stride_bytes.max(mask_stride_bytes) as u64 <= Columns::MAX_STRIDE_BYTES
         && shape.output_elements > 0
         && (1..=i32::MAX as u64).contains(&shape.max_segment_size)
         && shape.output_len <= ColumnParams::MAX_K.into()

@@ -105,10 +105,9 @@ impl Gpu {
         self.plan_with_layout(call, shape, layout, spec, workspace_bytes)
     }
 
-    /// Returns whether the library may choose any kernel, because the caller has forced no family or backend
-    /// and has set no cluster caps.
+    /// Returns whether the library may choose any kernel, because the caller has forced no family or backend.
     fn is_unconstrained(&self, spec: &EnvSpec) -> bool {
-        self.planner.forced_family.is_none() && self.planner.serving_exclusion(spec.backend).is_none()
+        self.planner.forced_family.is_none() && spec.backend == BackendOverride::Automatic
     }
 
     /// Returns the launches of the column kernel if the call should use it. `layout` is the compaction that

@@ -28,8 +28,13 @@ use crate::gpu::tuning::{Report, TuningStatus};
 use crate::gpu::{DeviceMemory, Gpu};
 use crate::key::Key;
 use cluster_topk_abi::plan::{Choice, Variant};
+use runner::VariantRunner;
 use std::time::Duration;
 use tournament::Tournament;
+
+/// The report for a call that has nothing to tune.
+const EMPTY_REPORT: Report =
+    Report { scope: None, trials: Vec::new(), untried: Vec::new(), has_untimed_corner: false };
 
 impl Gpu {
     /// Returns the planner's choice for a call, followed by all other variants that support the call and need
@@ -64,7 +69,11 @@ impl Gpu {
         call: &Call<'_, '_, K, DeviceMemory>,
         spec: &EnvSpec,
     ) -> Result<Vec<Variant>, Error> {
-        let mut choices = self.ranked_choices(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
+        let call = DeviceCall::from_call(call, spec.contract);
+        if self.without_overrides().plan_kernels(call, spec, u64::MAX)?.columns.is_some() {
+            return Ok(Vec::new());
+        }
+        let mut choices = self.ranked_choices(call, spec, u64::MAX)?;
         prune_slow_auxiliary_variants(&mut choices);
         Ok(choices.iter().map(|choice| choice.variant).collect())
     }
@@ -86,13 +95,18 @@ impl Gpu {
         spec: &EnvSpec,
     ) -> Result<TuningStatus, Error> {
         let planned = self.plan_kernels(DeviceCall::from_call(call, spec.contract), spec, u64::MAX)?;
-        Ok(TuningStatus::new(
+        let status = TuningStatus::new(
             self.tuning_table.as_deref(),
             &planned.problem,
             &self.planner,
             spec.backend,
             planned.decision.table_advice,
-        ))
+        );
+        if planned.columns.is_none() {
+            return Ok(status);
+        }
+        let verdict = "the call uses the column kernel, which is not tuned".into();
+        Ok(TuningStatus { verdict, is_finished: true, left_to_try: None, ..status })
     }
 
     /// Tunes a call, and then runs it with the winner. If `variant_names` is given, only those variants
@@ -109,12 +123,7 @@ impl Gpu {
         let mut planned = self.plan_call(&call, spec)?;
         if planned.shape.output_elements == 0 {
             self.run(call, spec)?;
-            return Ok(Report {
-                scope: None,
-                trials: Vec::new(),
-                untried: Vec::new(),
-                has_untimed_corner: false,
-            });
+            return Ok(EMPTY_REPORT);
         }
         self.make_current()?;
         // The tuner allocates its own workspace. The caller's workspace only limits the size of that one.
@@ -126,6 +135,15 @@ impl Gpu {
         // Lower the call only to check its addresses, before the tuner uses any of them.
         LoweredCall::new(&planned, 0)?;
         streams.wait_for_owners()?;
+
+        // The column kernel is chosen by a rule, so no entry of a table could affect its calls.
+        let untuned = self.without_overrides().plan_kernels(planned.call, spec, workspace_limit)?;
+        if untuned.columns.is_some() {
+            // SAFETY: `acquire_buffers` has filled in the buffers' addresses. `call` borrows the buffers, and
+            // `streams` orders them with the engine's stream, until both are dropped after this call.
+            unsafe { VariantRunner::new(self, spec, workspace_limit).run_planned(untuned) }?;
+            return Ok(EMPTY_REPORT);
+        }
 
         let mut entrants = self.ranked_choices(planned.call, spec, workspace_limit)?;
         if let Some(names) = variant_names {

@@ -68,6 +68,18 @@ impl<'t> VariantRunner<'t> {
         unsafe { self.enqueue(&planned, self.gpu.stream.cu_stream()) }
     }
 
+    /// Enqueues a call on the engine's stream as it was planned.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`run`](Self::run) apply.
+    pub(super) unsafe fn run_planned(&mut self, planned: PlannedCall) -> Result<(), Error> {
+        let planned = self.provide_for(planned)?;
+        // SAFETY: the caller guarantees that the call's buffers are live and ordered with this stream. The
+        // workspace is only freed in the order of this stream.
+        unsafe { self.enqueue(&planned, self.gpu.stream.cu_stream()) }
+    }
+
     /// Resets the outputs of `trial_call`, so that they hold no earlier result, and then enqueues the call.
     pub(super) fn run_trial(&mut self, variant: Variant, trial_call: &TrialCall) -> Result<(), Error> {
         trial_call.reset_outputs()?;
@@ -116,7 +128,11 @@ impl<'t> VariantRunner<'t> {
     /// Plans `call` with `variant`, loads its kernels, and attaches a workspace that is large enough.
     fn prepare(&mut self, variant: Variant, call: DeviceCall) -> Result<PlannedCall, Error> {
         let pinned_engine = Gpu { pinned_variant: Some(variant), ..self.gpu.without_overrides() };
-        let mut planned = pinned_engine.plan_kernels(call, self.spec, self.workspace_limit)?;
+        self.provide_for(pinned_engine.plan_kernels(call, self.spec, self.workspace_limit)?)
+    }
+
+    /// Loads the kernels of a planned call, and attaches a workspace that is large enough.
+    fn provide_for(&mut self, mut planned: PlannedCall) -> Result<PlannedCall, Error> {
         self.gpu.load_kernels(&planned)?;
         let bytes = planned.steps().workspace_bytes() as usize;
         if self.workspace.region.len < bytes {
