@@ -115,12 +115,15 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// * With 16-bit or 32-bit keys and `k` up to 4,096, the selection kernel applies the options itself. The
     ///   exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and selection along an axis other
-    ///   than the last.
+    ///   than the last, for which see below.
     /// * With 8-bit keys in rows of up to 256 keys, `by_magnitude` and `SortedByIndex` need no workspace if
     ///   there are no other options and the host knows the length and `k`.
     /// * For a few long rows of 16-bit or 32-bit keys, `by_magnitude`, `kth_keys` and `better_counts` need no
     ///   copy of the keys if there are no other options and at most 2,048 items are sorted. With other
     ///   options such a call may ask for room for a copy, but it also works without.
+    /// * With `k` up to 4, and up to 16 for many segments, a call along an axis or on interleaved rows reads the
+    ///   keys in place. It supports a mask, `by_magnitude` and `SortedByIndex`. Only if a few long segments are
+    ///   split among blocks does it need the key size plus 4 bytes for each item of each block.
     /// * A few segments of up to 512 keys along an axis need no workspace, unless the call uses a mask,
     ///   `always_first`, `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.
     ///

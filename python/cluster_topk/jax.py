@@ -52,7 +52,7 @@ def top_k(
         operand: An array with at least one dimension. The custom call supports integers of 8 to 64 bits, float16,
             bfloat16, float32 and float64.
         k: The number of elements to select, from 0 to the size of the axis. It must be static.
-        axis: The axis to select along. Any axis but the last costs a transposed copy if `k` is above 16.
+        axis: The axis to select along. Any axis but the last can cost a transposed copy.
         is_stable: False allows equal elements in any order. The custom call is stable either way.
 
     Returns:

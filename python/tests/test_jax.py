@@ -163,6 +163,33 @@ def test_axis(kind, axis):
     compare(kind, lambda top_k, x: top_k(x, 3, axis=axis), keys((4, 5, 6)))
 
 
+@pytest.mark.parametrize("dtype", ["int8", "bfloat16", "float32", "float64"])
+@pytest.mark.parametrize(("shape", "k", "axis"), [((3, 40, 5, 2), 4, 1), ((9000, 3), 2, 0), ((2, 30, 200), 16, -2)])
+def test_a_small_k_along_an_inner_axis_is_not_transposed(kind, dtype, shape, k, axis):
+    x, wanted = compare(kind, lambda top_k, x: top_k(x, k, axis=axis), keys(shape, dtype))
+    text = jax.jit(partial(top_k, k=k, axis=axis)).lower(x).as_text()
+    assert f"{TARGET}_of_columns" in text
+    assert "transpose" not in text
+    assert_same(top_k(x, k, axis=axis), wanted)
+
+
+def test_a_large_k_along_an_inner_axis_is_transposed(kind):
+    x, _ = compare(kind, lambda top_k, x: top_k(x, 17, axis=1), keys((3, 40, 5)))
+    assert "transpose" in jax.jit(partial(top_k, k=17, axis=1)).lower(x).as_text()
+
+
+@on_the_cpu
+def test_sharded_columns_stay_where_they_are(kind):
+    plain = keys((2, 30, 8))
+    mesh, x = sharded(kind, plain, P("a", None, "b"), AxisType.Auto)
+    select, spec = partial(top_k, k=3, axis=1), x.sharding.spec
+    for program in select, jax.shard_map(select, mesh=mesh, in_specs=spec, out_specs=spec):
+        compiled = jax.jit(program).lower(x).compile()
+        assert "all-gather" not in compiled.as_text()
+        assert ("_of_columns" in compiled.as_text()) == (program is not select)
+        assert_same(compiled(x), by_lax(plain, 3, axis=1))
+
+
 def test_eager_calls(kind):
     x, wanted = compare(kind, lambda top_k, x: top_k(x, 5), keys((3, 40)))
     assert {device for result in top_k(x, 5) for device in result.devices()} == {devices(kind)[0]}

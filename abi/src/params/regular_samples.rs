@@ -65,7 +65,7 @@ impl RegularSamples {
     }
 }
 
-/// Parameters of the kernel `place_candidates`, in a top-k across several GPUs (*ranks*). The kernel copies
+/// Parameters of the kernel `shard_candidates`, in a top-k across several GPUs (*ranks*). The kernel copies
 /// the candidates from this rank's sorted lists into the buffer that the ranks then all-reduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]

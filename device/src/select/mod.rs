@@ -1,4 +1,4 @@
-//! The eight algorithms that select the k best keys of each segment. Each module starts with an explanation
+//! The nine algorithms that select the k best keys of each segment. Each module starts with an explanation
 //! of its algorithm.
 //!
 //! | algorithm | threads per segment | handles |
@@ -10,6 +10,7 @@
 //! | [`gather`] | any number of blocks | longer segments with k up to 4,096, and the longest with any k |
 //! | `cluster_radix` | a thread-block cluster (sm_90) | longer segments, mostly with larger k |
 //! | `serving` | a thread block or a cluster | long rows of floats, lengths in device memory, and options, with k up to 4,096 |
+//! | `columns` | a thread, or threads of any number of blocks | k up to 16 along an inner axis, and short rows with a mask or 64-bit keys |
 //! | `prefill` | a small thread block | thousands of rows of up to 65,536 floats, with k up to 4,096 |
 //!
 //! The algorithms share these terms:

@@ -66,7 +66,8 @@
 //! # Beside other kernels
 //!
 //! A communication kernel, such as an NCCL collective, may occupy some SMs while it waits for work that is
-//! enqueued after your call. Your call still finishes, because it runs on the SMs that are free.
+//! enqueued after your call. Your call runs on the SMs that are free, but a thread-block cluster needs several
+//! free SMs in one part of the GPU, as explained below.
 //!
 //! For a few long segments, and to sort many items, the engine uses *cooperative kernels*, in which thread
 //! blocks wait for each other. These are launched like any other kernel. They start with a roll call, and

@@ -7,6 +7,9 @@
 use super::rows::{RowLayout, outer_length_inner};
 use crate::array::{Dims, StridedView};
 use crate::dtype;
+use cluster_topk_abi::params::ColumnParams;
+use cluster_topk_abi::plan::Columns;
+use std::cmp::Reverse;
 
 const MIB: usize = 1 << 20;
 
@@ -16,6 +19,9 @@ const MIN_BYTES_TO_READ_IN_PLACE: usize = MIB;
 /// The estimated cost of launching a copy or a small kernel, as the bytes that a GPU could read in the same
 /// time.
 const LAUNCH_COST_BYTES: usize = 8 * MIB;
+
+/// The typical size of an item in the results: a 32-bit value and a 64-bit index.
+const ITEM_BYTES: usize = 12;
 
 /// How an engine reads uneven rows in place.
 pub(crate) enum UnevenStrategy {
@@ -44,6 +50,9 @@ pub(crate) struct RowSuperset {
     row_strides: Dims,
     /// The dimension along which the call selects.
     dim: usize,
+    /// The number of consecutive rows whose items are interleaved in the results. It is 1 unless the call
+    /// selects along an [axis](RowLayout::Axis).
+    interleaved_rows: usize,
 }
 
 /// The properties of a call that determine its [`UnevenStrategy`].
@@ -185,12 +194,9 @@ impl UnevenRows {
         /// The cost of an extra selection call, which includes leaving part of the GPU idle at its start and
         /// end.
         const CALL_COST_BYTES: usize = 20 * MIB;
-        /// The typical size of an item in the results: a 32-bit value and a 64-bit index.
-        const ITEM_BYTES: usize = 12;
-        // The fast path does not support gaps between the keys of a row, but it does support a contiguous
-        // copy.
+        // Only the column kernel is fast with gaps between the keys of a row. Other calls need a copy.
         if self.stride != 1 {
-            return None;
+            return self.as_columns(x, call);
         }
         // Results with one element per row are written contiguously, so their runs must use the innermost
         // dimension.
@@ -207,25 +213,39 @@ impl UnevenRows {
             .sum::<usize>();
 
         let extra_key_bytes = row_count.saturating_sub(self.row_count).saturating_mul(self.row_bytes);
-        let result_bytes = row_count.saturating_mul(call.k).saturating_mul(ITEM_BYTES);
-        let superset_cost = extra_key_bytes
-            .saturating_add(result_bytes.saturating_mul(2))
-            .saturating_add(2 * LAUNCH_COST_BYTES);
+        let superset_cost = extra_key_bytes.saturating_add(result_copy_cost(row_count, call.k));
         let runs_cost = (self.row_count / self.batch_dims[run_dim].count - 1).saturating_mul(CALL_COST_BYTES);
         let copy_cost = self.copy_cost();
         if superset_cost <= runs_cost.min(copy_cost) && i32::try_from(row_count).is_ok() {
-            let row_stride = |axis| {
-                let is_batch_dim = axis != call.dim && x.shape[axis] > 1;
-                x.merged_stride(axis..axis + 1).filter(|_| is_batch_dim).map_or(0, |stride| stride / pitch)
-            };
-            let superset = RowSuperset {
-                row_count,
-                row_strides: (0..x.shape.len()).map(row_stride).collect(),
-                dim: call.dim,
-            };
+            let superset = RowSuperset::new(x, call.dim, row_count, 1, |stride| stride / pitch);
             return Some((self.pitched_layout(row_count, pitch), UnevenStrategy::Superset(superset)));
         }
         (runs_cost <= copy_cost).then(|| self.split_into_runs(run_dim))
+    }
+
+    /// Returns a call along an axis of the underlying array, if `x` only permutes the dimensions of a contiguous
+    /// array and that call uses the column kernel.
+    fn as_columns(&self, x: StridedView<'_>, call: UnevenCall) -> Option<(RowLayout, UnevenStrategy)> {
+        let mut dims_in_memory_order = Dims::from_iter(0..x.shape.len());
+        dims_in_memory_order.sort_by_key(|&dim| Reverse(x.strides[dim]));
+        let is_permutation = x.merged_stride(dims_in_memory_order.into_iter()) == Some(1);
+        let columns = Columns {
+            key_width: x.buffer.dtype.width(),
+            count: self.row_count.try_into().ok()?,
+            adjacent: self.stride.try_into().ok()?,
+            len: self.length.try_into().ok()?,
+            items: call.k.try_into().ok()?,
+        };
+        let uses_kernel =
+            columns.items <= ColumnParams::MAX_K && columns.is_faster(false) && !call.has_row_results;
+        if !is_permutation || !uses_kernel || result_copy_cost(self.row_count, call.k) > self.copy_cost() {
+            return None;
+        }
+        let (length, inner) = (self.length, self.stride);
+        let to_rows = |stride| if stride < inner { stride } else { stride / length };
+        let superset = RowSuperset::new(x, call.dim, self.row_count, inner, to_rows);
+        let layout = RowLayout::Axis { shape: [self.row_count / inner, length, inner], stride: 1 };
+        Some((layout, UnevenStrategy::Superset(superset)))
     }
 
     fn split_into_runs(&self, run_dim: usize) -> (RowLayout, UnevenStrategy) {
@@ -253,10 +273,29 @@ impl RowRuns {
 }
 
 impl RowSuperset {
+    /// `to_rows` converts the stride of a batch dimension from elements of `x` to rows of the superset.
+    fn new(
+        x: StridedView<'_>,
+        dim: usize,
+        row_count: usize,
+        interleaved_rows: usize,
+        to_rows: impl Fn(usize) -> usize,
+    ) -> Self {
+        let row_stride = |axis| {
+            let is_batch_dim = axis != dim && x.shape[axis] > 1;
+            x.merged_stride(axis..axis + 1).filter(|_| is_batch_dim).map_or(0, &to_rows)
+        };
+        Self { row_count, row_strides: (0..x.shape.len()).map(row_stride).collect(), dim, interleaved_rows }
+    }
+
     /// Returns the strides that select the view's results from the superset's results, which have `k` items
     /// per row.
     pub(crate) fn item_output_strides(&self, k: usize) -> Dims {
-        let stride = |(dim, &row_stride): (usize, &usize)| if dim == self.dim { 1 } else { row_stride * k };
+        let stride = |(dim, &row_stride): (usize, &usize)| match row_stride {
+            _ if dim == self.dim => self.interleaved_rows,
+            rows if rows < self.interleaved_rows => rows,
+            rows => rows * k,
+        };
         self.row_strides.iter().enumerate().map(stride).collect()
     }
 
@@ -266,6 +305,11 @@ impl RowSuperset {
         strides.remove(self.dim);
         strides
     }
+}
+
+/// Returns the cost of copying the values and the indices out of temporary arrays.
+const fn result_copy_cost(row_count: usize, k: usize) -> usize {
+    row_count.saturating_mul(k).saturating_mul(2 * ITEM_BYTES).saturating_add(2 * LAUNCH_COST_BYTES)
 }
 
 const fn gcd(a: usize, b: usize) -> usize {

@@ -160,7 +160,8 @@ impl CustomCall {
         // they are int32.
         let indices = unsafe { M::borrow_output::<i32>(self.indices) };
         // XLA compares floats by the total order of IEEE 754.
-        max_keys_and_indices(Segments::axis(keys, self.shape), self.k, values, indices).nan_order(NanOrder::BySignAndPayload)
+        max_keys_and_indices(Segments::axis(keys, self.shape), self.k, values, indices)
+            .nan_order(NanOrder::BySignAndPayload)
     }
 }
 
