@@ -1,6 +1,9 @@
-//! Calls that could mean something else than they say, which every engine refuses alike.
+//! Ambiguous calls, such as padded rows without a pitch, which every engine must reject with the same error.
 
-/// Runs them on `$env`. `$upload` and `$download` copy buffers, and `$upload` adds `$spare` elements.
+/// Runs the ambiguous calls on `$env`, and checks their errors and outputs.
+///
+/// `$upload` copies a slice to the engine's memory and appends `$spare` elements. `$download` copies a buffer
+/// back without them.
 #[macro_export]
 macro_rules! ambiguous_calls {
     ($env:expr, $upload:expr, $download:expr, $spare:expr) => {{

@@ -1,11 +1,11 @@
-//! The checks that every answer must pass, whatever engine gave it.
+//! The checks that every result must pass, whichever engine produced it.
 //!
-//! | file | checks |
+//! | file | what it checks |
 //! | --- | --- |
-//! | `items` | that each written item is one of its segment, and is written once |
-//! | `selection` | that these items are those of the [oracle](crate::oracle), in the required order |
-//! | `rest` | that all other slots hold the fill, or what they held before |
-//! | `extra` | k-th keys, counts and raw indices |
+//! | `items` | each written item belongs to its segment, and is written only once |
+//! | `selection` | the items match the [oracle](crate::oracle)'s, and are in the required order |
+//! | `rest` | all other slots hold the fill value, or are unchanged |
+//! | `extra` | the k-th keys, counts and raw indices are correct |
 
 mod extra;
 mod fault;
@@ -22,14 +22,15 @@ use crate::request::Request;
 use crate::runner::{Outputs, Slot};
 use fault::At;
 
-/// Checks the outputs of `request` over `keys`; they held [canaries](Outputs::canaries) before.
+/// Checks the outputs of `request` over `keys`. The outputs must have held [canaries](Outputs::canaries)
+/// before the call.
 ///
-/// Answers the selected items of each segment in the order they were written. Where neither an index nor a
-/// value tells which of several identical items was written, one of them that fits is named.
+/// Returns the indices of each segment's selected items, in output order. If neither an index nor a value
+/// tells which of several identical items was written, it returns any one that matches.
 ///
 /// # Errors
 ///
-/// The first [`Mismatch`].
+/// Returns the first [`Mismatch`].
 pub fn check<K: TestKey>(
     request: &Request,
     keys: &[K],
@@ -38,12 +39,12 @@ pub fn check<K: TestKey>(
     K::check(request, &Layout::of(request, keys.len()), keys, out)
 }
 
-/// [`check`] for segments that lie elsewhere than the request says: where its numbers are wrong and an engine
-/// clamps them.
+/// Like [`check`], but takes the segments from `layout` instead of the request. It is for requests with
+/// invalid lengths or offsets, which the engine clamps.
 ///
 /// # Errors
 ///
-/// The first [`Mismatch`].
+/// Returns the first [`Mismatch`].
 pub fn check_layout<K: TestKey>(
     request: &Request,
     layout: &Layout,
@@ -53,11 +54,12 @@ pub fn check_layout<K: TestKey>(
     K::check(request, layout, keys, out)
 }
 
-/// Checks that only the output rows were written: what holds even if keys change during the call.
+/// Checks that nothing outside the output rows was written. This must hold even if the keys change during the
+/// call.
 ///
 /// # Errors
 ///
-/// The first slot that lost its canary.
+/// Returns the first slot whose canary was overwritten.
 pub fn check_outside_rows<K: TestKey>(
     request: &Request,
     layout: &Layout,
@@ -66,20 +68,20 @@ pub fn check_outside_rows<K: TestKey>(
     rest::check(request, layout, out, &vec![usize::MAX; layout.segments.len()])
 }
 
-/// Checks that nothing at all was written: what an error promises.
+/// Checks that nothing at all was written, as is guaranteed for a call that returns an error.
 ///
 /// # Errors
 ///
-/// The first slot that lost its canary.
+/// Returns the first slot whose canary was overwritten.
 pub fn check_untouched<K: TestKey>(request: &Request, out: &Outputs<K>) -> Result<(), Mismatch> {
     rest::check(request, &Layout::with_segments(request, Vec::new(), 0), out, &[])
 }
 
-/// Checks that the inputs are what they were.
+/// Checks that a call did not change its keys.
 ///
 /// # Errors
 ///
-/// The first element that differs.
+/// Returns the first element that differs.
 pub fn check_inputs<K: TestKey>(request: &Request, before: &[K], after: &[K]) -> Result<(), Mismatch> {
     if bytemuck::cast_slice::<K, u8>(before) == bytemuck::cast_slice::<K, u8>(after) {
         return Ok(());
@@ -91,13 +93,13 @@ pub fn check_inputs<K: TestKey>(request: &Request, before: &[K], after: &[K]) ->
     Ok(())
 }
 
-/// One segment, with what the oracle selects from it.
+/// A segment that is being checked, together with the oracle's selection from it.
 struct Judged<'a, K> {
     request: &'a Request,
     layout: &'a Layout,
-    /// The number of the segment.
+    /// The index of the segment.
     segment: usize,
-    /// Its keys.
+    /// The keys of the segment.
     keys: &'a [K],
     expected: Selection,
 }
@@ -108,7 +110,8 @@ impl<'a, K> Judged<'a, K> {
     }
 }
 
-/// [`check_layout`], which [`TestKey`] has compiled once for each key type.
+/// Implements [`check_layout`]. It is called through [`TestKey`], so that it is compiled only once per key
+/// type.
 pub(crate) fn check_segments<K: TestKey>(
     request: &Request,
     layout: &Layout,
@@ -131,12 +134,12 @@ pub(crate) fn check_segments<K: TestKey>(
     Ok(selected)
 }
 
-/// Checks a call that a test has made itself: `indices` are distinct, and no other key of `row` is larger
-/// than theirs.
+/// Asserts that `indices` are distinct, and that no other key of `row` is larger than a selected key. It is
+/// for tests that call the library directly, without a runner.
 ///
 /// # Panics
 ///
-/// If that is not so.
+/// Panics if either condition is false.
 pub fn assert_are_best(row: &[f32], indices: &[u32]) {
     let mut is_selected = vec![false; row.len()];
     for &index in indices {

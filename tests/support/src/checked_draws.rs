@@ -1,4 +1,9 @@
-//! Draws that check the leader of their race by rough sums, with limits that only exact ones can tell.
+//! Hard cases for a sampler that samples first and then verifies the winner with approximate sums (see
+//! `docs/design.md`). In most of them, a filter's limit is so close to the winner that only exact sums can
+//! decide.
+//!
+//! The *leader* is the current winner of the exponential race. If a filter rejects it, the sampler repeats
+//! the race among the more likely tokens, which gives the next leader.
 
 use crate::sampling::Case;
 use crate::stored_draws::{Batch, Kind};
@@ -8,8 +13,9 @@ use cluster_topk_abi::sampling::ExponentialRace;
 /// Steps of an `f32` from the share of the tokens before the leader. Top-p begins to keep it at about 8.
 const STEPS: [i32; 9] = [-9000, -300, 0, 6, 7, 8, 9, 10, 9000];
 
-/// A row of this kind whose first leader is removed by the first rows' top-p, and kept by the last rows'. The
-/// tokens before it have at least the `share`.
+/// Returns copies of one row, each with a slightly larger top-p. The first rows reject the first leader, and
+/// the last rows keep it. The tokens that are more likely than the leader have a probability mass of at least
+/// `share`.
 #[must_use]
 pub fn at_the_edge_of_top_p(kind: Kind, length: usize, min_p: f32, share: f64) -> Case {
     let case = Batch { kind, length, rules: &[0; STEPS.len()] }.case();
@@ -25,7 +31,8 @@ pub fn at_the_edge_of_top_p(kind: Kind, length: usize, min_p: f32, share: f64) -
     }
 }
 
-/// The same for the joint filters: the first row's top-k ends just before the leader, and the second one's with it.
+/// Returns two copies of one row, with a top-k and a top-p over the whole vocabulary. The first row's top-k
+/// ends just before the leader, and the second row's top-k ends with the leader.
 #[must_use]
 pub fn at_the_edge_of_top_k(kind: Kind, length: usize, k: usize) -> Case {
     let case = Batch { kind, length, rules: &[0; 2] }.case().among_vocabulary();
@@ -44,7 +51,7 @@ fn of_few_tokens(rows: usize, length: usize, count: usize) -> Case {
     case
 }
 
-/// A row whose top-p of 0.7 removes so many `leaders`, one after the other.
+/// Returns a row whose top-p of 0.7 rejects the first `leaders` leaders.
 #[must_use]
 pub fn with_removed_leaders(length: usize, leaders: usize) -> Case {
     let case = of_few_tokens(1, length, 60);
@@ -57,7 +64,8 @@ pub fn with_removed_leaders(length: usize, leaders: usize) -> Case {
     Case { seeds: Vec::from_iter((0..).find(loses)), top_ps: vec![0.7], ..case }
 }
 
-/// Rows whose first leader is removed, and whose second lies at the edge: of top-p, or in the last two of top-k.
+/// Returns rows whose first leader is rejected, and whose second leader is right at a filter's limit. That
+/// filter is top-k in the last two rows, and top-p in the others.
 #[must_use]
 pub fn with_a_second_leader_at_the_edge(length: usize) -> Case {
     let (rows, rank) = (STEPS.len() + 2, 9);
@@ -89,12 +97,13 @@ fn leader(candidates: &[(i32, f64)], seed: u64) -> usize {
     scores.enumerate().max_by(|one, other| one.1.total_cmp(&other.1)).unwrap().0
 }
 
-/// Compares what `draw` gives without the survivors, so that it may check its leaders, with the tokens of a full
-/// sort. The first and the last row must differ in those.
+/// Asserts that `draw` samples the same tokens as a full sort. `draw` gets the case without the survivor
+/// outputs, so that it can sample first and then verify.
 ///
 /// # Panics
 ///
-/// If not.
+/// Panics if the tokens differ. It also panics if the first and the last row give the same token, because the
+/// rows then do not cross the filter's limit.
 pub fn assert_as_sorted(case: &Case, draw: impl FnOnce(&Case) -> Vec<i32>) {
     let sorted = Case { wants_survivors: true, ..case.clone() };
     let expected = sorted.on_cpu(|logit| logit);
@@ -103,7 +112,7 @@ pub fn assert_as_sorted(case: &Case, draw: impl FnOnce(&Case) -> Vec<i32>) {
     assert_eq!(draw(&unweighed(case.clone())), expected.0);
 }
 
-/// The same case without any result that takes the exact weight of the survivors.
+/// Returns `case` without the outputs that need the exact total weight of the survivors.
 #[must_use]
 pub fn unweighed(case: Case) -> Case {
     Case { wants_survivors: false, among: Among::Vocabulary, ..case }

@@ -1,6 +1,10 @@
-//! What a call does if it names no option: NaNs, short rows, seeds and `k`. Every engine does the same.
+//! Checks the behaviour of calls that set no options: the order of NaNs, the fill of short rows, and how
+//! sampling interprets seeds and `k`. Every engine must behave the same.
 
-/// Runs them on `$env`. `$upload` copies a buffer, exactly as long, and `$download` copies it back.
+/// Runs the calls with default options on `$env`, and checks their results.
+///
+/// `$upload` copies a slice to a buffer of exactly that length in the engine's memory. `$download` copies a
+/// buffer back.
 #[macro_export]
 macro_rules! default_calls {
     ($env:expr, $upload:expr, $download:expr) => {{

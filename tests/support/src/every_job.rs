@@ -1,7 +1,9 @@
-//! One small call of each kind, for code that is written against the trait `Job`.
+//! One small call of each kind of job, to test code that is generic over the trait `Job`.
 
-/// Has `$serve` run each call and return the segments, length and `k` of its plan, and checks the outputs.
-/// `$upload` and `$download` copy buffers.
+/// Passes each job to `$serve`, and checks the outputs.
+///
+/// `$serve` must run the job, and return the number of segments, the length and the `k` of its plan.
+/// `$upload` and `$download` copy buffers to and from the engine's memory.
 #[macro_export]
 macro_rules! every_job {
     ($env:expr, $serve:expr, $upload:expr, $download:expr) => {{

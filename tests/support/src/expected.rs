@@ -1,31 +1,31 @@
-//! The answer over one segment of millions of keys: the k-th by `select_nth_unstable`, then one look at each
-//! key.
+//! A faster oracle for a single segment with millions of keys. It finds the k-th key with
+//! `select_nth_unstable`, and then compares every key with it.
 //!
-//! The [`oracle`](crate::oracle) sorts, which takes seconds here; this is compared with it over short
-//! segments.
+//! The main [`oracle`](crate::oracle) sorts, which takes seconds at that size. A unit test compares the two
+//! on short segments.
 
 use crate::key::TestKey;
 use crate::oracle::best_first;
 use crate::request::{Direction, Order, Pair, Requirement, Tie};
 use core::cmp::Ordering;
 
-/// The keys that must be selected, and those of which some must be.
+/// The keys that must be selected, and the ties from which the remaining items must be chosen.
 #[derive(Clone, Debug)]
 pub struct Expected<K> {
-    /// How many items are selected: at least one, and at most the segment's.
+    /// The number of items to select, from 1 to the length of the segment.
     pub k: usize,
-    /// Indices of the keys better than the k-th, ascending, each with its key.
+    /// The `(index, key)` of each key that is better than the k-th key, by ascending index.
     pub better: Vec<(u32, K)>,
-    /// The same of the keys that tie with the k-th.
+    /// The `(index, key)` of each key that ties with the k-th key, by ascending index.
     pub tied: Vec<(u32, K)>,
 }
 
 impl<K: TestKey> Expected<K> {
-    /// Of `keys`, which are as many as `k` at least.
+    /// Computes the expected result of selecting the `k` best of `keys`.
     ///
     /// # Panics
     ///
-    /// When they are fewer, or `k` is 0.
+    /// Panics if `k` is 0, or exceeds the number of keys.
     #[must_use]
     pub fn of(keys: &[K], k: usize, direction: Direction) -> Self {
         let mut some = keys.to_vec();
@@ -49,12 +49,12 @@ impl<K: TestKey> Expected<K> {
         set
     }
 
-    /// Checks unsorted items, each an index and the key written beside it, under `pair`: the set, and the
-    /// keys bit for bit.
+    /// Checks that `items`, a list of `(index, key)` in any order, is a selection that `pair` allows. Keys
+    /// are compared bit for bit.
     ///
     /// # Errors
     ///
-    /// What is wrong.
+    /// Returns a description of what is wrong.
     pub fn check(&self, mut items: Vec<(u32, K)>, pair: Pair) -> Result<(), String> {
         items.sort_unstable_by_key(|&(index, _)| index);
         let bits = |items: &[(u32, K)]| -> Vec<(u32, u64)> {

@@ -1,4 +1,4 @@
-//! Run and check in one step.
+//! Runs a request and checks its result in one step, and shrinks a failing input.
 
 use crate::check::{Mismatch, check, check_inputs};
 use crate::key::TestKey;
@@ -7,21 +7,21 @@ use crate::request::{Form, IndexMap, Number, Options, Request};
 use crate::runner::{Inputs, Outputs, Runner, values_for};
 use cluster_topk::Error;
 
-/// What a checked run left.
+/// The result of a call that passed the checks.
 #[derive(Debug)]
 pub struct Answer<K> {
-    /// The selected items of each segment, in the order they were written.
+    /// The indices of each segment's selected items, in output order.
     pub selected: Vec<Vec<usize>>,
-    /// The outputs.
+    /// The output buffers after the call.
     pub out: Outputs<K>,
 }
 
-/// A run that was refused, or gave a wrong answer.
+/// The reason why a checked call failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// Refused.
+    /// The library rejected the call.
     Refused(Error),
-    /// Wrong.
+    /// The call succeeded, but its result is wrong.
     Wrong(Mismatch),
 }
 
@@ -34,7 +34,7 @@ impl core::fmt::Display for Failure {
     }
 }
 
-/// [`Runner::run`] of some runner, for one key type.
+/// [`Runner::run`] as a trait object, for one key type.
 pub type Run<'r, K> = &'r dyn Fn(&Request, Inputs<'_, K>, &mut Outputs<K>) -> Result<(), Error>;
 
 /// The outputs of a request over `keys` keys before the call, with a few slots to spare behind them.
@@ -43,11 +43,11 @@ fn canaries_for<K: TestKey>(request: &Request, keys: usize) -> Outputs<K> {
     Outputs::canaries(request, Layout::of(request, keys).elements + spare)
 }
 
-/// Runs a request and does not look at the answer.
+/// Runs a request and returns its outputs without checking them.
 ///
 /// # Panics
 ///
-/// When it is refused.
+/// Panics if the library rejects the call.
 pub fn run_unchecked<K: TestKey>(runner: &impl Runner, request: &Request, keys: &[K]) -> Outputs<K> {
     let mut out = canaries_for(request, keys.len());
     let values = &values_for(request, keys.len());
@@ -55,11 +55,11 @@ pub fn run_unchecked<K: TestKey>(runner: &impl Runner, request: &Request, keys: 
     out
 }
 
-/// Runs a request and checks the answer.
+/// Runs a request and checks its result.
 ///
 /// # Errors
 ///
-/// [`Failure`].
+/// Returns a [`Failure`] if the call is rejected or its result is wrong.
 pub fn try_run<K: TestKey>(
     runner: &impl Runner,
     request: &Request,
@@ -68,6 +68,7 @@ pub fn try_run<K: TestKey>(
     K::try_run(&|request, inputs, out| runner.run(request, inputs, out), request, keys)
 }
 
+/// Implements [`try_run`]. It is called through [`TestKey`], so that it is compiled only once per key type.
 pub(crate) fn try_run_by<K: TestKey>(
     run: Run<'_, K>,
     request: &Request,
@@ -81,11 +82,12 @@ pub(crate) fn try_run_by<K: TestKey>(
     Ok(Answer { selected, out })
 }
 
-/// The same, and [shrinks](shrink) a wrong answer.
+/// Runs a request and checks its result.
 ///
 /// # Panics
 ///
-/// When it is refused, or the answer is wrong.
+/// Panics if the call is rejected or its result is wrong. The message includes a [shrunk](shrink) input, if
+/// there is one.
 #[track_caller]
 pub fn run<K: TestKey>(runner: &impl Runner, request: &Request, keys: &[K]) -> Answer<K> {
     match try_run(runner, request, keys) {
@@ -100,9 +102,11 @@ pub fn run<K: TestKey>(runner: &impl Runner, request: &Request, keys: &[K]) -> A
     }
 }
 
-/// Makes a wrong answer small: its segment alone, and of that as few keys as still go wrong.
+/// Reduces an input that gives a wrong result. It isolates the failing segment, and then removes keys and
+/// lowers `k` for as long as the result stays wrong.
 ///
-/// Answers nothing where the fault needs more than its one segment, or a table, or was a refusal.
+/// Returns `None` if the call is rejected, or if the fault disappears without the other segments, the mask or
+/// the index map.
 pub fn shrink<K: TestKey>(
     runner: &impl Runner,
     request: &Request,
@@ -111,6 +115,7 @@ pub fn shrink<K: TestKey>(
     K::shrink(&|request, inputs, out| runner.run(request, inputs, out), request, keys)
 }
 
+/// Implements [`shrink`]. It is called through [`TestKey`], so that it is compiled only once per key type.
 pub(crate) fn shrink_by<K: TestKey>(
     run: Run<'_, K>,
     request: &Request,

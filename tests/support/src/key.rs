@@ -1,4 +1,4 @@
-//! The twelve key types, with bits and an order written down here, independently of the library.
+//! The twelve key types. Their bit patterns and their order are defined here, independently of the library.
 
 use crate::check::{self, Mismatch};
 use crate::generators::{self, Distribution};
@@ -16,34 +16,36 @@ use rand_chacha::ChaCha12Rng;
 
 /// A key type under test.
 pub trait TestKey: cluster_topk::Key + Default {
-    /// The name, for messages.
+    /// The name of the type, for messages.
     const NAME: &'static str;
     /// Width in bits.
     const BITS: u32;
     /// Whether the type is a float.
     const FLOAT: bool;
 
-    /// The bits, zero-extended.
+    /// Returns the key's bits, zero-extended.
     fn bits(self) -> u64;
-    /// The key with the low bits of `bits`.
+    /// Returns the key whose bit pattern is the low bits of `bits`.
     fn from_bits64(bits: u64) -> Self;
-    /// The order that the contract promises.
+    /// Compares two keys in ascending order. The two zeros are equal, and NaNs are ordered by sign and
+    /// payload.
     fn order(self, other: Self) -> Ordering;
 
-    // What follows belongs to other modules. It is here so that it is compiled once for each key type, with
-    // this crate, and not again with every test program, which is not optimised.
+    // The remaining methods only forward to generic functions in other modules. As methods, they are compiled
+    // once per key type, in this crate, instead of again in every test program, where they would not be
+    // optimised.
 
-    /// [`generators::keys`].
+    /// Implements [`generators::keys`].
     fn keys(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<Self>;
 
-    /// [`Selection::of`].
+    /// Implements [`Selection::of`].
     fn selection(request: &Request, segment: usize, keys: &[Self], k: usize) -> Selection;
 
-    /// [`check_layout`](crate::check::check_layout).
+    /// Implements [`check_layout`](crate::check::check_layout).
     ///
     /// # Errors
     ///
-    /// The first mismatch.
+    /// Returns the first mismatch.
     fn check(
         request: &Request,
         layout: &Layout,
@@ -51,22 +53,22 @@ pub trait TestKey: cluster_topk::Key + Default {
         out: &Outputs<Self>,
     ) -> Result<Vec<Vec<usize>>, Mismatch>;
 
-    /// [`harness::try_run`].
+    /// Implements [`harness::try_run`].
     ///
     /// # Errors
     ///
-    /// A refusal or a wrong answer.
+    /// Returns a [`Failure`] if the call is rejected or its result is wrong.
     fn try_run(run: Run<'_, Self>, request: &Request, keys: &[Self]) -> Result<Answer<Self>, Failure>;
 
-    /// [`harness::shrink`].
+    /// Implements [`harness::shrink`].
     fn shrink(run: Run<'_, Self>, request: &Request, keys: &[Self])
     -> Option<(Request, Vec<Self>, Mismatch)>;
 
-    /// The typed call on the CPU engine.
+    /// Makes the call that `request` describes, on the CPU engine.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// Returns the library's error.
     fn call_cpu(
         env: &Env<Cpu>,
         request: &Request,
@@ -74,11 +76,11 @@ pub trait TestKey: cluster_topk::Key + Default {
         out: &mut Outputs<Self>,
     ) -> Result<(), Error>;
 
-    /// The typed call on the GPU engine.
+    /// Makes the call that `request` describes, on the GPU engine.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// Returns the library's error.
     fn call_gpu(
         runner: &GpuRunner,
         request: &Request,
@@ -87,7 +89,7 @@ pub trait TestKey: cluster_topk::Key + Default {
     ) -> Result<(), Error>;
 }
 
-/// The bits of +∞. For integers they are those of a float of their width.
+/// Returns the bits of +∞. For an integer type, it returns the bits of +∞ in a float of the same width.
 #[must_use]
 pub fn infinity<K: TestKey>() -> u64 {
     match K::BITS {
@@ -99,18 +101,18 @@ pub fn infinity<K: TestKey>() -> u64 {
     }
 }
 
-/// The bits of −∞, likewise.
+/// Returns the bits of −∞: [`infinity`] with the sign bit set.
 #[must_use]
 pub fn negative_infinity<K: TestKey>() -> u64 {
     infinity::<K>() | 1 << (K::BITS - 1)
 }
 
-/// Whether a key is a NaN.
+/// Returns whether a key is a NaN.
 pub fn is_nan<K: TestKey>(key: K) -> bool {
     K::FLOAT && key.bits() & ((1 << (K::BITS - 1)) - 1) > infinity::<K>()
 }
 
-/// A number that grows with the absolute value of a key.
+/// Returns a number that increases with the absolute value of a key.
 pub fn magnitude<K: TestKey>(key: K) -> u64 {
     let unused = 64 - K::BITS;
     match K::NAME.as_bytes()[0] {
@@ -214,8 +216,8 @@ test_keys! {
     f64, u64, true, Data, |x| x.to_bits(), |b| f64::from_bits(b), |l, r| f64_merged(l).total_cmp(&f64_merged(r));
 }
 
-/// Runs a macro once per key type: `each_key_type!(m)` expands to `m!(u8 u8); m!(i8 i8); …`, a name and a
-/// type each.
+/// Invokes a macro once per key type, with a name and the type. `each_key_type!(m)` expands to
+/// `m!(u8_keys, u8); m!(i8_keys, i8); …`.
 #[macro_export]
 macro_rules! each_key_type {
     ($m:ident) => {

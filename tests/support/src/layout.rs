@@ -1,18 +1,19 @@
-//! Where everything lies: segments, output rows, values and canaries, worked out from the request alone.
+//! Computes from a request where its segments and output rows are, without using the library. Also defines
+//! the payload values, the fill values, and the *canaries*: the known values that outputs hold before a call.
 
 use crate::key::TestKey;
 use crate::key::{infinity, negative_infinity};
 use crate::request::{Direction, Filling};
 use crate::request::{Form, Request};
 
-/// One segment.
+/// The position, length and `k` of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// The element that holds its first key.
+    /// The index of the segment's first key in the key buffer.
     pub start: usize,
     /// The number of keys.
     pub len: usize,
-    /// The items asked for.
+    /// The number of items that the request asks for.
     pub k: usize,
 }
 
@@ -25,25 +26,26 @@ pub enum Output {
     Payload,
 }
 
-/// The layout of one request over a key buffer.
+/// The positions of a request's segments in the key buffer, and of its rows in the outputs.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// The segments.
+    /// The segments, in the order of their output rows.
     pub segments: Vec<Segment>,
-    /// Distance of neighbouring keys of a segment.
+    /// The distance between consecutive keys of a segment, in elements.
     pub key_step: usize,
-    /// Elements that are enough for every output.
+    /// A buffer length, in elements, that is enough for each of the outputs.
     pub elements: usize,
-    /// Segments, and output rows, that lie side by side: 1 unless they are along an axis.
+    /// The number of segments, and of output rows, that are interleaved. It is 1 unless the call selects
+    /// along an axis.
     inner: usize,
-    /// Distance of the rows of indices or values.
+    /// The pitch of the index or value output.
     payload_pitch: usize,
-    /// Distance of the rows of keys.
+    /// The pitch of the key output.
     keys_pitch: usize,
 }
 
 impl Layout {
-    /// The layout of `request` over `keys` keys.
+    /// Returns the layout of `request` for a key buffer of `keys` elements.
     #[must_use]
     pub fn of(request: &Request, keys: usize) -> Self {
         let stride = request.stride;
@@ -78,7 +80,8 @@ impl Layout {
         Self::with_segments(request, (0..request.form.count()).map(segment).collect(), longest)
     }
 
-    /// The layout of `request` if these are its segments, and the host knows `longest` as their bound.
+    /// Returns the layout of `request` with the given segments. `longest` is the upper bound on their lengths
+    /// that the host knows.
     #[must_use]
     pub fn with_segments(request: &Request, segments: Vec<Segment>, longest: usize) -> Self {
         let inner = if let Form::Axis { inner, .. } = request.form { inner } else { 1 };
@@ -98,26 +101,26 @@ impl Layout {
         Self { segments, key_step: request.stride * inner, elements, inner, payload_pitch, keys_pitch }
     }
 
-    /// The element of the key buffer that holds key `index` of a segment.
+    /// Returns the position in the key buffer of a segment's key `index`.
     #[must_use]
     #[inline]
     pub fn element(&self, segment: usize, index: usize) -> usize {
         self.segments[segment].start + index * self.key_step
     }
 
-    /// The keys of a segment, out of the key buffer.
+    /// Copies a segment's keys out of the key buffer `all`.
     #[must_use]
     pub fn keys_of<K: Copy>(&self, segment: usize, all: &[K]) -> Vec<K> {
         (0..self.segments[segment].len).map(|index| all[self.element(segment, index)]).collect()
     }
 
-    /// The number of keys of each segment.
+    /// Returns the number of keys in each segment.
     #[must_use]
     pub fn lengths(&self) -> Vec<usize> {
         self.segments.iter().map(|segment| segment.len).collect()
     }
 
-    /// Distance of an output's rows.
+    /// Returns the pitch of an output's rows.
     #[must_use]
     pub const fn pitch(&self, output: Output) -> usize {
         match output {
@@ -126,13 +129,13 @@ impl Layout {
         }
     }
 
-    /// The slot of an output for the `nth` item of a segment.
+    /// Returns the position in an output of a segment's `nth` item.
     #[must_use]
     pub const fn slot(&self, output: Output, segment: usize, nth: usize) -> usize {
         (segment / self.inner * self.pitch(output) + nth) * self.inner + segment % self.inner
     }
 
-    /// The segment whose row a slot is in, or behind; for reports.
+    /// Returns the segment whose output row contains or precedes `slot`. It is used only in failure reports.
     #[must_use]
     pub fn segment_near(&self, output: Output, slot: usize) -> usize {
         let outer = slot / self.inner / self.pitch(output).max(1);
@@ -140,7 +143,7 @@ impl Layout {
     }
 }
 
-/// A good mixer of 64 bits (splitmix64).
+/// Hashes 64 bits with splitmix64.
 #[must_use]
 pub const fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -149,8 +152,8 @@ pub const fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The value that travels with element `element`: its low four bytes name the element, the rest is a hash of
-/// it.
+/// Returns the payload value, `width` bytes wide, for the key at position `element`. Its low four bytes
+/// encode the position, and the other bytes are a hash of the position.
 #[must_use]
 pub fn value_of(element: usize, width: usize) -> u128 {
     let low = u128::from((element as u32).wrapping_mul(0x9E37_79B1));
@@ -158,7 +161,7 @@ pub fn value_of(element: usize, width: usize) -> u128 {
     (low | high) & mask(width)
 }
 
-/// The element that a value of at least four bytes names.
+/// Inverts [`value_of`], for a value of at least four bytes.
 #[must_use]
 pub fn element_of(value: u128) -> usize {
     const INVERSE: u32 = inverse(0x9E37_79B1);
@@ -176,13 +179,13 @@ const fn inverse(odd: u32) -> u32 {
     x
 }
 
-/// All ones in the low `width` bytes.
+/// Returns a number with all bits set in its low `width` bytes.
 #[must_use]
 pub const fn mask(width: usize) -> u128 {
     if width >= 16 { u128::MAX } else { (1 << (8 * width)) - 1 }
 }
 
-/// What lies in slot `slot` of an output before the call: key, value and index.
+/// Returns the key, value and index that an output slot holds before the call.
 #[must_use]
 pub fn canary<K: TestKey>(seed: u64, slot: usize) -> (K, u128, i64) {
     let hash = mix(seed ^ mix(slot as u64));
@@ -190,10 +193,10 @@ pub fn canary<K: TestKey>(seed: u64, slot: usize) -> (K, u128, i64) {
     (K::from_bits64(hash), value, i64::from(hash as i32) | 1 << 30)
 }
 
-/// What an output of counts holds before the call.
+/// The value that the count outputs hold before the call.
 pub const UNTOUCHED: u32 = 0xDEAD_BEEF;
 
-/// What the short rows of a request hold, if it fills them: key, value and index.
+/// Returns the key, value and index with which a request pads its short rows, if it pads them.
 #[must_use]
 pub fn fill<K: TestKey>(request: &Request) -> (K, u128, i64) {
     if request.fill == Filling::Named {
@@ -214,7 +217,7 @@ pub fn fill<K: TestKey>(request: &Request) -> (K, u128, i64) {
     (worst.expect("a type has ends"), u128::MAX, -1)
 }
 
-/// What a call gives to `fill_with`: key, value and index.
+/// Returns the key, value and index that a request with [`Filling::Named`] passes to `fill_with`.
 #[must_use]
 pub fn named_fill<K: TestKey>(seed: u64) -> (K, u128, i64) {
     let hash = mix(!seed);

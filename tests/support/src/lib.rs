@@ -1,10 +1,10 @@
-//! Test support: an independent oracle, the checks, generators, and the matrix of requests that every engine
-//! must serve.
+//! Support for the tests of both engines: an independent oracle, a checker, input generators, and a matrix of
+//! requests.
 //!
-//! A test describes a [`Request`](request::Request) as plain data, or has [`generators`] make one, and hands
-//! it to [`harness::run`]. A [`Runner`](runner::Runner) turns it into the typed call that a user would write,
-//! on the CPU or on a GPU. What comes back is judged by [`check`], which knows the request, the inputs and
-//! the [`oracle`], and nothing of the library.
+//! A test describes a [`Request`](request::Request) as plain data, or gets one from [`generators`], and
+//! passes it to [`harness::run`]. A [`Runner`](runner::Runner) turns the request into the typed call that a
+//! user would write, on the CPU or on a GPU. Then [`check`] compares the outputs with the [`oracle`]. Neither
+//! of the two uses the library's algorithms.
 
 mod ambiguous;
 pub mod cases;
@@ -33,8 +33,8 @@ pub mod stored_draws;
 pub mod token_ids;
 pub mod worked_example;
 
-// The Rust code of README and of the pages in `docs/` runs from here, since the package `cluster-topk` does
-// not contain them.
+// The Rust examples in README and in `docs/` run as doctests of this crate, because the package
+// `cluster-topk` does not contain those files.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;

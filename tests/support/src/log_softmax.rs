@@ -1,4 +1,4 @@
-//! Calls of `log_softmax_topk`, and a reference in `f64` that sorts each row.
+//! Test cases for `log_softmax_topk`, and an `f64` reference that sorts each row.
 
 use crate::floats::Floats;
 use crate::generators::{pick, rng};
@@ -7,20 +7,20 @@ use cluster_topk::Logit;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::log_softmax_topk;
 
-/// Logits, a mask and temperatures, which are those of a draw, and the `k` of all rows.
+/// The arguments of a `log_softmax_topk` call.
 #[derive(Clone, Debug)]
 pub struct Scoring {
-    /// Its filters do not count.
+    /// The logits, the mask and the temperatures. The filters of this sampling case are ignored.
     pub rows: Case,
-    /// It may be 0, or exceed the length.
+    /// The number of tokens to return per row. It may be 0, or exceed the row length.
     pub k: usize,
 }
 
-/// The log-probabilities, their indices, and the log-sum-exps.
+/// The outputs of a call: the log-probabilities, their indices, and each row's log-sum-exp.
 pub type Scored = (Floats, Vec<i64>, Floats);
 
 impl Scoring {
-    /// Random rows with many ties, special values now and then, and temperatures from 0 to +∞.
+    /// Returns random rows with many ties, occasional special values, and temperatures from 0 to +∞.
     #[must_use]
     pub fn random(seed: u64, (rows, length, k): (usize, usize, usize)) -> Self {
         let random = &mut rng(seed);
@@ -51,7 +51,7 @@ impl Scoring {
         Self { rows: Case { logits, allowed, temperatures, ..Case::random(0, 6, length, length) }, k }
     }
 
-    /// One row without a mask.
+    /// Returns a case with one row and no mask.
     #[must_use]
     pub fn of_row(logits: &[f32], temperature: f32, k: usize) -> Self {
         let rows = Case {
@@ -62,14 +62,15 @@ impl Scoring {
         Self { rows, k }
     }
 
-    /// Outputs full of numbers that no call writes.
+    /// Returns output buffers that are filled with values that no call writes.
     #[must_use]
     pub fn unwritten(&self) -> Scored {
         let items = self.rows.rows * self.k;
         (Floats(vec![7.0; items]), vec![-7; items], Floats(vec![-777.0; self.rows.rows]))
     }
 
-    /// What the CPU engine makes of logits of type `K`, [checked](Self::check).
+    /// Runs the case on the CPU engine with logits of type `K`, [checks](Self::check) the outputs, and
+    /// returns them.
     #[must_use]
     pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Scored {
         let Case { rows, length, .. } = self.rows;
@@ -109,12 +110,12 @@ impl Scoring {
         tokens
     }
 
-    /// Checks the indices, and that each number is within 2e-6 of the reference, plus its own rounding. In a
-    /// row with an allowed NaN, each number must be NaN.
+    /// Checks the indices, and that each float is within 2e-6 of the reference, plus its own rounding error.
+    /// In a row with an unmasked NaN, every float must be NaN.
     ///
     /// # Panics
     ///
-    /// If not.
+    /// Panics if an output is wrong.
     pub fn check(&self, (log_probabilities, indices, log_sum_exps): &Scored) {
         for (row, &found) in log_sum_exps.iter().enumerate() {
             let has_nan = self.allowed(row).iter().any(|(_, logit)| logit.is_nan());

@@ -1,4 +1,4 @@
-//! The logits of a router, and where their tokens should go.
+//! Test cases for routing tokens to experts from logits, and an `f64` reference.
 
 use crate::generators::{pick, rng};
 use cluster_topk::memory::Memory;
@@ -14,7 +14,7 @@ pub struct Case {
     pub router: GroupedRouter,
     pub tokens: usize,
     pub unpadded: i64,
-    /// Every type of logits holds them exactly.
+    /// One row per token. Every logit type can represent these values exactly.
     pub logits: Vec<f32>,
     pub bias: Vec<f32>,
     pub activation: Activation,
@@ -25,12 +25,12 @@ pub struct Case {
 
 const MOST_GROUPS: usize = RouterBlockPolicy::MAX_WARPS as usize;
 const SCALE: f32 = 2.5;
-/// All of them.
+/// Every activation function.
 pub const ACTIVATIONS: [Activation; 4] =
     [Activation::Softmax, Activation::Sigmoid, Activation::SqrtSoftplus, Activation::Identity];
 
 impl Case {
-    /// Any router, with logits of which many are equal; now and then some that are not finite.
+    /// Returns a random router, with many equal logits and occasional non-finite logits.
     #[must_use]
     pub fn random(seed: u64) -> Self {
         let random = &mut rng(seed);
@@ -43,8 +43,8 @@ impl Case {
         Self::of(router, pick(random, &ACTIVATIONS), random.random())
     }
 
-    /// One or two tokens of a router that gives few tokens a block each. Some have only faint scores, or
-    /// only a few distinct ones.
+    /// Returns one or two tokens for a router configuration in which a small batch gets one block per token.
+    /// In some cases the scores are all tiny, or have only a few distinct values.
     #[must_use]
     pub fn of_common_router(seed: u64) -> Self {
         let random = &mut rng(seed);
@@ -74,7 +74,7 @@ impl Case {
         case
     }
 
-    /// Such logits for one router.
+    /// Returns a case with random logits and options for the given router.
     #[must_use]
     pub fn of(router: GroupedRouter, activation: Activation, seed: u64) -> Self {
         let random = &mut rng(seed);
@@ -110,8 +110,9 @@ impl Case {
         }
     }
 
-    /// Logits whose scores are tiny or below all of `f32`, each with its two experts. For
-    /// [`check`](Self::check) such scores are all close.
+    /// Returns cases whose scores are tiny or underflow in `f32`, each with the two experts that it must
+    /// select. The experts are listed because [`check`](Self::check) treats all such scores as equal within
+    /// rounding.
     #[must_use]
     pub fn of_faint_scores() -> Vec<(Self, [i32; 2])> {
         let mut cases = Vec::new();
@@ -150,14 +151,14 @@ impl Case {
         cases
     }
 
-    /// Sets the options that are no buffers.
+    /// Applies the case's options to `routing`, except for those that take a buffer.
     pub fn options<'i, 'o, M: Memory>(&self, routing: Routing<'i, 'o, M>) -> Routing<'i, 'o, M> {
         let routing = routing.group_score(self.group_score);
         let routing = if self.is_by_logits { routing.select_by_logits() } else { routing };
         if self.renormalises { routing.weight_sum(SCALE) } else { routing.weight_factor(SCALE) }
     }
 
-    /// The experts and weights by the CPU engine, from logits of type `K`.
+    /// Runs the case on the CPU engine with logits of type `K`. Returns the experts and their weights.
     #[must_use]
     pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> (Vec<i32>, Vec<f32>) {
         let (logits, unpadded) = (Vec::from_iter(self.logits.iter().copied().map(convert)), [self.unpadded]);
@@ -188,12 +189,12 @@ impl Case {
         logits.iter().map(|logit| if sum == 0.0 { 0.0 } else { term(logit) / sum }).collect()
     }
 
-    /// Checks experts and weights against full sorts in `f64`, and returns for how many tokens rounding
-    /// leaves no doubt about the groups.
+    /// Compares experts and weights with full sorts in `f64`. The experts of a token are not compared if
+    /// rounding could change its best groups. Returns the number of tokens whose experts were compared.
     ///
     /// # Panics
     ///
-    /// If they are wrong.
+    /// Panics if an expert or a weight is wrong.
     pub fn check(&self, (experts, weights): &(Vec<i32>, Vec<f32>)) -> usize {
         let GroupedRouter { experts: all, groups, best_groups, k } = self.router;
         let descending = |one: f64, other: f64| other.partial_cmp(&one).expect("numbers");

@@ -1,16 +1,17 @@
-//! Every output under a mask, on any engine.
+//! Checks that every kind of output works with a mask, on any engine.
 
 use cluster_topk::Mask;
 use cluster_topk::env::Engine;
 use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 
-/// Keys alone, indices alone and payloads under a mask, with a `k` for each segment: the same items as keys
-/// with indices, which [`check`](crate::check) holds against the oracle.
+/// Runs a masked call with a `k` per segment, for each kind of output. The calls for keys, for indices and
+/// for pairs must select the same items as the call for keys and indices, which other tests
+/// [`check`](crate::check) against the oracle.
 ///
 /// # Panics
 ///
-/// If they differ.
+/// Panics if the results differ.
 pub fn outputs_agree<E: Engine<HostMemory>>(env: &Env<E>) {
     const MOST: usize = 300;
     let offsets = [0u32, 700, 740, 740, 1000];

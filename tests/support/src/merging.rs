@@ -1,4 +1,4 @@
-//! Keys that come in parts, and the best of them all.
+//! Test cases for merging and accumulating keys that arrive in parts, and a reference that sorts all keys.
 
 use crate::generators::{pick, rng};
 use cluster_topk::requirement::{Contract, OutputOrdering, TieBreak};
@@ -6,29 +6,29 @@ use cluster_topk::{Direction, MaskBits};
 use rand::RngExt;
 use std::ops::Range;
 
-/// The keys of some queries, whose columns are cut into parts.
+/// A matrix of keys with one row per query, whose columns are divided into parts.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// Which keys are the best.
     pub direction: Direction,
-    /// One that pins the result.
+    /// A contract that allows only one result.
     pub contract: Contract,
     /// The number of queries.
     pub queries: usize,
-    /// The items of each.
+    /// The number of items to select per query.
     pub k: usize,
-    /// The columns of each part. Some have fewer than `k`, or none.
+    /// The columns of each part. Some parts have fewer than `k` columns, or none.
     pub parts: Vec<Range<usize>>,
-    /// A row for each query. Many are equal, and equal to the key of an empty place.
+    /// One row per query. There are many ties, and many keys equal the key that pads an empty slot.
     pub keys: Vec<Vec<u8>>,
-    /// Whether each column counts.
+    /// Whether each column may be selected.
     pub allowed: Vec<bool>,
-    /// An id for each column, in no order.
+    /// A random id for each column.
     pub ids: Vec<i64>,
 }
 
 impl Case {
-    /// Parts of up to `longest` columns.
+    /// Returns a random case whose parts have up to `longest` columns.
     #[must_use]
     pub fn random(seed: u64, longest: usize, k: usize) -> Self {
         let random = &mut rng(seed);
@@ -56,7 +56,7 @@ impl Case {
         }
     }
 
-    /// The keys of a part, as rows, and its mask.
+    /// Returns the keys of a part in row-major order, and the part's mask.
     #[must_use]
     pub fn chunk(&self, part: &Range<usize>) -> (Vec<u8>, MaskBits) {
         (
@@ -65,7 +65,8 @@ impl Case {
         )
     }
 
-    /// The best keys among some columns by a full sort, with what `id` makes of their columns; rows of `k`.
+    /// Returns the `k` best keys of each query among `columns`, and their ids, by a full sort. `id` maps a
+    /// column to its id. Short rows are padded with the worst key and the id −1.
     #[must_use]
     pub fn best(&self, columns: Range<usize>, id: impl Fn(usize) -> i64) -> (Vec<u8>, Vec<i64>) {
         let flip = if self.direction == Direction::Largest { 255 } else { 0 };
@@ -86,14 +87,14 @@ impl Case {
         rows.unzip()
     }
 
-    /// The same among all columns.
+    /// Like [`Self::best`], but among all columns.
     #[must_use]
     pub fn expected(&self, id: impl Fn(usize) -> i64) -> (Vec<u8>, Vec<i64>) {
         self.best(0..self.ids.len(), id)
     }
 
-    /// Ids with −1 for the columns that do not count, and flags for a mask. If that `has_a_share`, it
-    /// excludes every other one of them instead.
+    /// Returns ids and mask flags that together exclude the columns that are not allowed. Such a column gets
+    /// the id −1. If `has_a_share` is set, those with an even index are excluded by the mask instead.
     #[must_use]
     pub fn with_empty_places(&self, has_a_share: bool) -> (Vec<i64>, Vec<bool>) {
         let place = |column: usize| match self.allowed[column] {
@@ -104,20 +105,22 @@ impl Case {
         (0..self.ids.len()).map(place).unzip()
     }
 
-    /// A row of ids for each query: those of the columns, with the query's number in the lowest bits.
+    /// Returns a row of ids for each query. They are the columns' ids, with the query's index in the two
+    /// lowest bits.
     #[must_use]
     pub fn id_rows(&self) -> Vec<i64> {
         (0..self.queries as i64).flat_map(|query| self.ids.iter().map(move |id| id & !3 | query)).collect()
     }
 
-    /// The best keys with [these ids](Self::id_rows).
+    /// Returns the expected keys and ids for a call that passes [`Self::id_rows`].
     #[must_use]
     pub fn expected_by_id_rows(&self) -> (Vec<u8>, Vec<i64>) {
         let (keys, ids) = self.expected(|column| self.ids[column] & !3);
         (keys, ids.iter().enumerate().map(|(at, id)| id | (at / self.k) as i64).collect())
     }
 
-    /// The best of each part, one behind the other. `id` gets a column and the first of its part.
+    /// Returns the [best](Self::best) keys and ids of each part, concatenated. `id` receives a column, and
+    /// the first column of its part.
     #[must_use]
     pub fn lists(&self, id: impl Fn(usize, usize) -> i64) -> (Vec<u8>, Vec<i64>) {
         let each = self.parts.iter().map(|part| self.best(part.clone(), |column| id(column, part.start)));

@@ -1,16 +1,17 @@
-//! The oracle: the standard library's selection and sort in a total order, and nothing of ours.
+//! The oracle, which computes the expected selection with the standard library's `select_nth_unstable` and
+//! sort. It uses none of this library's algorithms.
 
 use crate::key::{TestKey, is_nan, magnitude, negative_infinity};
 use crate::request::{Direction, Order, Pair, Request, Requirement, Tie};
 use cluster_topk::NanOrder;
 use core::cmp::Ordering;
 
-/// Compares two keys in the usual order, best first.
+/// Compares two keys in the default key order. The better key is `Less`.
 pub fn best_first<K: TestKey>(direction: Direction, left: K, right: K) -> Ordering {
     KeyOrder::usual(direction).best_first(left, right)
 }
 
-/// Which keys a request takes for the best.
+/// The order in which a request ranks keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyOrder {
     direction: Direction,
@@ -27,20 +28,20 @@ enum Standing {
 }
 
 impl KeyOrder {
-    /// That of a request without options.
+    /// Returns the key order of a request without options.
     #[must_use]
     pub const fn usual(direction: Direction) -> Self {
         Self { direction, nans: NanOrder::Largest, by_magnitude: false }
     }
 
-    /// That of a request.
+    /// Returns the key order of `request`.
     #[must_use]
     pub const fn of(request: &Request) -> Self {
         let options = &request.options;
         Self { direction: request.direction, nans: options.nans, by_magnitude: options.by_magnitude }
     }
 
-    /// Compares two keys, best first.
+    /// Compares two keys. The better key is `Less`.
     #[inline]
     pub fn best_first<K: TestKey>(self, left: K, right: K) -> Ordering {
         let ascending = match (self.standing(left), self.standing(right)) {
@@ -65,7 +66,8 @@ impl KeyOrder {
         }
     }
 
-    /// Sorts indices of `keys`: best first, equal keys by ascending index.
+    /// Sorts `indices` so that the best of their `keys` comes first. Equal keys are ordered by ascending
+    /// index.
     pub fn sort<K: TestKey>(self, keys: &[K], indices: &mut [usize]) {
         // With its key beside each index, a comparison does not miss the cache.
         let mut items = Vec::from_iter(indices.iter().map(|&index| (keys[index], index)));
@@ -92,23 +94,24 @@ impl KeyOrder {
 /// What a request selects from one segment.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// The indices that are selected whatever their keys are, ascending.
+    /// The indices that `always_first` and `always_last` force into the result, in ascending order.
     pub always: Vec<usize>,
-    /// Whether each key competes for the other places.
+    /// Whether each key is eligible for the remaining slots.
     pub competes: Vec<bool>,
-    /// The indices that win these places, best first, equal keys by ascending index. Where the request
-    /// leaves open which tied keys do, those with the smaller index.
+    /// The indices that get the remaining slots, best key first, and equal keys by ascending index. If the
+    /// request does not specify which ties are selected, these are the ties with the smallest indices.
     pub best: Vec<usize>,
 }
 
 impl Selection {
-    /// Up to `k` items from `keys`, which are those of segment `segment`.
+    /// Selects up to `k` items from `keys`, which are the keys of the request's segment number `segment`.
     #[must_use]
     pub fn of<K: TestKey>(request: &Request, segment: usize, keys: &[K], k: usize) -> Self {
         K::selection(request, segment, keys, k)
     }
 
-    /// [`Self::of`], which [`TestKey`] has compiled once for each key type.
+    /// Implements [`Self::of`]. It is called through [`TestKey`], so that it is compiled only once per key
+    /// type.
     pub(crate) fn find<K: TestKey>(request: &Request, segment: usize, keys: &[K], k: usize) -> Self {
         let options = &request.options;
         let len = keys.len();
@@ -135,14 +138,14 @@ impl Selection {
         Self { always, competes, best }
     }
 
-    /// The number of items.
+    /// Returns the number of selected items.
     #[must_use]
     pub const fn count(&self) -> usize {
         self.always.len() + self.best.len()
     }
 }
 
-/// The indices of the min(k, n) items that a request without options selects, best first, equal keys by
+/// Returns the indices that a request without options selects from `keys`, best key first, and equal keys by
 /// ascending index.
 #[must_use]
 pub fn selected<K: TestKey>(keys: &[K], k: usize, direction: Direction, tie: Tie) -> Vec<usize> {

@@ -1,4 +1,4 @@
-//! Tokens to be routed, and where they should go.
+//! Test cases for routing tokens to experts from scores, and a reference that sorts.
 
 use crate::generators::{pick, rng};
 use cluster_topk::routing::GroupedRouter;
@@ -7,20 +7,20 @@ use rand::RngExt;
 /// A router, and the scores of some tokens.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The router.
+    /// The numbers of experts and groups, and how many of each are selected.
     pub router: GroupedRouter,
     /// The number of tokens.
     pub tokens: usize,
-    /// A row of scores for each.
+    /// One row per token, with one score per expert.
     pub scores: Vec<f32>,
-    /// What is added to them.
+    /// A value per expert that is added to its score for the selection, but not for the weights.
     pub bias: Option<Vec<f32>>,
-    /// What the weights are scaled to.
+    /// If set, each token's weights are scaled to have this sum.
     pub weight_sum: Option<f32>,
 }
 
 impl Case {
-    /// Any router, with scores of which many are equal; now and then some that are not finite.
+    /// Returns a random router, with many equal scores and occasional non-finite scores.
     #[must_use]
     pub fn random(seed: u64) -> Self {
         let random = &mut rng(seed);
@@ -43,8 +43,8 @@ impl Case {
         Self { router, tokens, scores, bias, weight_sum }
     }
 
-    /// A bias selects the first two of four experts. Their scores are 0, cancel each other, or are as small
-    /// as can be; with the weights that they get.
+    /// Returns a case and its expected weights. A bias selects the first two of four experts, whose scores
+    /// are zero for the first token, cancel out for the second, and are subnormal for the third.
     #[must_use]
     pub fn of_vanishing_sums() -> (Self, [f32; 6]) {
         let router = GroupedRouter { experts: 4, groups: 1, best_groups: 1, k: 2 };
@@ -54,7 +54,7 @@ impl Case {
         (Self { router, tokens: 3, scores, bias, weight_sum: Some(2.5) }, [0.0, 0.0, 0.5, -0.5, 0.625, 1.875])
     }
 
-    /// The experts of all tokens and their weights, by sorting everything.
+    /// Returns the expected experts and weights of all tokens, computed by full sorts.
     #[must_use]
     pub fn expected(&self) -> (Vec<u32>, Vec<f32>) {
         let GroupedRouter { experts, groups, best_groups, k } = self.router;
@@ -90,11 +90,12 @@ impl Case {
         (selected, weights)
     }
 
-    /// Checks experts and weights, which are the same bit for bit, but for NaNs.
+    /// Compares experts and weights with [`Self::expected`]. Weights must match bit for bit, except that all
+    /// NaNs are equal.
     ///
     /// # Panics
     ///
-    /// If they are wrong.
+    /// Panics if an expert or a weight is wrong.
     pub fn check(&self, experts: &[u32], weights: &[f32]) {
         let expected = self.expected();
         assert_eq!(experts, expected.0, "{:?}", self.router);

@@ -1,4 +1,4 @@
-//! Rows to be sampled from, and which tokens should survive.
+//! Test cases for sampling and for filtering logits, and an `f64` reference that sorts each row.
 
 use crate::floats::Floats;
 use crate::generators::{pick, rng};
@@ -9,16 +9,17 @@ use cluster_topk_abi::sampling::ExponentialRace;
 use rand::RngExt;
 use std::ops::RangeInclusive;
 
-/// Logits, and the parameters of each row.
+/// The logits and the per-row parameters of a sampling or filtering call.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the arguments of `sample`")]
 pub struct Case {
     pub rows: usize,
     pub length: usize,
-    /// Rows of `length` + 1, the last of which is a gap. Every type of logits holds them exactly.
+    /// Rows with a pitch of `length` + 1, so that a one-element gap follows each row. The values from
+    /// [`Case::random`] are exact in every logit type.
     pub logits: Vec<f32>,
     pub allowed: Option<Vec<bool>>,
-    /// Rows of `length`.
+    /// The token ids, in rows of `length`.
     pub ids: Option<Vec<i64>>,
     pub id_offset: usize,
     pub max_k: usize,
@@ -33,22 +34,23 @@ pub struct Case {
     pub wants_survivors: bool,
 }
 
-/// The tokens, the survivors, their probabilities, and the log-probabilities of the tokens.
+/// The outputs of a sampling call: the sampled tokens, the survivors, the survivors' probabilities, and the
+/// sampled tokens' log-probabilities.
 pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Floats);
 
-/// Seeds that give a token a variate below e^−25 times that of token 0, at the position 0; and these tokens.
-/// A search of 400 million seeds has found them.
+/// Pairs of a seed and a token. At position 0, the seed gives the token a random variate that is less than
+/// e^−25 times the variate of token 0. They were found by searching 400 million seeds.
 pub const RARE_SEEDS: [(u64, i32); 3] = [(48_210_316, 181), (282_471_904, 450), (380_287_781, 1508)];
 
-/// The bits of logits as `f32`.
+/// Converts logits to `f32`, and returns their bits.
 #[must_use]
 pub fn bits_of<K: Logit>(logits: &[K]) -> Vec<u32> {
     logits.iter().map(|&logit| Into::<f32>::into(logit).to_bits()).collect()
 }
 
 impl Case {
-    /// Rows of `length` logits, of which many are equal; now and then some that are not finite. The first row
-    /// has the largest `k`. A `max_k` of 0 turns top-k off.
+    /// Returns random rows of `length` logits, with many ties and occasional non-finite values. The first row
+    /// has the largest `k`. A `max_k` of 0 stands for `length`, which lets rows turn top-k off.
     #[must_use]
     pub fn random(seed: u64, rows: usize, length: usize, max_k: usize) -> Self {
         let max_k = if max_k == 0 { length } else { max_k };
@@ -95,7 +97,7 @@ impl Case {
         }
     }
 
-    /// A row of the logit 0 and `tail` times `logit`.
+    /// Returns one row without filters. Its first logit is 0, and `tail` copies of `logit` follow.
     #[must_use]
     pub fn with_tail(tail: usize, logit: f32, seed: u64) -> Self {
         let mut logits = vec![logit; tail + 2];
@@ -116,7 +118,7 @@ impl Case {
         }
     }
 
-    /// The same with few equal logits, which only an `f32` holds.
+    /// Adds noise to the logits, so that few are equal. The resulting values are exact only in `f32`.
     #[must_use]
     pub fn spread(mut self) -> Self {
         let random = &mut rng(self.length as u64);
@@ -124,14 +126,15 @@ impl Case {
         self
     }
 
-    /// The same with a top-p that is a share of the vocabulary.
+    /// Makes top-p apply to the whole vocabulary, instead of to the survivors of the other filters.
     #[must_use]
     pub fn among_vocabulary(self) -> Self {
         Self { top_p_among: Among::Vocabulary, ..self }
     }
 
-    /// The second of two calls that give what this case does [among the vocabulary](Self::among_vocabulary):
-    /// the CPU engine has applied mask and top-p to its logits, and the other filters are left.
+    /// Returns a case that must give the same result as this case with a top-p [over the whole
+    /// vocabulary](Self::among_vocabulary). The CPU engine has already applied the mask and top-p to its
+    /// logits, so only the other filters remain.
     #[must_use]
     pub fn behind_top_p(&self) -> Self {
         let all = Self {
@@ -151,21 +154,22 @@ impl Case {
         }
     }
 
-    /// The same without the survivors, and what it should give if this gives `drawn`. A large bound of `k`
-    /// then sorts nothing.
+    /// Returns this case without the survivor outputs, and its expected result, given that this case's result
+    /// is `drawn`. Without these outputs, a call with a large bound on `k` needs no sort.
     #[must_use]
     pub fn without_survivors(&self, drawn: Drawn) -> (Self, Drawn) {
         let unwritten = self.unwritten();
         (Self { wants_survivors: false, ..self.clone() }, (drawn.0, unwritten.1, unwritten.2, drawn.3))
     }
 
-    /// The case without a mask, and then with it if it has one.
+    /// Yields the case without a mask, and then with its mask if it has one.
     pub fn without_and_with_mask(self) -> impl Iterator<Item = Self> {
         let unmasked = Self { allowed: None, ..self.clone() };
         std::iter::once(unmasked).chain(self.allowed.is_some().then_some(self))
     }
 
-    /// The bounds of `k`. Only a `max_k` of the length lets a row turn top-k off.
+    /// Returns the bounds of `k`. They include 0, which turns top-k off, only if `max_k` is at least the row
+    /// length.
     #[must_use]
     pub fn bounds(&self) -> RangeInclusive<usize> {
         usize::from(self.max_k < self.length)..=self.max_k
@@ -180,20 +184,20 @@ impl Case {
             .collect()
     }
 
-    /// The mask, if there is one.
+    /// Returns `allowed` as a packed bitmask, if the case has a mask.
     #[must_use]
     pub fn mask(&self) -> Option<MaskBits> {
         self.allowed.as_ref().map(|allowed| allowed.chunks(self.length).map(MaskBits::from_bools).collect())
     }
 
-    /// Outputs full of numbers that no call writes.
+    /// Returns output buffers that are filled with values that no call writes.
     #[must_use]
     pub fn unwritten(&self) -> Drawn {
         let all = self.rows * self.max_k;
         (vec![-7; self.rows], vec![-7; all], vec![-7.0; all], Floats(vec![7.0; self.rows]))
     }
 
-    /// What the CPU engine draws from logits of type `K`.
+    /// Samples on the CPU engine with logits of type `K`, and returns the outputs.
     #[must_use]
     pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Drawn {
         let (logits, mask) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.mask());
@@ -234,7 +238,8 @@ impl Case {
         below(self.logit(row, token)) - logits.map(|logit| below(logit).exp()).sum::<f64>().ln()
     }
 
-    /// The candidates of a row with their weights, by a full sort and in `f64`.
+    /// Returns the tokens of a row that pass the mask and top-k, with their weights, best first. It uses a
+    /// full sort and `f64`.
     pub(crate) fn candidates(&self, row: usize, keeps_ties: bool) -> Vec<(i32, f64)> {
         let k =
             usize::try_from(self.ks[row]).ok().filter(|&k| k > 0).map_or(self.max_k, |k| k.min(self.max_k));
@@ -281,8 +286,8 @@ impl Case {
         })
     }
 
-    /// What the CPU engine makes of logits of type `K`, with their gaps. In place and into a copy it must
-    /// make the same.
+    /// Filters on the CPU engine with logits of type `K`, and returns the bits of the result, including the
+    /// gaps between rows. It asserts that filtering in place and into a copy give the same result.
     #[must_use]
     pub fn filtered_on_cpu<K: Logit>(&self, convert: fn(f32) -> K, keeps_ties: bool) -> Vec<u32> {
         let (logits, pitch) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.length + 1);
@@ -306,11 +311,12 @@ impl Case {
         bits_of(&copy)
     }
 
-    /// Checks that the survivors and the gaps have their bits, and that all else is −∞.
+    /// Checks the bits of filtered rows. The survivors and the gaps must be unchanged, and every other logit
+    /// must be −∞.
     ///
     /// # Panics
     ///
-    /// If not.
+    /// Panics if a row is wrong.
     pub fn check_filtered(&self, filtered: &[u32], keeps_ties: bool) {
         let gone = f32::NEG_INFINITY.to_bits();
         for (row, found) in filtered.chunks(self.length + 1).enumerate() {
@@ -326,11 +332,12 @@ impl Case {
         }
     }
 
-    /// Checks the survivors and their probabilities, that the token wins their race, and its log-probability.
+    /// Checks the survivors and their probabilities. Also checks that the sampled token wins the exponential
+    /// race among the survivors, and that its log-probability is right.
     ///
     /// # Panics
     ///
-    /// If they are wrong.
+    /// Panics if an output is wrong.
     pub fn check(&self, (tokens, survivors, probabilities, log_probabilities): &Drawn) {
         for (row, token) in tokens.iter().enumerate() {
             let candidates = self.candidates(row, false);

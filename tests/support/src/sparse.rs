@@ -1,4 +1,5 @@
-//! Sparse and packed rows: what the [oracle](crate::oracle)'s selection makes of them, and the calls.
+//! Runs the jobs that write sparse or packed rows, and computes their expected outputs with the
+//! [oracle](crate::oracle).
 
 use crate::generators::Case;
 use crate::key::TestKey;
@@ -16,19 +17,20 @@ fn keys_and_items<K: TestKey>(case: &Case<K>, layout: &Layout, segment: usize) -
     (keys, items)
 }
 
-/// The bits of a case's rows, with one element between them, which holds 9.
+/// The input and the expected outputs of the sparsity jobs, as bits. Each row is followed by one gap element,
+/// which holds 9.
 #[derive(Debug, Default)]
 pub struct Rows {
-    /// All keys.
+    /// The input keys.
     pub dense: Vec<u64>,
-    /// The keys of the items, and 0 for the others.
+    /// The selected keys, with 0 in place of every other key.
     pub sparse: Vec<u64>,
-    /// 1 for the items, and 0 for the others.
+    /// 1 for each selected key, and 0 for every other key.
     pub flags: Vec<u64>,
 }
 
 impl Rows {
-    /// Those of `case`.
+    /// Computes the rows for `case`.
     #[must_use]
     pub fn of<K: TestKey>(case: &Case<K>) -> Self {
         let layout = case.layout();
@@ -52,7 +54,8 @@ impl Rows {
     }
 }
 
-/// The bits of the packed keys, their indices, and the offsets. A 9 follows each.
+/// Returns the expected outputs of a packed selection: the bits of the keys, the indices, and the offsets.
+/// Each list ends with a 9, which the call must not overwrite.
 #[must_use]
 pub fn packed<K: TestKey>(case: &Case<K>, are_global: bool) -> (Vec<u64>, Vec<i64>, Vec<i64>) {
     let layout = case.layout();
@@ -69,8 +72,10 @@ pub fn packed<K: TestKey>(case: &Case<K>, are_global: bool) -> (Vec<u64>, Vec<i6
     ([bits, vec![9]].concat(), [indices, vec![9]].concat(), [offsets, vec![9]].concat())
 }
 
-/// Has `$run` run the jobs of [such a case](Case::of_sparse_jobs) with keys of type `$K`: for rows the three
-/// of `sparsity`, else the packed one. `$upload` and `$download` copy buffers, none of which is empty.
+/// Runs the jobs for a case from [`Case::of_sparse_jobs`] with keys of type `$K`, and checks their outputs.
+/// For rows these are the three jobs of `sparsity`, and for ragged segments it is the packed selection.
+///
+/// `$run` runs one job. `$upload` and `$download` copy buffers, which are never empty.
 #[macro_export]
 macro_rules! check_sparse_jobs {
     ($K:ty, $case:expr, $engine:expr, $run:expr, $upload:expr, $download:expr) => {{

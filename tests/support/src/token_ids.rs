@@ -1,4 +1,5 @@
-//! Draws whose tokens have ids, each beside a draw without any that must give the same.
+//! Sampling cases whose tokens have ids. The expected result of each comes from an equivalent case without
+//! ids.
 
 use crate::generators::rng;
 use crate::sampling::{Case, Drawn};
@@ -15,8 +16,9 @@ fn checked(whole: &Case) -> Drawn {
     drawn
 }
 
-/// The tokens of a case between empty places; and what they should give. Tokens that are no
-/// candidates are left out, unless a share of the vocabulary counts them.
+/// Returns a case in which the tokens of `whole` are interspersed with empty slots, which have the id −1, and
+/// its expected result. Tokens that fail the mask or top-k are omitted, unless top-p or the log-probability
+/// needs the whole vocabulary.
 #[must_use]
 pub fn between_empty_places(whole: &Case) -> (Case, Drawn) {
     let (random, length) = (&mut rng(whole.seeds[0]), whole.length + 40);
@@ -43,8 +45,11 @@ pub fn between_empty_places(whole: &Case) -> (Case, Drawn) {
     (Case { length, logits, allowed, ids: Some(ids), ..whole.clone() }, checked(whole))
 }
 
-/// The case as a shard behind so many impossible tokens, and what it should give. It has no survivors if top-k may
-/// be off, since their rows would be longer.
+/// Returns `case` as a vocabulary shard that starts at `id_offset`, and its expected result. That result
+/// comes from whole rows in which the first `id_offset` logits are −∞.
+///
+/// If top-k may be off, the shard has no survivor outputs, because they would be shorter than those of the
+/// whole rows.
 #[must_use]
 pub fn as_shard(case: &Case, id_offset: usize) -> (Case, Drawn) {
     fn behind<T: Copy>(count: usize, before: T, rows: &[T], pitch: usize) -> Vec<T> {
@@ -62,7 +67,8 @@ pub fn as_shard(case: &Case, id_offset: usize) -> (Case, Drawn) {
     if may_be_off { shard.without_survivors(drawn) } else { (shard, drawn) }
 }
 
-/// Each kind for a seed, from rows of this `length` with this bound of `k`, or 0.
+/// Returns each kind of case with ids for a seed, with its expected result. The sizes are passed to
+/// [`Case::random`].
 #[must_use]
 pub fn cases(seed: u64, (rows, length, max_k): (usize, usize, usize)) -> Vec<(Case, Drawn)> {
     let case = Case::random(seed, rows, length, max_k);

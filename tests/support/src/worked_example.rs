@@ -1,18 +1,18 @@
-//! The worked example that the contract is published with: keys 10 8 8 8 6 5, k = 3, largest first.
+//! The manual's worked example of the contracts: the three largest of the keys 10, 8, 8, 8, 6, 5.
 
 use crate::request::{Order, Pair, Requirement};
 
-/// The keys.
+/// The keys of the example.
 pub const KEYS: [i32; 6] = [10, 8, 8, 8, 6, 5];
-/// The number of items that are selected from it.
+/// The number of items that the example selects.
 pub const K: usize = 3;
 
-/// Checks the `selected`, in the order in which they were written, against the row and the column of
-/// `requirement`.
+/// Checks that the example allows `selected`, the indices in output order, under `requirement`.
 ///
 /// # Panics
 ///
-/// With `by`, who gave them, if the table has another set or sequence.
+/// Panics if the example rules out that set or that order. The message starts with `by`, which names the
+/// source of the result.
 #[track_caller]
 pub fn check(requirement: Requirement, selected: &[usize], by: &str) {
     let mut set = selected.to_vec();

@@ -1,7 +1,8 @@
-//! Inputs from public bug reports, which broke other implementations, for any [`Engine`].
-//! `tests/cpu/cases` has the further cases, and explains their names.
+//! Inputs from public bug reports against other implementations. Each case can run on any [`Engine`].
+//! `tests/tests/cpu/cases` explains the names of the cases, and has those that only the CPU engine runs.
 //!
-//! Each case asserts the answer that its comment states, and has [`run`] check every answer.
+//! Each case asserts the result that its comment states. In addition, [`run`] compares every result with the
+//! oracle.
 
 pub mod sizes;
 pub mod special;
@@ -18,8 +19,11 @@ use cluster_topk::NanOrder;
 use half::{bf16, f16};
 use rand::RngExt;
 
-/// Calls a macro with the module and the name of each case: `$long` for those that would hold up the CPU's
-/// usual tests. Further words name the methods of the GPU's `Test` that state its size on the emulated driver.
+/// Invokes a macro for each case, with the case's module and name as arguments. The macro is `$long` for the
+/// cases that are too slow for `cargo test` on the CPU engine, and `$usual` for the others.
+///
+/// Any further arguments are methods of the GPU tests' `Test`, which give the case's size on the emulated
+/// driver.
 #[macro_export]
 macro_rules! each_case {
     ($usual:ident, $long:ident) => {
@@ -59,19 +63,20 @@ macro_rules! each_case {
     };
 }
 
-/// What the cases run on. An engine chooses how to vary a request, since a GPU's calls cost more, and differ
-/// most by their backend. All answers are checked.
+/// An engine that the cases run on. Each engine chooses how to vary a request, because GPU calls take longer
+/// than CPU calls, and depend mostly on the backend. Every result is checked against the oracle.
 pub trait Engine {
-    /// Makes a call as a user's is made.
+    /// Returns the runner that makes calls as a user would, with nothing forced.
     fn runner(&self) -> &impl Runner;
 
-    /// Runs a request on every backend. Returns the answer of [`Self::runner`] under its own requirement.
+    /// Runs a request on every backend. Returns the result of [`Self::runner`] under the request's own
+    /// requirement.
     fn on_every_backend<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K>;
 
-    /// Runs a request under some requirements and orders of NaNs, in place of its own.
+    /// Runs a request under a few requirements and NaN orders, which replace the request's own.
     fn in_some_ways<K: TestKey>(&self, request: &Request, keys: &[K]);
 
-    /// The same for so few keys that there is time for more ways.
+    /// Like [`Self::in_some_ways`], but for small inputs, for which there is time to try more combinations.
     fn in_many_ways<K: TestKey>(&self, request: &Request, keys: &[K]) {
         self.in_some_ways(request, keys);
     }
@@ -86,7 +91,7 @@ const SMALLER: Requirement = Requirement::DEFAULT;
 const LARGER: Requirement = Requirement::of(Pair::Larger, Order::StableSorted);
 const ANY: Requirement = Requirement::of(Pair::NotGuaranteed, Order::Unsorted);
 
-/// Outputs of each kind.
+/// One example of each kind of output.
 const KINDS: [Written; 4] = [
     Written::Keys,
     Written::Pairs(8),
@@ -94,12 +99,12 @@ const KINDS: [Written; 4] = [
     Written::KeysAndIndices(IndexType::I64),
 ];
 
-/// Rows side by side.
+/// Returns the form of `count` contiguous rows of `len` keys.
 const fn rows(count: usize, len: usize) -> Form {
     Form::Rows { count, size: Number::plain(len), pitch: None }
 }
 
-/// The offsets of segments of these lengths.
+/// Returns the offsets of consecutive segments with the lengths `lens`.
 fn offsets_of(lens: &[usize]) -> Vec<i128> {
     let mut offsets = vec![0];
     for &len in lens {
@@ -112,7 +117,7 @@ fn of_bits<K: TestKey>(bits: &[u64]) -> Vec<K> {
     bits.iter().map(|&bits| K::from_bits64(bits)).collect()
 }
 
-/// The selected items of one segment, checked.
+/// Selects from a single segment, checks the result, and returns the selected indices in output order.
 #[track_caller]
 fn selected<K: TestKey>(
     engine: &impl Engine,
@@ -124,7 +129,8 @@ fn selected<K: TestKey>(
     run(engine.runner(), &Request { direction, requirement, ..Request::single(k) }, keys).selected.remove(0)
 }
 
-/// The same under the default requirement, with NaNs ordered by their sign.
+/// Like [`selected`], but on every backend, under the default requirement, and with NaNs ordered by their
+/// sign.
 #[track_caller]
 fn selected_by_sign<K: TestKey>(
     engine: &impl Engine,
@@ -136,7 +142,8 @@ fn selected_by_sign<K: TestKey>(
     engine.on_every_backend(&request, keys).selected.remove(0)
 }
 
-/// A short row in both directions with every kind of output, alone and in the middle of 200 others.
+/// Checks a short row in both directions and with every kind of output, both alone and in the middle of 200
+/// other segments.
 #[track_caller]
 fn everywhere<K: TestKey>(engine: &impl Engine, row: &[K], ks: &[usize]) {
     let others = keys::<K>(&mut rng(row.len() as u64), Distribution::Boundary, 100 * 7);
@@ -160,7 +167,7 @@ fn everywhere<K: TestKey>(engine: &impl Engine, row: &[K], ks: &[usize]) {
     }
 }
 
-/// A row in both directions for each `k`.
+/// Checks a row in both directions, for each `k` in `ks`.
 #[track_caller]
 fn both_ways<K: TestKey>(engine: &impl Engine, row: &[K], ks: &[usize]) {
     for direction in DIRECTIONS {

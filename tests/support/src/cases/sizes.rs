@@ -1,12 +1,12 @@
-//! SZ: sizes. AL: strides and pitches. VL: variable lengths.
+//! The cases about sizes (SZ), strides and pitches (AL), and variable lengths (VL).
 
 use super::*;
 use crate::each_key_type;
 use crate::request::{Bound, Filling};
 use std::collections::BTreeSet;
 
-/// Input: a `k` of 0 or above the length; empty or no segments. Right: min(`k`, length) items and nothing
-/// else.
+/// Input: a `k` of 0 or above the length; empty segments, or none. Expected: min(`k`, length) items, and
+/// nothing else.
 pub fn sz1_none_all_and_more_than_all(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         for lens in [&[11][..], &[0], &[0, 5, 0], &[], &[0, 0, 0], &[1500, 0, 1, 1500]] {
@@ -37,7 +37,8 @@ pub fn sz1_none_all_and_more_than_all(engine: &impl Engine) {
     each_key_type!(of);
 }
 
-/// Input: lengths next to powers of two, up to the longest that a block holds. Right: what a full sort gives.
+/// Input: lengths next to powers of two, up to the longest that fits in a block. Expected: the result of a
+/// full sort.
 pub fn sz2_either_side_of_powers_of_two(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         for exponent in 5..=14 {
@@ -52,7 +53,8 @@ pub fn sz2_either_side_of_powers_of_two(engine: &impl Engine) {
     of::<u8>(engine);
 }
 
-/// Input: segments longer than a thread block or its shared memory holds. Right: what a full sort gives.
+/// Input: segments that do not fit in a thread block or its shared memory. Expected: the result of a full
+/// sort.
 pub fn sz4_wide_rows(engine: &impl Engine) {
     for n in [1025, 8192, 8193, 32_000, 128_256] {
         both_ways(engine, &vec![0.0f32; n], &[50, n]);
@@ -60,8 +62,7 @@ pub fn sz4_wide_rows(engine: &impl Engine) {
     }
 }
 
-/// More segments than a GPU runs at once, and more than 65,535, to the end of which every row must be
-/// reached.
+/// Input: more segments than a GPU runs at once, and more than 65,535. Expected: every row is processed.
 pub fn many_segments(engine: &impl Engine) {
     for (count, len, k) in [(70_000, 3, 2), (66_001, 33, 5), (2000, 300, 40), (1500, 1100, 7)] {
         let some = keys::<u16>(&mut rng(count as u64), Distribution::Bits, count * len);
@@ -70,8 +71,8 @@ pub fn many_segments(engine: &impl Engine) {
     }
 }
 
-/// Input: rows with a pitch, the buffer ends at the last key, a small `k`. Right: only `k` elements of an
-/// output row change; no read past the buffer.
+/// Input: rows with a pitch, in a buffer that ends at the last key, and a small `k`. Expected: only `k`
+/// elements of each output row change, and nothing is read past the end of the buffer.
 pub fn al1_only_the_requested_slots(engine: &impl Engine) {
     // With the seed 0 a GPU's allocation ends there, too.
     let keys = normal(1, 512 + 257);
@@ -86,7 +87,7 @@ pub fn al1_only_the_requested_slots(engine: &impl Engine) {
     }
 }
 
-/// Input: strided keys; rows with a pitch. Right: elements between them are not selected.
+/// Input: strided keys, and rows with a pitch. Expected: the elements in the gaps are not selected.
 pub fn al3_strides(engine: &impl Engine) {
     let every_other = Request { stride: 2, ..Request::single(2) };
     let answer = engine.on_every_backend(&every_other, &[0i64, -1, 1, -2, 2]);
@@ -104,8 +105,8 @@ pub fn al3_strides(engine: &impl Engine) {
     engine.on_every_backend(&Request { form, ..Request::single(20) }, &wide);
 }
 
-/// Input: segments shorter than `k` between long ones. Right: each segment gets the answer that it would get
-/// alone.
+/// Input: segments shorter than `k` between long segments. Expected: each segment gets the result that it
+/// would get alone.
 pub fn vl1_trivial_rows_between_real_ones(engine: &impl Engine) {
     for (mut lens, max_length, k) in [
         ([100_000, 3, 0, 100_000, 2048, 2049, 70_000].repeat(10), None, 2048),
@@ -121,7 +122,7 @@ pub fn vl1_trivial_rows_between_real_ones(engine: &impl Engine) {
     }
 }
 
-/// Input: negative lengths. Right: they count as 0.
+/// Input: negative lengths. Expected: they count as 0.
 pub fn vl3_negative_lengths(engine: &impl Engine) {
     let keys = normal(3, 7 * 50);
     for bound in [Bound::Runtime(0, 50), Bound::Runtime(-9, 50)] {

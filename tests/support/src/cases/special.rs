@@ -1,4 +1,4 @@
-//! SF: special float values. DT: types.
+//! The cases about special float values (SF) and key types (DT).
 
 use super::*;
 use crate::each_key_type;
@@ -12,8 +12,8 @@ const LENGTHS: [usize; 14] = [5, 8, 32, 63, 64, 100, 512, 1000, 1024, 1500, 2048
 
 const NAN: f32 = f32::from_bits(0x7FC0_0000);
 
-/// Input: −0.0 and +0.0 in one segment, such as `[1, −0, +0, −0, −1]`. Right: they tie, so the tie-break
-/// decides; each selected zero keeps its sign.
+/// Input: −0.0 and +0.0 in one segment, such as `[1, −0, +0, −0, −1]`. Expected: the zeros tie, so the
+/// tie-break decides, and each selected zero keeps its sign.
 pub fn sf1_signed_zeros_tie(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let (sign, one) = (1u64 << (K::BITS - 1), of_score::<K>(1.0).bits());
@@ -42,7 +42,7 @@ pub fn sf1_signed_zeros_tie(engine: &impl Engine) {
     of::<bf16>(engine);
 }
 
-/// The same wherever `k` cuts: zeros alone; with infinities; as the boundary between ones of both signs.
+/// Input: zeros of both signs, alone or mixed with ±∞ or ±1, and many values of `k`. Expected: the zeros tie.
 pub fn sf1_signed_zeros_among_others(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let (sign, one, infinity) = (1u64 << (K::BITS - 1), of_score::<K>(1.0).bits(), infinity::<K>());
@@ -64,8 +64,8 @@ pub fn sf1_signed_zeros_among_others(engine: &impl Engine) {
     of::<bf16>(engine);
 }
 
-/// Input: fewer finite keys than `k`: `[0.5, −∞, −∞, −∞, −∞]`, or NaNs in place of −∞. Right: `k` different
-/// indices, each with its own key.
+/// Input: fewer finite keys than `k`, such as `[0.5, −∞, −∞, −∞, −∞]`, or NaNs in place of −∞. Expected: `k`
+/// distinct indices, each with the matching key.
 pub fn sf2_fewer_finite_keys_than_k(engine: &impl Engine) {
     let inf = f32::INFINITY;
     let five = |other| [0.5, other, other, other, other];
@@ -82,8 +82,8 @@ pub fn sf2_fewer_finite_keys_than_k(engine: &impl Engine) {
     }
 }
 
-/// Keys that no key is worse than take the slots that better ones leave: to the kernels they look like no key
-/// at all.
+/// Input: fewer than `k` ordinary keys, among keys with the worst possible value, which the kernels also use
+/// for a missing key. Expected: the worst keys take the remaining slots.
 pub fn fewer_other_keys_than_k_among_the_worst(engine: &impl Engine) {
     for n in [11, 32, 33, 64, 100, 256, 1000, 1500, 5000] {
         for better in [1, 4, 6, 16] {
@@ -98,8 +98,8 @@ pub fn fewer_other_keys_than_k_among_the_worst(engine: &impl Engine) {
     }
 }
 
-/// Input: mostly NaNs with a negative sign, a few other keys. Right in the order by sign: negative NaNs are
-/// below −∞, positive ones above +∞. By default they come first.
+/// Input: mostly NaNs with a negative sign, and a few other keys. Expected: in the order by sign, negative
+/// NaNs are below −∞ and positive NaNs are above +∞. In the default order, all NaNs are the largest keys.
 pub fn sf3_nans_of_negative_sign(engine: &impl Engine) {
     for n in [32, 1024, 4096, 16_384, 100_000] {
         let mut bits = vec![0xFFC0_0000; n];
@@ -123,8 +123,8 @@ pub fn sf3_nans_of_negative_sign(engine: &impl Engine) {
     }
 }
 
-/// Input: one NaN among numbers; segments of equal NaNs. Right: indices within the segment; equal NaNs are
-/// selected by index.
+/// Input: one NaN among numbers, and segments of equal NaNs. Expected: the indices are within the segment,
+/// and equal NaNs are selected by index.
 pub fn sf4_a_row_of_nan(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine, nan: u64) {
         let nan = K::from_bits64(nan);
@@ -151,8 +151,8 @@ pub fn sf4_a_row_of_nan(engine: &impl Engine) {
     assert_eq!(engine.on_every_backend(&request, &keys).selected[0], [0, 1, 2, 3]);
 }
 
-/// Input: thousands of segments, half to all of whose keys are NaNs. Right: what a full sort gives, in every
-/// run.
+/// Input: thousands of segments, in which none, half, most or all of the keys are NaNs. Expected: the result
+/// of a full sort, in every run.
 pub fn sf5_rows_mostly_nan(engine: &impl Engine) {
     let (count, few, len) = (4869, 400, 1243);
     for share in [0.0, 0.5, 0.83, 1.0] {
@@ -175,8 +175,8 @@ fn every_pattern<K: TestKey>() -> Vec<K> {
     (0..=u16::MAX).map(|bits| K::from_bits64(bits.into())).collect()
 }
 
-/// Input: negative 16-bit floats; all 65,536 bit patterns in one segment. Right: IEEE 754 order; the zeros
-/// tie.
+/// Input: negative 16-bit floats, and all 65,536 bit patterns in one segment. Expected: the IEEE 754 order,
+/// except that the zeros tie.
 pub fn sf8_halves_keep_their_order(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let five = [-3.5, -1.5, -7.5, 0.5, -2.5].map(of_score::<K>);
@@ -194,7 +194,8 @@ pub fn sf8_halves_keep_their_order(engine: &impl Engine) {
     of::<bf16>(engine);
 }
 
-/// The same patterns in rows for warps and blocks, also as integers.
+/// Input: all 16-bit patterns, as floats and as integers, in rows that fit in a warp or a block. Expected:
+/// the result of a full sort.
 pub fn sf8_every_16_bit_pattern_in_rows(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let all = every_pattern::<K>();
@@ -218,8 +219,8 @@ pub fn sf8_every_16_bit_pattern_in_rows(engine: &impl Engine) {
     of::<u16>(engine);
 }
 
-/// Input: NaNs and infinities among normally distributed keys, sorted output. Right: no panic; the total
-/// order.
+/// Input: NaNs and infinities among normally distributed keys, with sorted output. Expected: no panic, and
+/// the items follow the total order of keys.
 pub fn sf10_nans_and_infinities_among_others(engine: &impl Engine) {
     let keys = |n| {
         let rng = &mut rng(10);
@@ -247,8 +248,8 @@ pub fn sf10_nans_and_infinities_among_others(engine: &impl Engine) {
     }
 }
 
-/// Keys around a chosen boundary, which is the k-th: zeros, infinities and every other special value of the
-/// type.
+/// Input: keys around a boundary value that is also the k-th key. Each special value of each key type, such
+/// as zero or infinity, is the boundary once. Expected: the right number of ties is selected.
 pub fn boundary_keys(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let specials = specials::<K>();
@@ -295,7 +296,7 @@ fn cut_at<K: TestKey>(engine: &impl Engine, request: &Request, keys: &[K], bound
     }
 }
 
-/// Input: the least and the largest value, −1, 0 and 1 of every key type. Right: the order of that type.
+/// Input: the minimum, the maximum, −1, 0 and 1 of every key type. Expected: the order of that type.
 pub fn dt1_extremes_of_every_type(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let top = 1u64 << (K::BITS - 1);
@@ -309,7 +310,8 @@ pub fn dt1_extremes_of_every_type(engine: &impl Engine) {
     each_key_type!(of);
 }
 
-/// The same with every special value: once, three times, and alone in a row.
+/// Input: the special values of every key type: each once, each three times, and a whole row of each.
+/// Expected: the order of that type.
 pub fn dt1_special_values_of_every_type(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
         let some = specials::<K>();
@@ -329,7 +331,7 @@ pub fn dt1_special_values_of_every_type(engine: &impl Engine) {
     each_key_type!(of);
 }
 
-/// Input: keys with and without the sign bit, signed and unsigned. Right: in the order of their type.
+/// Input: signed and unsigned keys, with and without the top bit set. Expected: the order of their type.
 pub fn dt2_the_sign_bit(engine: &impl Engine) {
     macro_rules! signed {
         ($($t:ty)*) => {$(

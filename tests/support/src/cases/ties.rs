@@ -1,10 +1,11 @@
-//! TD: ties and determinism. OV: narrow, clustered and tie-heavy keys.
+//! The cases about ties and determinism (TD), and about keys that could overflow a bucket or a candidate
+//! buffer because they are close together or equal (OV and PF2).
 
 use super::*;
 use rand_chacha::ChaCha12Rng;
 
-/// Input: a few equal keys, such as `[1, 2, 5, 4, 5]`, and every `k`. Right: the tie-break decides; the items
-/// for `k` are among those for `k` + 1.
+/// Input: a few equal keys, such as `[1, 2, 5, 4, 5]`, and every `k`. Expected: the tie-break decides, and
+/// the items for `k` are a subset of the items for `k` + 1.
 pub fn td1_which_of_the_equal_keys(engine: &impl Engine) {
     macro_rules! of {
         ($($t:ty)*) => {$(
@@ -34,7 +35,7 @@ fn four_times() -> Vec<f32> {
     (0..8208).map(|i| ((i * 2053 % 8208) / 4) as f32).collect()
 }
 
-/// Input: many keys that tie with the k-th, the call repeated. Right: always the same items.
+/// Input: repeated calls on many keys that tie with the k-th key. Expected: the same items every time.
 pub fn td2_the_same_set_every_time(engine: &impl Engine) {
     let repeated = four_times();
     let noise: Vec<bf16> = normal(2, 131_072).into_iter().map(bf16::from_f32).collect();
@@ -61,7 +62,8 @@ pub fn td2_the_same_set_every_time(engine: &impl Engine) {
     }
 }
 
-/// The same where the items may change. Right: each answer is one that the contract allows.
+/// Input: repeated calls on many keys that tie with the k-th key, without guaranteed determinism. Expected:
+/// the contract allows each result.
 pub fn td2_a_valid_answer_every_time(engine: &impl Engine) {
     let repeated = four_times();
     let noise: Vec<bf16> = normal(2, 16_384).into_iter().map(bf16::from_f32).collect();
@@ -74,7 +76,7 @@ pub fn td2_a_valid_answer_every_time(engine: &impl Engine) {
     }
 }
 
-/// Input: one segment alone, and in batches of many sizes. Right: the same items.
+/// Input: one segment, alone and in batches of many sizes. Expected: the same items.
 pub fn td4_alone_or_in_a_batch(engine: &impl Engine) {
     let len = 5000;
     let row: Vec<bf16> = normal(4, len).into_iter().map(|x| bf16::from_f32((x * 4.0).round())).collect();
@@ -104,14 +106,14 @@ pub fn td4_alone_or_in_a_batch(engine: &impl Engine) {
     }
 }
 
-/// Input: unsorted output with values and indices, `k` up to the length. Right: key, value and index at each
-/// offset belong to one item.
+/// Input: unsorted output with values or indices, and `k` up to the length. Expected: the key, value and
+/// index in each slot belong to one item.
 pub fn td5_keys_values_and_indices_stay_together(engine: &impl Engine) {
     together(engine, 1000);
     everywhere(engine, &normal(5, 200), &[10, 199, 200]);
 }
 
-/// The same beyond what a warp holds.
+/// Like [`td5_keys_values_and_indices_stay_together`], but for segments that do not fit in a warp.
 pub fn td5_in_longer_segments(engine: &impl Engine) {
     together(engine, 10_000);
 }
@@ -128,7 +130,7 @@ fn together(engine: &impl Engine, n: usize) {
     }
 }
 
-/// Input: more keys near the k-th than a candidate buffer holds. Right: no key is lost.
+/// Input: more keys near the k-th key than a candidate buffer holds. Expected: no key is lost.
 pub fn ov1_more_candidates_than_a_buffer_holds(engine: &impl Engine) {
     for (count, len) in [(64, 65_536), (16, 262_144), (4, 1_048_576)] {
         let keys = normal(1, count * len);
@@ -140,7 +142,7 @@ pub fn ov1_more_candidates_than_a_buffer_holds(engine: &impl Engine) {
     }
 }
 
-/// The inputs of OV1, OV5 and PF2 at the lengths that warps and blocks hold.
+/// Runs the inputs of OV1, OV5 and PF2 at lengths that fit in a warp or a block.
 pub fn ov1_crowded_buckets_of_short_segments(engine: &impl Engine) {
     let (rng, n) = (&mut rng(5), 16_384);
     both_ways(engine, &normal(1, n), &[1, 256, 2048, 8000]);
@@ -156,7 +158,7 @@ pub fn ov1_crowded_buckets_of_short_segments(engine: &impl Engine) {
     }
 }
 
-/// Input: keys that differ in their last 8 to 10 bits only. Right: what a full sort gives.
+/// Input: keys that differ only in their last 8 to 10 bits. Expected: the result of a full sort.
 pub fn ov3_only_the_last_bits_differ(engine: &impl Engine) {
     let short = [512, 1024, 4096, 16_384].map(|n| (n, vec![1, 50, n / 8, n / 2]));
     let long = [65_536, 1_000_000].map(|n| (n, vec![512, 2048]));
@@ -178,7 +180,7 @@ fn mostly_zeros(rng: &mut ChaCha12Rng, n: usize) -> Vec<f32> {
     normal(5, n).into_iter().map(|x| if rng.random_bool(0.99) { 0.0 } else { x }).collect()
 }
 
-/// Input: 99 % zeros; all keys equal. Right: what a full sort gives.
+/// Input: 99% zeros, or keys that are all equal. Expected: the result of a full sort.
 pub fn ov5_mostly_zeros(engine: &impl Engine) {
     let n = 630_840;
     let zeros = mostly_zeros(&mut rng(5), n);
@@ -199,8 +201,8 @@ fn equal_leading_bytes(engine: &impl Engine, rng: &mut ChaCha12Rng, n: usize) {
     both_ways(engine, &low, &[100, 2048]);
 }
 
-/// Input: keys whose leading bytes are equal. Right: what a full sort gives, without a pass over all keys for
-/// each byte.
+/// Input: keys whose leading bytes are equal. Expected: the result of a full sort. Such keys should also not
+/// cost one pass per byte, but this test checks only the result.
 pub fn pf2_leading_bytes_equal(engine: &impl Engine) {
     let rng = &mut rng(2);
     equal_leading_bytes(engine, rng, 200_000);

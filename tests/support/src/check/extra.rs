@@ -1,4 +1,4 @@
-//! What is written beside the items: k-th keys, counts and raw indices.
+//! Checks the optional outputs: k-th keys, counts and raw indices.
 
 use super::Judged;
 use super::fault::{At, Fault, Mismatch};
@@ -9,7 +9,8 @@ use crate::request::Request;
 use crate::runner::{Extra, Outputs};
 use core::cmp::Ordering;
 
-/// Checks those that a segment has one of.
+/// Checks the outputs that have one element per segment: the k-th key, and the counts of items, better keys
+/// and ties.
 pub(super) fn check_kth_and_counts<K: TestKey>(
     judged: &Judged<'_, K>,
     extra: &Extra<Vec<K>, Vec<u32>>,
@@ -41,7 +42,8 @@ pub(super) fn check_kth_and_counts<K: TestKey>(
     check_count("ties", &extra.tie_counts, count(Ordering::Equal))
 }
 
-/// Raw indices are those of the `selected` items. Every other slot is as in the output of indices.
+/// Checks that the raw indices match the `selected` items, and that every slot without an item equals the
+/// same slot of the index output.
 pub(super) fn check_raw_indices<K: TestKey>(
     request: &Request,
     layout: &Layout,

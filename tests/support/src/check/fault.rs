@@ -1,53 +1,54 @@
-//! What can be wrong, and the report of it.
+//! The kinds of wrong result, and how they are reported.
 
 use crate::request::Request;
 use crate::runner::Slot;
 
-/// The kinds of wrong answers.
+/// The ways in which a result can be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A slot that must be left alone was written.
     Canary,
-    /// A slot of a short row does not hold the fill.
+    /// A slot after the items of a short row does not hold the fill value.
     Fill,
-    /// An index outside its segment.
+    /// An index is outside its segment.
     IndexRange,
-    /// An index that came twice.
+    /// An index was written twice.
     Duplicate,
-    /// A key or value that is not that of its index, or of no item at all.
+    /// A key or value does not match its index, or does not belong to any item of the segment.
     Item,
-    /// Other items than those that are always selected, where these must stand.
+    /// The items that `always_first` and `always_last` force into the result are missing or misplaced.
     Always,
-    /// An item that the mask, or another option, excludes.
+    /// An item was selected although the mask or another option excludes it.
     Ineligible,
-    /// Other keys than the best k.
+    /// The selected keys are not the `k` best keys.
     Multiset,
-    /// The best keys, but other ones of those that tie than the rule says.
+    /// The keys are right, but the ties were not chosen as the tie-break requires.
     Tie,
-    /// The right items in the wrong order.
+    /// The items are right, but their order is wrong.
     Order,
-    /// A k-th key that does not tie with the worst of the best k.
+    /// The k-th key output does not tie with the worst of the `k` best keys.
     KthKey,
-    /// A wrong number of items, of better keys or of ties.
+    /// The count of items, of better keys or of ties is wrong.
     Count,
-    /// A raw index that is not that of its item, or one where there is no item.
+    /// A raw index does not match its item, or was written to a slot without an item.
     RawIndex,
     /// An input was written.
     InputChanged,
 }
 
-/// A wrong answer: what, where, and of which request.
+/// A report of a wrong result: what is wrong, where, and for which request.
 #[derive(Clone, Debug)]
 pub struct Mismatch {
-    /// The kind.
+    /// The kind of fault.
     pub fault: Fault,
-    /// The segment.
+    /// The index of the segment.
     pub segment: usize,
-    /// The slot: of the whole output for canaries, fills and raw indices, within its row otherwise.
+    /// The slot. It counts from the start of the output for canaries, fills and raw indices, and from the
+    /// start of the segment's output row otherwise.
     pub slot: usize,
-    /// What was found.
+    /// A description of what was found.
     pub detail: String,
-    /// The request, its seed included.
+    /// The request as text, including its seed.
     pub request: String,
 }
 
@@ -58,7 +59,7 @@ impl core::fmt::Display for Mismatch {
     }
 }
 
-/// A place in the outputs of a request.
+/// A position in the outputs of a request, for reporting a fault.
 #[derive(Clone, Copy)]
 pub(super) struct At<'a> {
     pub(super) request: &'a Request,
@@ -67,6 +68,7 @@ pub(super) struct At<'a> {
 }
 
 impl At<'_> {
+    /// Returns a report of `fault` at this position.
     pub(super) fn fault(self, fault: Fault, detail: String) -> Mismatch {
         let mut request = format!("{:?}", self.request);
         if request.len() > 1500 {
@@ -76,6 +78,7 @@ impl At<'_> {
         Mismatch { fault, segment: self.segment, slot: self.slot, detail, request }
     }
 
+    /// Reports `fault` at this position unless `given` equals `wanted`.
     pub(super) fn same(self, fault: Fault, wanted: Slot, given: Slot) -> Result<(), Mismatch> {
         if wanted == given {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Which item lies in which slot.
+//! Works out which item was written to each output slot.
 
 use super::Judged;
 use super::fault::{Fault, Mismatch};
@@ -9,7 +9,7 @@ use crate::request::{Order, Written};
 use crate::runner::{Outputs, Slot};
 use std::collections::{BTreeSet, HashMap};
 
-/// The indices of the items in a segment's output row, in the order they were written.
+/// Returns the indices of the items in a segment's output row, in output order.
 pub(super) fn identify<K: TestKey>(judged: &Judged<'_, K>, out: &Outputs<K>) -> Result<Vec<usize>, Mismatch> {
     let &Judged { request, layout, segment, keys, .. } = judged;
     let written = |nth: usize| {

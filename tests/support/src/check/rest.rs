@@ -1,4 +1,4 @@
-//! The slots that hold no item.
+//! Checks the output slots that hold no item.
 
 use super::fault::{At, Fault, Mismatch};
 use crate::key::TestKey;
@@ -14,7 +14,7 @@ enum Content {
     Item,
 }
 
-/// Checks all slots but the first `counts[segment]` of each segment's row.
+/// Checks all slots except the first `counts[segment]` of each segment's output row.
 pub(super) fn check<K: TestKey>(
     request: &Request,
     layout: &Layout,

@@ -1,4 +1,4 @@
-//! Whether the written items are the right ones, in the right order.
+//! Checks that the written items are the right ones, in the right order.
 
 use super::Judged;
 use super::fault::{Fault, Mismatch};
@@ -6,7 +6,8 @@ use crate::key::TestKey;
 use crate::oracle::KeyOrder;
 use crate::request::Order;
 
-/// Checks `given`: different indices of the segment, as many as the oracle selects, as they were written.
+/// Compares `given` with the oracle's selection. `given` must hold distinct indices of the segment in output
+/// order, and as many as the oracle selects.
 pub(super) fn check<K: TestKey>(judged: &Judged<'_, K>, given: &[usize]) -> Result<(), Mismatch> {
     let expected = &judged.expected.always;
     let (always, winners): (Vec<usize>, Vec<usize>) = match judged.request.requirement.ordering() {

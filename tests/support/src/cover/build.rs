@@ -1,4 +1,4 @@
-//! From a row of the cover to its case.
+//! Turns a row of the pairwise cover into a request and its keys.
 
 use super::{COUNTS, KForm, KSize, Matrix, PAIRS, STRIDES, Shape, factor};
 use crate::generators::{Distribution, keys, pick, rng};
@@ -11,9 +11,9 @@ use crate::request::{
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
-/// Takes the case of a row.
+/// A callback that receives the case of a row. It is a trait because it must be generic over the key type.
 pub trait CaseVisitor {
-    /// The request and its keys.
+    /// Receives the request and its keys.
     fn case<K: TestKey>(&mut self, request: Request, keys: Vec<K>);
 }
 
@@ -22,7 +22,8 @@ const TOTAL: usize = 1 << 18;
 /// Output slots beyond which bounds are tightened and pitches stated.
 const SLOTS: usize = 1 << 20;
 
-/// Hands over the case of row number `number` of the matrix's cover.
+/// Builds the case for `row`, and passes it to `visitor`. `number` is the row's index in the cover, and seeds
+/// the case.
 pub fn visit(matrix: &Matrix, row: &[usize], number: usize, visitor: &mut impl CaseVisitor) {
     match row[factor::KEY] {
         0 => of_type::<u8>(matrix, row, number, visitor),

@@ -1,21 +1,24 @@
-//! A pairwise cover: rows of levels, one per factor, so that every pair of levels that may meet does.
+//! Computes a pairwise cover (all-pairs testing).
+//!
+//! A *factor* is a test parameter, a *level* is one of its values, and a *row* has one level of each factor.
+//! In a cover, every allowed pair of levels of two factors occurs in some row.
 
-/// What may be combined.
+/// The factors of a test matrix, and which of their levels can be combined.
 pub trait Factors {
-    /// The number of levels of each factor.
+    /// Returns the number of levels of each factor.
     fn levels(&self) -> &[usize];
-    /// Whether two levels of two factors may meet in a row.
+    /// Returns whether `left` and `right`, each a `(factor, level)`, may occur in the same row.
     fn may_meet(&self, left: (usize, usize), right: (usize, usize)) -> bool;
 }
 
-/// The rows of a cover, and how many pairs there are.
+/// The rows of a cover, with the numbers of pairs that it includes and omits.
 #[derive(Clone, Debug)]
 pub struct Cover {
-    /// One level per factor and row.
+    /// The rows, each with one level per factor.
     pub rows: Vec<Vec<usize>>,
-    /// Pairs that some row holds.
+    /// The number of pairs that occur in some row.
     pub covered: usize,
-    /// Pairs that may not meet, or that no row could complete.
+    /// The number of pairs that are not allowed, or that could not be completed to a row.
     pub left_out: usize,
 }
 
@@ -34,8 +37,8 @@ impl Pairs {
     }
 }
 
-/// Covers all pairs greedily: each row starts from the first open pair, then every other factor takes the
-/// level that covers most. Deterministic.
+/// Covers all pairs with a deterministic greedy algorithm. Each row starts from the first uncovered pair.
+/// Every other factor then takes the level that covers the most new pairs.
 pub fn cover(factors: &impl Factors) -> Cover {
     let levels = factors.levels();
     let offsets: Vec<usize> =

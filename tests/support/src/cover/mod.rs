@@ -1,10 +1,13 @@
-//! The matrix of the GPU engine, covered pairwise: key type, direction, outputs, form of the segments,
-//! stride, form and size of `k`, fill, length, distribution, number of segments. The cluster backend's matrix
-//! has longer segments, and the caps on its launches and the pair of determinism and tie-break as further
-//! factors, so that every cap meets every level of the rest.
+//! The GPU engine's test matrix, and a pairwise cover of it: a list of cases in which every allowed pair of
+//! values of two factors occurs at least once.
 //!
-//! The cover is fixed: it is computed by a greedy rule without chance, and each of its rows seeds its own
-//! case.
+//! The factors are the key type, the direction, the outputs, the form of the segments, the stride, the form
+//! and size of `k`, the fill, the length, the key distribution and the number of segments. The matrix for the
+//! cluster backend has longer segments, and more factors: the cluster caps, and the pair of determinism and
+//! tie-break.
+//!
+//! The cover is the same in every run, because the greedy algorithm is deterministic, and each case is seeded
+//! with the index of its row.
 
 mod build;
 mod greedy;
@@ -17,10 +20,10 @@ use crate::request::Filling;
 use crate::request::{IndexType, Pair, Written};
 use cluster_topk::gpu::{ClusterCaps, Streaming};
 
-/// The longest segment of the baseline kernels.
+/// The maximum segment length of the baseline backend, which uses at most one block per segment.
 pub const MAX_LENGTH: usize = 16_384;
 
-/// Forms of segments.
+/// The ways in which a case can describe its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Shape {
@@ -39,7 +42,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// All of them.
+    /// Every shape, in the order of the factor's levels.
     pub const ALL: [Self; 12] = [
         Self::Single,
         Self::Rows,
@@ -66,8 +69,8 @@ impl Shape {
     }
 }
 
-/// Forms of `k`. The last four are compiled for few key types, keys with `u32` indices only, and not for
-/// rows.
+/// The ways in which a case can pass `k`. The last four are combined only with a few key types, only with the
+/// output of keys and `u32` indices, and never with rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum KForm {
@@ -81,7 +84,7 @@ pub enum KForm {
 }
 
 impl KForm {
-    /// All of them.
+    /// Every form, in the order of the factor's levels.
     pub const ALL: [Self; 7] = [
         Self::Plain,
         Self::Deferred,
@@ -97,7 +100,7 @@ impl KForm {
     }
 }
 
-/// How large `k` is, against the longest segment.
+/// The value of `k`, either fixed or relative to the length of the longest segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum KSize {
@@ -109,7 +112,7 @@ pub enum KSize {
 }
 
 impl KSize {
-    /// All of them.
+    /// Every size, in the order of the factor's levels.
     pub const ALL: [Self; 8] = [
         Self::Exactly(1),
         Self::Exactly(5),
@@ -122,7 +125,8 @@ impl KSize {
     ];
 }
 
-/// The lengths: all up to 33, and both sides of every length at which another kernel takes over.
+/// Returns the segment lengths to test: all lengths up to 33, and both sides of every length at which another
+/// kernel takes over.
 #[must_use]
 pub fn lengths() -> Vec<usize> {
     let around = |n: usize| [n - 1, n, n + 1];
@@ -130,30 +134,31 @@ pub fn lengths() -> Vec<usize> {
     (0..=33).chain(powers).chain([1500, 3000, 6000, 12_000, MAX_LENGTH - 1, MAX_LENGTH]).collect()
 }
 
-/// Lengths beyond the baseline's: full chunks of every key width and beside them, up to 16 chunks of the
-/// narrowest key.
+/// Lengths above [`MAX_LENGTH`], up to 16 chunks of the narrowest key type. Some are a whole number of chunks
+/// for every key width, and some are not.
 pub const LONG: [usize; 9] = [16_385, 20_000, 32_768, 40_001, 65_536, 100_003, 131_072, 200_000, 262_144];
 
-/// The pairs of determinism and tie-break.
+/// The valid combinations of determinism and tie-break.
 pub const PAIRS: [Pair; 5] =
     [Pair::NotGuaranteed, Pair::RunToRun, Pair::GpuToGpu, Pair::Smaller, Pair::Larger];
 
-/// Caps on the cluster width: every width that is launched.
+/// The values of `ClusterCaps::max_cluster_width`, one for each width that can be launched.
 pub const WIDTH_CAPS: [Option<u32>; 5] = [Some(16), None, Some(4), Some(2), Some(1)];
 
-/// Caps on the stages of a block: none, and too few to hold the longer segments.
+/// The values of `ClusterCaps::max_resident_chunks`: no limit, and limits that are too low for the longer
+/// segments.
 pub const STAGE_CAPS: [Option<u32>; 3] = [None, Some(1), Some(2)];
 
-/// The longest segments that a block takes alone: as usual, none, any that fits.
+/// The values of `ClusterCaps::single_block_max_seg_size`: the default, zero, and the maximum.
 pub const ALONE: [u32; 3] = [ClusterCaps::NONE.single_block_max_seg_size, 0, i32::MAX as u32];
 
-/// The chunks that a block needs to join.
+/// The values of `ClusterCaps::min_chunks_per_block`.
 pub const JOIN: [u32; 2] = [1, 3];
 
-/// The numbers of segments; fewer where all together would be too many keys.
+/// The numbers of segments. A case uses fewer if it would otherwise have too many keys.
 pub const COUNTS: [usize; 4] = [1, 2, 7, 300];
 
-/// The distances between keys.
+/// The distances between consecutive keys, in elements.
 pub const STRIDES: [usize; 2] = [1, 3];
 
 /// The outputs of the rare forms: keys and `u32` indices.
@@ -162,7 +167,7 @@ const INDEXED: usize = 11;
 /// The key types of the rare forms, one of each width: `i8`, `f16`, `f32`, `u64`.
 const ALL_FORMS: [usize; 4] = [1, 4, 8, 9];
 
-/// Factors of the matrix, in the order of a row's levels.
+/// The factors of a test matrix, in the order in which a row lists their levels.
 #[derive(Clone, Debug)]
 pub struct Matrix {
     levels: Vec<usize>,
@@ -171,7 +176,7 @@ pub struct Matrix {
     bound: usize,
 }
 
-/// The place of each factor in a row.
+/// The index of each factor in a row.
 pub(crate) mod factor {
     pub(crate) const KEY: usize = 0;
     pub(crate) const DIRECTION: usize = 1;
@@ -214,7 +219,7 @@ impl Default for Matrix {
 }
 
 impl Matrix {
-    /// The matrix of the cluster backend.
+    /// Returns the matrix for the cluster backend.
     #[must_use]
     pub fn of_clusters() -> Self {
         let mut matrix = Self::default();
@@ -225,11 +230,11 @@ impl Matrix {
         matrix
     }
 
-    /// The caps under which a row of the cluster backend's matrix runs.
+    /// Returns the cluster caps for a row of [the cluster backend's matrix](Self::of_clusters).
     ///
     /// # Panics
     ///
-    /// When the row is of another matrix.
+    /// Panics if the row belongs to the default matrix.
     #[must_use]
     pub fn caps(row: &[usize]) -> ClusterCaps {
         ClusterCaps {

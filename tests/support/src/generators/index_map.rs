@@ -1,4 +1,4 @@
-//! Requests whose indices are mapped.
+//! Adds random index offsets and page tables to a request.
 
 use super::{pick, rng};
 use crate::layout::Layout;
@@ -8,9 +8,10 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha12Rng;
 
-/// The same request over `keys` keys with its indices mapped somehow, if it writes any: by an offset of any
-/// type and of any value that the output holds, by a page table, or both. Each map, and none, in a quarter of
-/// the cases.
+/// Returns `request` with a random index map: an offset, a page table, both or neither, with equal
+/// probability. An offset can have any integer type, and any value that the index output can hold.
+///
+/// `keys` is the length of the key buffer. A request that writes no indices is returned unchanged.
 #[must_use]
 pub fn with_mapped_indices(request: Request, keys: usize) -> Request {
     let rng = &mut rng(!request.seed);

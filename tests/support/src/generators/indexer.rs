@@ -1,4 +1,5 @@
-//! The calls of an indexer of sparse attention.
+//! Generates the calls of a sparse-attention *indexer*, which selects the best-scoring tokens of each row and
+//! usually maps their indices through a page table.
 
 use super::options::{full_rows, ragged, sizes};
 use super::{Case, FormKind, Shape, deferred_sizes, log_uniform, pick, rng, scores, specials, spoil};
@@ -11,8 +12,8 @@ use core::cmp::Ordering;
 use rand::RngExt;
 
 impl<K: TestKey> Case<K> {
-    /// Full rows of adjacent scores with their lengths on the device, unsorted output, and no option that
-    /// changes which keys are selected.
+    /// Returns a case with full rows of contiguous scores, lengths in device memory and unsorted output. It
+    /// has no option that excludes keys or forces them into the result.
     #[must_use]
     pub fn of_full_rows(seed: u64, shape: Shape) -> Self {
         let Shape { segments, row, k } = shape;
@@ -40,8 +41,8 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// The call of a server's indexer: [such rows](Self::of_full_rows) of any length, behind which lie keys
-    /// that would spoil the answer.
+    /// Like [`Self::of_full_rows`], but the rows have random lengths, as in an inference server. The elements
+    /// past the end of a row hold special values, which would change the result if a kernel read them.
     #[must_use]
     pub fn of_indexer(seed: u64, shape: Shape) -> Self {
         let Shape { segments, row, k } = shape;
@@ -70,8 +71,8 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// [Such a call](Self::of_indexer) whose rows have about `most` keys together, each with
-    /// [something](spoil) that misleads a kernel. Behind some lie NaNs.
+    /// Like [`Self::of_indexer`], but [`spoil`] makes the rows hard for a kernel, and some rows are followed
+    /// by NaNs. The rows have about `most` keys in total.
     #[must_use]
     pub fn of_hard_indexer(seed: u64, shape: Shape, most: usize) -> Self {
         let mut case = Self::of_indexer(seed, shape);
@@ -100,8 +101,9 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// An indexer's call as servers make it for a prefill: its rows have starts, and its page table may have
-    /// a row map. The keys before a start would spoil the answer.
+    /// Turns an indexer's call into a server's prefill call, in which each row has a start, and the page
+    /// table may have a row map. The elements before a start hold special values, which would change the
+    /// result if a kernel read them.
     #[must_use]
     pub fn into_prefill(mut self, shape: Shape) -> Self {
         let rng = &mut rng(self.request.seed ^ 1 << 61);
@@ -126,7 +128,7 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// An indexer's call whose numbers in device memory have 64 bits, or some of them.
+    /// Changes some or all of an indexer call's lengths, starts, ends and page table to 64-bit integers.
     #[must_use]
     pub fn with_wide_numbers(mut self) -> Self {
         let request = &mut self.request;
@@ -143,8 +145,8 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// An indexer's call with indices of 64 bits, which its offsets or its page table mostly need. It loses
-    /// its options, which the runners have only for `u32` indices.
+    /// Changes an indexer's call to write 64-bit indices, usually with offsets or pages that need that width.
+    /// It also removes the options, because the runners support options only with `u32` indices.
     #[must_use]
     pub fn with_wide_indices(mut self) -> Self {
         let segments = self.layout().segments.len();
@@ -171,8 +173,8 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// An indexer's call that skips −∞, of which it gets none, many, or so many that fewer than `k` keys are
-    /// left.
+    /// Changes an indexer's call to skip −∞, and sets a random fraction of the keys to −∞: none, many, or so
+    /// many that fewer than `k` keys remain.
     #[must_use]
     pub fn with_skipped_keys(mut self) -> Self {
         let rng = &mut rng(self.request.seed ^ 1 << 57);
@@ -184,8 +186,8 @@ impl<K: TestKey> Case<K> {
         self
     }
 
-    /// An indexer's call as it is, or with some of what other callers of the fast path ask for: sorted
-    /// items, numbers and indices of 64 bits, no indices, or skipped keys.
+    /// Randomly gives an indexer's call some features that other callers of the fast path use: sorted output,
+    /// 64-bit arguments or indices, no index output, or skipped keys.
     #[must_use]
     pub fn with_any_fast_form(mut self) -> Self {
         let rng = &mut rng(self.request.seed ^ 1 << 56);
@@ -210,7 +212,8 @@ impl<K: TestKey> Case<K> {
         }
     }
 
-    /// Ragged scores: one row is full, one too long for a warp, and the others are short.
+    /// Returns a case with ragged segments of scores. The first has `shape.row` keys, the second has up to
+    /// 2,000, which is too many for a warp, and the others are short.
     #[must_use]
     pub fn of_one_long_row(seed: u64, shape: Shape) -> Self {
         let mut case = Self::of_full_rows(seed, Shape { row: 1, ..shape });

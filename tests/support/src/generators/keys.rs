@@ -1,4 +1,4 @@
-//! Keys of every distribution that has broken a selection somewhere.
+//! Generates keys with the distributions that are known to break selection algorithms.
 
 use super::{log_uniform, pick};
 use crate::key::TestKey;
@@ -9,35 +9,34 @@ use rand_chacha::ChaCha12Rng;
 /// How keys are distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distribution {
-    /// Uniform bits: for floats a few NaNs of both signs.
+    /// Uniformly random bits. For floats this includes a few NaNs of both signs.
     Bits,
-    /// The special values of the type.
+    /// The [special values](specials) of the type.
     Special,
-    /// Around one boundary key: half of the keys equal it (±0 mixed where it is 0), the rest is above or
-    /// below.
+    /// Half of the keys equal one boundary key, and the others are above or below it. If the boundary is
+    /// zero, its copies have both signs.
     Boundary,
-    /// Ascending.
+    /// Random keys in ascending order.
     Sorted,
-    /// Descending.
+    /// Random keys in descending order.
     Reversed,
-    /// All the same.
+    /// Copies of a single key.
     AllEqual,
-    /// One top digit, everything below it uniform.
+    /// Keys whose top third of bits is fixed, and whose other bits are random.
     Clustered,
-    /// Equal but for the last four bits.
+    /// Keys that differ only in their last four bits.
     LastBits,
-    /// Two to sixteen different keys.
+    /// Copies of 2 to 16 keys.
     FewDistinct,
-    /// Mostly one key, a few outliers.
+    /// Copies of a single key, with a few outliers.
     Outliers,
-    /// Runs of equal keys, some short and some long. A sample of neighbouring keys misjudges how many each
-    /// value has.
+    /// Short and long runs of equal keys. A sample of adjacent keys misjudges how often each value occurs.
     Runs,
 }
 
 impl Distribution {
-    /// All of them. Tests choose a distribution and a tie-break by remainders of one seed, and a prime count
-    /// makes every combination occur.
+    /// Every distribution. Tests derive both a distribution and a tie-break from remainders of one seed, so
+    /// the count is prime, which makes every combination occur.
     pub const ALL: [Self; 11] = [
         Self::Bits,
         Self::Special,
@@ -52,7 +51,7 @@ impl Distribution {
         Self::Runs,
     ];
 
-    /// The ones that tie a lot.
+    /// The distributions that have many ties.
     pub const TIES: [Self; 7] = [
         Self::Special,
         Self::Boundary,
@@ -63,7 +62,7 @@ impl Distribution {
         Self::Runs,
     ];
 
-    /// A distribution; a third of them from [`TIES`](Self::TIES).
+    /// Picks a distribution: from [`TIES`](Self::TIES) with probability 1/3, and from all of them otherwise.
     pub fn random(rng: &mut ChaCha12Rng) -> Self {
         if rng.random_bool(1.0 / 3.0) { pick(rng, &Self::TIES) } else { pick(rng, &Self::ALL) }
     }
@@ -74,7 +73,8 @@ const _: () = {
     assert!(!count.is_multiple_of(2) && !count.is_multiple_of(3) && !count.is_multiple_of(5));
 };
 
-/// Zeros, extremes, and for floats infinities, subnormals and NaNs of both signs with payloads.
+/// Returns the special values of a key type: zeros and extremes, and for floats also infinities, subnormals,
+/// and NaNs with both signs and several payloads.
 #[must_use]
 pub fn specials<K: TestKey>() -> Vec<K> {
     let top = 1u64 << (K::BITS - 1);
@@ -106,28 +106,31 @@ pub fn specials<K: TestKey>() -> Vec<K> {
     bits.into_iter().map(K::from_bits64).collect()
 }
 
-/// `n` keys of a distribution.
+/// Returns `n` random keys with the given distribution.
 pub fn keys<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {
     K::keys(rng, distribution, n)
 }
 
-/// A normally distributed number (Irwin–Hall of twelve, which is plenty here).
+/// Returns an approximately standard normal number, computed from the sum of twelve uniform numbers
+/// (Irwin–Hall).
 pub fn standard_normal(rng: &mut ChaCha12Rng) -> f32 {
     (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0
 }
 
-/// A normally distributed number with the right tails (Box–Muller), for rows of which `k` is a small part.
+/// Returns a standard normal number with accurate tails (Box–Muller). The tails matter if `k` is a small
+/// fraction of a row.
 pub fn exact_normal(rng: &mut ChaCha12Rng) -> f32 {
     (-2.0 * (1.0 - rng.random::<f32>()).ln()).sqrt() * rng.random_range(0.0..std::f32::consts::TAU).cos()
 }
 
-/// Normally distributed keys.
+/// Returns `n` keys from [`standard_normal`].
 #[must_use]
 pub fn normal(seed: u64, n: usize) -> Vec<f32> {
     let rng = &mut super::rng(seed);
     (0..n).map(|_| standard_normal(rng)).collect()
 }
 
+/// Implements [`keys`]. It is called through [`TestKey`], so that it is compiled only once per key type.
 pub(crate) fn generate<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribution, n: usize) -> Vec<K> {
     let specials = specials::<K>();
     let any = |rng: &mut ChaCha12Rng| K::from_bits64(rng.random());
@@ -191,7 +194,8 @@ pub(crate) fn generate<K: TestKey>(rng: &mut ChaCha12Rng, distribution: Distribu
     some
 }
 
-/// `n` scores as a model gives them: bell-shaped, of any scale, some with a trend or in steps.
+/// Returns `n` keys that resemble a model's scores: bell-shaped with a random scale, and sometimes with a
+/// trend or coarsely quantised.
 pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     let (scale, mean) = (pick(rng, &[1.0, 1.0, 1e-3, 300.0, 1e-38]), pick(rng, &[0.0, 0.0, 5.0, -40.0]));
     let (trend, steps) = (pick(rng, &[0.0, 0.0, 6.0, -6.0]) / n as f32, pick(rng, &[1e6, 1e6, 200.0]));
@@ -202,7 +206,7 @@ pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     (0..n).map(score).collect()
 }
 
-/// The key of a score.
+/// Converts a score to a key. An integer key gets the leading bits of the `f32`.
 #[must_use]
 pub fn of_score<K: TestKey>(score: f32) -> K {
     K::from_bits64(match K::NAME {
@@ -213,8 +217,9 @@ pub fn of_score<K: TestKey>(score: f32) -> K {
     })
 }
 
-/// Gives a row of scores something that misleads a sample or a histogram. `best` is the order in which `k` of
-/// them are selected.
+/// Usually modifies a row of scores so that it misleads a kernel's sample or histogram, for example with a
+/// plateau or outliers. `best` is `Greater` if the `k` largest keys are selected, and `Less` if the smallest
+/// are.
 pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: Ordering) {
     if row.is_empty() {
         return;

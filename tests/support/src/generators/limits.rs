@@ -1,4 +1,4 @@
-//! Requests with options, of a given shape, that go to the limits of a GPU's kernels.
+//! Generates requests with a given shape and random options, which probe the limits of the GPU kernels.
 
 use super::options::mask_width;
 use super::{Case, FormKind, Shape, deferred_sizes, log_uniform, pick, rng};
@@ -8,7 +8,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
 impl<K: TestKey> Case<K> {
-    /// A case for a GPU. Its mask may be shorter than a segment, which the CPU engine refuses.
+    /// Returns a random case of the given shape. It is only for the GPU engine, because its mask may be
+    /// shorter than a segment, which the CPU engine rejects.
     #[must_use]
     pub fn of_shape(seed: u64, shape: Shape) -> Self {
         let of_keys = &mut rng(seed);

@@ -1,4 +1,4 @@
-//! Requests for keys and `u32` indices, with any options.
+//! Generates requests for keys and `u32` indices, with random options.
 
 use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::{TestKey, negative_infinity};
@@ -18,13 +18,13 @@ use rand_chacha::ChaCha12Rng;
 pub struct Shape {
     /// The number of segments.
     pub segments: usize,
-    /// The most keys of one.
+    /// The maximum number of keys in a segment.
     pub row: usize,
-    /// The most items of one.
+    /// The maximum number of items to select from a segment.
     pub k: usize,
 }
 
-/// Which [`Form`] a case gets.
+/// The variant of [`Form`] that a generated case has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are those of the forms")]
 pub enum FormKind {
@@ -37,14 +37,14 @@ pub enum FormKind {
 /// A row that no table has. Only segments that select nothing name it.
 const NO_ROW: i16 = i16::MAX;
 
-/// Sizes of rows that lie in memory, with `row` as their bound.
+/// Returns `lengths` as a deferred sequence with the bounds `0..=row`.
 #[must_use]
 pub fn deferred_sizes(lengths: &[usize], row: usize) -> Number {
     let lengths = lengths.iter().map(|&len| len as i128).collect();
     Number::Sequence(lengths, Int::U32, Bound::Runtime(0, row as i64))
 }
 
-/// The same, but a number that the host knows if all rows have one length.
+/// Like [`deferred_sizes`], but returns a host scalar if all lengths are equal.
 pub(super) fn sizes(lengths: &[usize], row: usize) -> Number {
     if lengths.iter().all(|&len| len == lengths[0]) {
         Number::Immediate(lengths[0] as i128, Int::U32, None)
@@ -53,12 +53,12 @@ pub(super) fn sizes(lengths: &[usize], row: usize) -> Number {
     }
 }
 
-/// Rows that fill their pitch.
+/// Returns the form of rows that have no padding between them.
 pub(super) fn full_rows(Shape { segments, row, .. }: Shape, stride: usize) -> Form {
     Form::Rows { count: segments, size: sizes(&[row], row), pitch: Some(row * stride) }
 }
 
-/// Segments of these lengths, one behind the other from key `first` on.
+/// Returns the form of consecutive segments with these lengths, starting at key `first`.
 pub(super) fn ragged(first: usize, lengths: &[usize], max_length: Option<usize>) -> Form {
     let mut offsets = vec![first as i128];
     for (nth, &len) in lengths.iter().enumerate() {
@@ -67,14 +67,15 @@ pub(super) fn ragged(first: usize, lengths: &[usize], max_length: Option<usize>)
     Form::Ragged { offsets, int: Int::U32, max_length: max_length.map(|max| max as i64) }
 }
 
-/// The words of a row of the mask. As a server has it, it may be wider than the segments are long.
+/// Returns the number of words in a mask row. For odd seeds it has a spare word, because a server's mask may
+/// be wider than its segments.
 pub(super) const fn mask_width(seed: u64, row: usize) -> usize {
     row.div_ceil(32) + seed as usize % 2
 }
 
 impl<K: TestKey> Case<K> {
-    /// The case of a seed, whose longest segment has one of `lengths` keys. It has up to `width` segments
-    /// side by side along an axis, or up to `width` + 1 segments of the other forms.
+    /// Returns a case with random options, whose maximum segment length is in `lengths`. Along an axis, the
+    /// innermost dimension is at most `width`. The other forms have at most `width` + 1 segments.
     #[must_use]
     pub fn with_options(seed: u64, lengths: RangeInclusive<usize>, width: usize) -> Self {
         let rng = &mut rng(seed);
@@ -91,8 +92,8 @@ impl<K: TestKey> Case<K> {
         Self::with_any_options(seed, rng, kind, Shape { segments, row, k })
     }
 
-    /// The case of a seed along the middle axis of an array. Most have no keys that are left out or always
-    /// selected, and a third have no options at all, but any outputs.
+    /// Returns a case that selects along the middle axis of an array. Most such cases neither exclude keys
+    /// nor force them into the result. A third have no options at all, and a random kind of output.
     #[must_use]
     pub fn along_axis(seed: u64, [outer, length, inner]: [usize; 3]) -> Self {
         let rng = &mut rng(seed);
@@ -112,7 +113,7 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// A case of that form and shape, of which all else is random.
+    /// Returns a case with the given form and shape, in which everything else is random.
     pub(super) fn with_any_options(seed: u64, rng: &mut ChaCha12Rng, kind: FormKind, shape: Shape) -> Self {
         let (form, stride, elements) = form(rng, kind, shape);
         let distribution = Distribution::random(rng);
@@ -131,17 +132,17 @@ impl<K: TestKey> Case<K> {
         case
     }
 
-    /// Where the segments lie.
+    /// Returns the positions of the case's segments and output rows.
     #[must_use]
     pub fn layout(&self) -> Layout {
         Layout::of(&self.request, self.keys.len())
     }
 
-    /// Gives the rows another size.
+    /// Replaces the lengths of the rows.
     ///
     /// # Panics
     ///
-    /// If the segments are no rows.
+    /// Panics if the form of the segments is not [`Form::Rows`].
     pub fn set_sizes(&mut self, sizes: Number) {
         let Form::Rows { size, .. } = &mut self.request.form else { panic!("only rows have sizes") };
         *size = sizes;

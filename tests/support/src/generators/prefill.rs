@@ -1,16 +1,16 @@
-//! The calls that the prefill kernel takes.
+//! Generates calls that the prefill kernel supports.
 
 use super::{Case, Distribution, Shape, keys, log_uniform, normal, of_score, pick, rng, with_mapped_indices};
 use crate::key::TestKey;
 use crate::request::{IndexMap, IndexType, Options, Order, Pages, Written};
 use rand::RngExt;
 
-/// The kinds of keys of [`Case::of_prefill`]. Seeds take them in turn.
+/// The number of kinds of keys that [`Case::of_prefill`] generates. Consecutive seeds cycle through them.
 pub const KINDS_OF_PREFILL: u64 = 6;
 
 impl<K: TestKey> Case<K> {
-    /// An indexer's call with any options and outputs that the prefill kernel serves, on keys that lead
-    /// through each of its steps.
+    /// Returns an indexer's call with random options and outputs that the prefill kernel supports. Over
+    /// several seeds, the keys exercise every step of the kernel.
     #[must_use]
     pub fn of_prefill(seed: u64, shape: Shape) -> Self {
         let rng = &mut rng(seed ^ 1 << 60);
@@ -64,9 +64,12 @@ const OUTPUTS: [Written; 5] = [
     Written::KeysAndIndices(IndexType::I64),
 ];
 
-/// The key at `index` of a row that misleads each of the kernel's samples, if the row is aligned. Outliers
-/// put all other keys into one bucket. Of these the samples take the last of each 32, which are decoys; and
-/// most of the rest have a few neighbouring values, which `random` chooses from.
+/// Returns the key at `index` of a row that misleads every sample of the prefill kernel, provided that the
+/// row is aligned.
+///
+/// Outliers stretch the histogram, so that all other keys fall into one bucket. From that bucket, the samples
+/// pick the last keys of each group of 32, which are decoys. Most of the remaining keys have one of three
+/// adjacent values, which `random` chooses.
 #[must_use]
 pub fn misleading_key<K: TestKey>(index: usize, random: u8) -> K {
     match index % 32 {

@@ -1,4 +1,4 @@
-//! Requests of every form.
+//! Generates requests with every form of segments, arguments and outputs.
 
 use super::{Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
@@ -13,9 +13,9 @@ use rand_chacha::ChaCha12Rng;
 /// A request with its keys.
 #[derive(Clone, Debug)]
 pub struct Case<K> {
-    /// The request.
+    /// The description of the call.
     pub request: Request,
-    /// The keys.
+    /// The whole key buffer, including any gaps between the segments.
     pub keys: Vec<K>,
 }
 
@@ -44,7 +44,7 @@ const ARGUMENT_REQUIREMENTS: [Requirement; 2] =
 /// Bounds up to here may size a buffer.
 const SLACK: usize = 300;
 
-/// The case of a seed, with at most `max_keys` keys in a segment or so.
+/// Returns a random case with up to about `max_keys` keys per segment.
 #[must_use]
 pub fn case<K: TestKey>(seed: u64, max_keys: usize) -> Case<K> {
     let rng = &mut rng(seed);

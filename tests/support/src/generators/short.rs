@@ -1,4 +1,4 @@
-//! Requests on short segments: for few items, as in expert routing, or for any number.
+//! Generates requests on short segments, either with a small `k`, as in expert routing, or with any `k`.
 
 use super::{Case, Distribution, Shape, keys, pick, rng};
 use crate::key::TestKey;
@@ -7,8 +7,8 @@ use crate::request::{Bound, Direction, Form, IndexType, Int, Number, Order, Requ
 use cluster_topk::NanOrder;
 use rand::RngExt;
 
-/// The case of a seed: up to `max_k` items from each of `count` segments of up to `longest` contiguous keys.
-/// `longest` is more than 16.
+/// Returns a random case that selects up to `max_k` items from each of `count` segments, which have up to
+/// `longest` contiguous keys. `longest` must be more than 16.
 #[must_use]
 pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k: usize) -> Case<K> {
     let rng = &mut rng(seed);
@@ -47,8 +47,8 @@ pub fn short_segments<K: TestKey>(seed: u64, count: usize, longest: usize, max_k
     Case { keys: keys(rng, distribution, count * pitch), request }
 }
 
-/// The case of a seed: rows whose length and `k` the host knows, with any contract, strides and outputs.
-/// Every other case has an order of NaNs, and may compare magnitudes or write its items by index.
+/// Returns a case whose row length and `k` are known on the host, with a random contract, stride and output.
+/// Half of the cases also have a random NaN order, and may compare magnitudes or sort their items by index.
 #[must_use]
 pub fn known_rows<K: TestKey>(seed: u64, Shape { segments, row, k }: Shape) -> Case<K> {
     let rng = &mut rng(seed);

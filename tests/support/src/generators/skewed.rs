@@ -1,8 +1,8 @@
-//! Segments whose best keys lie close together or at regular distances.
+//! Generates segments whose best keys are close together or evenly spaced.
 //!
-//! Kernels estimate the k-th key from a sample, or from the best key of each thread. With keys in random
-//! order the estimate is almost always good. With these keys it is often wrong, so the paths run that notice
-//! this and recover.
+//! Kernels estimate the k-th key from a sample, or from the best key of each thread. For keys in random
+//! order, the estimate is almost always good. For these keys it is often wrong, which exercises the code that
+//! detects a wrong estimate and recovers.
 
 use super::{Case, Distribution, keys, log_uniform, pick, rng};
 use crate::key::TestKey;
@@ -11,7 +11,8 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha12Rng;
 
-/// The case of a seed: one segment of `len` keys, at least 1. All choices are independent of each other.
+/// Returns a case with one segment of `len` keys, where `len` is at least 1. Its random choices are
+/// independent of each other.
 #[must_use]
 pub fn skewed<K: TestKey>(seed: u64, len: usize) -> Case<K> {
     let rng = &mut rng(seed ^ 0x5ce3);

@@ -1,4 +1,4 @@
-//! Cases for the jobs of [sparse and packed rows](crate::sparse).
+//! Generates cases for the jobs that write [sparse or packed rows](crate::sparse).
 
 use super::options::{full_rows, ragged};
 use super::{Case, FormKind, Shape, log_uniform, pick, rng};
@@ -7,8 +7,8 @@ use crate::request::{Mask, Options, Order, Pair, Request, Requirement};
 use rand::RngExt;
 
 impl<K: TestKey> Case<K> {
-    /// Full rows or ragged segments, under a contract that pins the result. Its only options are those of the
-    /// order of keys.
+    /// Returns a case with full rows or ragged segments, under a contract that allows only one result. Its
+    /// only options are the NaN order and selection by magnitude.
     #[must_use]
     pub fn of_sparse_jobs(seed: u64, kind: FormKind, shape: Shape) -> Self {
         let Shape { segments, row, .. } = shape;
@@ -45,8 +45,8 @@ impl<K: TestKey> Case<K> {
         Self { request, keys }
     }
 
-    /// The same with a mask: shared or with a row for each segment, thin or dense, and now and then with a
-    /// row map.
+    /// Adds a random mask to the case. The mask is shared or has one row per segment, is sparse or dense, and
+    /// sometimes has a row map.
     #[must_use]
     pub fn masked(mut self) -> Self {
         let rng = &mut rng(!self.request.seed);

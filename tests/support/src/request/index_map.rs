@@ -1,38 +1,40 @@
-//! What indices are mapped to before they are written.
+//! Describes how a request maps indices before it writes them.
 
 use super::Number;
 use super::number::Int;
 use std::collections::BTreeMap;
 
-/// Nothing, an offset, a page table, or both.
+/// An optional offset and an optional page table, which are applied to each index in that order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexMap {
-    /// What is added: without bounds, and not a constant.
+    /// The offset that is added to each index. It must have no bounds, and must not be a
+    /// [`Number::Constant`].
     pub offset: Option<Number>,
-    /// What translates the sums.
+    /// The page table that translates the index after the offset is added.
     pub pages: Option<Pages>,
 }
 
-/// A page table whose rows hold no page twice, so that an index can be told from what it was mapped to.
+/// A page table. No row contains a page twice, so the checker can recover an index from its mapped value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pages {
-    /// Entries of a row.
+    /// The number of entries per row.
     pub pitch: usize,
-    /// Their type.
+    /// The integer type of the entries.
     pub int: Int,
-    /// Keys of a page.
+    /// The number of keys per page.
     pub page_size: usize,
-    /// The row of each segment, if that is not its number.
+    /// The table row of each segment. Without a row map, segment `i` uses row `i`.
     pub row_map: Option<Vec<i16>>,
-    /// The rows, and maybe more.
+    /// The entries in row-major order. There may be more than the call needs.
     pub entries: Vec<i128>,
 }
 
 impl IndexMap {
-    /// Indices count from the start of their segment.
+    /// The identity map: indices count from the start of their segment.
     pub const NONE: Self = Self { offset: None, pages: None };
 
-    /// Replaces what was written for a segment by the indices that are mapped to it, or by −1 if none is.
+    /// Replaces the mapped indices that were `written` for a segment by the original indices. A value whose
+    /// page is not in the segment's table row becomes −1.
     pub fn undo(&self, segment: usize, written: &mut [i64]) {
         // A segment without items need not have a row in the page table.
         if written.is_empty() {
@@ -55,7 +57,7 @@ impl IndexMap {
 }
 
 impl Pages {
-    /// A table of `len` entries that count down to 0.
+    /// Returns a table of `len` entries that count down to 0.
     #[must_use]
     pub fn descending(len: usize, pitch: usize, page_size: usize) -> Self {
         Self { pitch, int: Int::I32, page_size, row_map: None, entries: (0..len as i128).rev().collect() }

@@ -1,4 +1,4 @@
-//! A request as plain data: everything the typed call says, and nothing typed.
+//! Describes a call as plain data, so that a test can choose its outputs and argument types at run time.
 
 mod index_map;
 mod number;
@@ -12,62 +12,63 @@ pub use number::{Bound, Int, Number, StaticBound};
 pub use options::{Mask, Options, Part};
 pub use requirement::{Order, Pair, Requirement, Tie};
 
-/// Largest or smallest.
+/// Whether a request selects the largest or the smallest keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// `max_*`.
+    /// The `max_*` functions.
     Largest,
-    /// `min_*`.
+    /// The `min_*` functions.
     Smallest,
 }
 
-/// Where the segments are.
+/// How the key buffer is divided into segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// The whole buffer.
+    /// The whole buffer is one segment.
     Single,
-    /// Rows.
+    /// Rows at a fixed pitch.
     Rows {
-        /// How many.
+        /// The number of rows.
         count: usize,
-        /// How long.
+        /// The length of each row.
         size: Number,
-        /// How far apart.
+        /// The distance between the starts of consecutive rows. The default is the upper bound of `size`.
         pitch: Option<usize>,
     },
-    /// Between offsets.
+    /// Consecutive segments that are delimited by offsets.
     Ragged {
-        /// One more than segments, or none.
+        /// The start of each segment, followed by the end of the last. It may be empty if there are no
+        /// segments.
         offsets: Vec<i128>,
-        /// Their type.
+        /// The integer type of the offsets.
         int: Int,
-        /// A bound of the longest.
+        /// An upper bound on the segment lengths.
         max_length: Option<i64>,
     },
-    /// By begin and end.
+    /// Segments that each have a begin and an end, and may overlap.
     Windows {
-        /// One per segment.
+        /// The position of each segment's first key.
         begins: Vec<i128>,
-        /// At least as many.
+        /// The position past each segment's last key. There must be at least as many ends as begins.
         ends: Vec<i128>,
-        /// The type of both.
+        /// The integer type of the begins and ends.
         int: Int,
-        /// A bound of the longest.
+        /// An upper bound on the segment lengths.
         max_length: Option<i64>,
     },
-    /// The lines of an array along its middle axis.
+    /// The segments run along the middle axis of an array with the shape `[outer, length, inner]`.
     Axis {
         /// The first dimension.
         outer: usize,
-        /// The keys of a line.
+        /// The number of keys per segment.
         length: usize,
-        /// The last dimension: so many lines lie side by side.
+        /// The last dimension, which is the number of segments that are interleaved.
         inner: usize,
     },
 }
 
 impl Form {
-    /// The number of segments.
+    /// Returns the number of segments.
     #[must_use]
     pub const fn count(&self) -> usize {
         match self {
@@ -79,7 +80,7 @@ impl Form {
         }
     }
 
-    /// The numbers that lie in memory, with their type: sizes, offsets or begins; and ends.
+    /// Returns the integers that the call reads from buffers, as `(type, sizes or offsets or begins, ends)`.
     #[must_use]
     pub fn stored(&self) -> (Int, Vec<i128>, Vec<i128>) {
         match self {
@@ -94,7 +95,7 @@ impl Form {
     }
 }
 
-/// The types indices are written as.
+/// The integer type of an index output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum IndexType {
@@ -103,34 +104,34 @@ pub enum IndexType {
     I64,
 }
 
-/// How the starts of rows are given.
+/// How a call passes the starts of its rows, and the row map of its page table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartsForm {
-    /// As `i64`.
+    /// The starts are `i64`, and the row map is `i16`.
     Wide,
-    /// As `i32`, and so is the row map of a page table, as servers have them.
+    /// The starts and the row map are `i32`, as in inference servers.
     Narrow,
-    /// Likewise, and with ends in place of the lengths.
+    /// Like [`Self::Narrow`], but the call also passes the ends of the rows.
     WithEnds,
-    /// Starts, ends and row map as `i64`, as torch makes them.
+    /// The starts, the ends and the row map are `i64`, which is torch's default.
     WideWithEnds,
 }
 
-/// What is written.
+/// The outputs of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// `*_keys`.
+    /// Keys only, as in `max_keys`.
     Keys,
-    /// `*_pairs` with values of 1, 2, 3, 4, 8, 12 or 16 bytes.
+    /// Keys and values, as in `max_pairs`. The field is the width of a value: 1, 2, 3, 4, 8, 12 or 16 bytes.
     Pairs(usize),
-    /// `*_indices`.
+    /// Indices only, as in `max_indices`.
     Indices(IndexType),
-    /// `*_keys_and_indices`.
+    /// Keys and indices, as in `max_keys_and_indices`.
     KeysAndIndices(IndexType),
 }
 
 impl Written {
-    /// All of them.
+    /// Every combination of outputs that the runners support.
     pub const ALL: [Self; 14] = [
         Self::Keys,
         Self::Pairs(1),
@@ -148,85 +149,87 @@ impl Written {
         Self::KeysAndIndices(IndexType::I64),
     ];
 
-    /// Whether keys are written.
+    /// Returns whether the call writes keys.
     #[must_use]
     pub const fn keys(self) -> bool {
         !matches!(self, Self::Indices(_))
     }
 
-    /// Whether indices are written.
+    /// Returns whether the call writes indices.
     #[must_use]
     pub const fn indices(self) -> bool {
         matches!(self, Self::Indices(_) | Self::KeysAndIndices(_))
     }
 
-    /// The width of the values, 0 where there are none.
+    /// Returns the width of a value in bytes, or 0 if the call has no values.
     #[must_use]
     pub const fn value_width(self) -> usize {
         if let Self::Pairs(width) = self { width } else { 0 }
     }
 }
 
-/// What stands behind the items of a short row.
+/// How a call pads an output row that has fewer than `k` items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filling {
-    /// The call names no fill, and gets the library's.
+    /// The call sets no fill value, so it gets the library's default.
     Default,
-    /// `fill_with` names that of [`crate::layout::named_fill`].
+    /// The call passes [`crate::layout::named_fill`] to `fill_with`.
     Named,
-    /// `without_fill`.
+    /// The call uses `without_fill`, so the unused slots keep their contents.
     None,
 }
 
 impl Filling {
-    /// All three.
+    /// Every kind of filling.
     pub const ALL: [Self; 3] = [Self::Default, Self::Named, Self::None];
 
-    /// Any, and most often the default.
+    /// Picks a kind of filling. Half of the time it is the default.
     pub fn random(rng: &mut impl RngExt) -> Self {
         [Self::Default, Self::Default, Self::Named, Self::None][rng.random::<u64>() as usize % 4]
     }
 
-    /// Whether each output row is written up to its `k`.
+    /// Returns whether each output row is written up to its `k`.
     #[must_use]
     pub const fn fills(self) -> bool {
         !matches!(self, Self::None)
     }
 }
 
-/// A request.
+/// A description of a selection call, without its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Names the case in reports and seeds the values and canaries.
+    /// Identifies the case in failure reports, and seeds the fill values, the canaries and the buffers'
+    /// alignment.
     pub seed: u64,
-    /// The requirement.
+    /// The determinism, tie-break and output order.
     pub requirement: Requirement,
-    /// Largest or smallest.
+    /// Whether the largest or the smallest keys are selected.
     pub direction: Direction,
-    /// What is written.
+    /// The outputs of the call.
     pub written: Written,
-    /// Where the segments are.
+    /// How the key buffer is divided into segments.
     pub form: Form,
-    /// With which key of its pitch each row begins.
+    /// For each row, the number of keys between the start of its pitch and its first key.
     pub row_starts: Option<Vec<i64>>,
-    /// How these are given.
+    /// How `row_starts` is passed.
     pub starts_form: StartsForm,
-    /// Distance of neighbouring keys.
+    /// The distance between consecutive keys, in elements.
     pub stride: usize,
-    /// How many items.
+    /// The number of items to select from each segment.
     pub k: Number,
-    /// Distance of output rows.
+    /// The distance between output rows. The default is the upper bound of `k`.
     pub output_pitch: Option<usize>,
-    /// How short rows are filled.
+    /// How short output rows are padded.
     pub fill: Filling,
-    /// What a plain call does not have.
+    /// The mask, the NaN order, the optional outputs and other options.
     pub options: Options,
-    /// What indices are mapped to.
+    /// How indices are mapped before they are written.
     pub index_map: IndexMap,
 }
 
 impl Request {
-    /// The keys of one segment, largest `k`, keys and `u32` indices, under the default contract.
+    /// Returns a request for the `k` largest keys of a single segment and their `u32` indices, under the
+    /// default contract.
     #[must_use]
     pub const fn single(k: usize) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Sizes and `k` in their forms.
+//! Describes an integer argument, such as a length or `k`, together with the way in which it is passed.
 
 /// The integer types of arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Int {
 }
 
 impl Int {
-    /// All ten.
+    /// Every integer type.
     pub const ALL: [Self; 10] = [
         Self::I8,
         Self::I16,
@@ -31,7 +31,7 @@ impl Int {
         Self::Usize,
     ];
 
-    /// The largest value, as far as sizes go.
+    /// Returns the type's maximum value.
     #[must_use]
     pub const fn max(self) -> i128 {
         match self {
@@ -46,20 +46,20 @@ impl Int {
         }
     }
 
-    /// Whether the type needs no bound.
+    /// Returns whether the type has at most 16 bits, so that a deferred argument needs no bounds.
     #[must_use]
     pub const fn narrow(self) -> bool {
         matches!(self, Self::I8 | Self::U8 | Self::I16 | Self::U16)
     }
 
-    /// Whether the type is signed.
+    /// Returns whether the type is signed.
     #[must_use]
     pub const fn signed(self) -> bool {
         matches!(self, Self::I8 | Self::I16 | Self::I32 | Self::I64 | Self::Isize)
     }
 }
 
-/// The static bounds that the typed runner has instances of.
+/// The static bounds for which the runners are compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StaticBound {
     /// `0..=64`.
@@ -71,7 +71,7 @@ pub enum StaticBound {
 }
 
 impl StaticBound {
-    /// The upper bound.
+    /// Returns the upper bound.
     #[must_use]
     pub const fn hi(self) -> i128 {
         match self {
@@ -82,50 +82,50 @@ impl StaticBound {
     }
 }
 
-/// The bounds of a deferred number.
+/// The bounds of a deferred argument, which the call reads from a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// None: narrow types only.
+    /// No bounds. This is allowed only for [narrow](Int::narrow) types.
     None,
-    /// Static; `i32` and `u64` only.
+    /// Compile-time bounds. The runners support them only for `i32` and `u64`.
     Static(StaticBound),
-    /// Known at run time.
+    /// A lower and an upper bound that are passed at run time.
     Runtime(i64, i64),
 }
 
-/// A size or `k` in one of its forms.
+/// An integer argument, such as a length or `k`, in one of the forms that the library accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Number {
-    /// `constant::<V>()`, V of 1, 5 and 32.
+    /// `constant::<V>()`, where `V` must be 1, 5 or 32.
     Constant(i32),
-    /// A host integer; with static bounds `i32` only.
+    /// A host scalar. If it has static bounds, its type must be `i32`.
     Immediate(i128, Int, Option<StaticBound>),
-    /// One number in memory.
+    /// A scalar in a buffer.
     Deferred(i128, Int, Bound),
-    /// One number per segment in memory.
+    /// A buffer with one value per segment.
     Sequence(Vec<i128>, Int, Bound),
 }
 
 impl Number {
-    /// A plain `usize`.
+    /// Returns a host scalar of type `usize`.
     #[must_use]
     pub const fn plain(value: usize) -> Self {
         Self::Immediate(value as i128, Int::Usize, None)
     }
 
-    /// One `i32` per segment under run-time bounds `0..=hi`.
+    /// Returns a sequence of one `i32` per segment, with the run-time bounds `0..=hi`.
     #[must_use]
     pub const fn each(values: Vec<i128>, hi: i64) -> Self {
         Self::Sequence(values, Int::I32, Bound::Runtime(0, hi))
     }
 
-    /// The number of segment `i`; negative counts as 0.
+    /// Returns the value for segment `i`, or 0 if the value is negative.
     #[must_use]
     pub fn get(&self, i: usize) -> usize {
         self.value(i).max(0) as usize
     }
 
-    /// The number of segment `i` as it is.
+    /// Returns the value for segment `i`, which may be negative.
     #[must_use]
     pub fn value(&self, i: usize) -> i128 {
         match self {
@@ -135,7 +135,7 @@ impl Number {
         }
     }
 
-    /// The upper bound: what output rows are sized by.
+    /// Returns the upper bound that the host knows. For `k`, it determines the size of the output rows.
     #[must_use]
     pub fn upper(&self) -> usize {
         let (int, bound) = match self {
@@ -150,7 +150,7 @@ impl Number {
         hi as usize
     }
 
-    /// The numbers that lie in memory.
+    /// Returns the integer type and the values that the call reads from a buffer. A host scalar has none.
     #[must_use]
     pub fn stored(&self) -> (Int, Vec<i128>) {
         match self {

@@ -1,41 +1,43 @@
-//! What a request may have beyond a plain call.
+//! Describes the options of a request.
 
 use super::{Order, Request};
 use cluster_topk::NanOrder;
 
-/// Which keys may be selected, in which order they stand, and what is written beside the items.
+/// The options of a call: which keys are eligible, how keys are ranked, and which optional outputs are
+/// written.
 ///
-/// The runners have instances of these for keys with `u32` indices only, but for the order of NaNs.
+/// The runners support `nans` with any output, but the other options only with the output of keys and `u32`
+/// indices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// So many keys at the front of each segment are selected whatever they are.
+    /// The number of keys at the start of each segment that are selected whatever their values.
     pub always_first: usize,
-    /// And so many at its end.
+    /// The number of keys at the end of each segment that are selected whatever their values.
     pub always_last: usize,
     /// Whether −∞ is never selected.
     pub skips_negative_infinity: bool,
-    /// Where NaNs stand.
+    /// How NaNs are ranked.
     pub nans: NanOrder,
     /// Whether absolute values are compared.
     pub by_magnitude: bool,
-    /// Distance of the rows of the key output, if it is stated apart.
+    /// The pitch of the key output, if it is set separately.
     pub keys_pitch: Option<usize>,
-    /// Whether the fill reaches up to the pitch, and not only up to `k`.
+    /// Whether output rows are padded up to the pitch, instead of only up to `k`.
     pub fills_to_pitch: bool,
-    /// Whether each segment's k-th key is written, with the number of better keys.
+    /// Whether the call writes each segment's k-th key, and the number of better keys.
     pub tells_kth: bool,
-    /// Whether the number of keys that tie with it is written, too.
+    /// Whether the call writes the number of keys that tie with the k-th key.
     pub tells_ties: bool,
-    /// Whether the indices are also written as they were before the [`IndexMap`](super::IndexMap).
+    /// Whether the call also writes the indices without applying the [`IndexMap`](super::IndexMap).
     pub tells_raw_indices: bool,
-    /// Whether each segment's number of items is written.
+    /// Whether the call writes the number of items that it selected from each segment.
     pub tells_item_counts: bool,
     /// Which keys may be selected.
     pub mask: Option<Mask>,
 }
 
 impl Options {
-    /// Those of a plain call.
+    /// The options of a call that sets none.
     pub const NONE: Self = Self {
         always_first: 0,
         always_last: 0,
@@ -51,7 +53,8 @@ impl Options {
         mask: None,
     };
 
-    /// The same, but one seed of three orders NaNs by their sign, which is other device code.
+    /// Returns [`Self::NONE`], except that every third seed orders NaNs by their sign, which runs different
+    /// device code.
     #[must_use]
     pub const fn with_some_nans(seed: u64) -> Self {
         let mut options = Self::NONE;
@@ -62,25 +65,25 @@ impl Options {
     }
 }
 
-/// A bit for each key.
+/// A packed bitmask with one bit per key. A set bit allows the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mask {
-    /// Words of a row. Without it all words are one row, which all segments share.
+    /// The number of words per row. If it is `None`, all words form one row, which all segments share.
     pub pitch: Option<usize>,
-    /// The row of each segment. A negative number allows all of its keys.
+    /// The mask row of each segment. A negative value allows all of the segment's keys.
     pub row_map: Option<Vec<i32>>,
-    /// The rows.
+    /// The bits, in row-major order.
     pub words: Vec<u32>,
 }
 
 impl Mask {
-    /// One row for all segments.
+    /// Returns a mask with one row, which all segments share.
     #[must_use]
     pub const fn shared(words: Vec<u32>) -> Self {
         Self { pitch: None, row_map: None, words }
     }
 
-    /// Gives each row at least so many words, and allows no further key.
+    /// Pads each row with zeros to at least `words` words.
     pub fn widen(&mut self, words: usize) {
         match self.pitch {
             None => self.words.resize(self.words.len().max(words), 0),
@@ -93,7 +96,8 @@ impl Mask {
         }
     }
 
-    /// Whether the mask allows key `index` of a segment. It allows none behind the end of its row.
+    /// Returns whether the mask allows key `index` of a segment. Keys past the end of the mask row are not
+    /// allowed.
     #[must_use]
     pub fn allows(&self, segment: usize, index: usize) -> bool {
         let row = match &self.row_map {
@@ -109,7 +113,7 @@ impl Mask {
     }
 }
 
-/// Something that a request can do without.
+/// An optional feature of a request, which [`Request::remove`] can turn off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are those of the request")]
 pub enum Part {
@@ -129,7 +133,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// All of them. No selecting kernel serves the first two.
+    /// Every feature. No selection kernel supports the first two itself.
     pub const ALL: [Self; 13] = [
         Self::TieCounts,
         Self::KeysPitch,
@@ -148,7 +152,7 @@ impl Part {
 }
 
 impl Request {
-    /// Takes parts away.
+    /// Turns off the given features.
     pub fn remove(&mut self, parts: &[Part]) {
         let options = &mut self.options;
         for part in parts {

@@ -1,8 +1,8 @@
-//! The requirement: which items, in what order.
+//! Describes the requirement of a request: its determinism, its tie-break and its output order.
 
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 
-/// A determinism level with its tie-break.
+/// A valid combination of a determinism level and a tie-break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pair {
     /// `NotGuaranteed`, `Unspecified`.
@@ -20,17 +20,17 @@ pub enum Pair {
 /// An output ordering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Any.
+    /// The items may be in any order.
     Unsorted,
-    /// By key.
+    /// The items are sorted by key.
     Sorted,
-    /// By key, then by index.
+    /// The items are sorted by key, and equal keys by index.
     StableSorted,
-    /// By index.
+    /// The items are sorted by index.
     SortedByIndex,
 }
 
-/// The requirement as it is spelled: what is `None` is not named.
+/// A requirement as the caller writes it. A field that is `None` is left to the library's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requirement {
     /// Determinism and tie-break.
@@ -39,26 +39,27 @@ pub struct Requirement {
     pub order: Option<Order>,
 }
 
-/// Which tied items are kept, where the contract pins it.
+/// Which of the ties are selected, if the contract specifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tie {
-    /// Those with the smaller index.
+    /// The ties with the smallest indices.
     Smaller,
-    /// Those with the larger index.
+    /// The ties with the largest indices.
     Larger,
 }
 
 impl Requirement {
-    /// The default: nothing named.
+    /// The requirement of a caller who specifies nothing.
     pub const DEFAULT: Self = Self { pair: None, order: None };
 
-    /// A requirement that names both.
+    /// Returns a requirement that specifies both the pair and the order.
     #[must_use]
     pub const fn of(pair: Pair, order: Order) -> Self {
         Self { pair: Some(pair), order: Some(order) }
     }
 
-    /// All 24 spellings but those that sort by index.
+    /// Returns all 24 ways to write a requirement that does not sort by index, including those that rely on a
+    /// default.
     pub fn spellings() -> impl Iterator<Item = Self> {
         use {Order as O, Pair as P};
         let pairs = [
@@ -73,12 +74,13 @@ impl Requirement {
         pairs.into_iter().flat_map(move |pair| orders.into_iter().map(move |order| Self { pair, order }))
     }
 
-    /// Those of them that name both: 15 meanings.
+    /// Returns the 15 [spellings](Self::spellings) that specify both the pair and the order. Each is a
+    /// different contract.
     pub fn meanings() -> impl Iterator<Item = Self> {
         Self::spellings().filter(|requirement| requirement.pair.is_some() && requirement.order.is_some())
     }
 
-    /// The tie rule, if it is pinned.
+    /// Returns which ties must be selected, or `None` if the requirement allows any.
     #[must_use]
     pub const fn tie(self) -> Option<Tie> {
         match self.pair {
@@ -88,7 +90,7 @@ impl Requirement {
         }
     }
 
-    /// The order in force.
+    /// Returns the output order, with the default applied.
     #[must_use]
     pub const fn ordering(self) -> Order {
         match self.order {
@@ -97,7 +99,7 @@ impl Requirement {
         }
     }
 
-    /// What the library is asked for.
+    /// Returns the library's contract for this requirement.
     #[must_use]
     pub const fn contract(self) -> Contract {
         let (determinism, tie_break) = match self.membership() {
@@ -116,7 +118,7 @@ impl Requirement {
         Contract { determinism, tie_break, ordering }
     }
 
-    /// The pair in force.
+    /// Returns the pair of determinism and tie-break, with the default applied.
     #[must_use]
     pub const fn membership(self) -> Pair {
         match self.pair {

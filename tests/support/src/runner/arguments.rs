@@ -1,4 +1,4 @@
-//! The numbers of a request that lie in memory, and the arguments of a call that are made of them.
+//! Copies a request's integer arrays to an engine's memory, and builds the call's arguments from them.
 
 use super::numbers::{Stored, lower, lower_offset, with_int};
 use crate::request::{Form, Int, Number, Request, StartsForm};
@@ -8,7 +8,8 @@ use cluster_topk::request::WithIndices;
 use cluster_topk::segments::WholeBuffer;
 use cluster_topk::{Key, Mask, PageTable, Segments};
 
-/// A buffer of an engine for each list of numbers. Those that a request does not have are empty or missing.
+/// One buffer in the engine's memory for each integer array of a request. An array that the request does not
+/// have is empty or `None`.
 #[derive(Debug)]
 pub(super) struct Buffers<B> {
     ks: B,
@@ -24,25 +25,26 @@ pub(super) struct Buffers<B> {
     mask_rows: Option<B>,
 }
 
-/// Segments of any form. Rows have a type of their own.
+/// Segments of any form. Rows need a separate variant because their Rust type differs.
 pub(super) enum AnySegments<'a, K: Key, M: Memory> {
     Rows(Segments<'a, K, M, LoweredArg<'a, M>>),
     Others(Segments<'a, K, M, WholeBuffer>),
 }
 
-/// The arguments of a call that do not depend on its keys, without the types of their numbers: so the call is
-/// compiled once for all of these.
+/// The arguments of a call that do not depend on its keys. Their integer types are erased, so that the call
+/// is compiled only once for all of these types.
 #[derive(Clone, Copy)]
 pub(super) struct Arguments<'a, M: Memory> {
     pub(super) k: LoweredArg<'a, M>,
     pub(super) mask: Option<Mask<'a, M>>,
     index_offsets: Option<LoweredArg<'a, M>>,
-    /// With the size of a page.
+    /// The page table and the page size.
     pages: Option<(PageTable<'a, M>, usize)>,
 }
 
 impl<B> Buffers<B> {
-    /// `store` makes a buffer. Its first argument is a seed for what it may choose about that.
+    /// Creates each buffer by calling `store`. Its first argument is a seed for choices such as the buffer's
+    /// alignment.
     pub(super) fn of(request: &Request, store: &dyn Fn(u64, Int, &[i128]) -> B) -> Self {
         fn wide<T: Copy + Into<i128>>(numbers: &[T]) -> Vec<i128> {
             numbers.iter().map(|&number| number.into()).collect()
@@ -82,7 +84,7 @@ impl<B> Buffers<B> {
         }
     }
 
-    /// Each buffer with its name.
+    /// Returns each buffer, with a name for failure messages.
     pub(super) fn named(&self) -> impl Iterator<Item = (&'static str, &B)> {
         let all = [
             ("numbers k", Some(&self.ks)),
@@ -101,7 +103,7 @@ impl<B> Buffers<B> {
 }
 
 impl<B: Stored> Buffers<B> {
-    /// The segments of `request` over `keys`.
+    /// Returns the segments of `request` over `keys`.
     pub(super) fn segments<'a, K: Key>(
         &'a self,
         request: &Request,
@@ -147,7 +149,7 @@ impl<B: Stored> Buffers<B> {
         AnySegments::Others(segments.element_stride(request.stride))
     }
 
-    /// The other arguments of `request`.
+    /// Returns the `k`, the mask and the index map of `request`.
     pub(super) fn arguments(&self, request: &Request) -> Arguments<'_, B::Memory> {
         let offset = request.index_map.offset.as_ref();
         Arguments {
@@ -185,7 +187,7 @@ impl<B: Stored> Buffers<B> {
 }
 
 impl<'a, M: Memory> Arguments<'a, M> {
-    /// The call with its offsets of indices and its page table.
+    /// Adds the index offsets and the page table to `call`.
     pub(super) fn with_index_map<'o, K: Key, S: Argument<'a, M>, O: WithIndices>(
         &self,
         mut call: cluster_topk::Request<'a, 'o, K, M, S, O>,

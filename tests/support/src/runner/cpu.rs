@@ -1,4 +1,4 @@
-//! The CPU engine in the matrix: from the description to the typed call that a user would write.
+//! The runner for the CPU engine. It turns a request into the typed call that a user would write.
 
 use super::arguments::{AnySegments, Arguments, Buffers};
 use super::numbers::Ints;
@@ -31,11 +31,11 @@ impl Default for CpuRunner {
 }
 
 impl CpuRunner {
-    /// On a pool of `threads` threads.
+    /// Returns a runner with its own pool of `threads` threads.
     ///
     /// # Panics
     ///
-    /// When the threads cannot be started.
+    /// Panics if the threads cannot be started.
     #[must_use]
     pub fn with_threads(threads: usize) -> Self {
         Self { env: Env::new(Cpu::with_threads(threads).expect("a few threads can be started")) }
@@ -53,11 +53,11 @@ impl Runner for CpuRunner {
     }
 }
 
-/// Makes the call.
+/// Makes the call that `request` describes, and passes its requirement in the way that `R` defines.
 ///
 /// # Errors
 ///
-/// Those of the call.
+/// Returns the library's error.
 pub(crate) fn call<K: TestKey, R: Spelling>(
     env: &Env<Cpu>,
     request: &Request,

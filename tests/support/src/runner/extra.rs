@@ -1,11 +1,11 @@
-//! The outputs that options add.
+//! The optional outputs of a call: k-th keys, counts and raw indices.
 
 use crate::key::TestKey;
 use crate::layout::{UNTOUCHED, canary};
 use crate::request::Request;
 
-/// The outputs beside the items, each if the request asks for it. `Keys` is a buffer of keys, and `Numbers`
-/// one of `u32`.
+/// The optional outputs, each of which is present only if the request asks for it. `Keys` is a buffer of
+/// keys, and `Numbers` is a buffer of `u32`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are those of the library")]
 pub struct Extra<Keys, Numbers> {
@@ -17,11 +17,11 @@ pub struct Extra<Keys, Numbers> {
 }
 
 impl<Keys, Numbers> Extra<Keys, Numbers> {
-    /// No such output.
+    /// No optional outputs.
     pub const NONE: Self =
         Self { kth_keys: None, better_counts: None, tie_counts: None, item_counts: None, raw_indices: None };
 
-    /// The same outputs in other buffers.
+    /// Converts each output that is present to another type of buffer.
     pub(super) fn map<'a, K, N>(
         &'a mut self,
         keys: impl Fn(&'a mut Keys) -> K,
@@ -38,7 +38,8 @@ impl<Keys, Numbers> Extra<Keys, Numbers> {
 }
 
 impl<K: TestKey> Extra<Vec<K>, Vec<u32>> {
-    /// Those of a request whose other outputs have `len` elements, every slot holding its canary.
+    /// Returns the optional outputs of `request`, filled with canaries. `len` is the length of the main
+    /// outputs.
     pub(super) fn canaries(request: &Request, len: usize) -> Self {
         let options = &request.options;
         let segments = request.form.count();

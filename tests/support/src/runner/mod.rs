@@ -1,4 +1,4 @@
-//! The seam between the matrix and an engine.
+//! The trait [`Runner`], through which tests run a request on either engine, and the buffers that it uses.
 
 mod arguments;
 pub mod cpu;
@@ -24,7 +24,7 @@ pub struct AlignedBytes {
 }
 
 impl AlignedBytes {
-    /// `count` values of `width` bytes, the `i`-th being the low bytes of `value(i)`.
+    /// Returns `count` values of `width` bytes each. Value `i` consists of the low bytes of `value(i)`.
     #[must_use]
     pub fn of(count: usize, width: usize, value: impl Fn(usize) -> u128) -> Self {
         let len = count * width;
@@ -37,19 +37,19 @@ impl AlignedBytes {
         this
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &bytemuck::cast_slice(&self.words)[..self.len]
     }
 
-    /// The bytes, to write.
+    /// Returns the bytes for writing.
     #[must_use]
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut bytemuck::cast_slice_mut(&mut self.words)[..self.len]
     }
 
-    /// The `i`-th value of `width` bytes.
+    /// Returns value `i`, where each value has `width` bytes.
     #[must_use]
     pub fn get(&self, i: usize, width: usize) -> u128 {
         let mut bytes = [0; 16];
@@ -58,23 +58,23 @@ impl AlignedBytes {
     }
 }
 
-/// What a call reads.
+/// The input buffers of a call.
 #[derive(Clone, Copy, Debug)]
 pub struct Inputs<'a, K> {
-    /// The keys.
+    /// The whole key buffer.
     pub keys: &'a [K],
-    /// The values, beside the keys; empty where none travel.
+    /// One payload value per key. It is empty if the call has no values.
     pub values: &'a AlignedBytes,
 }
 
-/// The values that travel with `keys` keys of `request`.
+/// Returns the payload values of `request`, for a key buffer of `keys` elements.
 #[must_use]
 pub fn values_for(request: &Request, keys: usize) -> AlignedBytes {
     let width = request.written.value_width();
     AlignedBytes::of(keys, width, |element| value_of(element, width))
 }
 
-/// What is written beside, or instead of, the keys.
+/// The index or value output of a call. `Values` holds the width of a value in bytes, and the data.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum PayloadOut {
@@ -85,21 +85,21 @@ pub enum PayloadOut {
     Values(usize, AlignedBytes),
 }
 
-/// What a call writes.
+/// The output buffers of a call.
 #[derive(Clone, Debug)]
 pub struct Outputs<K> {
-    /// Keys; empty where none are written.
+    /// The key output. It is empty if the call writes no keys.
     pub keys: Vec<K>,
-    /// Values or indices.
+    /// The index or value output.
     pub payload: PayloadOut,
-    /// Elements of each output.
+    /// The number of elements in each of those two outputs.
     pub len: usize,
-    /// What options add.
+    /// The optional outputs.
     pub extra: Extra<Vec<K>, Vec<u32>>,
 }
 
 impl<K: TestKey> Outputs<K> {
-    /// Outputs of `len` elements, every slot holding its canary.
+    /// Returns outputs of `len` elements, in which every slot holds its [`canary`].
     #[must_use]
     pub fn canaries(request: &Request, len: usize) -> Self {
         let seed = request.seed;
@@ -120,13 +120,13 @@ impl<K: TestKey> Outputs<K> {
         Self { keys, payload, len, extra: Extra::canaries(request, len) }
     }
 
-    /// What a call has written that a test made itself.
+    /// Wraps the outputs of a call that a test made directly, so that they can be checked.
     #[must_use]
     pub const fn of_keys_and_indices(keys: Vec<K>, indices: Vec<u32>) -> Self {
         Self { len: keys.len(), keys, payload: PayloadOut::U32(indices), extra: Extra::NONE }
     }
 
-    /// The bits of slot `slot`: key, value and index, 0 for what is not written.
+    /// Returns the bits of a slot's key, value and index. Parts that the call does not write are 0.
     #[must_use]
     pub fn slot(&self, slot: usize) -> Slot {
         let key = self.keys.get(slot).map_or(0, |key| key.bits());
@@ -140,7 +140,7 @@ impl<K: TestKey> Outputs<K> {
         Slot { key, value, index }
     }
 
-    /// The slot that would hold these three.
+    /// Returns what [`Self::slot`] would return for a slot to which this key, value and index were written.
     #[must_use]
     pub fn as_written(&self, key: K, value: u128, index: i64) -> Slot {
         let key = if self.keys.is_empty() { 0 } else { key.bits() };
@@ -154,14 +154,14 @@ impl<K: TestKey> Outputs<K> {
         Slot { key, value, index }
     }
 
-    /// Whether two outputs are the same, bit for bit.
+    /// Returns whether the keys and payloads of two outputs are identical, bit for bit.
     #[must_use]
     pub fn same_bits(&self, other: &Self) -> bool {
         let keys = [self, other].map(|outputs| bytemuck::cast_slice::<K, u8>(&outputs.keys));
         self.len == other.len && keys[0] == keys[1] && self.payload == other.payload
     }
 
-    /// Overwrites a slot; for tests of the checks.
+    /// Overwrites a slot. The checker's own tests use it to inject faults.
     pub fn set(&mut self, slot: usize, to: Slot) {
         if let Some(key) = self.keys.get_mut(slot) {
             *key = K::from_bits64(to.key);
@@ -185,14 +185,14 @@ impl<K: TestKey> Outputs<K> {
 pub struct Slot {
     /// The key's bits.
     pub key: u64,
-    /// The value.
+    /// The payload value, zero-extended.
     pub value: u128,
     /// The index.
     pub index: i64,
 }
 
 impl Slot {
-    /// The part that one output holds.
+    /// Returns the part of the slot that is stored in `output`, with the other parts set to 0.
     #[must_use]
     pub const fn only(self, output: Output) -> Self {
         match output {
@@ -202,15 +202,15 @@ impl Slot {
     }
 }
 
-/// An engine under test: makes the typed call that a [`Request`] describes.
+/// An engine under test, which makes the typed call that a [`Request`] describes.
 ///
-/// The buffers are in host memory; an engine with memory of its own copies them there and back.
+/// The buffers are in host memory. An engine that has its own memory copies them there and back.
 pub trait Runner {
     /// Runs the request.
     ///
     /// # Errors
     ///
-    /// Those of the call.
+    /// Returns the library's error.
     fn run<K: TestKey>(
         &self,
         request: &Request,

@@ -1,4 +1,4 @@
-//! From a number as plain data to its typed form, and to what calls make of that.
+//! Converts a [`Number`] to the typed argument that it describes, and then to the library's type-erased form.
 
 use crate::request::{Bound, Int, Number, StaticBound};
 use cluster_topk::args::{
@@ -19,7 +19,7 @@ impl Stored for Ints {
     }
 }
 
-/// An integer type of Rust.
+/// A Rust integer type, linked to its [`Int`].
 pub(super) trait Typed: Integer {
     const INT: Int;
     fn of(value: i128) -> Self;
@@ -60,7 +60,7 @@ macro_rules! typed {
 }
 typed!(i8 I8 i16 I16 i32 I32 i64 I64 isize Isize u8 U8 u16 U16 u32 U32 u64 U64 usize Usize);
 
-/// The body once per integer type, `T` naming it.
+/// Evaluates `$body` with `$T` as an alias of the integer type that `$int` stands for.
 macro_rules! with_int {
     ($int:expr, $T:ident => $body:expr) => {
         with_int!(@ $int, $T => $body; I8 i8, I16 i16, I32 i32, I64 i64, Isize isize,
@@ -107,8 +107,8 @@ macro_rules! stored {
     };
 }
 
-/// The number in the form that is asked for, and then without the form's type: what a call makes of it does
-/// not depend on its keys. `ints` holds the numbers that lie in memory.
+/// Builds `number` in the form that it describes, and erases the type of that form, so that the conversion is
+/// not compiled again for each key type. `ints` holds the values of a deferred number.
 pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> LoweredArg<'a, S::Memory> {
     match number {
         Number::Constant(1) => constant::<1>().lower(),
@@ -129,7 +129,7 @@ pub(super) fn lower<'a, S: Stored>(number: &Number, ints: &'a S) -> LoweredArg<'
     }
 }
 
-/// What is added to indices; `ints` holds the numbers that lie in memory.
+/// Like [`lower`], but for an index offset.
 pub(super) fn lower_offset<'a, S: Stored>(number: &Number, ints: &'a S) -> LoweredArg<'a, S::Memory> {
     match number {
         Number::Constant(value) => value.lower_offset(),

@@ -1,4 +1,4 @@
-//! From options as plain data to the methods of a call, in any memory.
+//! Applies a request's options to a typed call, on either engine.
 
 use super::Extra;
 use crate::request::{IndexType, Options, Request, Written};
@@ -10,8 +10,8 @@ use cluster_topk::{Key, Mask};
 /// The one call that gets options. An instance for each output would take long to compile.
 type Call<'a, K, M, S> = cluster_topk::Request<'a, 'a, K, M, S, KeysAndIndices<u32>>;
 
-/// The call with the order of NaNs of a request, and without a fill if that has none. A request with the
-/// defaults names neither, as a user's call does not.
+/// Applies the request's NaN order to `call`, and `without_fill` if the request has no fill. If the request
+/// has the defaults, neither method is called, just as in a user's code.
 pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
     mut call: cluster_topk::Request<'i, 'o, K, M, S, O>,
     request: &Request,
@@ -22,14 +22,15 @@ pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
     if request.fill.fills() { call } else { call.without_fill() }
 }
 
-/// Fails for a request whose options would be ignored.
+/// Panics if the request has options that the runners would ignore for its kind of output.
 pub(super) fn assert_instance(request: &Request) {
     let takes_options = request.written == Written::KeysAndIndices(IndexType::U32);
     let plain = Options { nans: request.options.nans, ..Options::NONE };
     assert!(takes_options || request.options == plain, "no instance has options: {request:?}");
 }
 
-/// The call with `options`, whose mask and outputs are given in its memory.
+/// Applies `options` to `call`. `mask` and `extra` are the mask and the optional outputs, in the engine's
+/// memory.
 pub(super) fn with_options<'a, K: Key, M: Memory, S: Argument<'a, M>>(
     mut call: Call<'a, K, M, S>,
     options: &Options,

@@ -1,4 +1,4 @@
-//! From a requirement as plain data to the environment that has it.
+//! The two ways in which the CPU runner passes a requirement to the library.
 
 use crate::request::{Order, Pair, Requirement};
 use cluster_topk::args::Argument;
@@ -7,7 +7,7 @@ use cluster_topk::memory::HostMemory;
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Key, Request};
 
-/// How an environment is told its requirement.
+/// A way to pass a requirement to an environment.
 pub(crate) trait Spelling {
     /// Runs the request under the requirement.
     fn run<'a, K: Key, S: Argument<'a, HostMemory>, O>(
@@ -17,11 +17,12 @@ pub(crate) trait Spelling {
     ) -> Result<(), Error>;
 }
 
-/// As data, so that a request is compiled once for all requirements.
+/// Passes the requirement as a run-time `Contract`, so that a call is compiled only once for all
+/// requirements.
 pub(crate) struct Data;
 
-/// By tokens, as users do. What a tuple of them means does not depend on the keys, so this is for one key
-/// type.
+/// Passes the requirement as a tuple of marker types, as users do. The meaning of a tuple does not depend on
+/// the key type, so only one key type is tested in this way.
 pub(crate) struct Tokens;
 
 impl Spelling for Data {

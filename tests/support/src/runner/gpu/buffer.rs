@@ -1,4 +1,4 @@
-//! A buffer on the device, with a guard around it.
+//! A device buffer that is surrounded by guard bytes, to detect out-of-bounds accesses.
 
 use cluster_topk::cudarc::driver::{CudaSlice, CudaStream, CudaView, DevicePtr};
 use cluster_topk::gpu::DeviceViewMut;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// Bytes of the guard behind a guarded buffer.
 const TAIL: usize = 64;
 
-/// Bytes on the device, in the middle of an allocation or filling it.
+/// A range of bytes within a device allocation. The rest of the allocation is the guard.
 #[derive(Debug)]
 pub(super) struct Buffer {
     device: CudaSlice<u8>,
@@ -17,15 +17,15 @@ pub(super) struct Buffer {
     len: usize,
 }
 
-/// What lies around a buffer.
+/// Describes the guard around a buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guard<'g> {
-    /// Elements in front, so that the buffer starts at any multiple of its elements' size; 0 leaves nothing
-    /// behind either, so that a memory checker sees a read past the end.
+    /// The number of elements before the buffer, which determines its alignment. If it is 0, an input has no
+    /// guard after it either, so that a memory checker detects a read past the end.
     pub(super) lead: usize,
-    /// The bytes of one element.
+    /// The size of an element in bytes.
     pub(super) width: usize,
-    /// What the guard is filled with, over and over.
+    /// The byte pattern that is repeated throughout the guard.
     pub(super) fill: &'g [u8],
 }
 
@@ -36,7 +36,7 @@ impl Buffer {
         Self::new(stream, bytes, guard, tail)
     }
 
-    /// Copies what an output holds before the call; there is always a guard behind it.
+    /// Copies the initial contents of an output to the device. An output always has a guard after it.
     pub(super) fn output(stream: &Arc<CudaStream>, bytes: &[u8], guard: Guard<'_>) -> Self {
         Self::new(stream, bytes, guard, TAIL)
     }
@@ -49,7 +49,7 @@ impl Buffer {
         Self { device, image, start, len: bytes.len() }
     }
 
-    /// The elements, as a typed view.
+    /// Returns a typed view of the buffer.
     pub(super) fn view<T: bytemuck::Pod>(&self) -> CudaView<'_, T> {
         let view = self.device.slice(self.start..self.start + self.len);
         // SAFETY: any bytes are a `Pod`; allocations are aligned to 256 bytes and `start` is a multiple of
@@ -57,31 +57,31 @@ impl Buffer {
         unsafe { view.transmute(self.len / size_of::<T>()) }.expect("the bytes are there")
     }
 
-    /// The whole allocation, with the guard.
+    /// Returns the whole allocation, including the guard.
     pub(super) const fn allocation(&self) -> &CudaSlice<u8> {
         &self.device
     }
 
-    /// The device address of the first byte.
+    /// Returns the device address of the buffer's first byte.
     pub(super) fn address(&self, stream: &CudaStream) -> u64 {
         self.device.device_ptr(stream).0 + self.start as u64
     }
 
-    /// The elements, for a call to write.
+    /// Returns a typed view that a call can write to.
     ///
     /// # Safety
     ///
-    /// Nothing else uses the buffer until the stream of that call is synchronised.
+    /// Nothing else may use the buffer until the stream of that call has been synchronised.
     pub(super) unsafe fn view_mut<T: bytemuck::Pod>(&self, stream: &CudaStream) -> DeviceViewMut<'_, T> {
         // SAFETY: the bytes are there, any bytes are a `Pod`, and the caller vouches for the rest.
         unsafe { DeviceViewMut::from_raw(self.address(stream), self.len / size_of::<T>()) }
     }
 
-    /// The bytes as they are now.
+    /// Copies the buffer's current contents to the host.
     ///
     /// # Panics
     ///
-    /// When the guard was written.
+    /// Panics if the guard was overwritten.
     pub(super) fn download(&self, stream: &Arc<CudaStream>, name: &str) -> Vec<u8> {
         let mut now = stream.clone_dtoh(&self.device).expect("the GPU failed");
         stream.synchronize().expect("the GPU failed");
@@ -98,11 +98,11 @@ impl Buffer {
         now.split_off(self.start)
     }
 
-    /// Checks that an input is what it was.
+    /// Asserts that an input still has its original contents.
     ///
     /// # Panics
     ///
-    /// When it is not.
+    /// Panics if the input or its guard has changed.
     pub(super) fn unchanged(&self, stream: &Arc<CudaStream>, name: &str) {
         let now = self.download(stream, name);
         assert!(now == self.image[self.start..self.start + self.len], "the {name} were written");

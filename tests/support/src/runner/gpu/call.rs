@@ -1,6 +1,7 @@
-//! From the description of a request to the typed call on device buffers.
+//! Turns a request into the typed call on device buffers.
 //!
-//! Keys are cudarc views, everything else raw addresses, so that the two kinds of buffers meet in every call.
+//! The keys are passed as a cudarc view and everything else as raw addresses, so that every call mixes both
+//! kinds of buffer.
 
 use super::GpuRunner;
 use super::buffer::{Buffer, Guard};
@@ -26,7 +27,7 @@ use cluster_topk::{
 const INPUT_LEADS: &[usize] = &[0, 1, 3, 16];
 const OUTPUT_LEADS: &[usize] = &[3, 0, 1, 5];
 
-/// Makes the typed call, and checks that nothing around the buffers and none of the inputs was written.
+/// Makes the call that `request` describes, and checks that it wrote neither to a guard nor to an input.
 pub(crate) fn call<K: TestKey>(
     runner: &GpuRunner,
     request: &Request,

@@ -1,4 +1,4 @@
-//! The GPU engine in the matrix: buffers are copied to the device and back, each with a guard around it.
+//! The runner for the GPU engine. It copies each buffer to the device and back, surrounded by guard bytes.
 
 mod buffer;
 mod call;
@@ -19,24 +19,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use call::call;
 
-/// What every backend of the GPU engine serves.
+/// The weakest requirement, which every backend of the GPU engine supports.
 pub type Served = (NotGuaranteed, Unspecified, Unsorted);
 
-/// The environment variable that marks the process of a [rehearsal](is_rehearsal).
+/// The environment variable that marks a process as a [rehearsal](is_rehearsal).
 pub const REHEARSAL_VARIABLE: &str = "CLUSTER_TOPK_REHEARSAL";
 
-/// Whether this process rehearses a test that is too large to emulate. The GPU engine then plans and launches
-/// as usual, but the emulated driver runs no kernel, and the CPU engine writes the answers.
+/// Returns whether this process *rehearses* a test that is too large to emulate. In a rehearsal, the GPU
+/// engine plans and launches as usual, but the emulated driver runs no kernel, and the CPU engine writes the
+/// results.
 #[must_use]
 pub fn is_rehearsal() -> bool {
     std::env::var_os(REHEARSAL_VARIABLE).is_some()
 }
 
-/// What the GPU engine has planned.
+/// Returns the GPU-specific part of a plan.
 ///
 /// # Panics
 ///
-/// When it is another engine's plan.
+/// Panics if the plan is for another engine.
 #[must_use]
 pub fn of_gpu(plan: &Plan) -> &GpuPlan {
     match &plan.engine {
@@ -45,21 +46,22 @@ pub fn of_gpu(plan: &Plan) -> &GpuPlan {
     }
 }
 
-/// What is known of a call that the engine has planned.
+/// A summary of the plan of a call.
 #[derive(Clone, Copy, Debug)]
 pub struct Planned {
-    /// The kernel that selects.
+    /// The name of the selection kernel.
     pub kernel: &'static str,
-    /// The workspace that the call asked for.
+    /// The size of the workspace that the call asked for.
     pub workspace_bytes: u64,
 }
 
-/// Gets the allocation with the keys of a call, and the bytes of one key, before the call is made.
+/// A hook that runs before a call, and makes its keys change while the kernels run. It receives the
+/// allocation that holds the keys, and the size of a key in bytes.
 pub type ChangeKeys = fn(&CudaSlice<u8>, usize);
 
 /// Runs requests on a GPU, under any requirement.
 ///
-/// A driver's error panics: after one the context is lost.
+/// It panics on a driver error, because such an error makes the context unusable.
 #[derive(Debug)]
 pub struct GpuRunner {
     gpu: Gpu,
@@ -76,7 +78,7 @@ pub struct GpuRunner {
 }
 
 impl GpuRunner {
-    /// On `gpu`'s stream. The engine must have no caps.
+    /// Returns a runner that uses `gpu` and its stream. `gpu` must have no cluster caps.
     #[must_use]
     pub fn on(gpu: Gpu) -> Self {
         let env = Env::gpu(gpu.clone()).require((NotGuaranteed, Unspecified, Unsorted));
@@ -93,26 +95,26 @@ impl GpuRunner {
         }
     }
 
-    /// With each buffer at the start of its allocation, as a server has them. Some ways through the kernels
-    /// are for aligned buffers only.
+    /// Makes the runner put each buffer at the start of its allocation, as servers do. Some kernel paths run
+    /// only for aligned buffers.
     #[must_use]
     pub fn aligned(self) -> Self {
         Self { is_aligned: true, ..self }
     }
 
-    /// With keys that `change` causes to change while the kernels run.
+    /// Makes the runner call `change` before each call, so that the keys change while the kernels run.
     #[must_use]
     pub fn with_changing_keys(self, change: ChangeKeys) -> Self {
         Self { change_keys: Some(change), ..self.aligned() }
     }
 
-    /// A runner on `gpu` that notes its kernels with those of this one.
+    /// Returns a runner on `gpu` that shares this runner's record of [launched](Self::launched) kernels.
     #[must_use]
     pub fn with(&self, gpu: Gpu) -> Self {
         self.forcing(gpu, BackendOverride::Automatic)
     }
 
-    /// A runner on this one's stream that forces the baseline.
+    /// Returns a runner on the same stream that forces the baseline backend.
     #[must_use]
     pub fn on_baseline(&self) -> Self {
         self.forcing(self.gpu.clone(), BackendOverride::ForceBaseline)
@@ -124,60 +126,62 @@ impl GpuRunner {
         Self { env: runner.env.backend(backend), backend, launched: self.launched.clone(), ..runner }
     }
 
-    /// A runner on this one's stream that forces the cluster backend, under caps.
+    /// Returns a runner on the same stream that forces the cluster backend, with the given caps.
     ///
     /// # Panics
     ///
-    /// When the caps are not usable.
+    /// Panics if the caps are invalid.
     #[must_use]
     pub fn on_clusters(&self, caps: ClusterCaps) -> Self {
         let gpu = self.gpu.clone().with_cluster_caps(caps).expect("the caps are usable");
         Self { caps, ..self.forcing(gpu, BackendOverride::ForceCluster) }
     }
 
-    /// The same runner, on which that variant serves every call that it can.
+    /// Returns a runner like this one that forces the variant `name` for every call that the variant
+    /// supports.
     #[must_use]
     pub fn with_variant(&self, name: impl Into<PlannerOverride>) -> Self {
         Self { caps: self.caps, ..self.forcing(self.gpu.clone().with_variant(name), self.backend) }
     }
 
-    /// A runner on this one's stream that forces the grid backend.
+    /// Returns a runner on the same stream that forces the grid backend.
     #[must_use]
     pub fn on_grid(&self) -> Self {
         self.forcing(self.gpu.clone(), BackendOverride::ForceGrid)
     }
 
-    /// A runner on this one's stream that treats the device as one of compute capability 8.0.
+    /// Returns a runner on the same stream that treats the device as having compute capability 8.0.
     #[must_use]
     pub fn as_of_sm_80(&self) -> Self {
         self.with(self.gpu.clone().with_max_compute_capability(8, 0))
     }
 
-    /// A runner on this one's stream whose kernels may start before the ones in front of them end.
+    /// Returns a runner on the same stream whose kernels may start before the previous kernel has finished.
     #[must_use]
     pub fn with_dependent_launches(&self) -> Self {
         self.with(self.gpu.clone().with_dependent_launches())
     }
 
-    /// The engine.
+    /// Returns the engine.
     #[must_use]
     pub const fn gpu(&self) -> &Gpu {
         &self.gpu
     }
 
-    /// The environment that requests run in.
+    /// Returns the environment that requests run in.
     #[must_use]
     pub const fn env(&self) -> &Env<Gpu, Served> {
         &self.env
     }
 
-    /// The kernels that were launched so far, each with its cluster width.
+    /// Returns the name and cluster width of each kernel that this runner, or one that shares its record, has
+    /// launched.
     #[must_use]
     pub fn launched(&self) -> BTreeSet<(&'static str, u32)> {
         self.launched.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The last call that this runner has made.
+    /// Returns a summary of this runner's most recent call.
     #[must_use]
     pub fn last_call(&self) -> Option<Planned> {
         *self.last_call.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,4 +1,4 @@
-//! Runs a request under a requirement, with a workspace.
+//! Runs a GPU call under its request's requirement, with a guarded workspace.
 
 use super::GpuRunner;
 use super::buffer::{Buffer, Guard};
@@ -36,7 +36,8 @@ impl Workspace {
 }
 
 impl GpuRunner {
-    /// Plans and runs the call of a request under its requirement.
+    /// Plans and runs `call` under the requirement of `request`, and checks that the plan is consistent with
+    /// the call.
     pub(super) fn under<'i, 'o, K: Key, S: Argument<'i, DeviceMemory>, O>(
         &self,
         request: &Request,
