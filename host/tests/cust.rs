@@ -1,4 +1,4 @@
-//! Calls on cust's streams and buffers. `.ci/run` runs them on the emulated driver.
+//! Tests calls on the streams and buffers of the crate `cust`. `.ci/run` runs them on the emulated driver.
 #![cfg(feature = "cust")]
 
 use cluster_topk::cudarc::driver::CudaContext;

@@ -1,4 +1,4 @@
-//! Every method of selection against a sort, with every instruction set that this processor has.
+//! Compares every CPU selection method with a sort, with every instruction set that this processor supports.
 
 use bytemuck::cast_slice;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};

@@ -1,4 +1,4 @@
-//! Prints the microseconds of the call that `overhead.py` makes from Python.
+//! Times from Rust the call that `overhead.py` makes from Python, and prints the result in microseconds.
 
 use cluster_topk::{NanOrder, prelude::*};
 use std::hint::black_box;

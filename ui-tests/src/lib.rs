@@ -1,18 +1,21 @@
-//! What must not compile, and what the compiler says instead.
+//! Compile-fail tests: code that must not compile, and the error messages that it must give.
 //!
-//! Every file under `tests/fail/<topic>/` holds one mistake, and the `.stderr` beside it the message it gets.
-//! The files are found by walking the directory, so a new one needs no registration; a new topic needs a line
-//! in [`TOPICS`], and a test compares that list with the directory. The files under `tests/pass/` must
-//! compile and run.
+//! Each file in `tests/fail/<topic>/` contains one mistake, and the `.stderr` file next to it has the
+//! expected message. A new file is found automatically. A new topic needs a line in [`TOPICS`], which a test
+//! compares with the directories. The files in `tests/pass/` must compile and run.
 //!
 //! # Which mistakes `cargo check` finds
 //!
-//! A trait bound is checked wherever types are. A `const` assertion inside a generic function is evaluated
-//! when code is generated for it, so `cargo check` passes over it, and in code that nothing calls even a
-//! build does. trybuild runs `cargo check` unless its set holds a passing case: the set of the assertions
-//! holds one. [`TOPICS`] says which topic is of which kind, and a test compares that with the messages. A
-//! `const` item of the caller's own, such as `const ROW: StaticBounds<0, 4096> = StaticBounds::new();`, is
-//! evaluated by `cargo check` too.
+//! `cargo check` reports an unsatisfied trait bound. It does not report a failed `const` assertion inside a
+//! generic function, because the compiler evaluates that only when it generates code for the function. Even a
+//! full build misses it if nothing calls the function.
+//!
+//! trybuild runs `cargo check` unless its set of cases includes a passing one, so the set that tests the
+//! assertions includes one. [`TOPICS`] says which kind each topic is, and a test compares that with the
+//! messages.
+//!
+//! `cargo check` does evaluate a `const` item in the caller's own code, such as
+//! `const ROW: StaticBounds<0, 4096> = StaticBounds::new();`.
 //!
 //! # Running, and accepting new messages
 //!
@@ -23,13 +26,14 @@
 //! TRYBUILD=overwrite $ui                          # accept what the compiler says now
 //! ```
 //!
-//! Keep `trybuild=pass/` in a filter: without a passing case trybuild only checks, and the assertions stay
-//! silent. Read the differences before committing them: a message is right when a reader learns from it what
-//! to write.
+//! Keep `trybuild=pass/` in any filter. Without a passing case, trybuild runs only `cargo check`, and the
+//! assertions do not fire. Review the changed messages before you commit them: each must tell the reader what
+//! to write instead.
 //!
-//! Messages differ between compilers, so the pinned ones belong to the compiler that `tests/COMPILER` names;
-//! accepting new ones renames it. On any other compiler the exact comparison is skipped, which is printed,
-//! and what remains is checked: every mistake is rejected, and the advice of its topic is in the message.
+//! Messages differ between compiler versions, so `tests/COMPILER` names the version that the `.stderr` files
+//! come from. Accepting new messages updates that file. With any other version, the tests print a note and
+//! skip the exact comparison. They still check that every mistake is rejected, with a message that contains
+//! its topic's advice.
 
 /// How the compiler finds a mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +47,7 @@ pub enum Found {
 }
 
 impl Found {
-    /// What the first line of a message may start with.
+    /// Returns the prefixes with which the first line of such an error may start.
     #[must_use]
     pub const fn first_lines(self) -> &'static [&'static str] {
         match self {
@@ -61,7 +65,7 @@ pub struct Topic {
     pub name: &'static str,
     /// How the compiler finds these mistakes.
     pub found: Found,
-    /// What each of the messages says, to the reader who wonders what to write.
+    /// Text that every message of the topic must contain. It tells the user what to write instead.
     pub advice: &'static str,
 }
 
@@ -71,7 +75,7 @@ macro_rules! topics {
     };
 }
 
-/// Every topic, in the order in which the decisions of a request are made.
+/// Every topic, in the order in which a user builds a request.
 pub const TOPICS: &[Topic] = topics! {
     illegal_pair      ByBound      "write GpuToGpu beside them, or Unspecified instead of them";
     unpaired          ByBound      "name both or neither: (NotGuaranteed, Unspecified), (RunToRun, Unspecified)";

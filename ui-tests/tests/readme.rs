@@ -1,4 +1,4 @@
-//! README shows a mistake and the compiler's answer. Both are those of a case that is compiled and compared.
+//! Tests that the mistake and the compiler message that README shows match one of the compile-fail cases.
 
 const README: &str = include_str!("../../README.md");
 const MISTAKE: &str = include_str!("fail/illegal_pair/run_to_run_prefer_smaller_index.rs");

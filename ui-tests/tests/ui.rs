@@ -1,4 +1,5 @@
-//! Compiles what must not compile, and what must. The crate's documentation says how to run it.
+//! Compiles the cases in `tests/fail`, and checks their error messages. The crate's documentation says how to
+//! run it.
 
 use cluster_topk_ui_tests::{Found, TOPICS, Topic};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Arrays of the crate ndarray as segments.
+//! Tests passing `ndarray` arrays and views as segments.
 
 use cluster_topk::Error;
 use cluster_topk::prelude::*;

@@ -1,4 +1,4 @@
-//! Segments that the CPU engine takes several at a time.
+//! Tests the output order for short segments, which the CPU engine processes in batches.
 
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::{Env, Segments, max_indices};

@@ -1,5 +1,5 @@
-//! Tests that run the CPU engine through the public calls. As unit tests they would have it compiled a second
-//! time, which takes minutes.
+//! Tests of the CPU engine through the public API. They are not unit tests, because those would compile the
+//! engine a second time, which takes minutes.
 
 #[cfg(feature = "ndarray")]
 mod array;

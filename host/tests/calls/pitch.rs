@@ -1,4 +1,4 @@
-//! The pitch of outputs.
+//! Tests that a call that writes only the k-th keys ignores the output pitch.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{Segments, kth_largest};

@@ -1,4 +1,4 @@
-//! Short segments.
+//! Compares the CPU engine's methods for short segments with a sort.
 
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::{Env, max_indices};

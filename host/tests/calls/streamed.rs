@@ -1,4 +1,4 @@
-//! Long segments with a mask, which the CPU engine streams.
+//! Tests long segments with a mask, which the CPU engine streams instead of copying.
 
 use cluster_topk::plan::EnginePlan;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};

@@ -1,4 +1,4 @@
-//! Calls that could mean something else than they say.
+//! Tests that the CPU engine rejects ambiguous calls with helpful errors, and that its defaults are safe.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, MaskBits};

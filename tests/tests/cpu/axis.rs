@@ -1,5 +1,5 @@
-//! Segments along an axis, against a sort of each column. Whole outputs are compared, so elements that a call
-//! must not write are checked, too.
+//! Tests selection along an axis against a sort of each column. Whole outputs are compared, so the tests also
+//! detect writes to elements that must stay unchanged.
 
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};

@@ -1,4 +1,5 @@
-//! The checks can fail: each kind of fault, planted in a right answer, is caught under its name.
+//! Tests the checker itself. Each test injects a fault into a correct result, and expects the checker to
+//! report that kind of fault.
 
 use cluster_topk::{Error, NanOrder};
 use cluster_topk_tests::check::{Fault, Mismatch, check, check_inputs, check_outside_rows, check_untouched};

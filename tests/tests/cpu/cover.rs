@@ -1,4 +1,5 @@
-//! The cover of the GPU matrix, on the CPU engine: its cases are what they claim to be.
+//! Runs the pairwise cover of the GPU test matrix on the CPU engine, to check that all of its cases are
+//! valid.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::gpu::ClusterCaps;

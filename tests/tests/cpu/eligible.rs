@@ -1,4 +1,5 @@
-//! Masks, items that are always selected, the place of NaNs and the options of an indexer, on the CPU engine.
+//! Compares the CPU engine with the oracle for calls with options: masks, keys that are always selected, NaN
+//! orders, and the options of a sparse-attention indexer.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;

@@ -1,6 +1,7 @@
-//! Errors of the CPU engine, their fields, and that nothing was written.
+//! Tests that the CPU engine returns the right error with the right fields, and that a rejected call writes
+//! nothing.
 //!
-//! `threads.rs` provokes `ThreadPool`. `Unaligned` and `Overlap` cannot happen to slices.
+//! `threads.rs` tests the error `ThreadPool`. Slices cannot cause the errors `Unaligned` and `Overlap`.
 
 use cluster_topk::args::Immediate;
 use cluster_topk::prelude::*;

@@ -1,5 +1,5 @@
-//! The errors and corner cases of the options that an indexer needs. `eligible.rs` holds their results
-//! against the oracle.
+//! Tests the errors and corner cases of the options that a sparse-attention indexer uses, such as page tables
+//! and row starts. `eligible.rs` compares the results of these options with the oracle.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error, Mask, PageTable, kth_largest};

@@ -1,8 +1,9 @@
-//! Which tuples of tokens are requirements: all 1,111 of up to three tokens, against a rule written down
-//! here.
+//! Tests which tuples of marker types are valid requirements. It compares all 1,111 tuples of up to three
+//! markers with a rule that is written out in this file.
 //!
-//! Whether a type implements a trait is asked by method lookup: the method of the bound implementation is
-//! found first where the bound holds, and the one behind another reference where it does not.
+//! To find out whether a tuple implements the trait without a compile error, the test uses autoref
+//! specialisation. Method lookup first tries an implementation that has the trait bound. If the bound does
+//! not hold, it falls back to an implementation that needs one more reference.
 
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, Requirements, TieBreak};

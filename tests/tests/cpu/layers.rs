@@ -1,4 +1,4 @@
-//! Imports follow the flow of a call: no module uses one above it.
+//! Tests that the modules are layered as `ARCHITECTURE.md` describes: no module imports from a higher layer.
 
 use std::fs;
 use std::path::Path;

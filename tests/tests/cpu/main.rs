@@ -1,5 +1,5 @@
-//! The tests that need no GPU and no driver. They are one program, which shares their instances of generic
-//! code and is linked once.
+//! The tests that need neither a GPU nor a driver. They form a single program, so that generic code is
+//! instantiated only once and there is only one link step.
 
 mod ambiguous;
 mod axis;

@@ -1,4 +1,4 @@
-//! Garbage arguments: every safe call ends in a result, and one that is refused has written nothing.
+//! Passes garbage arguments to the safe API. No call may panic, and a rejected call must write nothing.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;

@@ -1,5 +1,5 @@
-//! The manual's table of options says which methods each job has. `python/tests/test_option_table.py` tries
-//! the keywords.
+//! Tests that the manual's table of options lists exactly the methods that each job has.
+//! `python/tests/test_option_table.py` does the same for the Python keywords.
 
 use cluster_topk::Direction::Largest;
 use cluster_topk::merging::{Accumulator, Lists, merge};

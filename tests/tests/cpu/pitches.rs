@@ -1,4 +1,4 @@
-//! Outputs whose rows lie at different distances.
+//! Tests calls whose key output and index output have different pitches.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Error};

@@ -1,4 +1,4 @@
-//! Random requests over random keys: at least ten thousand per key type.
+//! Compares the CPU engine with the oracle on random requests and keys, at least ten thousand per key type.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk_tests::each_key_type;

@@ -1,4 +1,4 @@
-//! Group-limited expert routing on the CPU engine, against a full sort.
+//! Tests group-limited expert routing on the CPU engine against a full sort.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;

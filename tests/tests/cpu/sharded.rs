@@ -1,5 +1,5 @@
-//! Sharded calls on the CPU engine, a thread for each rank: the oracle judges the answer for the whole
-//! segments, which every rank must have.
+//! Tests sharded calls on the CPU engine, with one thread per rank. Every rank must get the result for the
+//! whole segments, which is compared with the oracle.
 
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::env::Cpu;

@@ -1,4 +1,4 @@
-//! The special values of every type, in every direction, under every requirement.
+//! Tests the special values of every key type, in both directions and under every requirement.
 
 use cluster_topk_tests::each_key_type;
 use cluster_topk_tests::generators::{Distribution, keys, rng, specials};

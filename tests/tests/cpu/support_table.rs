@@ -1,4 +1,4 @@
-//! The table in docs/gpu.md of what the GPU engine serves is the selector's own answer.
+//! Tests that the table of supported calls in `docs/gpu.md` agrees with the code that selects a backend.
 
 use cluster_topk_abi::MAX_SEGMENT_SIZE;
 use cluster_topk_abi::arch::ComputeCapability;

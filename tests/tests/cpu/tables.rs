@@ -1,5 +1,5 @@
-//! Masks and page tables in buffers for more segments than a call has, and indices that the output cannot
-//! hold.
+//! Tests masks and page tables that have more rows than the call has segments, and mapped indices that do not
+//! fit in the output type.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Mask, PageTable};

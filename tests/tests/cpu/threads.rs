@@ -1,4 +1,5 @@
-//! Neither the number of threads nor the batch changes an answer.
+//! Tests that a segment's result depends neither on the number of threads nor on the other segments in the
+//! batch.
 
 use cluster_topk::env::Cpu;
 use cluster_topk_tests::generators::{Distribution, case, keys, rng};

@@ -1,4 +1,5 @@
-//! The functions for kernels with a top-k of their own, and the example of such a kernel.
+//! Tests the device crate's `top_k` functions, which users can call from their own kernels, and the example
+//! kernel that uses them.
 
 #[path = "../../../device/examples/nearest.rs"]
 #[allow(unreachable_pub, reason = "it is the root of a library, too")]

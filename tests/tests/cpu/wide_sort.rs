@@ -1,4 +1,5 @@
-//! The radix sort orders 64-bit keys by only their top bits. These keys differ in others, too.
+//! Tests sorted output for 64-bit keys. The CPU's radix sort looks only at their top bits, so these keys also
+//! differ in the lower bits.
 
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::harness::run;

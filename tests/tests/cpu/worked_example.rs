@@ -1,4 +1,5 @@
-//! The worked example: keys 10 8 8 8 6 5, k = 3, under every spelling of every requirement.
+//! Runs the manual's worked example (the three largest of 10, 8, 8, 8, 6, 5) under every way of writing every
+//! requirement.
 
 use cluster_topk_tests::harness::run;
 use cluster_topk_tests::request::{Pair, Request, Requirement, Written};

@@ -1,4 +1,5 @@
-//! The ascending form of the serving kernel: its results, and what it costs beside any order.
+//! Tests the ascending form of the serving kernel, which writes items in index order: its results, and its
+//! cost compared with unsorted output.
 
 use super::device::Device;
 use super::eligible::run_case;

@@ -1,4 +1,5 @@
-//! The largest numbers: segments of 2^31 − 1 keys, more than 2^32 keys in all, and what is refused beyond.
+//! Tests the largest supported sizes, such as segments of 2^31 − 1 keys and calls with more than 2^32 keys,
+//! and that larger sizes are rejected.
 
 use super::clusters::CHUNK;
 use super::device::Device;

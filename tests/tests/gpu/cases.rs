@@ -1,4 +1,4 @@
-//! The cases that the CPU engine has, too, on every backend.
+//! Runs the inputs from public bug reports in `cluster_topk_tests::cases` on every GPU backend.
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;

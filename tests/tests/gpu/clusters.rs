@@ -1,5 +1,6 @@
-//! The cluster backend at every width: which kernel runs how wide, what a plan says, short segments at every
-//! start, long ones in few stages. That sets are the same every time is in `sets`.
+//! Tests the cluster backend at every cluster width: which kernel runs, what the plan reports, short segments
+//! at every alignment, and long segments with little shared memory. `sets` tests that the results are
+//! repeatable.
 
 use super::device::Device;
 use super::harness::{Outcome, Tests};
@@ -22,7 +23,7 @@ use rand::RngExt;
 use std::assert_matches;
 use std::collections::BTreeSet;
 
-/// Bytes of a chunk, which is what a block takes at a time.
+/// The size in bytes of a chunk, the unit in which a block of cluster radix loads keys.
 pub(crate) const CHUNK: usize = 16 << 10;
 
 pub(crate) fn add(tests: &mut Tests) {

@@ -1,4 +1,4 @@
-//! Segments that lie side by side: along an axis, and as interleaved rows.
+//! Tests segments that are interleaved in memory, described either as an axis or as strided rows.
 
 use super::eligible::run_case;
 use super::harness::Tests;
@@ -23,7 +23,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::columns_as_interleaved_rows", |device| interleaved_rows(device.runner.gpu()));
 }
 
-/// A case for each width of keys.
+/// Checks one random case per key width, along the middle axis of `shape`.
 pub(crate) fn of_shape(gpu: &Gpu, seed: u64, shape: [usize; 3]) {
     run_case(gpu, &Case::<f32>::along_axis(4 * seed, shape));
     run_case(gpu, &Case::<f16>::along_axis(4 * seed + 1, shape));
@@ -44,7 +44,8 @@ fn at_the_edges(gpu: &Gpu) {
     (1000..).zip(shapes).for_each(|(seed, shape)| as_planned_and_copied(gpu, seed, shape));
 }
 
-/// Few short segments: from 256 in a block to one, of which the last block has fewer.
+/// Tests calls with a few short columns, which a single launch handles. A block gets between 1 and 256
+/// columns, and the last block gets fewer than the others.
 pub(crate) fn in_one_launch(gpu: &Gpu) {
     fn served<K: TestKey>(gpu: &Gpu, seed: u64, shape: [usize; 3], requirement: Requirement) {
         let mut case = Case::<K>::along_axis(seed, shape);

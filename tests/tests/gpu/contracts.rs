@@ -1,5 +1,5 @@
-//! Every requirement where ties and orders matter, by a warp, a block and a wide block per segment.
-//! Longer segments are in `order`.
+//! Tests the tie-break and the output order under every requirement, for segments that fit in a warp or a
+//! block. `order` tests longer segments.
 
 use super::device::Device;
 use super::emulated::rounds;
@@ -56,8 +56,8 @@ fn worked_example(device: &'static Device) {
     }
 }
 
-/// Rows of one length under each of some requirements: a set that must be the same every time is the one by
-/// index, and what is pinned altogether is, bit by bit, what the CPU engine gives.
+/// Checks `count` rows of `len` keys under each of `requirements`. A deterministic call must select its ties
+/// by index. If the requirement allows only one output, that output must equal the CPU engine's, bit for bit.
 pub(crate) fn rows<K: TestKey>(
     device: &Device,
     seed: u64,

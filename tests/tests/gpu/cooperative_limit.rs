@@ -1,4 +1,5 @@
-//! `Gpu::with_max_cooperative_multiprocessors`.
+//! Tests `Gpu::with_max_cooperative_multiprocessors`. No launch may exceed the limit, and the results must
+//! stay correct.
 
 use super::harness::Tests;
 use cluster_topk::gpu::{ClusterCaps, DeviceView, DeviceViewMut};

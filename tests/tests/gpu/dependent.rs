@@ -1,5 +1,5 @@
-//! Programmatic dependent launch: a kernel may start before the one in front of it ends, and must not read
-//! what that one has yet to write.
+//! Tests programmatic dependent launch. A kernel may start before the previous kernel has finished, but must
+//! not read data that the previous kernel has yet to write.
 
 use super::device::Device;
 use super::emulated;

@@ -1,4 +1,5 @@
-//! Rows with `ends` and `next_n`, on each engine and in each kernel that reads their sizes.
+//! Tests rows whose lengths are derived from `ends` and `next_n`, on both engines and in every kernel that
+//! reads lengths.
 
 use super::harness::Tests;
 use super::kernels::{divided, forcing};

@@ -1,4 +1,4 @@
-//! The device that all tests share.
+//! The GPU that all tests share, with runners for each of its backends.
 
 use super::harness::{Outcome, Skip};
 use cluster_topk::cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT;
@@ -13,16 +13,16 @@ use cluster_topk_tests::request::{Form, Order, Pair, Request, Requirement};
 use cluster_topk_tests::runner::gpu::GpuRunner;
 use std::sync::{Arc, OnceLock};
 
-/// The requirement that every backend of the GPU engine serves.
+/// The weakest requirement, which every backend of the GPU engine supports.
 pub(crate) const SERVED: Requirement = Requirement::of(Pair::NotGuaranteed, Order::Unsorted);
 
-/// The first GPU.
+/// The first GPU, and the runners that use it.
 #[derive(Debug)]
 pub(crate) struct Device {
-    /// Runs requests on a stream of its own, in a context that tracks no events.
+    /// The default runner. It has its own stream, in a context without cudarc's event tracking.
     pub(crate) runner: GpuRunner,
-    /// Runners that force the grid backend, that run what older GPUs do, and that force the cluster backend
-    /// where there are clusters.
+    /// Runners that force the grid backend, the kernels of older GPUs, and the cluster backend if the GPU has
+    /// clusters.
     forced: Vec<GpuRunner>,
 }
 
@@ -40,7 +40,7 @@ fn longest(request: &Request, keys: usize) -> usize {
 }
 
 impl Device {
-    /// The device, or why there is none.
+    /// Returns the shared device, or the reason why there is none.
     pub(crate) fn get() -> Result<&'static Self, String> {
         static DEVICE: OnceLock<Result<Device, String>> = OnceLock::new();
         DEVICE.get_or_init(Self::find).as_ref().map_err(Clone::clone)
@@ -74,9 +74,11 @@ impl Device {
         Ok(device)
     }
 
-    /// Runs a request under [`SERVED`] and checks the answer, which it returns; before that on each of the
-    /// runners that force a backend, and, where a block holds a segment, on the baseline, under other
-    /// requirements that follow from the request.
+    /// Runs a request, whose requirement must be [`SERVED`], on the default runner, and returns the checked
+    /// result.
+    ///
+    /// It first checks the request on each forced runner, and also on the baseline backend if the segments
+    /// fit in a block. Those calls use other requirements, which are derived from the request.
     #[track_caller]
     pub(crate) fn run<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
         assert_eq!(request.requirement, SERVED);
@@ -92,7 +94,7 @@ impl Device {
         run(&self.runner, request, keys)
     }
 
-    /// All runners, each with the request that it gets.
+    /// Returns every runner, each with its version of `request`. The forced runners get varying requirements.
     pub(crate) fn runners<'r>(
         &'r self,
         request: &'r Request,
@@ -110,13 +112,13 @@ impl Device {
         Request { requirement, ..request.clone() }
     }
 
-    /// The number of its multiprocessors.
+    /// Returns the number of SMs.
     pub(crate) fn multiprocessors(&self) -> usize {
         let count = self.stream().context().attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT);
         count.expect("the driver knows it") as usize
     }
 
-    /// The blocks of the widest cluster that caps can allow on it; 1 without clusters.
+    /// Returns the maximum cluster width that caps can enable on this device, or 1 if it has no clusters.
     pub(crate) fn widest_cluster(&self) -> u32 {
         let keys = self.stream().alloc_zeros::<f32>(1 << 18).expect("the GPU has room");
         let mut best = self.stream().alloc_zeros::<f32>(1).expect("the GPU has room");
@@ -127,7 +129,7 @@ impl Device {
         variants.iter().map(|variant| variant.width).max().expect("one serves it")
     }
 
-    /// Whether the device launches clusters.
+    /// Returns a [`Skip`] unless the device supports clusters.
     pub(crate) fn has_clusters(&self) -> Outcome {
         let capability = self.runner.gpu().compute_capability();
         if capability.cluster_capable() {
@@ -137,7 +139,8 @@ impl Device {
         }
     }
 
-    /// Whether it launches those of [`ClusterCaps::PORTABLE`]. A slice of a GPU may have no room for them.
+    /// Returns a [`Skip`] unless the device can launch the clusters of [`ClusterCaps::PORTABLE`]. A slice of
+    /// a GPU may be too small for them.
     pub(crate) fn has_portable_clusters(&self) -> Outcome {
         self.has_clusters()?;
         let widest = self.widest_cluster();
@@ -148,13 +151,13 @@ impl Device {
         }
     }
 
-    /// The stream of the shared runner.
+    /// Returns the default runner's stream.
     pub(crate) fn stream(&self) -> &Arc<CudaStream> {
         self.runner.gpu().stream()
     }
 }
 
-/// A new stream in a context that tracks no events from here on.
+/// Disables cudarc's event tracking for `context`, and returns a new stream in that context.
 pub(crate) fn untracked(context: &Arc<CudaContext>) -> Arc<CudaStream> {
     // SAFETY: the tests that use such a stream keep every buffer on one stream, or synchronise.
     unsafe { context.disable_event_tracking() };

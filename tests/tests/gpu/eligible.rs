@@ -1,4 +1,5 @@
-//! Masks, items that are always selected, and the place of NaNs.
+//! Tests masks, keys that are always selected, and NaN orders. Also has the helpers with which other modules
+//! run a generated case.
 
 use super::device::Device;
 use super::harness::Tests;
@@ -52,9 +53,10 @@ fn one<K: TestKey>(device: &'static Device, seed: u64, lengths: RangeInclusive<u
     run_case(device.runner.gpu(), &Case::<K>::with_options(seed, lengths, 4));
 }
 
-/// Runs a case on aligned buffers, and checks it. Returns the kernel that has selected.
+/// Runs and checks a case on aligned buffers. Returns the name of the selection kernel.
 ///
-/// A wrong answer is not shrunk here: that takes thousands of calls, and a smaller case gets another kernel.
+/// A failing input is not shrunk, because that takes thousands of calls, and a smaller input would get a
+/// different kernel.
 pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
     let request = &case.request;
     // Without any key the host would see that there is nothing to launch.
@@ -80,8 +82,7 @@ pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
     call.kernel
 }
 
-/// Checks a case on aligned buffers if its seed is even, and otherwise on buffers that begin anywhere.
-/// Returns the kernel that has selected.
+/// Like [`run_case`], but if the case's seed is odd, the buffers may be misaligned.
 pub(crate) fn run_anywhere<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
     if case.request.seed.is_multiple_of(2) {
         return run_case(gpu, case);

@@ -1,4 +1,4 @@
-//! Without a GPU the tests run on the emulated driver.
+//! Runs the tests on the emulated driver if there is no GPU, and lets a test adapt to that driver.
 
 use cluster_topk::{Error, Gpu};
 use cluster_topk_tests::runner::gpu::{REHEARSAL_VARIABLE, is_rehearsal};
@@ -11,8 +11,8 @@ use std::{env, io};
 /// The environment variable that marks the process whose driver is the emulated one.
 const MARK: &str = "CLUSTER_TOPK_EMULATED_DRIVER";
 
-/// Makes the process of a test a [rehearsal](is_rehearsal). Unless the environment describes another GPU, it
-/// has the plans of an H200.
+/// Makes `command` run its test as a [rehearsal](is_rehearsal). The emulated GPU is an H200, unless the
+/// environment names another.
 pub(crate) fn rehearse(command: &mut Command) {
     command.env(REHEARSAL_VARIABLE, "1").env("EMULATED_RUNS_KERNELS", "0");
     // Memory that nothing writes costs nothing, but Linux refuses a buffer larger than the machine's.
@@ -23,45 +23,48 @@ pub(crate) fn rehearse(command: &mut Command) {
 
 static HAS_LEFT_OUT_CHECKS: AtomicBool = AtomicBool::new(false);
 
-/// Whether a test must leave out the check of an answer that only a kernel can give. The test is then reported
-/// as skipped, and needs a small twin that runs the kernel.
+/// Returns whether the caller must skip checking a result that only a real kernel run can produce, which is
+/// the case in a rehearsal. The test is then reported as skipped, so it needs a small version that does run
+/// the kernel.
 pub(crate) fn leaves_out_check() -> bool {
     HAS_LEFT_OUT_CHECKS.fetch_or(is_rehearsal(), Ordering::Relaxed);
     is_rehearsal()
 }
 
-/// Whether the test of this process has [left out a check](leaves_out_check).
+/// Returns whether the test in this process has [skipped a check](leaves_out_check).
 pub(crate) fn has_left_out_checks() -> bool {
     HAS_LEFT_OUT_CHECKS.load(Ordering::Relaxed)
 }
 
-/// Whether a call on so many keys has an answer to check. A rehearsal copies no gigabytes to the CPU engine.
+/// Returns whether a call on `keys` keys produces a result that can be checked. A rehearsal does not copy
+/// very large inputs to the CPU engine.
 pub(crate) fn is_answered(keys: usize) -> bool {
     keys <= 1 << 24 || !leaves_out_check()
 }
 
-/// How often a test repeats what may go wrong only now and then on a GPU. The emulated driver finds a race
-/// the first time.
+/// Returns how often to repeat a test for an intermittent failure: `on_a_gpu` times on a GPU, but at most
+/// twice on the emulated driver, which detects a race in the first run.
 pub(crate) fn rounds(on_a_gpu: u64) -> u64 {
     if is_used() { on_a_gpu.min(2) } else { on_a_gpu }
 }
 
-/// Whether the driver of this process is the emulated one.
+/// Returns whether this process uses the emulated driver.
 pub(crate) fn is_used() -> bool {
     env::var_os(MARK).is_some()
 }
 
-/// The variables that describe a GPU for the emulated driver.
+/// The environment variables that configure which GPU the emulated driver models.
 pub(crate) const GPU_VARIABLES: [&str; 4] =
     ["EMULATED_GPU", "EMULATED_CAPABILITY", "EMULATED_MULTIPROCESSORS", "EMULATED_CLUSTER_WIDTH"];
 
-/// Whether this process should hand over to one that uses the emulated driver.
+/// Returns whether this process should restart itself on the emulated driver, because that is `forced` or
+/// because there is no GPU.
 pub(crate) fn is_wanted(forced: bool) -> bool {
     let no_gpu = || matches!(Gpu::new(0), Err(Error::NoDriver | Error::NoDevice { .. }));
     !is_used() && (forced || no_gpu())
 }
 
-/// This program with the emulated driver in place of CUDA's.
+/// Returns a command that runs this program with the emulated driver in place of CUDA's.
 pub(crate) fn command() -> io::Result<Command> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("emulated-driver");
     place(&folder)?;
@@ -73,7 +76,7 @@ pub(crate) fn command() -> io::Result<Command> {
     Ok(command)
 }
 
-/// Runs this program again with the emulated driver.
+/// Runs this program again with the emulated driver, and returns its exit code.
 pub(crate) fn run(arguments: &[String]) -> io::Result<ExitCode> {
     let status = command()?.args(arguments.get(1..).unwrap_or_default()).status()?;
     Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))

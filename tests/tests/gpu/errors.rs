@@ -1,4 +1,5 @@
-//! What the GPU engine refuses: the typed error, and nothing written.
+//! Tests that the GPU engine rejects invalid calls with the right error, and that a rejected call writes
+//! nothing.
 
 use super::device::Device;
 use super::harness::Tests;
@@ -28,7 +29,7 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
-/// Keys, and outputs that hold sevens, 64 slots at first.
+/// The buffers for a call that must be rejected. Each output starts with 64 elements that all hold 7.
 pub(crate) struct Buffers {
     device: &'static Device,
     pub(crate) keys: CudaSlice<f32>,
@@ -44,7 +45,7 @@ impl Buffers {
         Self { device, keys: copied(&KEYS), keys_out: copied(&[7.0; 64]), indices_out }
     }
 
-    /// Checks that the outputs still hold sevens.
+    /// Asserts that every output element still holds 7.
     #[track_caller]
     pub(crate) fn untouched(&self) {
         let stream = self.device.stream();

@@ -1,5 +1,5 @@
-//! Every plain kernel of the GPU that selects or sorts, once for each width of keys, on few enough keys that
-//! the emulated driver runs them in seconds.
+//! Runs every selection and sort kernel without options, once per key width. The inputs are small enough for
+//! the emulated driver to finish in seconds.
 
 use super::device::{Device, SERVED};
 use super::harness::Tests;
@@ -136,8 +136,8 @@ fn warps_by_length<K: TestKey>(runner: &GpuRunner) {
     }
 }
 
-/// The kernels that find and count k-th keys have two forms, for short segments and for long ones. Other
-/// tests run the short ones.
+/// Tests the long-segment form of the kernels that find the k-th key and count the better keys and ties.
+/// Other tests cover their short-segment form.
 pub(crate) fn kth_of_a_long_segment(device: &Device) {
     let keys: Vec<u32> = (0..5000u32).map(|i| i.wrapping_mul(0x9E37_79B9) >> 22).collect();
     let (mut kth, mut better, mut ties) = ([0], [0], [0]);

@@ -1,4 +1,4 @@
-//! A plan says whether a call takes the fast path, or names the argument that rules it out.
+//! Tests that a plan either says that a call takes the fast path, or names the argument that prevents it.
 
 use super::device::Device;
 use super::harness::Tests;

@@ -1,5 +1,5 @@
-//! Faulty kernels, one for each tool of compute-sanitizer: a tool that does not report its own proves nothing
-//! by silence.
+//! Deliberately faulty kernels, one for each tool of compute-sanitizer. A clean report from a tool is
+//! meaningful only if the tool does report its faulty kernel.
 
 use cluster_topk::cudarc::driver::{CudaContext, DriverError, result};
 use core::ffi::c_void;
@@ -83,7 +83,7 @@ DONE:
 }
 ";
 
-/// Launches the faulty kernel `name`. Without a sanitizer it does no harm.
+/// Launches the faulty kernel `name`. It is harmless without a sanitizer.
 pub(crate) fn launch(name: &str) -> ExitCode {
     if !["oob", "race", "uninit", "sync"].contains(&name) {
         eprintln!("there is no canary `{name}`: oob, race, uninit and sync are");

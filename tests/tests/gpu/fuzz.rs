@@ -1,7 +1,7 @@
-//! The fuzzer: random calls of every kind against their oracles, as several GPUs would plan them. A failure
-//! is shrunk, and names its seed.
+//! The fuzzer. It compares random calls of every kind with their oracles, with the plans of several GPU
+//! models. It shrinks a failing case, and reports its seed.
 //!
-//! `cargo xtask fuzz` runs any seeds, through `CLUSTER_TOPK_SEEDS=FIRST..END`.
+//! `cargo xtask fuzz` runs other seeds, by setting `CLUSTER_TOPK_SEEDS=FIRST..END`.
 
 use super::device::Device;
 use super::eligible::{run_anywhere, run_case};

@@ -1,4 +1,5 @@
-//! The GPUs that people have, as the emulated driver knows them.
+//! Tests on the emulated driver's models of common GPUs. Each model must accept every planned launch, and
+//! give the right result for an indexer's call.
 
 use super::device::Device;
 use super::eligible::run_case;

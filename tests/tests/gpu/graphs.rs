@@ -1,4 +1,4 @@
-//! Calls captured into CUDA graphs.
+//! Tests capturing calls in CUDA graphs, and replaying them with new inputs.
 
 use super::device::{Device, SERVED, untracked};
 use super::emulated::leaves_out_check;
@@ -75,7 +75,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("graphs::a_first_call_beside_a_capture", |_| first_call_beside_a_capture());
 }
 
-/// What becomes of a call.
+/// What [`Batch::call`] does with its call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum How {
     Prepare,
@@ -83,7 +83,8 @@ pub(crate) enum How {
     Capture,
 }
 
-/// The buffers of a padded batch: everything that can lie on the device does.
+/// The buffers of a padded batch. The lengths and each `k` are in device memory too, so a replay can change
+/// them.
 pub(crate) struct Batch {
     count: usize,
     length: usize,
@@ -92,9 +93,9 @@ pub(crate) struct Batch {
     ks: CudaSlice<i32>,
     keys_out: CudaSlice<f32>,
     indices_out: CudaSlice<u32>,
-    /// What the calls need beside their outputs.
+    /// The workspace, if the call needs one.
     room: Option<CudaSlice<u8>>,
-    /// The requirement that answers are checked under.
+    /// The requirement against which results are checked.
     requirement: Requirement,
 }
 
@@ -133,7 +134,7 @@ impl Batch {
         batch
     }
 
-    /// Enqueues the call, adds it to a graph, or only prepares it.
+    /// Runs, captures or prepares the call, as `how` says.
     pub(crate) fn call<R: Requirements>(&mut self, env: &Env<Gpu, R>, how: How) -> Result<(), Error> {
         let bounds = 0..=self.length as i64;
         let sizes = DeferredSequence::new(&self.sizes).bounds(bounds.clone());
@@ -153,7 +154,7 @@ impl Batch {
         }
     }
 
-    /// Enqueues new inputs, and canaries in the outputs.
+    /// Enqueues copies of new random inputs, and of canaries for the outputs.
     pub(crate) fn fill(&mut self, stream: &Arc<CudaStream>, seed: u64) -> Filled {
         let rng = &mut rng(seed);
         let numbers = |rng: &mut rand_chacha::ChaCha12Rng| -> Vec<i32> {
@@ -181,7 +182,7 @@ impl Batch {
         Filled { request, keys }
     }
 
-    /// Waits for the answer and checks it.
+    /// Waits for the call, and checks its result.
     pub(crate) fn check(&self, stream: &Arc<CudaStream>, Filled { request, keys }: &Filled) {
         if leaves_out_check() {
             return;
@@ -197,17 +198,19 @@ impl Batch {
     }
 }
 
-/// What the buffers were filled with.
+/// The inputs that [`Batch::fill`] generated.
 pub(crate) struct Filled {
     request: Request,
     keys: Vec<f32>,
 }
 
+/// Starts capturing `stream`.
 pub(crate) fn begin(stream: &CudaStream) {
     let mode = CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL;
     stream.begin_capture(mode).expect("a capture can begin");
 }
 
+/// Ends the capture of `stream`, and returns the graph.
 pub(crate) fn end(stream: &Arc<CudaStream>) -> Option<CudaGraph> {
     stream.end_capture(CUgraphInstantiate_flags(0)).expect("the capture is still valid")
 }

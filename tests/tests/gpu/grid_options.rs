@@ -1,4 +1,5 @@
-//! The options that the grid kernel serves itself: magnitudes, and the k-th key.
+//! Tests the two options that the grid kernel applies itself: selection by magnitude, and writing the k-th
+//! key.
 
 use super::eligible::run_case;
 use super::harness::Tests;
@@ -33,8 +34,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::grid_options_without_items", |device| the_kth_key_alone(device.runner.gpu()));
 }
 
-/// The first seven seeds filter for a small `k` and partition for a large one, and the next seven do the
-/// reverse.
+/// Checks one call per seed that writes items and uses these options. Seeds 0 to 6 force the filter for a
+/// small `k` and the partition for a large `k`. The next seven seeds do the reverse, and so on.
 pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
     for seed in seeds {
         let nth = seed as usize;

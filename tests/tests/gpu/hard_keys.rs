@@ -1,5 +1,5 @@
-//! Keys that are hard for a kernel: the answer is right, and costs little more than for random keys, as the
-//! emulated driver counts it.
+//! Tests keys that are hard for a kernel. The result must be correct, and must take little more work than for
+//! random keys, as counted by the emulated driver.
 
 use super::device::Device;
 use super::harness::Tests;

@@ -1,4 +1,5 @@
-//! Tests that are skipped, with the reason, where they cannot run.
+//! The test harness. It registers the tests, and decides whether each is run, rehearsed, or skipped with a
+//! reason. On the emulated driver, it runs each test in a separate process.
 
 use super::device::Device;
 use super::emulated;
@@ -10,25 +11,25 @@ use std::panic::{self, AssertUnwindSafe};
 use std::process::Command;
 use std::sync::Once;
 
-/// What a test may answer.
+/// The result of a test, or of a precondition, that may ask to skip the test.
 pub(crate) type Outcome = Result<(), Skip>;
 
-/// Why a test cannot run here.
+/// The reason why a test cannot run on this device.
 #[derive(Debug)]
 pub(crate) struct Skip(pub(crate) String);
 
-/// The tests of the program.
+/// The registry of all tests in this program.
 #[derive(Default)]
 pub(crate) struct Tests(Vec<Test>);
 
-/// A test, and what becomes of it on the emulated driver. Unless it says otherwise, it runs its kernels there
-/// in every run.
+/// A test, and how it is treated on the emulated driver. By default, it runs its kernels there in every test
+/// run.
 pub(crate) struct Test {
     name: String,
     body: Body,
     time: Time,
     is_rehearsed: bool,
-    /// Why it cannot run there.
+    /// The reason why the test cannot run on the emulated driver, if there is one.
     obstacle: Option<&'static str>,
 }
 
@@ -37,7 +38,7 @@ enum Body {
     OnEmulated(Settings, Box<dyn Fn() + Send>),
 }
 
-/// Variables of the emulated driver, with their values.
+/// Environment variables for the emulated driver, as `(name, value)`.
 type Settings = Vec<(&'static str, &'static str)>;
 
 /// How long a test takes on the emulated driver.
@@ -48,7 +49,7 @@ enum Time {
     Lengthy,
 }
 
-/// The program's own options.
+/// The command-line options that this program adds to those of libtest.
 #[derive(Clone, Copy)]
 pub(crate) struct Options {
     pub(crate) require_gpu: bool,
@@ -56,7 +57,7 @@ pub(crate) struct Options {
 }
 
 impl Tests {
-    /// Adds a test that takes the device.
+    /// Adds a test that runs on the shared device.
     pub(crate) fn add(
         &mut self,
         name: impl Into<String>,
@@ -68,7 +69,7 @@ impl Tests {
         })
     }
 
-    /// Adds a test that takes the device and may find that it lacks something.
+    /// Adds a test that runs on the shared device, and may skip itself if the device lacks a feature.
     pub(crate) fn add_skippable(
         &mut self,
         name: impl Into<String>,
@@ -77,7 +78,8 @@ impl Tests {
         self.push(name.into(), Body::OnDevice(Box::new(test)))
     }
 
-    /// Adds a test that runs in a process of its own, on the emulated driver with these settings.
+    /// Adds a test that always runs on the emulated driver, in a separate process with the environment
+    /// variables `settings`.
     pub(crate) fn add_on_emulated(
         &mut self,
         name: &str,
@@ -91,7 +93,8 @@ impl Tests {
         self.0.push_mut(Test { name, body, time: Time::Short, is_rehearsed: false, obstacle: None })
     }
 
-    /// The tests, and one which checks that racecheck's list names only tests.
+    /// Converts the tests to libtest-mimic trials. It adds a trial that checks that every name in
+    /// [`FOR_RACECHECK`] is a test.
     pub(crate) fn into_trials(self, options: Options) -> Vec<Trial> {
         let is_unknown = |name: &&&str| self.0.iter().all(|test| test.name != **name);
         let unknown = Vec::from_iter(FOR_RACECHECK.iter().filter(is_unknown));
@@ -105,31 +108,33 @@ impl Tests {
 }
 
 impl Test {
-    /// Marks it as ignored, so that `--ignored` runs it.
+    /// Marks the test as ignored on the emulated driver, so that it runs there only with `--ignored` or
+    /// `--include-ignored`.
     pub(crate) fn long(&mut self) -> &mut Self {
         self.long_if(true)
     }
 
-    /// For a family of long tests, of which one should run in every run.
+    /// Marks the test as [long](Self::long) if `is_long` is set. It is for a set of similar tests, of which
+    /// one should always run.
     pub(crate) fn long_if(&mut self, is_long: bool) -> &mut Self {
         self.time = self.time.max(if is_long { Time::Long } else { Time::Short });
         self
     }
 
-    /// It takes too long even for `--ignored`. Only `--lengthy` runs it.
+    /// Marks the test as too slow even for `--ignored`. On the emulated driver, only `--lengthy` runs it.
     pub(crate) fn lengthy(&mut self) -> &mut Self {
         self.time = Time::Lengthy;
         self
     }
 
-    /// Its kernels would take too long, so it is only [rehearsed](is_rehearsal), under a name that says so. It
-    /// counts as long.
+    /// Marks the test as too large to emulate, so that the emulated driver only [rehearses](is_rehearsal) it,
+    /// under the name `rehearsal::NAME`. The test also counts as long.
     pub(crate) fn rehearsed(&mut self) -> &mut Self {
         self.is_rehearsed = true;
         self.long()
     }
 
-    /// It is skipped for this reason.
+    /// Skips the test on the emulated driver, and reports `reason`.
     pub(crate) fn needs_a_gpu(&mut self, reason: &'static str) -> &mut Self {
         self.obstacle = Some(reason);
         self
@@ -201,8 +206,9 @@ fn is_apart() -> bool {
     std::env::var_os(APART).is_some()
 }
 
-/// Whether this process only starts others, one for each test. Only then may tests run side by side. Within a
-/// process they share a stream, which some capture, and some change the environment.
+/// Returns whether this process only starts a child process for each test. Only then may tests run in
+/// parallel. Within one process they would share a stream, which some of them capture, and some of them
+/// change the environment.
 pub(crate) fn runs_tests_apart() -> bool {
     emulated::is_used() && !is_apart()
 }
@@ -224,7 +230,8 @@ fn run_apart(name: &str, command: &mut Command) -> Result<Completion, Failed> {
     }
 }
 
-/// Runs `test`. If it panics, that prints nothing, and the error is its place and its [abridged] message.
+/// Runs `test`, and catches any panic without printing it. The error holds the panic's location and its
+/// [abridged] message.
 pub(crate) fn quietly<R>(test: impl FnOnce() -> R) -> Result<R, String> {
     thread_local! {
         /// The last panic, while this function runs on the thread.

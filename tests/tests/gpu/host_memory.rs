@@ -1,4 +1,4 @@
-//! Calls on host memory: what `best_available` copies to the device and back.
+//! Tests GPU calls on host memory, for which `best_available` copies the buffers to the device and back.
 
 use super::device::untracked;
 use super::harness::Tests;

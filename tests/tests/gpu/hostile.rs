@@ -1,4 +1,5 @@
-//! The PTX that ships, without each of its barriers in turn, and on keys that change while it runs.
+//! Runs the shipped PTX under adverse conditions on the emulated driver: with each of its barriers removed in
+//! turn, and on keys that change while a kernel runs.
 
 use super::device::Device;
 use super::eligible::run_case;
@@ -157,11 +158,13 @@ fn keys_change() {
     columns::in_one_launch(gpu);
 }
 
+/// Returns whether this process runs a test in which the keys change. Such a test cannot compare results with
+/// the oracle.
 pub(crate) fn are_changing() -> bool {
     env::var_os(CHANGING).is_some()
 }
 
-/// Returns `buffer`. In that test its [keys change](change_keys) from now on.
+/// Returns `buffer`. If [`are_changing`] is true, its [keys change](change_keys) from now on.
 pub(crate) fn changing<K>(buffer: CudaSlice<K>) -> CudaSlice<K> {
     if are_changing() {
         change_keys(&buffer, size_of::<K>());
@@ -169,8 +172,8 @@ pub(crate) fn changing<K>(buffer: CudaSlice<K>) -> CudaSlice<K> {
     buffer
 }
 
-/// From now on the keys of `width` bytes in `buffer` change: to other keys, to a few other keys, and to its
-/// first key throughout.
+/// Makes the keys in `buffer`, which have `width` bytes each, change from now on. There are three other
+/// versions: all keys replaced, one key in ten replaced, and copies of the first key.
 pub(crate) fn change_keys<T>(buffer: &CudaSlice<T>, width: usize) {
     // SAFETY: keys are plain numbers.
     let bytes = unsafe { buffer.transmute::<u8>(buffer.num_bytes()) }.unwrap();
@@ -184,7 +187,8 @@ pub(crate) fn change_keys<T>(buffer: &CudaSlice<T>, width: usize) {
     change(buffer, &[other, mixed, tied]);
 }
 
-/// From now on `buffer` changes while kernels read it: between what it holds and these bytes.
+/// Makes the emulated driver switch `buffer` between its current contents and each of `others` while kernels
+/// read it.
 pub(crate) fn change<K>(buffer: &CudaSlice<K>, others: &[Vec<u8>]) {
     let stream = buffer.stream();
     let others = Vec::from_iter(others.iter().map(|bytes| stream.clone_htod(bytes).unwrap()));

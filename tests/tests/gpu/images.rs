@@ -1,4 +1,4 @@
-//! Which code the library gives the driver: a cubin, or PTX as the fallback.
+//! Tests which device code the library passes to the driver: a cubin, or PTX as the fallback.
 
 use super::device::Device;
 use super::harness::{Skip, Tests};

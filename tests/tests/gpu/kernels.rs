@@ -1,5 +1,5 @@
-//! Calls that together reach every kernel that selects or sorts, each on few enough keys for the emulated
-//! driver.
+//! Helpers that force a kernel, and a list of calls that together reach every selection and sort kernel. Each
+//! call is small enough for the emulated driver.
 
 use super::long_rows;
 use cluster_topk::Gpu;
@@ -18,11 +18,11 @@ use cluster_topk_tests::generators::{Case, Distribution, Shape, deferred_sizes, 
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Int, Mask, Number, Order, Part};
 
-/// An engine that takes a certain kernel for a shape.
+/// An engine and a shape for which the planner must choose a particular kernel.
 pub(crate) struct Call {
     pub(crate) gpu: Gpu,
     pub(crate) shape: Shape,
-    /// The kernel that selects.
+    /// The entry point of the selection kernel.
     pub(crate) entry: &'static str,
     kind: Kind,
     pub(crate) is_ascending: bool,
@@ -45,7 +45,7 @@ enum Kind {
 }
 
 impl Call {
-    /// Each seed has other keys, another contract and another `k`.
+    /// Returns a case for this kernel. The keys, the contract and `k` vary with the seed.
     pub(crate) fn case<K: TestKey>(&self, seed: u64) -> Case<K> {
         let Shape { row, k, .. } = self.shape;
         let k = [k, k, k.div_ceil(8), k, 1, k][seed as usize % 6].min(row - 1);
@@ -81,12 +81,15 @@ fn full_rows<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
+/// Returns a case with full rows and no options.
 pub(crate) fn plain<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     let mut case = full_rows(seed, shape);
     case.request.remove(&Part::ALL);
     case
 }
 
+/// Returns a case with full rows and an index offset or a page table. Some seeds add a mask, the k-th key, or
+/// output in index order.
 pub(crate) fn with_options<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     let mut case = full_rows(seed, shape);
     let request = &mut case.request;
@@ -123,34 +126,35 @@ fn of_indexer<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     case
 }
 
-/// The kernels that a GPU has.
+/// Returns the kernels that `gpu` can run.
 pub(crate) fn kernels_of(gpu: &Gpu) -> impl Iterator<Item = &'static Kernel> {
     let has_clusters = gpu.compute_capability().cluster_capable();
     KERNELS.iter().filter(move |kernel| has_clusters || !kernel.needs_cluster)
 }
 
-/// The engine with a family forced. None if the GPU lacks that family, so that another would serve its calls.
+/// Returns the engine with `family` forced, or `None` if the GPU does not support that family. In that case
+/// another family would silently run the calls.
 pub(crate) fn forcing(gpu: &Gpu, family: Family) -> Option<Gpu> {
     let has_family = family.backend() != Backend::Cluster || gpu.compute_capability().cluster_capable();
     has_family.then(|| gpu.clone().with_variant(family))
 }
 
-/// The variant of that name.
+/// Returns the variant with this name, and panics if there is none.
 pub(crate) fn named(name: &str) -> Variant {
     Variant::from_name(name).expect("a variant has that name")
 }
 
-/// The divided launch of a family, if it has one.
+/// Returns the family's divided launch, if it has one.
 pub(crate) fn divided_if_any(family: Family) -> Option<Variant> {
     Variant::for_family(family).find(|variant| variant.style == LaunchStyle::Divided)
 }
 
-/// The same of a family that must have one.
+/// Returns the family's divided launch, and panics if it has none.
 pub(crate) fn divided(family: Family) -> Variant {
     divided_if_any(family).expect("the family divides rows")
 }
 
-/// Which of a family's kernels are meant.
+/// One of the compiled forms of a family's kernels.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KernelForm {
     Plain,
@@ -158,7 +162,7 @@ pub(crate) enum KernelForm {
     Ascending,
 }
 
-/// A kernel, with a row and a `k` for which its family launches it.
+/// A launch of a kernel, with a row length and a `k` for which its family chooses that launch.
 #[derive(Clone, Copy)]
 pub(crate) struct Reached {
     pub(crate) launch: SelectionLaunch,
@@ -170,7 +174,7 @@ fn width_of<K: TestKey>() -> KeyWidth {
     KeyWidth::ALL.into_iter().find(|width| width.bits() == K::BITS).expect("a key has one")
 }
 
-/// The kernels of a family for keys of type `K`, each once.
+/// Returns each kernel that a family has in this form for keys of type `K`, once.
 pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reached> {
     let has_form = match form {
         KernelForm::Plain => true,
@@ -212,7 +216,7 @@ pub(crate) fn reached<K: TestKey>(family: Family, form: KernelForm) -> Vec<Reach
     all
 }
 
-/// Those for keys of type `K`, of the kernels that the GPU has.
+/// Returns calls that reach each kernel that the GPU has for keys of type `K`.
 pub(crate) fn calls<K: TestKey>(gpu: &Gpu) -> Vec<Call> {
     // Within a family, too, nothing is left to the estimates.
     let forced = |family: Family| {
@@ -308,12 +312,12 @@ fn divided_entry(of_blocks: KernelName) -> &'static str {
     KERNELS.iter().find(|kernel| kernel.entry == entry).expect("each has one").entry
 }
 
-/// A row of more bytes than the ring of cluster radix holds at once.
+/// Returns the length of a row that does not fit in the ring buffer of cluster radix.
 pub(crate) fn beyond_the_ring<K>() -> usize {
     (80_000 / size_of::<K>()).max(20_000)
 }
 
-/// Caps with which cluster radix streams such a row.
+/// Caps with which cluster radix streams a row of [`beyond_the_ring`] keys through its ring buffer.
 pub(crate) const THROUGH_RING: ClusterCaps =
     ClusterCaps { streaming: Streaming::Always, max_resident_chunks: Some(2), ..ClusterCaps::NONE };
 

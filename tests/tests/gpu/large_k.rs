@@ -1,4 +1,5 @@
-//! Large k, for which selected items fit no list: against the host, by kernels that their names tell.
+//! Tests values of `k` so large that the selected items fit in no candidate list. The tests compare the
+//! results with the host's, and check by name which kernel ran.
 
 use super::device::Device;
 use super::harness::{Outcome, Tests};

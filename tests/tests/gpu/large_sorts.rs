@@ -1,4 +1,4 @@
-//! The kernels that sort many items, on inputs that are small enough for the emulated driver.
+//! Tests the kernels that sort many items, on inputs that are small enough for the emulated driver.
 
 use super::device::Device;
 use super::harness::Tests;

@@ -1,5 +1,5 @@
-//! Whether a call runs does not depend on an estimate: a workspace that suffices for any of its launches
-//! suffices for the call.
+//! Tests that a call runs whenever its workspace is large enough for at least one of its possible launches.
+//! Whether it runs must not depend on which launch the cost model prefers.
 
 use super::harness::Tests;
 use cluster_topk::gpu::{DeviceView, DeviceViewMut};

@@ -1,5 +1,5 @@
-//! Who may free or overwrite a buffer, and when: each test keeps the engine's stream busy in front of the
-//! call, so that what does not wait for the call comes too early.
+//! Tests when a buffer or an engine may be freed or overwritten. Each test keeps the engine's stream busy
+//! before the call, so that any operation that fails to wait for the call happens visibly too early.
 
 use super::emulated;
 use super::harness::Tests;

@@ -1,7 +1,7 @@
-//! Long segments, up to 2^31 − 1 keys: what does not fit shared memory, in every shape of launch; and how far
-//! each number goes.
+//! Tests long segments that do not fit in shared memory, with every shape of launch. `beyond` tests the
+//! largest supported sizes, and reports its tests in the same group.
 //!
-//! Keys are made on the device, or repeat a pattern of the host's, so that ties lie in every block.
+//! The keys are generated on the device or repeat a pattern from the host, so that every block has ties.
 
 use super::clusters::CHUNK;
 use super::device::Device;
@@ -60,7 +60,8 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_skippable("limits::a_million_planted_f32", |device| planted(device, MI)).rehearsed();
 }
 
-/// Skips where the device lacks the room for `bytes`, and on a GPU for 1 GiB more.
+/// Returns a [`Skip`] unless the device has `bytes` of free memory. A real GPU must have another 1 GiB to
+/// spare.
 pub(crate) fn has_room(device: &Device, bytes: usize) -> Outcome {
     // Buffers that were dropped are free once the stream has come that far.
     device.stream().synchronize().expect("the GPU failed");
@@ -79,7 +80,8 @@ fn on_device<K: LongKey>(stream: &Arc<CudaStream>, keys: &[K]) -> CudaSlice<K> {
     stream.clone_htod(keys).expect("the GPU has room")
 }
 
-/// A pattern over and over on the device.
+/// Returns a device buffer of `len` keys that repeats `pattern`. In a rehearsal, a very large buffer is left
+/// as zeros.
 pub(crate) fn filled<K: LongKey>(stream: &Arc<CudaStream>, pattern: &[K], len: usize) -> CudaSlice<K> {
     let tile = on_device(stream, pattern);
     let mut buffer = stream.alloc_zeros::<K>(len).expect("the GPU has room");
@@ -94,7 +96,7 @@ pub(crate) fn filled<K: LongKey>(stream: &Arc<CudaStream>, pattern: &[K], len: u
     buffer
 }
 
-/// Every chunk through the stages, where there are more than stages.
+/// Caps with which a block streams all of its chunks through shared memory whenever they do not all fit.
 pub(crate) const STREAMED: ClusterCaps = ClusterCaps { streaming: Streaming::Always, ..ClusterCaps::NONE };
 
 /// Segments of so many Mi of keys, against the host, under every pair in both directions; loaded as the plan
@@ -267,8 +269,8 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
     Ok(())
 }
 
-/// Keys that stand out of a long segment: some better than all, some tied behind them, both in every part of
-/// it.
+/// Two keys to plant throughout a long segment, so that its result is known without an oracle. `better` is
+/// the best key, and `tied` is the second best.
 pub(crate) struct Planted<K> {
     pub(crate) better: K,
     pub(crate) tied: K,
@@ -278,8 +280,8 @@ impl<K: LongKey> Planted<K> {
     const BETTER: usize = 18;
     const TIED: usize = 64;
 
-    /// Plants the keys, the places moved by `shift`, and answers what a selection finds whose k cuts through
-    /// the ties.
+    /// Writes both keys into the segment of `len` keys at `start`, at positions that are shifted by `shift`.
+    /// Returns the expected result for a `k` that selects only some of the ties.
     pub(crate) fn plant(
         &self,
         stream: &Arc<CudaStream>,

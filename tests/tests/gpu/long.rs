@@ -1,4 +1,4 @@
-//! Calls over one long segment on the GPU.
+//! Helpers that run and check the cluster backend on one long segment that is already on the device.
 
 use super::emulated;
 use cluster_topk::Gpu;
@@ -13,11 +13,11 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pair};
 use cluster_topk_tests::runner::gpu::{is_rehearsal, of_gpu};
 
-/// Keys that cudarc's buffers hold.
+/// A key type that can be stored in cudarc's buffers.
 pub(crate) trait LongKey: TestKey + DeviceRepr + ValidAsZeroBits {}
 impl<K: TestKey + DeviceRepr + ValidAsZeroBits> LongKey for K {}
 
-/// One segment, every `stride`-th key of a view.
+/// A segment that consists of every `stride`-th key of a device view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Long<'d, K> {
     pub(crate) gpu: &'d Gpu,
@@ -25,7 +25,7 @@ pub(crate) struct Long<'d, K> {
     pub(crate) stride: usize,
 }
 
-/// What a call wrote, and how it was planned.
+/// The outputs and the plan of a call.
 #[derive(Debug)]
 pub(crate) struct Selected<K> {
     pub(crate) plan: Plan,
@@ -34,7 +34,7 @@ pub(crate) struct Selected<K> {
 }
 
 impl<K: LongKey> Long<'_, K> {
-    /// Selects by the cluster backend.
+    /// Selects `k` items in unsorted order, with the cluster backend.
     pub(crate) fn select(&self, pair: Pair, direction: Direction, k: usize) -> Selected<K> {
         match pair {
             Pair::NotGuaranteed => self.under((NotGuaranteed, Unspecified, Unsorted), direction, k),
@@ -45,7 +45,7 @@ impl<K: LongKey> Long<'_, K> {
         }
     }
 
-    /// Whether its calls have answers to check.
+    /// Returns whether calls on this segment [produce results that can be checked](emulated::is_answered).
     pub(crate) fn is_answered(&self) -> bool {
         emulated::is_answered(self.keys.len())
     }
@@ -75,8 +75,8 @@ impl<K: LongKey> Long<'_, K> {
         Selected { plan, keys, indices }
     }
 
-    /// Selects and checks, and prints once what stayed in shared memory; the plan under the last of the
-    /// pairs.
+    /// Selects under each of `pairs`, and compares the results with `expected`. Prints the [`residency`] of
+    /// the first call, and returns the plan of the last.
     pub(crate) fn check(
         &self,
         name: &str,
@@ -101,8 +101,8 @@ impl<K: LongKey> Long<'_, K> {
     }
 }
 
-/// Asserts that chunks pass through the stages if they always are to, and are more than these; for large k
-/// they do in any case.
+/// If `streaming` is `Always`, asserts that the plan uses the ring kernel exactly when the chunks do not fit
+/// in shared memory. The exception is the kernel for large `k`, which always streams.
 pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
     let gpu = of_gpu(plan);
     let too_many = gpu.cluster.as_ref().is_some_and(|cluster| cluster.reread_chunks > 0);
@@ -112,7 +112,8 @@ pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
     }
 }
 
-/// What each block of a cluster keeps of its share, by the plan.
+/// Describes how many chunks each block of the planned cluster has, and how many of them stay in shared
+/// memory.
 pub(crate) fn residency(plan: &Plan) -> String {
     let gpu = of_gpu(plan);
     let cluster = gpu.cluster.as_ref().expect("the cluster backend is forced");

@@ -1,4 +1,5 @@
-//! The results of the serving kernel's fast path for long rows. `work::fast` shows that such rows take it.
+//! Tests the results of the serving kernel's fast path for long rows. `work::fast` checks that such rows do
+//! take that path.
 
 use super::device::Device;
 use super::eligible::run_case;
@@ -33,11 +34,12 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::a_nan_with_its_sign_is_lost_if_fma_keeps_it", nan_with_another_fma);
 }
 
-/// The kinds of keys of a [`case`].
+/// The number of kinds of keys that [`case`] generates.
 pub(crate) const KINDS: u64 = 11;
 
-/// An indexer's call for full rows. `score` takes an index in the row and a standard normal number. The
-/// greatest scores are the best keys, whichever direction the seed gives.
+/// Returns an indexer's call on full rows. `score` maps an index in the row and a standard normal number to a
+/// score. The highest scores are always the best keys, because the scores are negated if the call selects the
+/// smallest.
 pub(crate) fn of_scores<K: TestKey>(seed: u64, shape: Shape, score: impl Fn(usize, f32) -> f32) -> Case<K> {
     let mut case = Case::<K>::of_full_rows(seed, shape);
     let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
@@ -46,7 +48,8 @@ pub(crate) fn of_scores<K: TestKey>(seed: u64, shape: Shape, score: impl Fn(usiz
     case
 }
 
-/// Such a call whose keys depend on the seed, and lead through each step of the path.
+/// Returns an indexer's call whose kind of keys depends on the seed. Together, the kinds exercise every step
+/// of the fast path.
 pub(crate) fn case<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     let Shape { row, k, .. } = shape;
     let score = |index: usize, normal: f32| match seed % KINDS {

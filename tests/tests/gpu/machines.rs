@@ -1,5 +1,5 @@
-//! Machines that few tests meet: two devices, an old driver, no compiler, a small partition, a GPU that
-//! another kernel shares.
+//! Tests unusual machines: two devices, an old driver, a driver without a PTX compiler, a small partition of
+//! a GPU, and a GPU that is shared with another kernel.
 
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::{CudaContext, CudaStream};

@@ -1,21 +1,21 @@
-//! The tests of the GPU engine. Where there is no GPU they run on the emulated driver, which only rehearses
-//! the large ones.
+//! The tests of the GPU engine. If there is no GPU, they run on the emulated driver. That driver only
+//! *rehearses* the large tests: it accepts their launches, but the CPU engine computes the results.
 //!
 //! ```text
 //! gpu                              all tests, one after the other
-//! gpu small::                      those that are made for the emulated driver, and run on a GPU, too
-//! gpu sanitized::                  those for the sanitizers (the aim: two minutes each)
-//! gpu --for-racecheck              the part of these that racecheck does
-//! gpu --ignored                    the long ones of the emulated driver
-//! gpu --lengthy                    only those that take it longer still
-//! gpu --require-gpu                a test that finds no GPU fails
-//! gpu --emulated                   the emulated driver, even if there is a GPU
+//! gpu small::                      the tests that are sized for the emulated driver (they also run on a GPU)
+//! gpu sanitized::                  the tests for compute-sanitizer (each tool should take under two minutes)
+//! gpu --for-racecheck              the subset of `sanitized::` for racecheck
+//! gpu --ignored                    the tests that take long on the emulated driver
+//! gpu --lengthy                    only the tests that take even longer there
+//! gpu --require-gpu                fails if there is no GPU
+//! gpu --emulated                   uses the emulated driver even if there is a GPU
 //! gpu --sanitizer-canary=oob       launches a faulty kernel that memcheck must report;
 //!                                  race, uninit and sync are for racecheck, initcheck and synccheck
 //! ```
 //!
-//! The arguments of Rust's own test programs are understood, too. `--test-threads` counts only on the
-//! emulated driver, where each test has a process of its own.
+//! The usual arguments of Rust's test programs work too. `--test-threads` has an effect only on the emulated
+//! driver, where each test runs in its own process.
 
 mod ascending;
 mod beyond;

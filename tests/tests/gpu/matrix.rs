@@ -1,4 +1,4 @@
-//! The pairwise cover of the matrix.
+//! Runs the pairwise cover of the test matrix (`cluster_topk_tests::cover`) on each backend.
 
 use super::device::Device;
 use super::harness::{Outcome, Tests};

@@ -1,4 +1,5 @@
-//! The kernels whose barriers [`hostile`](super::hostile) removes: one instance of each kernel that has any.
+//! Chooses the kernels whose barriers [`hostile`](super::hostile) removes: one instance of each kernel that
+//! has barriers.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ fn entries_with_sites() -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// For each kernel the instance that the text `recorded` names, or else its first for keys of 32 bits.
+/// Returns one entry point for each kernel: the one that the text `recorded` names, or else the first one for
+/// 32-bit keys.
 pub(crate) fn instances(recorded: &str) -> Vec<&'static str> {
     let mut chosen = BTreeMap::new();
     for entry in entries_with_sites() {

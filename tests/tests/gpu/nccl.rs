@@ -1,5 +1,5 @@
-//! Ranks of NCCL that fail, by the stand-in of the emulated driver. A wait that would never end aborts the
-//! test's process.
+//! Tests what happens when an NCCL rank fails, using the emulated driver's mock of NCCL. The mock aborts the
+//! test's process if a wait would never end.
 
 use super::device::untracked;
 use super::harness::Tests;

@@ -1,4 +1,4 @@
-//! The kernel that sorts rows of up to 256 keys whole.
+//! Tests the network kernel, which fully sorts rows of up to 256 keys.
 
 use super::device::Device;
 use super::eligible::run_anywhere;
@@ -58,8 +58,9 @@ fn every_length<K: TestKey>(device: &Device, rounds: std::ops::Range<u64>) {
     }
 }
 
-/// The first sort cannot tell such keys apart. Among keys that it can, one pair at the k-th place must be
-/// enough for a second sort; so must keys that are nearly the worst there can be, as the empty slots are.
+/// Tests keys that differ only in their lowest bits, which the kernel's first sort cannot tell apart. A
+/// single such pair at the k-th position must trigger the second sort. So must keys that are close to the
+/// worst possible key, which also fills the empty slots.
 pub(crate) fn lowest_bits(device: &'static Device) {
     for row in [2, 4, 7, 16, 17, 100, 256] {
         let (segments, k) = (rows_of_two_tiles(row), row / 2);

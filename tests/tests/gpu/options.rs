@@ -1,5 +1,5 @@
-//! The kernels that serve options themselves, and the launches that share rows by their lengths: random
-//! combinations against the oracle.
+//! Compares random combinations of options with the oracle, in the kernels that apply options themselves, and
+//! in the launches that assign rows to blocks by length.
 
 use super::device::Device;
 use super::eligible::run_case;

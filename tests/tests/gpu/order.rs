@@ -1,4 +1,5 @@
-//! Sorted output of long segments: the selection into a workspace, and the kernel that sorts it.
+//! Tests sorted output for long segments, where one kernel selects into a workspace and another sorts the
+//! items.
 
 use super::contracts::{all, rows};
 use super::device::Device;

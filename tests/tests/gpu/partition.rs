@@ -1,4 +1,5 @@
-//! The grid kernel's partition, which serves a large `k`, and follows a filter that has failed.
+//! Tests the grid kernel's partition, which handles a large `k`, and is also the fallback if the filter
+//! fails.
 
 use super::eligible::run_case;
 use super::harness::Tests;
@@ -47,11 +48,12 @@ pub(crate) fn add(tests: &mut Tests) {
     });
 }
 
+/// Returns the engine with the grid kernel forced, and limited to `multiprocessors` SMs.
 pub(crate) fn grid(gpu: &Gpu, multiprocessors: u32) -> Gpu {
     gpu.clone().with_max_multiprocessors(multiprocessors).unwrap().with_variant(Family::SampledCooperative)
 }
 
-/// The launch of the grid that tries no filter.
+/// Returns the variant of the grid kernel that partitions at once, without trying the filter.
 pub(crate) fn partition() -> Variant {
     Variant::for_family(Family::SampledCooperative)
         .find(|variant| variant.style == LaunchStyle::Partition)
@@ -74,7 +76,8 @@ fn either_form(gpu: &Gpu) {
     }
 }
 
-/// Each block has more keys than its buffer holds, so that ties take further counts.
+/// Selects a large fraction of a row with the partition. Each block has more keys than its buffer holds, so
+/// ties need additional counting passes.
 pub(crate) fn much_of_a_row<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
     for seed in seeds {
         let nth = seed as usize;

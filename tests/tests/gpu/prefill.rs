@@ -1,5 +1,5 @@
-//! The results of the prefill kernel. `work::prefill` counts its passes, and `fuzz::prefill` has random
-//! shapes.
+//! Tests the results of the prefill kernel. `work::prefill` counts its passes, and `fuzz::prefill` tests it
+//! with random shapes.
 
 use super::device::Device;
 use super::eligible::run_anywhere;

@@ -1,4 +1,4 @@
-//! The cooperative kernels on a GPU of which another kernel holds some SMs for good.
+//! Tests the roll call of the grid kernels, on a GPU where another kernel occupies some SMs indefinitely.
 
 use super::device::Device;
 use super::eligible::run_case;

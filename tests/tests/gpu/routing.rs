@@ -1,4 +1,4 @@
-//! Group-limited expert routing on a GPU, against a full sort.
+//! Tests group-limited expert routing on a GPU against a full sort.
 
 use super::device::untracked;
 use super::harness::Tests;

@@ -1,7 +1,7 @@
-//! What the tools of compute-sanitizer run: the group `sanitized`, or for racecheck a part of it.
+//! Defines which tests run under compute-sanitizer: the group `sanitized`, or a subset of it for racecheck.
 //!
-//! Each tool is to end within two minutes. So no test of the group times anything or runs the tuner, whose
-//! hundreds of launches a tool slows beyond any limit.
+//! Each tool should finish within two minutes. No test in the group may therefore measure time or run the
+//! tuner, whose hundreds of launches would take far too long under a sanitizer.
 
 use super::device::Device;
 use super::eligible::run_case;
@@ -16,7 +16,7 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Pages, Pair, Requirement, StartsForm};
 use half::bf16;
 
-/// The tests for racecheck, which is many times as slow as the other tools.
+/// The tests that run under racecheck, which is many times slower than the other tools.
 pub(crate) const FOR_RACECHECK: &[&str] = &[
     "sanitized::a_round_of_ties",
     "sanitized::every_kernel",

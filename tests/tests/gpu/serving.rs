@@ -1,4 +1,4 @@
-//! Rows that the serving kernel takes each of its ways through.
+//! Tests rows that send the serving kernel down each of its code paths.
 
 use super::device::Device;
 use super::eligible::{run_anywhere, run_case};

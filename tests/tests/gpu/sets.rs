@@ -1,6 +1,7 @@
-//! Sets that must be the same every time: at every width of a cluster, with all keys resident and with most
-//! read again, by the threads and through the stages, beside a stream of copies and kernels that keeps the
-//! memory busy; and the CPU engine's, where the tie-break pins them.
+//! Tests that a deterministic call selects the same set every time, while another stream keeps the memory
+//! system busy. If the tie-break determines the set, it must also equal the CPU engine's.
+//!
+//! The tests cover every cluster width, and keys that stay in shared memory, are read again, or are streamed.
 
 use super::clusters::CHUNK;
 use super::device::Device;

@@ -1,5 +1,5 @@
-//! Sharded calls on device buffers: several ranks on one GPU, which meet in host memory, and one rank of
-//! NCCL.
+//! Tests sharded calls on device buffers: with several ranks on one GPU that communicate through host memory,
+//! and with a single NCCL rank.
 
 use super::device::{Device, untracked};
 use super::harness::{Outcome, Skip, Tests};
@@ -79,8 +79,8 @@ fn shard<T: Copy + Default>(all: &[T], row: usize, start: usize, len: usize) -> 
     columns
 }
 
-/// Every rank has the answer of the CPU engine for the whole segments, with whatever is not written left
-/// alone.
+/// Runs a sharded call in which rank `i` has `lengths[i]` keys of each row. Every rank's outputs must equal
+/// those of the CPU engine for the whole rows, including any slots that are not written.
 pub(crate) fn keys_and_indices<K: LongKey>(lengths: &[usize], rows: usize, k: usize) {
     let row: usize = lengths.iter().sum();
     let all = keys::<K>(&mut rng(row as u64), Distribution::Boundary, rows * row);

@@ -1,4 +1,4 @@
-//! Keys that mislead a kernel's estimate of the k-th, on every backend.
+//! Tests keys that mislead a kernel's estimate of the k-th key, on every backend.
 
 use super::device::Device;
 use super::emulated;

@@ -1,5 +1,5 @@
-//! A kernel that keeps a stream busy, so that what should wait for the stream and does not is seen to be too
-//! early.
+//! A kernel that keeps a stream busy, so that a test can detect an operation that fails to wait for the
+//! stream.
 
 use cluster_topk::cudarc::driver::{CudaStream, result};
 use core::ffi::c_void;
@@ -27,7 +27,7 @@ WAIT:
 }
 ";
 
-/// Enqueues a kernel that takes `time`.
+/// Enqueues a kernel that runs for `time`.
 pub(crate) fn slow(stream: &CudaStream, time: Duration) {
     stream.context().bind_to_thread().expect("the context is there");
     let image = CString::new(KERNEL).expect("there is no zero byte in it");

@@ -1,4 +1,4 @@
-//! Magnitudes, and sparse and packed rows.
+//! Tests selection by magnitude, and the jobs that write sparse or packed rows.
 
 use super::eligible::run_case;
 use super::harness::Tests;
@@ -95,18 +95,21 @@ fn magnitudes<K: TestKey>(gpu: &Gpu, first: u64) {
     }
 }
 
+/// Checks the sparsity jobs on random rows, and the packed selection on random ragged segments.
 pub(crate) fn jobs<K: TestKey + DeviceRepr>(gpu: &Gpu, seed: u64, shape: Shape) {
     [FormKind::Rows, FormKind::Ragged]
         .into_iter()
         .for_each(|form| job::<K>(gpu, &Case::of_sparse_jobs(seed, form, shape)));
 }
 
-/// More segments than the block that lists them has threads.
+/// Checks a packed selection with more segments than there are threads in the block that computes their
+/// offsets.
 pub(crate) fn of_two_tiles(gpu: &Gpu) {
     job::<f32>(gpu, &Case::of_sparse_jobs(4, FormKind::Ragged, Shape { segments: 1100, row: 3, k: 2 }));
 }
 
-/// More words than the block that counts their bits has threads, and a `k` above that count.
+/// Checks a packed selection whose mask has more words than there are threads in the block that counts their
+/// bits. `k` exceeds the number of allowed keys.
 pub(crate) fn under_a_long_mask(gpu: &Gpu) {
     let mut case =
         Case::<f32>::of_sparse_jobs(0, FormKind::Ragged, Shape { segments: 1, row: 8300, k: 1000 });

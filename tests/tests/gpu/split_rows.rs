@@ -1,5 +1,6 @@
-//! The results of split rows whose blocks get into trouble. Most of these keys are made for the kernel's
-//! sample or its pieces; `work::hard_keys` shows that they still hit.
+//! Tests the results for rows that are split among several blocks, if a block has to recover from a NaN or
+//! from too many candidates. Most of the keys are tailored to the kernel's sample or to the way it splits a
+//! row. `work::serving` checks that they do trigger the recovery.
 
 use super::device::Device;
 use super::eligible::run_case;
@@ -22,7 +23,7 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add("small::split_rows_with_all_candidates_in_one_block", in_one_block);
 }
 
-/// With these numbers blocks of 512 threads sample one run of 32 keys in every 1,024.
+/// A shape for which blocks of 512 threads sample one run of 32 keys in every 1,024 keys.
 pub(crate) const SHAPE: Shape = Shape { segments: 1, row: 65_536, k: 100 };
 
 /// One of `0..count`, by the high bits of a hash.
@@ -41,7 +42,7 @@ fn with_nan(index: usize, key: f32) -> f32 {
     if index % 11_000 == 7000 && !is_sampled(index) { f32::NAN } else { key }
 }
 
-/// Each of these needs a rescue on the fast path.
+/// Named key distributions, each of which makes the fast path start a recovery.
 pub(crate) const TROUBLES: [(&str, Keys); 7] = [
     ("NaNs", with_nan),
     ("good keys outside the sample", |i, z| if is_sampled(i) { z } else { z + 10.0 }),

@@ -1,4 +1,5 @@
-//! The streamed rows of a server's calls: their instructions, and the counters of divided launches.
+//! Tests servers' calls on rows that are streamed through shared memory. It limits their instruction counts,
+//! and checks that lengths that change during a divided launch do not affect later calls.
 
 use super::harness::Tests;
 use super::hostile::change;

@@ -1,4 +1,5 @@
-//! Several streams, threads, contexts and GPUs at once; buffers that are gone right after the call.
+//! Tests concurrent use of several streams, threads, contexts and GPUs, and buffers that are dropped right
+//! after a call.
 
 use super::device::{Device, SERVED, untracked};
 use super::graphs::{Batch, How};

@@ -1,4 +1,4 @@
-//! The tuner and its table, on the emulated driver with times that the tests dictate.
+//! Tests the tuner and its table, mostly on the emulated driver, where the tests set the time of each kernel.
 
 use super::device::Device;
 use super::graphs::{begin, end};

@@ -1,5 +1,6 @@
-//! Lengths, starts, ends and row maps beyond 32 bits, on the fast path and in the prefill kernel. The lower
-//! half of each would pass for a good number.
+//! Tests lengths, starts, ends and row maps that do not fit in 32 bits, on the fast path and in the prefill
+//! kernel. The low 32 bits of each value look valid, so a kernel that truncates the value gives a wrong
+//! result.
 
 use super::device::Device;
 use super::harness::Tests;

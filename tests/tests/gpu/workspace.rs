@@ -1,5 +1,5 @@
-//! Workspaces: a wrong one gives a typed error and nothing is written; an optional one selects faster
-//! kernels.
+//! Tests workspaces. An invalid workspace must give a typed error and write nothing, and an optional
+//! workspace must enable faster kernels.
 
 use super::device::Device;
 use super::errors::Buffers;

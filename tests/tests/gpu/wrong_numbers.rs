@@ -1,5 +1,5 @@
-//! Wrong sizes, offsets and `k` in device memory: what lies around the buffers is never touched, and every
-//! row is answered as if its numbers had been clamped to their bounds and to the buffers.
+//! Tests invalid lengths, offsets and `k` in device memory. The kernels must stay within their buffers, and
+//! must process each row as if the values had been clamped to their bounds and to the buffers.
 
 use super::device::{Device, SERVED};
 use super::emulated::leaves_out_check;

@@ -1,4 +1,4 @@
-//! The numbers in each of their forms, at the edges of what is allowed.
+//! Passes integer arguments in every supported form and type, with bounds at the limits of what is allowed.
 
 use cluster_topk::args::{Constant, StaticBounds};
 use cluster_topk::prelude::*;

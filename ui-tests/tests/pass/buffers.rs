@@ -1,4 +1,4 @@
-//! Every key type, value width and index type, and every buffer that can be read or written.
+//! Uses every key type, value width and index type, and every kind of input and output buffer.
 
 use cluster_topk::half::{bf16, f16};
 use cluster_topk::prelude::*;

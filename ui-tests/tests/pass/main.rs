@@ -1,4 +1,4 @@
-//! What must compile and run, beside what must not.
+//! Code that must compile and run: the valid counterparts of the mistakes in `tests/fail`.
 
 mod arguments;
 mod buffers;

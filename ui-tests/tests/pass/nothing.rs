@@ -1,3 +1,3 @@
-//! Beside a program that compiles, trybuild generates code for the mistakes, too.
+//! An empty passing case, which makes trybuild fully build the failing cases instead of only checking them.
 
 fn main() {}

@@ -1,4 +1,4 @@
-//! All 30 spellings of the 20 contracts, with their tokens in every order.
+//! Writes the 20 contracts in all 30 possible ways, with their marker types in every order.
 
 use cluster_topk::prelude::*;
 use cluster_topk::requirement::{

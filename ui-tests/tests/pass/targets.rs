@@ -1,5 +1,5 @@
-//! The lists of architectures and the forced backends that a strict environment accepts, and those that it
-//! leaves to the call: in every method that takes an environment.
+//! Uses the architecture lists and forced backends that must compile, in every method that takes an
+//! environment. A strict environment either accepts them at compile time, or leaves the check to run time.
 
 use cluster_topk::env::targets::{Sm80, Sm86, Sm89, Sm90, Sm100, Sm120};
 use cluster_topk::env::{BackendOverride, ForceBaseline, ForceCluster, ForceGrid};

@@ -1,4 +1,5 @@
-//! SZ5, SZ6, SZ8: counts near 2^31 and 2^32. BP3: a machine without CUDA.
+//! The cases about very large counts, such as 2^31 or 2^32 keys (SZ5, SZ6 and SZ8), and about a machine
+//! without CUDA (BP3).
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error};

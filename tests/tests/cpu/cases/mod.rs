@@ -1,19 +1,20 @@
-//! Inputs from public bug reports, which broke other implementations. A test's name begins with the id of its
-//! case, here and among the GPU tests: `git grep sf1_ tests` finds those of SF1. Those that both engines have
-//! are written in [`cases`].
+//! Runs inputs from public bug reports against other implementations on the CPU engine. The cases that both
+//! engines run are defined in [`cases`].
 //!
-//! Each asserts the answer that its comment states and, through the matrix, what holds for every request: how
-//! many items are written, canaries, indices distinct and in range, keys bit-equal, values at their index,
-//! the exact multiset, the exact set where a tie rule is given, the order that was asked for, inputs
-//! unchanged.
+//! Each case has an id, such as SF1. The names of its CPU and GPU tests start with that id, so
+//! `git grep sf1_ tests` finds them.
 //!
-//! The times of PF2 and PF4 are in `benches`. These further cases have no test here; most need a GPU, the
-//! planner, the compiler or CI:
+//! Each test asserts the result that its comment states. The shared checker also verifies what must hold for
+//! every request: the number of items, their keys, values and indices, the tie-break, the output order, and
+//! that nothing else was written.
 //!
-//! | id | input | right |
+//! `benches` has the timings for PF2 and PF4. The following cases have no test here, mostly because they need
+//! a GPU, the planner, the compiler or CI:
+//!
+//! | id | input | expected result |
 //! | --- | --- | --- |
 //! | AL4 | an output that overlaps its input | safe code does not compile |
-//! | VL5 | empty and short segments among long ones, on clusters | no barrier waits for thread blocks without keys; the answers as if each were alone |
+//! | VL5 | empty and short segments among long ones, on clusters | no barrier waits for a block that has no keys, and each segment gets the result that it would get alone |
 //! | LA1 | buffers on a GPU other than the current one | the work runs where the buffers are |
 //! | LA2 | calls on several streams at once | each call gets the answer that it would get alone |
 //! | LA4 | a cluster width that the driver does not launch | a smaller width, and the same answer |

@@ -1,5 +1,5 @@
-//! SZ: sizes. AL: strides and pitches. VL: variable lengths. These are refusals of numbers in host memory,
-//! and inputs that only the CPU engine gets.
+//! The cases about sizes (SZ), strides and pitches (AL), and variable lengths (VL) that only the CPU engine
+//! runs. Some of them check that invalid arguments in host memory are rejected.
 
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error};

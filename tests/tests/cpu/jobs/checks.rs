@@ -1,4 +1,5 @@
-//! Draws that check the leaders of their races give the tokens of a full sort.
+//! Tests that sampling first and then verifying the winner gives the same tokens as a full sort, even if the
+//! winner is right at a filter's limit.
 
 use cluster_topk_tests::checked_draws::{
     assert_as_sorted, at_the_edge_of_top_k, at_the_edge_of_top_p, unweighed,

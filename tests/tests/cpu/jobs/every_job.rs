@@ -1,4 +1,4 @@
-//! The trait `Job`, for each kind of call.
+//! Tests that a function that is generic over the trait `Job` can run every kind of job.
 
 use cluster_topk::prelude::*;
 use cluster_topk_tests::every_job;

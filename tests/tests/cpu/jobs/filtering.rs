@@ -1,3 +1,6 @@
+//! Tests `filter_logits` against an `f64` reference and against the survivors of `sample`, and tests its
+//! errors.
+
 use super::too_short;
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::prelude::*;

@@ -1,4 +1,4 @@
-//! No result depends on the floating-point mode of the calling thread or of a worker.
+//! Tests that no result depends on the floating-point mode of the calling thread or of a worker thread.
 
 use cluster_topk::env::Cpu;
 use cluster_topk::prelude::*;

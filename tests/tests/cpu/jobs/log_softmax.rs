@@ -1,4 +1,4 @@
-//! The best log-probabilities of rows.
+//! Tests `log_softmax_topk`: its accuracy, its handling of NaNs, its reproducibility and its errors.
 
 use super::too_short;
 use cluster_topk::env::Cpu;

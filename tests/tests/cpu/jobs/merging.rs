@@ -1,3 +1,5 @@
+//! Tests `merge` and `Accumulator` against a sort of all keys, and tests their errors.
+
 use super::{outside, too_short};
 use cluster_topk::Direction::{Largest, Smallest};
 use cluster_topk::merging::{Accumulator, Lists, merge};

@@ -1,4 +1,5 @@
-//! What is built on the selection, on the CPU engine. `gpu` compares the GPU engine with the same references.
+//! Tests of the jobs that build on selection, such as sampling, merging and routing, on the CPU engine. The
+//! tests in `gpu/jobs` compare the GPU engine with the same references.
 
 mod checks;
 mod every_job;

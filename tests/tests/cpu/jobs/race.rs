@@ -1,4 +1,5 @@
-//! How often the race draws each token, and what leaves its winner alone. `abi` tests its variates.
+//! Tests that the exponential race samples each token with the right frequency, and that rounding and filters
+//! rarely or never change its winner. The tests of `abi` cover its random variates.
 
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Draw, IntoParameter, filter_logits, sample, sample_all};

@@ -1,3 +1,6 @@
+//! Tests routing from logits against an `f64` reference, including tiny scores, padded batches and short
+//! buffers.
+
 use super::too_short;
 use cluster_topk::args::Integer;
 use cluster_topk::routing::{Activation, GroupedRouter};

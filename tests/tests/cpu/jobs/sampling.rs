@@ -1,3 +1,6 @@
+//! Tests `sample`: its survivors against an `f64` reference, its token frequencies, its precision and its
+//! errors.
+
 use super::too_short;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, IntoParameter, sample, sample_all};

@@ -1,3 +1,5 @@
+//! Tests the convenience API: `Top`, which allocates its results, `MaskBits`, and `u64` and `usize` indices.
+
 use super::{outside, too_short};
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, BufferName, Direction, Error, MaskBits, NanOrder, PageTable, Top};

@@ -1,3 +1,5 @@
+//! Tests the jobs that write sparse or packed rows against a sort, and tests their errors.
+
 use super::too_short;
 use crate::portion::{Portion, in_two_portions};
 use cluster_topk::Direction::Largest;

@@ -1,4 +1,4 @@
-//! A seed gives the token that it has always given, and a filter the same row.
+//! Tests that sampling and filtering still give the results that `tests/stored-draws.txt` records.
 
 use cluster_topk_tests::checked_draws::unweighed;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES, TEAM_LENGTHS};

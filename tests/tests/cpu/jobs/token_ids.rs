@@ -1,4 +1,5 @@
-//! Draws whose tokens have ids.
+//! Tests sampling from tokens that have explicit ids, such as a list of candidates or a shard of the
+//! vocabulary.
 
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Draw, sample, sample_all};

@@ -1,4 +1,4 @@
-//! Calls with options, and with lengths on the device.
+//! Tests the plans of calls that have options, or lengths in device memory.
 
 use super::{AMPERE, PLAIN, built, call, choice, competes, ragged};
 use cluster_topk_abi::key_order::KeyWidth;

@@ -1,4 +1,5 @@
-//! Longer segments.
+//! Tests the plans for segments that are too long for one block's registers, and the reasons that those plans
+//! give.
 
 use super::{AMPERE, PLAIN, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;
@@ -13,8 +14,8 @@ use std::collections::BTreeSet;
 fn demand(segments: u64, size: u64, k: u64, sorts: bool) -> Problem {
     call(KeyWidth::W32, [segments, size, k], if sorts { CallFlags::SORTED } else { PLAIN })
 }
-
-/// The reason must be true of the launch: what is forced has had no rivals, and only a workspace that is too
+/// The reason must be true of the launch: a forced variant had no competitors, and only a workspace that is
+/// too small excuses one that is not the fastest.
 /// small excuses one that is not the fastest.
 #[test]
 fn plans_say_why() {

@@ -1,7 +1,9 @@
-//! The planner: every launch fits its kernel, every kernel has a launch, and the rules hold.
+//! Tests of the planner. Every launch must fit its kernel, every kernel must be used by some launch, and the
+//! planner's rules must hold.
 //!
-//! Which rival has the least estimate is in `abi/plans.txt`. The tests here avoid naming it, but some need
-//! an estimate within a margin, such as those that use `competes`, so a new fit can fail them.
+//! `abi/plans.txt` records which variant has the lowest estimated time, so these tests avoid depending on
+//! that. Some still need an estimate to be within a margin, such as those that call `competes`, so a refit of
+//! the cost model can make them fail.
 
 mod forms;
 mod long;
@@ -24,14 +26,15 @@ use std::collections::BTreeSet;
 const AMPERE: Planner = Planner { capability: ComputeCapability::new(8, 0), ..Planner::H200 };
 
 const PLAIN: CallFlags = CallFlags::empty();
-/// The adapters' call for a server's indexer, apart from its order: floats with lengths and pages.
+/// The flags of the adapters' call for a server's indexer, except for its output order: floats with lengths
+/// and a page table.
 const INDEXER: CallFlags = CallFlags::PLAIN_FLOAT_ROWS
     .union(CallFlags::LENGTHS_ON_DEVICE)
     .union(CallFlags::MAPS_INDICES)
     .union(CallFlags::INDEXER_ARGUMENTS);
 
-/// A call as the library plans it, where a compaction takes a workspace. The shape is the segments, their
-/// length and `k`.
+/// Returns the problem that the library would plan for `shape`, which is `[segments, length, k]`. If the call
+/// needs a compaction, it is given a workspace size.
 fn call(key_width: KeyWidth, shape: [u64; 3], flags: CallFlags) -> Problem {
     let [num_segments, max_segment_size, max_k] = shape;
     let mut demand = Problem::new(key_width, ProblemSize { num_segments, max_segment_size, max_k }, flags);
@@ -41,25 +44,28 @@ fn call(key_width: KeyWidth, shape: [u64; 3], flags: CallFlags) -> Problem {
     demand
 }
 
-/// The same for ragged segments of a mean length.
+/// Like [`call`], but for ragged segments with the given mean length.
 fn ragged(key_width: KeyWidth, shape: [u64; 3], mean_length: u64, flags: CallFlags) -> Problem {
     let mut demand = call(key_width, shape, flags | CallFlags::LENGTHS_ON_DEVICE);
     demand.mean_length = Some(mean_length);
     demand
 }
 
+/// Returns the compiled kernel with this name, and panics if there is none.
 #[track_caller]
 fn built(name: KernelName) -> &'static Kernel {
     let kernel = KERNELS.iter().find(|kernel| kernel.entry == name.entry && kernel.module == name.module);
     kernel.unwrap_or_else(|| panic!("{name:?} is not built"))
 }
 
+/// Returns the planner's choice if no backend is forced and the workspace is unlimited.
 fn choice(planner: &Planner, demand: &Problem) -> Choice {
     planner.choose(demand, BackendOverride::Automatic, u64::MAX).unwrap()
 }
 
-/// Whether such a rival is expected to be about as fast as the choice. To be listed would mean little, and
-/// which of two close rivals wins depends on the fit.
+/// Returns whether a feasible variant that satisfies `is_meant` is estimated to take at most 1.5 times as
+/// long as the planner's choice. Testing only for feasibility would prove little, and which of two close
+/// variants wins depends on the fit of the cost model.
 fn competes(planner: &Planner, demand: &Problem, is_meant: impl Fn(&Choice) -> bool) -> bool {
     let least = choice(planner, demand).time_ns;
     planner.feasible_variants(demand).any(|rival| is_meant(&rival) && 2 * rival.time_ns <= 3 * least)

@@ -1,4 +1,4 @@
-//! Which calls the prefill kernel competes for.
+//! Tests for which calls the planner considers the prefill kernel.
 
 use super::{AMPERE, INDEXER, call, choice};
 use cluster_topk_abi::key_order::KeyWidth;

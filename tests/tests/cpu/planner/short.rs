@@ -1,4 +1,4 @@
-//! Segments that one block holds.
+//! Tests the plans for segments that fit in one block.
 
 use super::{AMPERE, PLAIN, call, choice};
 use cluster_topk_abi::key_order::KeyWidth::{self, W8, W16, W32, W64};

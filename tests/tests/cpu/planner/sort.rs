@@ -1,4 +1,5 @@
-//! The launch that sorts.
+//! Tests the plans of the sort kernels: their workspace, their number of blocks, and selection by sorting all
+//! keys.
 
 use super::{PLAIN, built, call};
 use cluster_topk_abi::key_order::KeyWidth;

@@ -1,4 +1,4 @@
-//! Draws from long rows that check the leaders of their races.
+//! Tests sampling from long rows in the mode where the kernel samples first and then verifies the winner.
 
 use super::sampling::drawn;
 use super::whole_rows::engines;
@@ -83,7 +83,8 @@ fn compare(gpu: &Gpu, case: Case) {
     assert!(are_changing() || found == expected, "{found:?} for {expected:?}");
 }
 
-/// For the tests in `hostile`: a leader that is removed, one that needs a search, and a bound of top-k.
+/// Makes calls that reach every barrier of the verification, for the tests in `hostile`. They have a rejected
+/// winner, a winner that needs the exact search, and a winner at the limit of top-k.
 pub(super) fn reach_every_barrier(gpu: &Gpu) {
     let edge = at_the_edge_of_top_p(Kind::Flat, 16_500, 0.0, 0.75);
     let row = |top_p| Case { rows: 1, top_ps: vec![top_p], ..edge.clone() };

@@ -1,4 +1,4 @@
-//! Filters of logits.
+//! Tests `filter_logits` against the reference, and bit for bit against the CPU engine.
 
 use super::sampling::all_filters;
 use super::{captured, download, env, upload};
@@ -27,6 +27,7 @@ pub(super) fn add(tests: &mut Tests) {
     });
 }
 
+/// Checks the filtering of one random case. The seed also chooses the logit type, and whether ties are kept.
 pub(crate) fn filter(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
     let (case, keeps_ties) = (sampling::Case::random(seed, rows, length, k), seed.is_multiple_of(2));
     match seed % 3 {
@@ -63,12 +64,14 @@ fn filters(gpu: &Gpu) {
     }
 }
 
-/// The same case, whose gaps hold what those of a filter's output do.
+/// Sets the gap after each row to 99, which is what the gaps of a filter's output buffer hold.
 pub(super) fn with_gaps(mut case: sampling::Case) -> sampling::Case {
     case.logits.iter_mut().skip(case.length).step_by(case.length + 1).for_each(|gap| *gap = 99.0);
     case
 }
 
+/// Checks that the GPU filters `case` like the CPU engine and the reference, with and without its mask, and
+/// both in place and into a copy.
 pub(super) fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
     gpu: &Gpu,
     case: &sampling::Case,
@@ -84,6 +87,7 @@ pub(super) fn check_filter<K: Logit + DeviceRepr + Default + PartialEq>(
     }
 }
 
+/// Filters `case` on the GPU, and returns the bits of the result, including the gaps between rows.
 pub(super) fn filtered<K: Logit + DeviceRepr + Default + PartialEq>(
     gpu: &Gpu,
     case: &sampling::Case,

@@ -1,4 +1,4 @@
-//! The best log-probabilities of rows, against the reference and bit for bit against the CPU engine.
+//! Tests `log_softmax_topk` against the reference, and bit for bit against the CPU engine.
 
 use super::whole_rows::{engines, noise};
 use super::{captured, download, env, upload, workspace};
@@ -55,7 +55,7 @@ fn short_rows(gpu: &Gpu) {
     (0..21).for_each(|seed| check_random(gpu, seed, shapes[seed as usize % 7]));
 }
 
-/// Blocks and clusters of several widths all give the CPU's bits.
+/// Tests that single blocks and clusters of several widths all give the same bits as the CPU engine.
 pub(crate) fn log_softmax_of_long_rows(gpu: &Gpu) {
     let (engines, shapes) = (engines(gpu), [(1, 40_000, 20), (2, 8300, 0), (1, 9000, 1100)]);
     (0..9).for_each(|seed| check_random(&engines[seed / 3], seed as u64, shapes[(seed + seed / 3) % 3]));

@@ -1,4 +1,4 @@
-//! The words of a mask, made from booleans.
+//! Tests packing booleans into a bitmask on the GPU.
 
 use super::{download, upload};
 use crate::harness::Tests;

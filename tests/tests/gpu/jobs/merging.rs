@@ -1,4 +1,4 @@
-//! Merges of lists, and of chunks.
+//! Tests merging lists of items, and accumulating chunks of keys, on the GPU.
 
 use super::{captured, download, env, upload, workspace};
 use crate::harness::Tests;
@@ -24,6 +24,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::merges_without_room_for_spans", |device| without_room_for_spans(device.runner.gpu()));
 }
 
+/// Checks one random case whose parts have up to `longest` columns. The seed also chooses the key width.
 pub(crate) fn merge_parts(gpu: &Gpu, seed: u64, longest: usize, k: usize) {
     let case = merging::Case::random(seed, longest, k);
     // Wider keys in the same order, with the same extremes.
@@ -105,7 +106,8 @@ fn by_teams_of_any_size(gpu: &Gpu) {
     }
 }
 
-/// Queries that several blocks copy. Gaps move all later spans, some of them, or none.
+/// Tests queries that are so long that several blocks copy them, one span each. Empty slots shift all of the
+/// later spans, some of them, or none.
 pub(crate) fn merge_several_spans(gpu: &Gpu) {
     let gaps: [fn(usize) -> bool; 5] = [
         |_| false,

@@ -1,5 +1,5 @@
-//! Sampling, filtering, routing from logits, merging and packing masks on a GPU: against their references,
-//! and bit for bit against the CPU engine.
+//! Tests of sampling, filtering, routing from logits, merging and mask packing on a GPU. The results are
+//! compared with the references, and bit for bit with the CPU engine.
 
 mod checks;
 mod filtering;
@@ -103,22 +103,26 @@ fn ambiguous_calls(gpu: &Gpu) {
     assert_eq!(download(gpu, &experts), [1]);
 }
 
-/// There are no empty buffers on a device, so one element follows.
+/// Copies `elements` to the device, and appends one guard element. This also avoids empty buffers, which a
+/// device cannot allocate.
 fn upload<T: DeviceRepr + Default + Copy>(gpu: &Gpu, elements: &[T]) -> CudaSlice<T> {
     gpu.stream().clone_htod(&[elements, &[T::default()]].concat()).unwrap()
 }
 
+/// Copies a buffer from [`upload`] to the host. It asserts that the guard element is unchanged, and removes
+/// it.
 fn download<T: DeviceRepr + Default + Copy + PartialEq>(gpu: &Gpu, buffer: &CudaSlice<T>) -> Vec<T> {
     let mut elements = gpu.stream().clone_dtoh(buffer).unwrap();
     assert!(elements.pop() == Some(T::default()), "the element behind an output was written");
     elements
 }
 
-/// No call may rely on what it holds.
+/// Allocates a workspace that is filled with garbage, because no call may rely on its contents.
 fn workspace(gpu: &Gpu, bytes: Result<usize, Error>) -> CudaSlice<u8> {
     gpu.stream().clone_htod(&vec![0x7b; bytes.unwrap().max(1)]).unwrap()
 }
 
+/// Returns a graph of the work that `capture` enqueues on the stream of `gpu`.
 pub(crate) fn captured(gpu: &Gpu, capture: impl FnOnce()) -> CudaGraph {
     gpu.stream().begin_capture(CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_THREAD_LOCAL).unwrap();
     capture();

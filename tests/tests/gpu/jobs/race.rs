@@ -1,5 +1,5 @@
-//! The race of calls whose parameters are numbers, for which a kernel may find the favourites in its first
-//! pass. The other tests of draws pass arrays.
+//! Tests sampling with scalar parameters, for which a kernel may find the likely winners of the exponential
+//! race during its first pass. The other sampling tests pass per-row arrays.
 
 use super::whole_rows::{engines, noise};
 use super::{download, env, upload};
@@ -87,7 +87,7 @@ fn long_rows(gpu: &Gpu) {
     check(&blocks, &Vec::from_iter((0..90_000).map(flat)), 2, (0, 1.0, 0.0, 0.02), true);
 }
 
-/// For the tests in `hostile`: a call that reaches the barrier before the first pass.
+/// Makes a call that reaches the barrier before the first pass, for the tests in `hostile`.
 pub(super) fn reach_the_early_barrier(gpu: &Gpu) {
     for engine in &engines(gpu)[1..] {
         check(engine, &Vec::from_iter((0..17_000).map(flat)), 1, (0, 1.0, 0.0, 1.0), false);

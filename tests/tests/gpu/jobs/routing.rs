@@ -1,4 +1,4 @@
-//! Routing from logits.
+//! Tests routing from logits against the reference and the CPU engine.
 
 use super::{download, env, upload};
 use crate::harness::Tests;
@@ -57,6 +57,7 @@ fn routes_with_flags_and_a_pitch(gpu: &Gpu) {
     assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), expected);
 }
 
+/// Checks one random router for each logit type, and one router with a common configuration.
 pub(crate) fn route(gpu: &Gpu, seed: u64) {
     check_route(gpu, &logit_routing::Case::random(3 * seed), |logit| logit);
     check_route(gpu, &logit_routing::Case::random(3 * seed + 1), f16::from_f32);

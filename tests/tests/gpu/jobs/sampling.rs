@@ -1,4 +1,4 @@
-//! Draws of tokens.
+//! Tests `sample` against the reference, and bit for bit against the CPU engine.
 
 use super::filtering::{check_filter, filtered, with_gaps};
 use super::{captured, download, env, upload, workspace};
@@ -23,6 +23,7 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::draws_with_wrong_numbers", |device| draws_with_wrong_numbers(device.runner.gpu()));
 }
 
+/// Checks the sampling of one random case. The seed also chooses the logit type.
 pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize)) {
     let case = sampling::Case::random(seed, rows, length, k);
     match seed % 6 {
@@ -33,7 +34,8 @@ pub(crate) fn draw(gpu: &Gpu, seed: u64, (rows, length, k): (usize, usize, usize
     }
 }
 
-/// With the survivors, unless the candidates are more than one block sorts; and without, which sorts less.
+/// Checks that the GPU samples `case` like the CPU engine and the reference. It runs the case without the
+/// survivor outputs, which needs less sorting, and also with them if one block can sort the candidates.
 pub(super) fn check_draw<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,
@@ -82,7 +84,7 @@ fn draws_from_a_long_tail(gpu: &Gpu) {
     }
 }
 
-/// Rows of finite logits, from which top-k and top-p each remove some.
+/// Returns rows of finite logits, with a top-k of 4,100 and a top-p of 0.8.
 pub(super) fn all_filters(rows: usize, length: usize) -> sampling::Case {
     sampling::Case {
         allowed: None,
@@ -156,8 +158,8 @@ fn from_scattered_rows(gpu: &Gpu, length: usize) {
     assert_eq!((download(gpu, &found.0), download(gpu, &found.1)), out);
 }
 
-/// What the GPU draws. Short rows that it sorts with a workspace are also searched without one, which must give
-/// the same.
+/// Samples `case` on the GPU, and returns the outputs. If short rows were sorted in a workspace, it repeats
+/// the call without one, and asserts that the cutoff search gives the same result.
 pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,

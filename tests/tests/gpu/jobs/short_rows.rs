@@ -1,5 +1,5 @@
-//! Draws and filters of rows that a team of threads holds in its registers. The CPU engine, with which they
-//! are compared, sorts such rows.
+//! Tests sampling and filtering of short rows, which a team of threads holds in registers. The results are
+//! compared with the CPU engine, which sorts such rows instead.
 
 use super::filtering::{check_filter, filtered, with_gaps};
 use super::sampling::{all_filters, drawn};
@@ -272,7 +272,8 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
     assert_matches!(refused, Err(Error::BufferTooShort { buffer: BufferName::Workspace, .. }));
 }
 
-/// For the tests in `hostile`: calls with every step, for teams within a warp and of several warps.
+/// Makes calls that reach every step of the kernels, for the tests in `hostile`. They use teams that are
+/// smaller than a warp, and teams of several warps.
 pub(crate) fn reach_every_team(gpu: &Gpu) {
     for (rows, length, top_p_among) in
         [(40, 20, Among::Survivors), (2, 380, Among::Survivors), (2, 380, Among::Vocabulary)]

@@ -1,4 +1,4 @@
-//! Draws whose tokens have ids.
+//! Tests sampling from tokens that have explicit ids, on the GPU.
 
 use super::sampling::{all_filters, drawn};
 use super::whole_rows::engines;
@@ -65,8 +65,9 @@ fn as_the_whole_row(gpu: &Gpu) {
     assert_eq!(drawn(gpu, &case, |logit| logit).0, case.on_cpu(|logit| logit).0);
 }
 
-/// Teams, blocks and clusters, with and without empty places: no filter, a top-p that is checked, one that is
-/// searched, a top-k, and a greedy row.
+/// Samples with ids in the team, block and cluster kernels, with and without empty slots. Each call has five
+/// rows: one without a filter, one whose top-p is verified after sampling, one whose top-p needs a search,
+/// one with a top-k, and a greedy one.
 pub(crate) fn reach_every_kernel_with_ids(gpu: &Gpu) {
     let [_, narrow, blocks] = engines(gpu);
     for (engine, length, has_empty_places) in

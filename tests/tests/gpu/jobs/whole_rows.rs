@@ -1,4 +1,4 @@
-//! Draws and filters that search whole vocabularies, by a block or a cluster for each row.
+//! Tests sampling and filtering of whole vocabularies without a sort, with one block or one cluster per row.
 
 use super::filtering::{filter, filtered, with_gaps};
 use super::sampling::{all_filters, draw, drawn};
@@ -49,16 +49,18 @@ pub(super) fn add(tests: &mut Tests) {
     }
 }
 
+/// A call whose result is recorded in `tests/stored-draws.txt`.
 #[derive(Clone, Copy)]
 pub(super) enum Call {
     Draw,
     Filter,
-    /// In place, too.
+    /// A filter that keeps ties, and that normally runs in place.
     FilterWithTies,
 }
 
 pub(super) const CALLS: [Call; 3] = [Call::Draw, Call::Filter, Call::FilterWithTies];
 
+/// Makes each of `calls` on `batch`, and compares the results with the stored ones.
 pub(super) fn check_stored(gpu: &Gpu, batch: Batch<'_>, calls: &[Call]) {
     let case = batch.case();
     with_logit_type!(batch.kind, convert => for call in calls {
@@ -80,7 +82,8 @@ fn width_for_one_row(gpu: &Gpu, length: usize) -> u32 {
     of_gpu(&sampling.plan(&env(gpu)).unwrap()).cluster_width
 }
 
-/// The engine as it is, with clusters of up to three blocks, and with the kernels of GPUs without clusters.
+/// Returns three versions of the engine: unchanged, with clusters of at most three blocks, and with the
+/// kernels for GPUs without clusters.
 pub(super) fn engines(gpu: &Gpu) -> [Gpu; 3] {
     let narrow = ClusterCaps { max_cluster_width: Some(3), ..ClusterCaps::NONE };
     [
@@ -141,7 +144,7 @@ fn random_rules(gpu: &Gpu) {
     }
 }
 
-/// Compares a draw and a filter with the oracle, and with the CPU engine.
+/// Samples and filters `case`, and compares both results with the reference and the CPU engine.
 pub(super) fn check_case(gpu: &Gpu, case: &Case, keeps_ties: bool) {
     let case = with_gaps(Case { wants_survivors: true, ..case.clone() });
     let sorted = case.on_cpu(|logit| logit);
@@ -183,7 +186,7 @@ fn among_the_vocabulary(gpu: &Gpu) {
     );
 }
 
-/// Evenly from −1 to 1.
+/// Returns a pseudo-random number for a token, uniformly distributed between −1 and 1.
 pub(super) fn noise(token: usize) -> f32 {
     ((token as u32).wrapping_mul(0x9E37_79B9) >> 8) as f32 / (1 << 23) as f32 - 1.0
 }
@@ -224,7 +227,8 @@ fn flat_rows(gpu: &Gpu) {
     }
 }
 
-/// For the tests in `hostile`: calls that reach every barrier, with a cluster and with a block for a row.
+/// Makes calls that reach every barrier, with a cluster per row and with a block per row, for the tests in
+/// `hostile`.
 pub(crate) fn reach_every_step(gpu: &Gpu) {
     let [_, narrow, blocks] = engines(gpu);
     // A list; a bound and ties; more ties than a list has room for; a greedy row.

@@ -1,4 +1,4 @@
-//! A call whose work is counted.
+//! A configurable selection call whose work the emulated driver counts.
 
 use super::counts::{Work, counted, counting};
 use cluster_topk::args::Argument;
@@ -17,12 +17,13 @@ pub(super) struct Call<'a> {
     pub(super) rows: usize,
     pub(super) pitch: usize,
     pub(super) k: usize,
-    /// The length of all rows, if only the device knows it.
+    /// The length of all rows, if it is passed in device memory. Otherwise the length is `pitch`.
     pub(super) length: Option<usize>,
+    /// The names of the options to apply, which [`Self::work`] lists.
     pub(super) options: &'a [&'a str],
-    /// The family that is forced, and the number of multiprocessors that the planner counts on.
+    /// The family to force, and the number of SMs that the planner may use.
     pub(super) forced: Option<(Family, u32)>,
-    /// The launch that is forced.
+    /// The variant to force.
     pub(super) variant: Option<Variant>,
     pub(super) mode: ServingMode,
 }
@@ -41,8 +42,8 @@ impl Call<'_> {
         }
     }
 
-    /// Runs it on the keys that `key` gives for each index and a standard normal number. Without options it
-    /// checks the result.
+    /// Runs the call, and returns its work. `key` maps an index in the row and a standard normal number to a
+    /// key. The result is checked only if the call has no options.
     pub(super) fn work(self, stream: &Arc<CudaStream>, mut key: impl FnMut(usize, f32) -> f32) -> Work {
         let Self { rows, pitch, k, length, options, forced, variant, mode } = self;
         let (rng, len) = (&mut rng(3), length.unwrap_or(pitch));
@@ -104,11 +105,13 @@ impl Call<'_> {
         Work { workspace: bytes, ..work }
     }
 
+    /// Runs the call on standard normal keys, and returns its work.
     pub(super) fn of_normal_keys(self, stream: &Arc<CudaStream>) -> Work {
         self.work(stream, |_, normal| normal)
     }
 }
 
+/// Returns `count` standard normal floats on the device.
 pub(super) fn logits(stream: &Arc<CudaStream>, count: usize) -> CudaSlice<f32> {
     let rng = &mut rng(3);
     let normal = |_| standard_normal(rng);

@@ -1,4 +1,5 @@
-//! The promise that no keys cost a family much more than usual ones, and the record of what they cost.
+//! Checks for performance cliffs: no hard keys may cost a kernel family many more instructions than ordinary
+//! keys do. `tests/hard-keys.txt` records the exact counts.
 
 use super::counts::Work;
 use super::hard_keys::Keys;
@@ -9,10 +10,10 @@ use std::{env, iter};
 const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hard-keys.txt");
 const HEAD: &str = "# family | call | keys | instructions of the busiest block | their ratio to the call's first line | bytes read";
 
-/// The counts of one family.
+/// Collects the instruction counts of one family.
 pub(super) struct Cliffs {
     family: &'static str,
-    /// The most instructions for hard keys, as a multiple of those for usual ones.
+    /// The maximum ratio of the instructions for hard keys to the instructions for ordinary keys.
     promised: f64,
     lines: Vec<String>,
     broken: Vec<String>,
@@ -23,7 +24,7 @@ impl Cliffs {
         Self { family, promised, lines: Vec::new(), broken: Vec::new() }
     }
 
-    /// Counts the `work` of a call for the `usual` keys, and for all hard ones.
+    /// Measures `work` for the `usual` keys and for all hard keys. `call` names the call in the record.
     pub(super) fn count(&mut self, call: &str, usual: Keys, work: impl Fn(Keys) -> Work) {
         let mut of_usual = None;
         for keys in iter::once(usual).chain(Keys::hard()) {
@@ -37,7 +38,8 @@ impl Cliffs {
         }
     }
 
-    /// Fails if the promise is broken, or if the record has other counts. `BLESS=1` renews the record.
+    /// Panics if a ratio exceeds the limit, or if the counts differ from the record. `BLESS=1` updates the
+    /// record.
     pub(super) fn judge(self) {
         if env::var_os("BLESS").is_some() {
             self.renew_record();

@@ -1,4 +1,4 @@
-//! The counts of the emulated driver.
+//! Reads the work that the emulated driver has counted for a call.
 
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaContext, CudaSlice, CudaStream, DevicePtr};
@@ -7,26 +7,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fs};
 
+/// The work of a call, as counted by the emulated driver.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
-    /// The kernels, and `memset` for a fill.
+    /// The name of each launched kernel in order, with `memset` for a memory fill.
     pub(crate) steps: Vec<String>,
     pub(super) workspace: usize,
-    /// Bytes of keys.
+    /// The total number of bytes read from the key buffer.
     pub(super) read: usize,
-    /// The instructions of the busiest block of each launch, added up.
+    /// The instruction count of each launch's busiest block, summed over the launches.
     pub(crate) busiest: f64,
-    /// The most bytes that one block has read from one buffer.
+    /// The maximum number of bytes that one block read from one buffer.
     pub(crate) most_read: usize,
-    /// Block barriers, cluster barriers and dependent loads on the longest path of the last launch.
+    /// The numbers of block barriers, cluster barriers and dependent loads on the longest path of the last
+    /// launch.
     pub(crate) path: [u32; 3],
-    /// The most bytes that a block has had on their way at a barrier.
+    /// The maximum number of bytes that one block's asynchronous copies had in flight at a barrier, in the
+    /// last launch.
     pub(super) in_flight: usize,
-    /// The stages that its kernels have begun.
+    /// The names of the stages that the kernels entered.
     pub(crate) stages: BTreeSet<String>,
 }
 
-/// An engine with counters, as that of Python has them. It allows the wide clusters that some tests force.
+/// Returns an engine with its own `Counters`, like the engine of the Python package. It allows clusters of 16
+/// blocks, which some tests force.
 pub(crate) fn counting(stream: &Arc<CudaStream>) -> Gpu {
     let wide = cluster_topk::gpu::ClusterCaps {
         max_cluster_width: Some(16),
@@ -38,18 +42,20 @@ pub(crate) fn counting(stream: &Arc<CudaStream>) -> Gpu {
     unsafe { gpu.with_counters(&counters) }.unwrap()
 }
 
+/// Creates the folder for the emulated driver's profile, and returns a new stream.
 pub(crate) fn stream() -> Arc<CudaStream> {
     fs::create_dir_all(env::var_os("EMULATED_PROFILE").unwrap()).unwrap();
     CudaContext::new(0).unwrap().new_stream().unwrap()
 }
 
-/// The lines of a file that the emulated driver has written.
+/// Returns the lines of a CSV file that the emulated driver has written.
 pub(crate) fn records(file: impl AsRef<Path>) -> Vec<csv::StringRecord> {
     let reader = csv::ReaderBuilder::new().has_headers(false).flexible(true).from_path(file);
     reader.unwrap().into_records().map(Result::unwrap).collect()
 }
 
-/// The work of what `run` enqueues.
+/// Calls `run`, and returns the work that it enqueued on `stream`. [`Work::read`] counts only the reads of
+/// `keys`.
 pub(crate) fn counted<K>(stream: &Arc<CudaStream>, keys: &CudaSlice<K>, run: impl FnOnce()) -> Work {
     let folder = PathBuf::from(env::var_os("EMULATED_PROFILE").unwrap());
     stream.synchronize().unwrap();

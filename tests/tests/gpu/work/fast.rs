@@ -1,4 +1,4 @@
-//! Which rows the fast path of the serving kernel decides, by the stages that it begins.
+//! Tests which rows the serving kernel finishes on its fast path, by looking at the stages that it enters.
 
 use super::call::{Call, logits};
 use super::counts::{Work, counted, counting, stream};

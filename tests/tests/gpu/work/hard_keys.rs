@@ -1,4 +1,4 @@
-//! The keys that mislead a sample or a histogram, for all tests that count work.
+//! The key distributions that mislead a sample or a histogram. All tests that count work share them.
 
 use cluster_topk_abi::hash_u32;
 use cluster_topk_tests::generators::{normal, of_score};
@@ -88,7 +88,7 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) const NORMAL: Self = Self { name: "normal keys", key: |at| at.z };
-    /// Any 257 neighbours differ in their high bits.
+    /// Keys of which any 257 consecutive ones differ in their high bits.
     pub(super) const DISTINCT: Self =
         Self { name: "distinct keys", key: |at| (at.index * 7919 % 257) as f32 };
 
@@ -100,7 +100,8 @@ impl Keys {
         Self::hard().find(|keys| keys.name == name).unwrap_or_else(|| panic!("no hard keys are {name}"))
     }
 
-    /// The key of each index and standard normal number, in a row of `len` keys.
+    /// Returns a function that maps an index and a standard normal number to the key, for a row of `len`
+    /// keys. The function has state, so call it with ascending indices.
     pub(super) fn in_row(self, len: usize) -> impl Fn(usize, f32) -> f32 {
         let (sum, level) = (Cell::new(0.0), Cell::new(0.0));
         move |index, z| {
@@ -112,7 +113,7 @@ impl Keys {
         }
     }
 
-    /// Such a row.
+    /// Returns a row of `len` keys with this distribution.
     pub(super) fn row<K: TestKey>(self, len: usize) -> Vec<K> {
         let key = self.in_row(len);
         normal(3, len).into_iter().enumerate().map(|(index, z)| of_score(key(index, z))).collect()

@@ -1,4 +1,4 @@
-//! An indexer's call whose work is counted, and whose result is checked.
+//! A sparse-attention indexer's call, whose work is counted and whose result is checked.
 
 use super::counts::{Work, counted, counting, stream};
 use cluster_topk::cudarc::driver::DeviceRepr;
@@ -11,7 +11,7 @@ use cluster_topk_tests::generators::{exact_normal, rng};
 
 const PAGE: usize = 64;
 
-/// A call for the indices of the `k` largest keys, with a page table that changes no index.
+/// A call for the indices of the `k` largest keys, with a page table that maps each index to itself.
 #[derive(Clone, Copy)]
 pub(crate) struct Indexer<'a> {
     pub(crate) lengths: &'a [usize],
@@ -19,9 +19,9 @@ pub(crate) struct Indexer<'a> {
     pub(crate) k: usize,
     pub(crate) nans: NanOrder,
     pub(crate) ordering: OutputOrdering,
-    /// None for the planner's launch.
+    /// The variant to force, or `None` to let the planner choose.
     pub(crate) forced: Option<Variant>,
-    /// If the rows begin with this key, the call gives starts and ends, and a row map.
+    /// The offset of each row's first key. If it is set, the call passes starts, ends and a row map.
     pub(crate) start: Option<usize>,
 }
 
@@ -38,7 +38,8 @@ impl<'a> Indexer<'a> {
         }
     }
 
-    /// Runs it on the keys that `key_of` gives for each index and a standard normal number.
+    /// Runs and checks the call, and returns its work. `key_of` maps an index in the row and a standard
+    /// normal number to a key.
     pub(crate) fn work<T: Key + DeviceRepr + Into<f32>>(self, key_of: impl Fn(usize, f32) -> T) -> Work {
         let Self { lengths, pitch, k, nans, ordering, forced, start } = self;
         let first = start.unwrap_or(0);

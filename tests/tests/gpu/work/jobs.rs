@@ -1,4 +1,4 @@
-//! The router and the draw.
+//! Limits the work of routing, sampling and filtering.
 
 use super::call::logits;
 use super::counts::{counted, stream};

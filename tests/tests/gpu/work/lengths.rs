@@ -1,4 +1,5 @@
-//! How blocks share rows of any lengths.
+//! Tests that the work is balanced among the blocks if rows have different lengths, and that short rows stay
+//! cheap in wide buffers.
 
 use super::call::{Call, logits};
 use super::counts::{counted, counting, stream};

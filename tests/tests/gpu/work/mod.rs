@@ -1,4 +1,5 @@
-//! What calls cost, as the emulated driver counts it: launches, workspace, bytes read and instructions.
+//! Tests of what calls cost, as counted by the emulated driver: launches, workspace, bytes read and
+//! instructions.
 
 mod call;
 mod cliffs;

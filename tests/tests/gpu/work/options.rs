@@ -1,4 +1,4 @@
-//! What options cost.
+//! Tests that options add no launch, and no copy of the keys, in the kernels that apply them.
 
 use super::call::Call;
 use super::counts::stream;

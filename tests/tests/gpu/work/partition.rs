@@ -1,4 +1,4 @@
-//! What the grid kernel takes for a large `k`.
+//! Limits the instructions that the grid kernel's partition takes for a large `k`, on hard keys.
 
 use super::cliffs::Cliffs;
 use super::counts::{Work, counted, counting, stream};

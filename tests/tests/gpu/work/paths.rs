@@ -1,4 +1,4 @@
-//! The barriers and loads on the ways through the serving kernel.
+//! Counts the barriers and dependent loads on each path through the serving kernel.
 
 use super::call::{Call, logits};
 use super::counts::{counted, counting, stream};

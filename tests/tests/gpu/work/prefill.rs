@@ -1,4 +1,4 @@
-//! How often the prefill kernel reads a row, and what the further passes cost.
+//! Tests how often the prefill kernel reads a row, and what its additional passes cost.
 
 use super::cliffs::Cliffs;
 use super::counts::Work;

@@ -1,4 +1,4 @@
-//! The plans of calls that take much of a few long rows.
+//! Tests the plans of calls that select a large fraction of a few long rows, as in pruning a model's weights.
 
 use super::counts::stream;
 use crate::long::LongKey;

@@ -1,4 +1,4 @@
-//! What hard keys cost the kernels that bound the k-th key by a sample.
+//! Limits what hard keys cost in the kernels that estimate a bound from a sample.
 
 use super::call::Call;
 use super::cliffs::Cliffs;

@@ -1,4 +1,4 @@
-//! Rows of up to 256 keys.
+//! Tests the work of the network kernel, which handles rows of up to 256 keys.
 
 use super::call::{Call, logits};
 use super::cliffs::Cliffs;

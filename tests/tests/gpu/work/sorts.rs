@@ -1,4 +1,4 @@
-//! What sorting many items costs for hard keys, beside normal ones.
+//! Limits what sorting many items costs for hard keys, relative to normally distributed keys.
 
 use super::cliffs::Cliffs;
 use super::counts::{Work, counted, counting, stream};
