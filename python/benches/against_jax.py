@@ -1,10 +1,10 @@
-"""Times `cluster_topk.jax.top_k` beside `jax.lax.top_k` on normally distributed keys, and prints a CSV file.
+"""Times `cluster_topk.jax.top_k` against `jax.lax.top_k` on normally distributed keys, and prints the times as CSV.
 
-With `--programs` it times the calls within larger programs, and prints that table instead. Each program is timed
-twice: with the results of all runs kept, and, as the case `NAME-dropped`, with each result dropped at once. Kept
-results make XLA's temporary buffer move, so that XLA traces our calls again in every run.
+With `--programs`, it times the calls within larger programs instead. Each program is timed twice: once with the results
+of all runs kept alive, and once with each result dropped immediately (the case `NAME-dropped`). Keeping the results
+moves XLA's temporary buffer, which makes XLA trace our calls again in every run.
 
-Needs the package built with `--release`, and JAX. Exits with 1 if the two disagree in a value or an index.
+It needs JAX, and the package built with `--release`. It exits with status 1 if any value or index differs.
 """
 
 import argparse

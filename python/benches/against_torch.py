@@ -1,12 +1,12 @@
-"""Times `topk(x, k)` beside `torch.topk(x, k)` on normally distributed keys, and prints a CSV file.
+"""Times `topk(x, k)` against `torch.topk(x, k)` on normally distributed keys, and prints the times as CSV.
 
 The case `patched` is `torch.topk` itself after `patch()`, which needs torch 2.10.
 
-With `--training` it prints another table instead: the host's time for calls in training and in compiled code.
-With `--new-shapes` it prints the host's time for a repeated shape, and for another shape in each call.
-With `--programs` it prints the times of the whole programs in `programs.py`, with and without the patch.
+Three options print a different table. `--training` gives the host time of calls in training and in compiled code.
+`--new-shapes` gives the host time with a repeated shape, and with a new shape in each call. `--programs` gives the
+times of the complete programs in `programs.py`, with and without the patch.
 
-Needs the package built with `--release`, and torch. Exits with 1 if the two disagree.
+It needs torch, and the package built with `--release`. It exits with status 1 if the results differ.
 """
 
 import argparse
@@ -31,7 +31,7 @@ from cluster_topk import filter_logits, route, sample, select, set_cooperative_s
 from cluster_topk.integrations.torch import counts, patch, unpatch
 
 Call = Callable[[], Any]
-# Runs a call some times, and returns the microseconds of one.
+# A function that runs a call several times, and returns the time per call in microseconds.
 Timer = Callable[[], float]
 
 
@@ -161,6 +161,7 @@ def in_graph(call: Call) -> Timer:
 
 
 def replaying(graph: Any, calls: int) -> Timer:
+    """Returns a timer that replays a CUDA graph, which must contain `calls` calls."""
     start = torch.cuda.Event(enable_timing=True)
     end = torch.cuda.Event(enable_timing=True)
 

@@ -1,10 +1,11 @@
-"""Times calls that nobody chose, each beside the same work in plain torch, and checks their results.
+"""Times randomly generated calls against the same work in plain torch, and checks their results.
 
-A seed decides the function, dtype, sizes and `k` of every call. A GPU's times are those in a CUDA graph, and the CPU's
-are the CPU time of one thread. A call is lost if it takes over 5 % longer than torch.
+A seed determines the function, dtype, sizes and `k` of every call. On a GPU, the calls are timed in a CUDA graph. On
+the CPU, the time is the CPU time of one thread. A call counts as "lost" if it is more than 5% slower than torch.
 
-Needs the package built with `--release`, and torch. Exits with 1 if a call fails, hangs or gives a wrong result;
-`--first NUMBER --calls 1` repeats such a call. The call in which the run's time ends is named, but not judged.
+It needs torch, and the package built with `--release`. It exits with status 1 if a call fails, hangs or gives a wrong
+result; `--first NUMBER --calls 1` repeats such a call. A call that is still running when the time limit ends is
+reported, but does not count as a failure.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""The calls of `anywhere.py`: how they are drawn, the same work in plain torch, and the checks of their results."""
+"""Generates the random calls of `anywhere.py`, their equivalents in plain torch, and the checks of their results."""
 
 import math
 from collections.abc import Callable
@@ -10,7 +10,7 @@ import torch
 
 from cluster_topk import filter_logits, merge, route, sample, sparsify, topk
 
-# Each with how often it is drawn. `topk-options` is `topk` with lengths, a mask or magnitudes.
+# The relative frequency of each function. `topk-options` is `topk` with lengths, a mask or magnitudes.
 FUNCTIONS = {"topk": 22, "topk-options": 4, "sample": 3, "filter_logits": 2, "sparsify": 4, "route": 4, "merge": 4}
 KEY_TYPES = {"float32": 30, "bfloat16": 13, "float16": 4, "float64": 6, "int64": 6, "int32": 4}
 KEY_TYPES |= {"int16": 1, "int8": 1, "uint8": 1}
@@ -25,11 +25,13 @@ FIRST_ID = 2**40
 
 
 class Call(NamedTuple):
+    """The description of one generated call."""
+
     number: int
     function: str
     case: str
     dtype: str
-    # Those of the input, which `dim` 1 is selected along. For `merge`, the parts and the queries.
+    # The shape of the input; the call selects along dimension 1. For `merge`, the numbers of parts and queries.
     sizes: tuple[int, ...]
     # 0 if there is no top-k.
     k: int
@@ -43,7 +45,7 @@ class Call(NamedTuple):
 
     @property
     def whole_case(self) -> str:
-        """The case, with what the rows and their length do not tell."""
+        """The name of the case, plus any sizes that `rows_and_length` does not show."""
         if self.function == "merge":
             return f"{self.sizes[0]} parts"
         return f"{self.case} {'x'.join(map(str, self.sizes))} dim 1" if len(self.sizes) == 3 else self.case
@@ -61,7 +63,7 @@ class Work(NamedTuple):
 
 
 def draw(seed: int, number: int, most_keys: int) -> Call:
-    """The call with this number, which has at most `most_keys` keys. Those must be at least 1,024."""
+    """Generates call `number` of a seed, with at most `most_keys` keys. `most_keys` must be at least 1,024."""
     random = Random(f"{seed} {number}")
 
     def one_of(weights: dict[str, int]) -> str:
@@ -107,7 +109,7 @@ def draw(seed: int, number: int, most_keys: int) -> Call:
 
 
 def work_of(call: Call, device: str) -> Work:
-    """Makes the inputs, which depend only on the call and the device."""
+    """Creates the inputs of a call, and returns the work to time. The inputs depend only on the call and the device."""
     generator = torch.Generator(device).manual_seed(call.number)
     return MAKERS[call.function](call, generator)
 

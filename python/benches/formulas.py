@@ -1,7 +1,9 @@
-"""Times the fused calls beside their formulas around our own `topk`, and prints a CSV file that ends with a summary.
+"""Times the fused calls against PyTorch reference implementations that use this package's `topk`.
 
-The shapes are random, so another `--seed` gives some that nothing was tuned to. A time is the least of several turns.
-The CPU uses one thread. Needs the package built with `--release`, and torch. Exits with 1 if the results disagree.
+It prints the times as CSV, followed by a summary. The shapes are random, so a new `--seed` gives shapes that nothing
+was tuned for. Each time is the minimum of several runs. The CPU uses one thread.
+
+It needs torch, and the package built with `--release`. It exits with status 1 if the results differ.
 """
 
 import argparse

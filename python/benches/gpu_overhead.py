@@ -1,8 +1,10 @@
-"""The host time of a call on a GPU array, without a framework's allocator and with the emulated driver's launches.
+"""Measures the host time of a call on a GPU array, using the emulated driver and no framework's allocator.
 
-Needs the package built with `--release`, NumPy, and that driver as `libcuda.so` in `LD_LIBRARY_PATH`: `ci.sh` shows how
-it is made. Each figure is the best of 250 batches of 40 calls: with one shape, and with a new shape in each call.
-The share 0.5 is that of a job of two ranks.
+Each figure is the best of 250 batches of 40 calls, either with a repeated shape or with a new shape in each call. The
+column `share` is the argument of `set_cooperative_share`, where 0.5 represents a job with two ranks.
+
+It needs NumPy, the package built with `--release`, and the emulated driver as `libcuda.so` in `LD_LIBRARY_PATH`.
+`ci.sh` shows how to build that driver.
 """
 
 import ctypes

@@ -1,4 +1,4 @@
-"""The first two lines of a benchmark's output, by which the manual's tables say where their figures come from."""
+"""Prints the two header lines of a benchmark's output, which the manual cites as the source of its figures."""
 
 import platform
 import re
@@ -23,6 +23,9 @@ def _with_driver(gpu: str) -> str:
 
 
 def print_origin(gpu: str | None) -> None:
-    """`gpu` is its name, or None for the CPU. A wheel does not know its commit, so whoever publishes adds that."""
+    """Prints the machine, and an empty line for the commit. `gpu` is the GPU's name, or None for the CPU.
+
+    A wheel does not know its commit, so whoever publishes the results must fill it in.
+    """
     print(f"# machine: {_cpu() if gpu is None else _with_driver(gpu)}")
     print("# commit:")

@@ -1,6 +1,7 @@
-"""The host time that the package adds to a call: 4 of 64 floats on the CPU engine, beside the same call in Rust.
+"""Measures the host time that the package adds to a call, by comparing it with the same call in Rust.
 
-Needs the package built with `--release`, NumPy, torch and cargo. Each figure is the best of 300 batches of 1,000 calls.
+The call selects 4 of 64 floats on the CPU engine. Each figure is the best of 300 batches of 1,000 calls. It needs
+NumPy, torch, cargo, and the package built with `--release`.
 """
 
 import platform

@@ -1,7 +1,7 @@
-"""The whole programs of `against_torch.py --programs`, written with torch alone. Their data and weights are random.
+"""The complete programs that `against_torch.py --programs` times. They use only torch, with random data and weights.
 
-Each function makes a program's data on a device, and returns the program. Every `topk` in them is sorted, and takes the
-last dimension.
+Each function creates a program's data on a device, and returns the program. Every `topk` call is sorted, and selects
+along the last dimension.
 """
 
 from collections.abc import Callable

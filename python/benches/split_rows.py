@@ -1,7 +1,7 @@
-"""Times calls with a `DTensor` whose rows are split, beside the same calls behind a gather of the shards.
+"""Times calls on a `DTensor` that is sharded along `dim`, against gathering the shards first.
 
-Run it with `torchrun --standalone --nproc-per-node 2 split_rows.py`. It uses a GPU for each rank if there are so many,
-and else one thread of the CPU. Each time is the median of calls that take turns, on the first rank.
+Run it with `torchrun --standalone --nproc-per-node 2 split_rows.py`. Each rank uses its own GPU if there are enough,
+and one CPU thread otherwise. The two methods alternate, and each time is the median on the first rank.
 """
 
 import os

@@ -1,6 +1,7 @@
-"""What `patch` changes on the CPU: the time of each step that it replaces, and that of `generate` with distilgpt2.
+"""Times transformers on the CPU with and without `patch`: each step that it replaces, and `generate` with distilgpt2.
 
-Needs the package built with `--release`, and transformers. Both ways take turns; each figure is the best of its turns.
+The two versions alternate, and each figure is the best of its runs. It needs transformers, and the package built with
+`--release`.
 """
 
 import platform

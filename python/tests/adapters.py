@@ -1,4 +1,4 @@
-"""What the tests of the adapters share."""
+"""Helpers for the tests of the adapters for transformers, SGLang and vLLM."""
 
 import json
 import logging
@@ -17,12 +17,13 @@ from cluster_topk import _native, tuning
 from cluster_topk._frameworks import framework_of
 from cluster_topk.integrations import _comparison, _indexer, _log, _order
 
+# The end of the log message that warns that a call which falls back to the original may not be deterministic.
 MAY_NOT_REPEAT = ". The order of its indices, and its choice among equal scores, may then not repeat"
 
 
 @contextmanager
 def logged():
-    """The lines that the adapters log, as if they had logged none before."""
+    """Yields a list that collects the adapters' log messages. Their record of earlier messages is cleared first."""
     lines, handler, logger = [], logging.Handler(), _log.logger
     handler.emit = lambda record: lines.append(record.getMessage().removeprefix("cluster_topk: "))
     _log._said.clear()
@@ -36,21 +37,23 @@ def logged():
 
 
 def ask_for_order(monkeypatch, order):
-    """As in a new process, whose `CLUSTER_TOPK_ORDER` is that. An empty one counts as unset."""
+    """Sets `CLUSTER_TOPK_ORDER`, and makes the adapters read it again. An empty `order` counts as unset."""
     monkeypatch.setenv("CLUSTER_TOPK_ORDER", order)
     monkeypatch.setattr(_order, "_chosen", None)
 
 
 def complaints(lines):
+    """Returns the log lines that report a fallback to the original function, or a result that differs from it."""
     return [line for line in lines if "left to" in line or "differs" in line]
 
 
 def first_calls(*names):
+    """Returns the lines that the adapters log when each of the named functions handles its first call."""
     return [f"{name} has served its first call" for name in names]
 
 
 def calls_in(function):
-    """The functions of Python and of C that its second call reaches."""
+    """Calls `function` twice, and returns the names of the Python and C functions that the second call reaches."""
     names = []
 
     def note(frame, event, called):
@@ -67,26 +70,26 @@ def calls_in(function):
 
 
 def torch_events(function):
-    """The operators of torch that it runs, with the shapes of their inputs, and its allocations."""
+    """Profiles `function`, and returns the torch operators that it runs, their input shapes, and its allocations."""
     with torch.autograd.profiler.profile(record_shapes=True, profile_memory=True) as profile:
         function()
     return profile.function_events
 
 
 def scores(rows, length, pitch=None, seed=0):
-    """Distinct ones, in rows that may be the front of wider ones."""
+    """Returns distinct, normally distributed scores. With a `pitch`, the result is a slice of wider rows."""
     pitch, generator = pitch or length, torch.Generator().manual_seed(seed)
     ranks = torch.randperm(rows * pitch, generator=generator).view(rows, pitch)
     return torch.special.ndtri((ranks + 0.5) / ranks.numel()).float()[:, :length]
 
 
 def tied_scores(rows, length):
-    """So coarse that the k-th of a row has ties."""
+    """Returns scores that are so coarse that the k-th score of a row has ties."""
     return (2 * scores(rows, length)).round()
 
 
 def ascending(x, lengths, k, starts=None):
-    """The places of each row's best scores, and of equal ones the first, by a stable sort. -1 fills the rest."""
+    """Returns the indices of each row's `k` best scores, ascending and padded with -1. Smaller indices win ties."""
     rows = []
     for row, length, start in zip(x.tolist(), lengths, starts or [0] * len(x), strict=True):
         best = sorted(range(length), key=lambda place: -row[start + place])[:k]
@@ -99,20 +102,24 @@ def ints(*numbers):
 
 
 def as_sets(indices):
+    """Returns each row of indices as a sorted list, and asserts that any padding was at the end of its row."""
     assert ((indices < 0) == (indices < 0).sort().values).all(), "the padding is at the end"
     return indices.sort().values.tolist()
 
 
 def by_expert(weights, experts):
+    """Returns the experts and the weights, with each token's entries sorted by expert."""
     experts, order = experts.long().sort()
     return experts, weights.gather(1, order)
 
 
 class Launch(NamedTuple):
+    """A summary of one kernel launch, from the emulated driver's profile."""
+
     kernel: str
-    # Those on its longest path that wait for each other. There is one if keys and length are loaded together.
+    # The number of dependent loads on the longest path. It is 1 if the keys and the length are loaded together.
     loads: int
-    # Of the serving kernel.
+    # The path through the serving kernel: "short" or "long" for the fast path, or "general".
     path: str
 
     @classmethod
@@ -121,13 +128,14 @@ class Launch(NamedTuple):
         return cls(fields[0].split("_")[0], int(fields[7]), path)
 
 
-# Rows that are short for the smallest block of the serving kernel, and long for its largest cluster, so that the
-# planner's choice does not decide the path. The last one ends within a vector, as the scores of a prefill do.
+# Row widths for each fast path. The first is short even for the serving kernel's smallest block, and the second is long
+# even for its largest cluster, so the path does not depend on the planner's choice. The last row ends in the middle of
+# a vector, as the scores of a prefill do.
 FAST_ROWS = pytest.mark.parametrize(("path", "width"), [("short", 4094), ("long", 270_002)])
 
 
 def assert_path(monkeypatch, path, call, expected):
-    """A call makes one launch, which takes that path of the serving kernel, and returns the expected indices."""
+    """Asserts that `call` returns the expected indices, with one launch of the serving kernel that takes `path`."""
     with on_emulated_gpu(monkeypatch) as launches:
         found = call()
     assert [(launch.kernel, launch.path) for launch in launches] == [("serving", path)]
@@ -135,7 +143,10 @@ def assert_path(monkeypatch, path, call, expected):
 
 
 class Prefill(NamedTuple):
-    """The scores of 1,024 rows, of two requests of up to 1,024 keys, and each row's 256 best places."""
+    """The scores of a prefill, and the indices of each row's 256 best scores.
+
+    There are 1,024 rows, which belong to two requests with up to 1,024 keys each.
+    """
 
     x: torch.Tensor
     starts: torch.Tensor
@@ -176,7 +187,7 @@ def preferring_prefill(out, x, options, raw):
 
 
 def assert_prefill_kernel(monkeypatch, call, expected):
-    """A call makes one launch, of the kernel for prefills, and returns the expected indices."""
+    """Asserts that `call` returns the expected indices, with a single launch of the prefill kernel."""
     monkeypatch.setattr(_order, "_chosen", "ascending")
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
@@ -189,9 +200,10 @@ def assert_prefill_kernel(monkeypatch, call, expected):
 
 @contextmanager
 def on_emulated_gpu(monkeypatch, around=lambda *call: nullcontext()):
-    """Moves the indexer's arrays, with all their gaps, to the emulated GPU. Yields what that has run.
+    """Makes the indexer's calls run on the emulated GPU, and yields a list that gets a `Launch` for each launch.
 
-    That is a `Launch` for each. Needs `EMULATED_PROFILE`. `around` gives a context for each call.
+    The tensors are copied with their gaps and strides. `around` returns a context manager that encloses each call.
+    `EMULATED_PROFILE` must be set.
     """
     import emulated
 

@@ -1,4 +1,8 @@
-"""`--arrays` names the kinds of array to test, and `--adapter` a project. One that is not available fails."""
+"""Runs each test once per kind of array, such as NumPy's or torch's, and provides the shared fixtures.
+
+`--arrays` lists the kinds to test, and `--adapter` selects the tests of one adapter instead of the general tests. If a
+requested kind or project is not installed, its tests fail instead of being skipped.
+"""
 
 import atexit
 import gc
@@ -12,9 +16,10 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 KINDS = ("numpy", "emulated", "torch", "torch-cuda", "cupy", "jax", "jax-cuda")
-# The last has both servers' adapters with tuning tables, for each of which all earlier calls are compiled again.
+# `tuned_servers` tests both servers' adapters with tuning tables. It is separate because each table makes the adapters
+# compile all earlier calls again.
 ADAPTERS = ("transformers", "sglang", "vllm", "tuned_servers")
-# Whether `emulated_cuda/run.sh` has given torch the emulated driver for a GPU.
+# Whether torch's GPU is the emulated driver, as set up by `emulated_cuda/run.sh`.
 IS_CUDA_EMULATED = "EMULATED_CUDA" in os.environ
 
 settings.register_profile(
@@ -27,6 +32,8 @@ gc.set_threshold(100_000)
 
 @dataclass
 class Kind:
+    """One of `KINDS`, with its array module `xp`, and conversions to and from NumPy."""
+
     name: str
     xp: Any
 
@@ -39,14 +46,16 @@ class Kind:
         return self.name.startswith("torch")
 
     def put(self, values, dtype=None):
+        """Returns `values` as a contiguous array of this kind."""
         values = np.array(values, dtype, order="C")
         return self.xp.from_numpy(values).to(self.device) if self.is_torch else self.xp.asarray(values)
 
     def put_all(self, arguments):
-        """Keyword arguments, with this kind of array for each of NumPy."""
+        """Returns a copy of the keyword `arguments` in which each NumPy array is converted to this kind."""
         return {name: self.put(value) if isinstance(value, np.ndarray) else value for name, value in arguments.items()}
 
     def get(self, array):
+        """Asserts that `array` is of this kind, and returns it as a NumPy array."""
         assert type(array) is (self.xp.Tensor if self.is_torch else self.xp.ndarray)
         if self.is_torch:
             assert array.device.type == self.device
@@ -54,6 +63,7 @@ class Kind:
         return array if self.name == "numpy" else array.get()
 
     def lists(self, arrays):
+        """Returns each of `arrays` as nested Python lists."""
         return [self.get(array).tolist() for array in arrays]
 
     def dtype(self, name):
@@ -100,7 +110,7 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_collection_finish():
-    """No collection, not even one that a test or torch asks for, needs to look at the imported modules."""
+    """Freezes the imported modules, so that no garbage collection has to scan them, even an explicit one."""
     gc.freeze()
     # Triton would report them as leaks.
     atexit.register(gc.unfreeze)
@@ -108,6 +118,7 @@ def pytest_collection_finish():
 
 @pytest.fixture(params=KINDS, autouse=True)
 def kind(request):
+    """The kind of array under test. Every test is parametrised by it, and the mark `only` restricts the kinds."""
     real_gpu = request.node.get_closest_marker("real_gpu")
     if real_gpu and IS_CUDA_EMULATED and request.param == "torch-cuda":
         pytest.skip(f"it needs a real GPU: {real_gpu.args[0]}")
@@ -116,7 +127,10 @@ def kind(request):
 
 @pytest.fixture(params=["plain", "checked"])
 def quiet(request, monkeypatch):
-    """No call of an adapter goes to the original for a reason, and a check finds no difference."""
+    """Runs an adapter's test with and without `CLUSTER_TOPK_CHECK`, and yields whether the check is on.
+
+    The test fails if the adapter logs a fallback to the original function, or a result that differs from it.
+    """
     from adapters import complaints, logged
 
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", str(int(request.param == "checked")))

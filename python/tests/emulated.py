@@ -1,8 +1,8 @@
 """Arrays on the emulated CUDA driver, with as much of CuPy's interface as the package and the tests use.
 
-The driver starts a kernel only when something waits for it, and memory is freed in the order of a stream. So a kernel
-on the wrong stream is not done when its results are read, or finds its buffers freed. What is allocated during a
-capture goes to a pool instead, and from there to other arrays, as all of CuPy's memory does.
+The driver starts a kernel only when something waits for it, and memory is freed in stream order. A kernel on the wrong
+stream therefore has not run when its results are read, or finds that its buffers have been freed. Memory that is
+allocated during a capture returns to a pool instead, and is reused for other arrays, as in CuPy.
 """
 
 import contextlib
@@ -20,17 +20,19 @@ from cluster_topk import _frameworks
 driver = ctypes.CDLL("libcuda.so")
 dtype, uint8, int32 = np.dtype, np.uint8, np.int32
 __version__ = "13.0.0"
-# `steps` are those of the graph that is being captured. `wrap` stands for 2^31, which no test can afford.
+# `steps` lists the steps of the graph that is being captured, if any. `wrap` is the element count at which CuPy's int32
+# would overflow; a test lowers it, because 2^31 elements would take too long.
 state = SimpleNamespace(stream=0, steps=None, allocations=[], pool=[], allocator=None, wrap=2**31)
 
 
 def call(name, *arguments):
+    """Calls the driver function `name`, and asserts that it succeeds."""
     code = getattr(driver, name)(*(c_uint64(a) if isinstance(a, int) else a for a in arguments))
     assert code == 0, f"{name}: {code}"
 
 
 def made(name, *arguments):
-    """What a function of the driver writes to its first argument."""
+    """Calls the driver function `name`, and returns the value that it writes through its first parameter."""
     result = c_uint64()
     call(name, byref(result), *arguments)
     return result.value
@@ -43,12 +45,17 @@ assert _name.value == b"emulated GPU", "LD_LIBRARY_PATH has no emulated driver"
 
 
 class Device:
+    """An emulated GPU. As a context manager, it makes its primary context current."""
+
     def __init__(self, id):
         self.id, self.context, self.before = id, made("cuDevicePrimaryCtxRetain", id), []
 
     @functools.cached_property
     def idle_stream(self):
-        """For allocations, which no capture may see. Each further stream slows all later calls of the driver."""
+        """A stream for allocations, which must stay out of captures.
+
+        There is one per device, because every additional stream slows down all later driver calls.
+        """
         with self:
             return made("cuStreamCreate", 1)
 
@@ -88,7 +95,7 @@ cuda = SimpleNamespace(
 
 @contextlib.contextmanager
 def stream(handle=None):
-    """Makes a stream current: by default a new one, which does not wait for the default stream."""
+    """Makes the stream `handle` current. The default is a new stream that does not wait for the default stream."""
     before, state.stream = state.stream, handle or made("cuStreamCreate", 1)
     try:
         yield state.stream
@@ -97,7 +104,7 @@ def stream(handle=None):
 
 
 class Graph:
-    """As CuPy's, it is a graph of the driver and its instance, which are destroyed with it."""
+    """Ends the current capture, and owns the driver's graph and its instance, as a CuPy graph does."""
 
     def __init__(self):
         self.handle = c_uint64()
@@ -119,7 +126,7 @@ def _end_capture():
 
 @contextlib.contextmanager
 def graph(handle=None):
-    """Captures, by default on a new stream, as torch does. Gives a function that launches the graph."""
+    """Captures the enclosed work, and yields a function that replays it. Like torch, it defaults to a new stream."""
     with stream(handle) as handle:
         call("cuStreamBeginCapture_v2", handle, 0)
         state.steps = steps = []
@@ -131,7 +138,7 @@ def graph(handle=None):
 
 
 def kernel(function, to, *operands):
-    """Stands for a kernel of CuPy: `function` of NumPy's views, the first of which it writes."""
+    """Emulates a CuPy kernel that writes to `to`, by calling `function` on NumPy views of `to` and the `operands`."""
     arrays = [one for one in (to, *operands) if isinstance(one, ndarray)]
     assert all(array.device is current_device() for array in arrays), "CuPy works on its current device"
     # As a graph, this knows addresses, and keeps no array alive.
@@ -154,14 +161,14 @@ def kernel(function, to, *operands):
 
 
 def computed(function, *operands):
-    """A new array for what a `function` of NumPy returns."""
+    """Returns a new array with the result of the NumPy `function`, computed as an emulated `kernel`."""
     with np.errstate(all="ignore"):
         like = function(*(one.view_ if isinstance(one, ndarray) else one for one in operands))
     return kernel(lambda to, *views: np.copyto(to, function(*views)), empty(like.shape, like.dtype), *operands)
 
 
 class Block:
-    """An allocation, and its mirror on the host."""
+    """A device allocation, and a copy of it on the host called the mirror."""
 
     def __init__(self, size):
         self.mirror, self.device = np.zeros(size, np.uint8), current_device()
@@ -180,7 +187,7 @@ class Block:
 
 
 class Memory:
-    """Owns a block."""
+    """Owns a `Block`. When it is deleted, it frees the block or returns it to the pool."""
 
     def __init__(self, size):
         fits = (block for block in state.pool if (block.mirror.size, block.device) == (size, current_device()))
@@ -214,7 +221,7 @@ capsule = ctypes.PYFUNCTYPE(ctypes.py_object, c_void_p, ctypes.c_char_p, c_void_
 
 
 class ndarray:
-    """`view_` lies in the mirror of `memory` as the array does on the device."""
+    """An array on the emulated GPU. `view_` is a NumPy view with the same layout, in the host's mirror of `memory`."""
 
     def __init__(self, memory, view):
         self.memory, self.view_, self.shape, self.dtype = memory, view, view.shape, view.dtype
@@ -384,12 +391,13 @@ ndarray.__dlpack_c_exchange_api__ = capsule(ctypes.addressof(_TABLE), EXCHANGE, 
 
 
 class Exchanging(_frameworks.CuPy):
-    """Takes arrays and streams as from torch."""
+    """Makes the package get arrays and streams through DLPack's C exchange API, as it does for torch."""
 
     export = stream = None
 
 
 def use(adapter):
+    """Registers the framework class `adapter` as the package's way to handle this module's arrays."""
     _frameworks.FRAMEWORKS[ndarray] = adapter(sys.modules[__name__])
 
 

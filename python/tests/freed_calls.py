@@ -1,4 +1,4 @@
-"""Calls of every function with one tensor whose storage has been freed, as FSDP does it, or shrunk."""
+"""Calls every function with one tensor whose storage has been shrunk, or freed as FSDP does."""
 
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
@@ -13,7 +13,7 @@ import cluster_topk as ct
 
 
 class Watching(TorchDispatchMode):
-    """Within it calls go through our operators."""
+    """A dispatch mode that changes nothing, but makes the package's calls go through its torch operators."""
 
     def __torch_dispatch__(self, operator: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         return operator(*args, **kwargs or {})
@@ -28,7 +28,7 @@ def accumulate(x: Tensor, **options: Any) -> Any:
 
 
 def calls(device: str) -> list[tuple[Callable[..., Any], dict[str, Any]]]:
-    """Valid ones."""
+    """Returns valid calls of every function, each as the function and its keyword arguments."""
 
     def of(*numbers: Any, dtype: torch.dtype | None = None) -> Tensor:
         return torch.tensor(numbers, dtype=dtype).to(device)
@@ -94,7 +94,11 @@ def attempt(function: Callable[..., Any], arguments: dict[str, Any], form: str) 
 
 
 def cases(device: str, form: str, is_freed: bool) -> Iterator[tuple[str, Callable[[], Exception | None]]]:
-    """The name of each, and what makes its call. A storage that is not freed lacks one byte of the last element."""
+    """Yields a name and a callable for each tensor of each call, with that tensor's storage freed or shrunk.
+
+    The callable makes the call, and returns its exception or None. If `is_freed` is false, the storage lacks only one
+    byte of the last element.
+    """
     for number, (function, given) in enumerate(calls(device)):
         leaves, tree = tree_flatten(given)
         for place in (place for place, leaf in enumerate(leaves) if isinstance(leaf, Tensor)):

@@ -1,6 +1,6 @@
-"""A kernel that holds multiprocessors of GPU 0 as one of NCCL does, until it is released or a second has passed.
+"""A kernel that occupies SMs of GPU 0, as an NCCL kernel does, until it is released or a second has passed.
 
-It calls the driver itself, so that it serves beside every framework and needs no compiler but the driver's.
+It calls the driver directly, so it works alongside any framework, and needs only the driver's own compiler.
 """
 
 import ctypes
@@ -50,14 +50,18 @@ NON_BLOCKING, DEVICE_MAP = 1, 2
 
 
 class Seen(NamedTuple):
-    # Whether the holder gave up before the call had ended.
+    """What `Holder.beside` observed."""
+
+    # Whether the holding kernel timed out before the work had finished.
     has_stalled: bool
     seconds: float
-    # The numbers of the multiprocessors.
+    # The ids of the SMs that were occupied.
     held: list[int]
 
 
 class Holder:
+    """Loads the holding kernel, and runs other work while that kernel occupies SMs."""
+
     def __init__(self) -> None:
         # Streams share the GPU's queues, by default 8, and work behind the holder in its queue may wait for it. JAX
         # has more streams than that. This counts only if the process has not used CUDA yet.
@@ -92,7 +96,7 @@ class Holder:
         return value.value
 
     def beside(self, count: int, work: Callable[[], object]) -> Seen:
-        """Holds `count` multiprocessors until `work` returns, which must wait for its own stream and no other."""
+        """Occupies `count` SMs until `work` returns. `work` must wait for its own stream, and for no other."""
         self.call("cuCtxSetCurrent", self.context)
         self.call("cuCtxSynchronize")
         self.words[:] = [0] * len(self.words)

@@ -1,4 +1,7 @@
-"""Programs with several calls of a `top_k`, each of which needs the one before. They round no whole numbers."""
+"""JAX programs with several `top_k` calls, each of which depends on the previous one.
+
+Their arithmetic is exact if the keys are whole numbers.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -9,7 +12,8 @@ import numpy as np
 from jax.sharding import PartitionSpec as P
 
 LAYERS = 6
-# Options of XLA, which by default makes no graph of a few launches, and none of a whole loop.
+# XLA options that put a whole program in one CUDA graph. By default, XLA builds no graph for a few launches, or for a
+# whole loop.
 IN_ONE_GRAPH = {"xla_gpu_graph_min_graph_size": 1, "xla_gpu_enable_command_buffer": "FUSION,CUSTOM_CALL,WHILE"}
 TopK = Callable[[Any, int], tuple[Any, Any]]
 # The keys, the sum of all values so far, and that of the indices.
@@ -17,7 +21,7 @@ State = tuple[Any, Any, Any]
 
 
 def by_numpy(x: Any, k: int) -> tuple[np.ndarray, np.ndarray]:
-    """An oracle for a matrix without NaNs. To be quick it sorts only the keys from the k-th on."""
+    """The oracle for a matrix without NaNs. For speed, it sorts only the keys that are at least the k-th key."""
     indices = np.empty((len(x), k), np.int32)
     for row, best in zip(x, indices, strict=True):
         places = np.flatnonzero(row >= np.partition(row, -k)[-k])
@@ -38,6 +42,7 @@ def start(x: Any, k: int) -> State:
 
 
 def layers(top_k: TopK, x: Any, k: int) -> tuple[Any, ...]:
+    """Runs `LAYERS` unrolled selections, and returns the sum of their values and the sum of their indices."""
     state = start(x, k)
     for _ in range(LAYERS):
         state = layer(top_k, k, state)
@@ -45,13 +50,13 @@ def layers(top_k: TopK, x: Any, k: int) -> tuple[Any, ...]:
 
 
 def loop(top_k: TopK, x: Any, k: int) -> tuple[Any, ...]:
-    """The same by a `scan`. It stacks no results, since XLA would keep those copies out of a graph."""
+    """Like `layers`, but with a `scan`. It stacks no results, because XLA would keep those copies out of a graph."""
     state, _ = jax.lax.scan(lambda state, _: (layer(top_k, k, state), None), start(x, k), length=LAYERS)
     return state[1:]
 
 
 def of_divided_rows(top_k: TopK, mesh: Any, x: Any, k: int) -> tuple[Any, Any]:
-    """The manual's remedy for rows that the automatic axis `v` divides."""
+    """Selects from rows that are sharded along the automatic mesh axis `v`, as the manual recommends."""
 
     @partial(jax.shard_map, mesh=mesh, in_specs=P(None, "v"), out_specs=P(None, "v"))
     def candidates(part: Any) -> tuple[Any, Any]:

@@ -1,4 +1,4 @@
-"""The sizes of the launches that reach the emulated driver, by a library in front of it."""
+"""Records the sizes of kernel launches, with a small C library that wraps the emulated driver."""
 
 import ctypes
 import json
@@ -42,13 +42,14 @@ int cuLaunchKernelEx(struct launch *launch, void *function, void *parameters, vo
     return real(launch, function, parameters, extra);
 }
 """
-# It has 108 multiprocessors and no clusters, so only a cooperative kernel shares a row with more than 4,096 items.
+# The environment for an emulated A100, which has 108 SMs and no clusters. If more than 4,096 items are selected, only a
+# grid kernel can then spread a row over several blocks.
 A100 = {"EMULATED_GPU": "A100", "EMULATED_RUNS_KERNELS": "0"}
 LENGTH, K = 2**21, 5000
 
 
 def watching_driver(folder: Path) -> str:
-    """Builds the library there. Returns the `LD_LIBRARY_PATH` for it."""
+    """Builds the wrapper library in `folder`, and returns an `LD_LIBRARY_PATH` that loads it as the driver."""
     folders = map(Path, os.environ["LD_LIBRARY_PATH"].split(os.pathsep))
     driver = next(each / "libcuda.so" for each in folders if (each / "libcuda.so").exists()).absolute()
     command = ["cc", "-shared", "-fPIC", f'-DDRIVER="{driver}"', "-o", folder / "libcuda.so", "-Wl,--no-as-needed"]
@@ -57,7 +58,10 @@ def watching_driver(folder: Path) -> str:
 
 
 def cooperating_blocks(call: Callable[[], object]) -> int:
-    """The most blocks of the call's cooperative kernels, or 0 if none has several. It needs that library."""
+    """Returns the maximum number of blocks in a grid kernel that `call` launches, or 0 if none has several.
+
+    The process must use the library of `watching_driver`.
+    """
     most = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "cooperating_blocks")
     most.value = 0
     call()
@@ -65,7 +69,10 @@ def cooperating_blocks(call: Callable[[], object]) -> int:
 
 
 def widest_cluster(call: Callable[[], object]) -> int:
-    """The number of blocks in the widest cluster that the call launches. It needs the watching library."""
+    """Returns the number of blocks in the widest cluster that `call` launches.
+
+    The process must use the library of `watching_driver`.
+    """
     widest = ctypes.c_uint.in_dll(ctypes.CDLL("libcuda.so"), "widest_cluster")
     widest.value = 1
     call()
@@ -73,6 +80,6 @@ def widest_cluster(call: Callable[[], object]) -> int:
 
 
 def seen_by(program: str, **variables: str) -> Any:
-    """Runs a program in a process of its own, and returns what it leaves in `seen`."""
+    """Runs `program` in a new process with extra environment `variables`, and returns its variable `seen`."""
     start = "import json\nfrom launches import K, LENGTH, cooperating_blocks, widest_cluster\n"
     return json.loads(run(f"{start}{dedent(program)}\nprint(json.dumps(seen))", **variables).splitlines()[-1])

@@ -1,10 +1,14 @@
-"""Top-k by Python's stable sort, one row at a time."""
+"""The oracle, which computes top-k row by row with Python's stable sort, and helpers for inputs and comparisons."""
 
 import numpy as np
 
 
 def expected(x, k, dim=-1, largest=True, *, lengths=None, ks=None, allowed=None, fill=(0, -1), larger_index=False):
-    """Values and indices. `allowed` has the shape of `x` with `dim` last."""
+    """Returns the expected values and indices, in stable sorted order, with NaNs as the largest keys.
+
+    `allowed` is a boolean mask with the shape of `x`, but with `dim` moved last. `fill` is the value and the index that
+    pad a short row. `larger_index` selects the ties with the largest indices instead of the smallest.
+    """
     rows = np.moveaxis(x, dim, -1)
     values = np.full((*rows.shape[:-1], k), fill[0], x.dtype)
     indices = np.full(values.shape, fill[1], np.int64)
@@ -20,20 +24,20 @@ def expected(x, k, dim=-1, largest=True, *, lengths=None, ks=None, allowed=None,
 
 
 def assert_same(kind, results, wanted):
-    """Bit for bit, so that the sign of a zero counts."""
+    """Asserts that `results` equal `wanted` bit for bit, so that the sign of a zero matters too."""
     for result, want in zip(map(kind.get, results), wanted, strict=True):
         np.testing.assert_array_equal(result, want, strict=True)
         assert result.tobytes() == want.tobytes()
 
 
 def words(allowed):
-    """A mask for booleans along the last dimension."""
+    """Packs booleans along the last dimension into the int32 words of a bitmask."""
     padding = [(0, 0)] * (allowed.ndim - 1) + [(0, -allowed.shape[-1] % 32)]
     return np.ascontiguousarray(np.packbits(np.pad(allowed, padding), axis=-1, bitorder="little")).view(np.int32)
 
 
 def keys(shape, dtype="float32", seed=0):
-    """Keys with many ties, and with the extremes of their type."""
+    """Returns random keys with many ties, including the extreme values of their type."""
     rng, dtype = np.random.default_rng(seed), np.dtype(dtype)
     if dtype.kind == "f":
         pool = [np.nan, np.inf, -np.inf, 0.0, -0.0, *rng.normal(size=20)]

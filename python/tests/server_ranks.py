@@ -1,4 +1,4 @@
-"""The ranks of a server as forked processes, and the failures of their sampler."""
+"""Simulates the ranks of a server with forked processes, and injects failures into their sampler."""
 
 import os
 import pickle
@@ -16,9 +16,10 @@ from torch import distributed
 from cluster_topk import __version__
 from cluster_topk.integrations import _agreement, _table
 
+# A stand-in for the group coordinator of a server that has a single rank.
 ALONE = SimpleNamespace(world_size=1, rank_in_group=0, cpu_group=None, device_group=None)
 _SILENCE = "rank 0 has not voted within 0.5 s. Check that it has the adapter"
-# For each way in which rank 0 may differ from the others, the reason that each of four ranks logs for its fallback.
+# For each way in which rank 0 can differ from the others, the fallback reasons that each of four ranks must log.
 OBJECTIONS = {
     "no adapter": [[], *[[_SILENCE]] * 3],
     "a failed install": [[], *[[_SILENCE]] * 3],
@@ -37,7 +38,7 @@ def _run_rank(rank, function, ranks, folder):
 
 
 def on_ranks(monkeypatch, function, ranks=2):
-    """What `function(rank)` returns on each rank. What it changes stays in its process."""
+    """Runs `function(rank)` in one forked process per rank, and returns the results. Side effects stay in the forks."""
     monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
     with tempfile.TemporaryDirectory() as folder:
         torch.multiprocessing.start_processes(_run_rank, (function, ranks, Path(folder)), ranks, start_method="fork")
@@ -45,13 +46,13 @@ def on_ranks(monkeypatch, function, ranks=2):
 
 
 def coordinator(*groups):
-    """A stand-in for the `GroupCoordinator` of this rank, which is in one of these lists of ranks."""
+    """Returns a stand-in for this rank's `GroupCoordinator`. Each of `groups` is a list of ranks."""
     group, _ = distributed.new_subgroups_by_enumeration(list(groups))
     return SimpleNamespace(world_size=group.size(), rank_in_group=group.rank(), cpu_group=group, device_group=group)
 
 
 def fail_once(module, name, error):
-    """Makes the next call of a function raise."""
+    """Replaces the function `module.name` with one whose first call raises `error`."""
     function, calls = getattr(module, name), count()
 
     def failing(*args, **kwargs):
@@ -63,7 +64,7 @@ def fail_once(module, name, error):
 
 
 def three_steps(step):
-    """The tokens of each step, and the complaints in the log."""
+    """Calls `step` three times. Returns the tokens of each step, and the logged fallbacks and differences."""
     torch.manual_seed(0)
     with logged() as lines:
         return [step().tolist() for _ in range(3)], complaints(lines)

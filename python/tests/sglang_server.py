@@ -1,4 +1,4 @@
-"""A whole SGLang server on the CPU, which listens on loopback only."""
+"""Starts a complete SGLang server on the CPU. It listens only on the loopback interface."""
 
 import http.client
 import json
@@ -50,7 +50,10 @@ class Server:
 
 @contextmanager
 def started(model: Path, **variables: str) -> Iterator[Server]:
-    """The server for the model in that folder, which also gets the log. The time limit of the test ends the wait."""
+    """Starts a server for the model in the folder `model`, and yields it when it is ready.
+
+    The server's log goes to the same folder. Only the test's own time limit ends the wait.
+    """
     with socket.create_server((HOST, 0)) as free:
         port = free.getsockname()[1]
     variables |= {

@@ -1,4 +1,4 @@
-"""Cases of `sharded_ranks.py` for rows that are split: their results, and the bytes that a rank sends."""
+"""Cases of `sharded_ranks.py` for tensors that are sharded along `dim`: their results, and the bytes that are sent."""
 
 from functools import cache, partial
 from itertools import product
@@ -13,7 +13,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from cluster_topk import sample, select, topk
 
-# The ranks of each mesh, and how they divide 5 rows.
+# For each layout, the ranks of its mesh and the placements of a matrix on that mesh.
 LAYOUTS = {
     "two ranks": ((0, 1), [Shard(1)]),
     "three ranks": ((0, 1, 2), [Shard(1)]),
@@ -33,7 +33,7 @@ def mesh_of(ranks):
 
 
 def tied(*shape, dtype=torch.float32):
-    """Few different numbers, with both zeros and some that are not finite."""
+    """Returns a random tensor with many ties, zeros of both signs, and a few non-finite values."""
     generator = torch.manual_seed(sum(shape))
     x = torch.randint(-6, 7, shape, generator=generator) / 2
     odd = torch.tensor([-0.0, torch.nan, -torch.inf])[torch.randint(3, shape, generator=generator)]
@@ -41,7 +41,7 @@ def tied(*shape, dtype=torch.float32):
 
 
 class Sent(TorchDispatchMode):
-    """The bytes that this rank gives to each collective."""
+    """A dispatch mode that records how many bytes this rank passes to each collective."""
 
     def __init__(self):
         super().__init__()
@@ -56,6 +56,7 @@ class Sent(TorchDispatchMode):
 
 
 def sent_by(call, x):
+    """Returns the number of bytes that this rank passes to each collective during `call(x)`."""
     with Sent() as sent:
         call(x)
     return sent.bytes
@@ -83,7 +84,10 @@ def assert_as_whole(call, whole, layout):
 
 
 def assert_sends(call, whole, layout, items):
-    """So many candidates of each row, or with None the shard."""
+    """Checks `call` on a sharded copy of `whole`, and that it sends `items` candidates per row.
+
+    If `items` is None, the call must send its whole shard instead.
+    """
     x = assert_as_whole(call, whole, layout)
     if x is None:
         return

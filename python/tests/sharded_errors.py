@@ -1,4 +1,4 @@
-"""Cases of `sharded_ranks.py` for wrong arguments: every rank raises the error of the call with the whole tensor."""
+"""Cases of `sharded_ranks.py` with invalid arguments. Every rank must raise the error of the unsharded call."""
 
 from functools import partial
 from itertools import product

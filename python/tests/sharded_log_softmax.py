@@ -1,4 +1,4 @@
-"""Cases of `sharded_ranks.py` for log-probabilities and masks of a vocabulary that is split over the ranks."""
+"""Cases of `sharded_ranks.py` for log-probabilities and masks, with logits that are sharded along the vocabulary."""
 
 from functools import partial
 from itertools import product

@@ -1,7 +1,7 @@
-"""The program of `test_torch_distributed.py`: four ranks on the CPU, which talk over the loopback interface.
+"""The program that `test_torch_distributed.py` runs: four ranks on the CPU, connected over the loopback interface.
 
-Its arguments are a folder and a group of cases. In the folder each rank writes, by the name of each case, None or the
-text of its failure.
+Its arguments are a folder and the name of a group of cases. Each rank writes its results to that folder: for each case,
+None or the text of the failure.
 """
 
 import json
@@ -267,7 +267,7 @@ if HAS_STRIDED_VIEWS:
         "random views on two axes": partial(random_views, (2, 2)),
         "random views on three axes": partial(random_views, (2, 1, 2)),
     }
-# Each has a run of its own, which must end within the time limit of one test.
+# Each group is a separate run, which must finish within the time limit of one test.
 GROUPS = {"general": CASES, "log-softmax": sharded_log_softmax.CASES}
 
 

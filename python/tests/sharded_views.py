@@ -1,4 +1,4 @@
-"""Calls with random views of a `DTensor` in random placements, against torch's functions of the whole tensor."""
+"""Compares calls on random views of a `DTensor`, in random placements, with torch's functions on the whole tensor."""
 
 import math
 import random
@@ -42,7 +42,7 @@ def distributed_as(whole, mesh, placements):
 
 
 def check_view(mesh, shape, placements, view, dim):
-    """Returns whether there was anything to compare: torch refuses many views."""
+    """Compares results and gradients for one view. Returns False if torch rejects the view, as it does for many."""
     w = distributed_as(distinct(shape), mesh, placements)
     try:
         sharded = view(w).requires_grad_()
@@ -70,7 +70,7 @@ def check_view(mesh, shape, placements, view, dim):
 
 
 def check_random_views(mesh, seeds):
-    """Returns how many were compared."""
+    """Checks one random view per seed, and returns how many of them torch accepted."""
     compared = 0
     for seed in seeds:
         rng = random.Random(seed)

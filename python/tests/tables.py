@@ -1,4 +1,4 @@
-"""What the tests of tuning share."""
+"""Helpers for the tests of the tuner and its tables."""
 
 import io
 import itertools
@@ -14,15 +14,17 @@ import pytest
 from cluster_topk import plan, select, topk, tuning
 from cluster_topk._tuning import tune
 
-# The command then times only the planner's choice.
+# Arguments that make the `tune` command time only the planner's choice.
 HURRIED = "--processes", "1", "--seconds", "0"
+# The text in a plan that shows that the table has an entry for the call, and that the entry keeps the planner's choice.
 FOLLOWED = "the tuning table leaves the choice to the planner"
+# The options of an indexer's call.
 INDEXER = {"sorted": False, "values": False, "index_dtype": "int32"}
 
 
 @pytest.fixture(name="file")
 def table_file(tmp_path, monkeypatch):
-    """The path of a table that is still missing. The command uses the emulated GPU, which has dictated times."""
+    """Yields the path of a table that does not exist yet, and makes `tune` use the emulated GPU with fixed times."""
     monkeypatch.setenv("EMULATED_TIMES", "*=10")
     monkeypatch.setitem(sys.modules, "cupy", emulated)
     monkeypatch.setattr(tune, "_torch", lambda: None)
@@ -37,24 +39,25 @@ def entries(file):
 
 
 def rewrite(file, **fields):
-    """Gives all entries these fields."""
+    """Sets `fields` in every entry of the table `file`."""
     table = json.loads(file.read_text())
     file.write_text(json.dumps({**table, "entries": [{**entry, **fields} for entry in table["entries"]]}))
 
 
 def planned(*arguments, **options):
+    """Returns the plan of a call as text, without printing it."""
     return plan(*arguments, **options, file=io.StringIO())
 
 
 def small_entry(file):
-    """Tunes a small call. Its entry has what makes another one count: the GPU, and the build of the kernels."""
+    """Tunes a small call, and returns its entry as a template, which has the right GPU and kernel build."""
     with tuning(file, seconds=0):
         select(emulated.full((1, 100), 0, "float32"), 5, sorted=False)
     return {**entries(file)[0], "untried": []}
 
 
 def class_of(status):
-    """The fields of an entry for the class that `_native.tuning_status` has named."""
+    """Returns the fields of a table entry for the class of calls that a `_native.tuning_status` result names."""
     numbers = re.findall(r"(rows|length|k) (\d+) to (\d+)", status.class_name)
     ranges = {name: [int(least), int(most)] for name, least, most in numbers}
     lengths = re.search(r"\((\w+)\)", status.class_name)[1]
@@ -84,9 +87,10 @@ class Rival(NamedTuple):
 
 
 def rivals(rows, length, k, of_indexer=False):
-    """Launches whose kernels the planner takes neither for this call nor at an end of its class.
+    """Returns launches whose kernels the planner chooses neither for this call nor at the limits of its class.
 
-    So a time that is dictated for one of them is never that of the planner's choice, whatever its coefficients.
+    A test can therefore set the time of such a launch without affecting the planner's choice, however the cost model
+    was fitted.
     """
 
     def with_ends(number):

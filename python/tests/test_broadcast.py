@@ -1,4 +1,4 @@
-"""A mask of booleans broadcasts to the keys, as in torch."""
+"""Tests that a boolean mask broadcasts to the shape of the keys, as in torch."""
 
 from collections.abc import Callable
 from typing import Any

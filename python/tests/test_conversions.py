@@ -1,4 +1,4 @@
-"""People pass what they have."""
+"""Tests the arguments that are converted for the caller, such as boolean masks, lists and other dtypes."""
 
 import numpy as np
 import pytest

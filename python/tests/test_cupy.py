@@ -1,4 +1,4 @@
-"""CuPy's streams and graphs, on a GPU."""
+"""Tests calls with CuPy's streams and graphs, on a GPU."""
 
 import cupy
 import pytest

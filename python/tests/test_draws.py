@@ -1,4 +1,7 @@
-"""Rows that share their seed get random numbers of their own, and a `k` that is no count turns top-k off."""
+"""Tests how `sample` interprets seeds and `k`.
+
+Rows that share a seed must get independent random numbers, and a `k` of 0 or less turns top-k off.
+"""
 
 import numpy as np
 import pytest

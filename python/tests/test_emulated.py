@@ -1,4 +1,4 @@
-"""Streams, graphs and devices, on the emulated driver with `EMULATED_DEVICES=2`."""
+"""Tests streams, graphs and multiple devices, on the emulated driver with `EMULATED_DEVICES=2`."""
 
 import ctypes
 

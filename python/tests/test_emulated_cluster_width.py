@@ -1,4 +1,4 @@
-"""The limit on the width of clusters: its function, its variable, and what `plan` says about it."""
+"""Tests the limit on the cluster width: its setter, its environment variable, and how `plan` reports it."""
 
 import pytest
 from launches import seen_by, watching_driver

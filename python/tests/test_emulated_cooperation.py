@@ -1,4 +1,4 @@
-"""The limit on cooperative kernels: its function and its variable."""
+"""Tests `set_cooperative_share` and its environment variable, which limit the SMs that a grid kernel may use."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A CUDA graph owns the memory that its capture has taken, for as long as it can be launched."""
+"""Tests that a CUDA graph keeps the memory allocated during its capture for as long as it can be launched."""
 
 import emulated
 import numpy as np

@@ -1,4 +1,4 @@
-"""The handler for CUDA, on the emulated driver with `EMULATED_DEVICES=2`. `xla_runtime.py` stands for XLA."""
+"""Tests the XLA handler for CUDA, on the emulated driver with `EMULATED_DEVICES=2`. `xla_runtime.py` replaces XLA."""
 
 import itertools
 import json

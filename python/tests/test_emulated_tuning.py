@@ -1,4 +1,4 @@
-"""`tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with times that the tests dictate."""
+"""Tests `tuning`, `CLUSTER_TOPK_TUNING` and `python -m cluster_topk tune`, with kernel times that the tests set."""
 
 import gc
 import json

@@ -1,6 +1,6 @@
-"""With any option the tuner finds a right result right, and can make the calls at the ends of the class.
+"""Tests that with any option, the tuner accepts correct results and can make the calls at the limits of a class.
 
-`tests/tests/gpu/tuning.rs` has the wrong results, for which kernels must be edited.
+`tests/tests/gpu/tuning.rs` tests that it rejects wrong results, which needs modified kernels.
 """
 
 import numpy as np

@@ -1,4 +1,4 @@
-"""What is timed, what may win, and what becomes of the file."""
+"""Tests the tuner's rules: which launches it times, which of them may win, and how it updates the table's file."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A bad call names its fault, and writes nothing."""
+"""Tests that an invalid call raises an error that names the cause, and writes nothing."""
 
 import numpy as np
 import pytest
@@ -75,7 +75,10 @@ CASES = [
 
 
 def assert_refused(kind, arguments, error, message):
-    """`values` among the arguments is the dtype of `out[0]`."""
+    """Asserts that `topk` raises `error` with `message` and leaves `out` unchanged.
+
+    `arguments` override those of a valid call. The special key `values` sets the dtype of `out[0]`.
+    """
     arguments = kind.put_all({"x": np.ones((2, 40), np.float32), "k": 2, **arguments})
     out = kind.put([[7, 7]] * 2, arguments.pop("values", np.float32)), kind.put([[7, 7]] * 2, np.int64)
     with pytest.raises(error, match=message):

@@ -1,4 +1,4 @@
-"""`filter_logits`. The library's own tests cover its arithmetic; these cover each argument."""
+"""Tests each argument of `filter_logits`. The Rust tests cover its arithmetic."""
 
 import numpy as np
 import pytest

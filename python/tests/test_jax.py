@@ -1,4 +1,4 @@
-"""`cluster_topk.jax.top_k` beside `lax.top_k`, which always runs on the CPU."""
+"""Compares `cluster_topk.jax.top_k` with `lax.top_k`. The latter always runs on the CPU."""
 
 import inspect
 import re

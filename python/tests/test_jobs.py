@@ -1,4 +1,4 @@
-"""Sampling, routing, merging and masks. The library's own tests cover their arithmetic; these cover each argument."""
+"""Tests each argument of sampling, routing, merging and masks. The Rust tests cover their arithmetic."""
 
 import numpy as np
 import pytest
@@ -185,7 +185,7 @@ def test_masks_from_booleans_and_tokens(kind):
 
 
 def wrong_calls(kind, logits):
-    """Each with its error and its message."""
+    """Returns invalid calls, each with its expected exception type and message."""
     draw = {"seed": 0, "position": 0}
     return [
         (lambda: sample(logits, log_probabilities="all", **draw), ValueError, "log_probabilities is 'all'"),

@@ -1,4 +1,4 @@
-"""The package's imports run one way."""
+"""Tests that the package's modules are layered, so that none imports from a higher layer."""
 
 import ast
 from graphlib import TopologicalSorter

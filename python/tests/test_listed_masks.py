@@ -1,4 +1,4 @@
-"""The masks of `token_mask` for lists, and words beside a `dim`."""
+"""Tests the masks that `token_mask` builds from lists, and packed bitmasks in calls that have a `dim`."""
 
 import numpy as np
 import pytest

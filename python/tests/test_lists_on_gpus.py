@@ -1,4 +1,7 @@
-"""The host has the numbers of a list, so beside an array on a GPU it gets the error or the result of the CPU."""
+"""Tests Python lists as arguments of GPU calls.
+
+The host can read a list, so such a call must give the same error or result as on the CPU.
+"""
 
 import io
 import random
@@ -14,7 +17,7 @@ pytestmark = pytest.mark.only("emulated", "torch-cuda", "cupy")
 X = np.arange(20, dtype="float32").reshape(2, 10)
 PAGES = {"page_table": [[0, 1, 2], [3, 4, 5]], "page_size": 4}
 WORDS = np.int32([[1], [2]])
-# The function, the keys, and the other arguments.
+# Invalid calls by name, each as the function, the keys, and the other arguments.
 BAD = {
     "offsets that decrease": (topk, X[0], {"offsets": [0, 6, 3, 10]}),
     "an offset behind the keys": (topk, X[0], {"offsets": [0, 11]}),
@@ -60,11 +63,13 @@ BAD = {
 
 
 def on_kind(kind, options):
+    """Returns `options` with their arrays and their `index_dtype` converted to `kind`."""
     dtype = {"index_dtype": kind.dtype(options["index_dtype"])} if "index_dtype" in options else {}
     return kind.put_all(options) | dtype
 
 
 def refusal_of_the_cpu(name):
+    """Returns the error message that the call `BAD[name]` gives on the CPU."""
     function, x, options = BAD[name]
     with pytest.raises(ValueError, match=": ") as refusal:
         function(x, 2, **options)

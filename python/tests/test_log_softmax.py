@@ -1,4 +1,4 @@
-"""`log_softmax_topk` against a log-softmax in float64. `test_torch_log_softmax.py` has the derivatives."""
+"""Compares `log_softmax_topk` with a float64 log-softmax. `test_torch_log_softmax.py` tests its derivatives."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""`python -m cluster_topk`, and `prepare`."""
+"""Tests the command `python -m cluster_topk`, and the function `prepare`."""
 
 import json
 import re

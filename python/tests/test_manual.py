@@ -1,4 +1,4 @@
-"""Runs the Python blocks of the pages for users, each as a program of its own, exactly as it is written."""
+"""Runs each Python code block of the user documentation as a separate program, exactly as it is written."""
 
 import doctest
 import re

@@ -1,4 +1,4 @@
-"""A masked array of NumPy counts only if it hides nothing, since DLPack and Python's numbers would drop its mask."""
+"""Tests that a NumPy masked array is accepted only if no element is masked, because conversion would drop the mask."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""A call takes the memory that its job needs, and one beyond the limits is refused before it takes any."""
+"""Tests that a call allocates only the memory that it needs, and that an oversized call fails before it allocates."""
 
 import tracemalloc
 

@@ -1,4 +1,4 @@
-"""What `merge` and `Accumulator` make of empty places, magnitudes, and parts of any length."""
+"""Tests how `merge` and `Accumulator` handle empty slots, magnitudes, and parts of different lengths."""
 
 import copy
 import itertools

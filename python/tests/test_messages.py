@@ -1,4 +1,4 @@
-"""A refusal names what is required and what was given, in Python's words. It advises no conversion."""
+"""Tests that errors say in Python's terms what is required and what was given, and suggest no conversion."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A call that may mean something else than it would get is refused."""
+"""Tests that an ambiguous call is rejected, instead of being read in a way that the caller may not have meant."""
 
 import numpy as np
 import pytest
@@ -67,7 +67,7 @@ def test_booleans_of_ragged_rows_in_a_graph(kind, max_length):
 
 
 SQUARE = {"dim": 0, "mask": [True, False]}
-# For 0..80 in two rows: the call, and its error.
+# Ambiguous calls on the keys of `two_rows`, each with its expected exception type and message.
 REFUSED = {
     "ids": (lambda x: topk(x[0], 2, mask=[3, 7]), TypeError, "token_mask"),
     "ids of sample": (lambda x: sample(x, 1, mask=[3, 7], **DRAW), TypeError, "token_mask"),

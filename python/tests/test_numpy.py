@@ -1,4 +1,4 @@
-"""What only NumPy's arrays can be, and the process around the CPU engine."""
+"""Tests properties that only NumPy arrays have, and how the CPU engine treats the process's threads and memory."""
 
 import doctest
 import sys

@@ -1,4 +1,4 @@
-"""The manual's table says which function takes which option. `option_table.rs` of the library's tests tries Rust."""
+"""Tests that each function takes the options that the manual's table lists. `option_table.rs` does this for Rust."""
 
 from pathlib import Path
 

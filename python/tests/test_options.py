@@ -1,4 +1,4 @@
-"""The keyword arguments."""
+"""Tests the keyword options of a selection, alone and in combination."""
 
 import numpy as np
 import pytest

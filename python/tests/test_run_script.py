@@ -1,4 +1,4 @@
-"""`run.sh` names its files one by one, so a new one may be forgotten."""
+"""Tests that no test file is missing from `run.sh`, which lists the files to run on a GPU by name."""
 
 import re
 from pathlib import Path

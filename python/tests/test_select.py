@@ -1,4 +1,4 @@
-"""The results of `select`, and the options that say where rows are and which of their keys count."""
+"""Tests the outputs of `select`, and the options that define the rows and which of their keys are eligible."""
 
 import numpy as np
 import pytest

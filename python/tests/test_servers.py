@@ -1,6 +1,6 @@
-"""The calls of FlashInfer, SGLang and vLLM, written with `select`.
+"""Tests that `select` can express the top-k calls of FlashInfer, SGLang and vLLM.
 
-The expected results follow what those projects document. None of their code runs here.
+The expected results follow those projects' documentation. None of their code runs here.
 """
 
 import numpy as np

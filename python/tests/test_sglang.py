@@ -1,6 +1,7 @@
-"""The adapter for SGLang, through its own loader and functions, against its own torch and Triton code on the CPU.
+"""Tests the SGLang adapter through SGLang's own loader and functions, against its torch and Triton code on the CPU.
 
-The tests stand in for its compiled top-k module, and for the groups and settings of a server. The last starts one.
+The tests replace SGLang's compiled top-k module, and a server's process groups and settings, with stand-ins. The last
+test starts a real server.
 """
 
 import importlib

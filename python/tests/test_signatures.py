@@ -1,4 +1,4 @@
-"""What `help` and the reference show of a function is true. `typed_calls.py` has what type checkers see."""
+"""Tests that the signatures in `help` and in the reference are accurate. `typed_calls.py` covers type checkers."""
 
 import re
 from inspect import Parameter, isfunction, signature

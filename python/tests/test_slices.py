@@ -1,4 +1,4 @@
-"""Parts of rows as servers give them, and results that go into parts of their buffers."""
+"""Tests calls on parts of rows, as servers make them, and calls that write into slices of larger buffers."""
 
 import sys
 from contextlib import contextmanager

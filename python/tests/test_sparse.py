@@ -1,4 +1,4 @@
-"""Magnitudes, sparse arrays, packed rows, and ids for each query."""
+"""Tests selection by magnitude, `sparsify`, packed rows, and per-query ids."""
 
 import sys
 

@@ -1,6 +1,6 @@
-"""Calls beside a kernel that holds multiprocessors until they have ended. This needs a GPU for itself.
+"""Tests calls while another kernel occupies SMs until the call has finished. This needs exclusive use of a GPU.
 
-The lines that begin with `saw` tell what has happened; pytest shows them with `-s`.
+The tests print their observations in lines that start with `saw`, which pytest shows with `-s`.
 """
 
 import io

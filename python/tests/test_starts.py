@@ -1,4 +1,4 @@
-"""Short windows of long rows cost what the windows do."""
+"""Tests rows with `starts`. Selecting from a short window of a long row must cost no more than the window itself."""
 
 import tracemalloc
 

@@ -1,4 +1,4 @@
-"""What earlier versions have stored still opens. `stored/write.py` has the calls, with `x = [[1, 3, 2]]`."""
+"""Tests that data stored by earlier versions still loads. `stored/write.py` wrote it, with `x = [[1, 3, 2]]`."""
 
 import inspect
 import json

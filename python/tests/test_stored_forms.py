@@ -1,4 +1,4 @@
-"""Stored data names the fields of our tuples and the parameters of our operators, so neither may move."""
+"""Tests that the fields of result tuples and the parameters of operators do not change, since stored data uses them."""
 
 from inspect import signature
 

@@ -1,4 +1,4 @@
-"""A subclass of NumPy's array gives what a plain array gives, whatever it makes of NumPy's own functions."""
+"""Tests that a NumPy array subclass gives the results of a plain array, even if it overrides NumPy's functions."""
 
 from collections.abc import Callable
 from typing import Any, NoReturn

@@ -1,4 +1,4 @@
-"""`sample` with `ids` or an `id_offset` draws what the whole row would."""
+"""Tests that `sample` with `ids` or an `id_offset` returns the same token as it would for the whole row."""
 
 import tracemalloc
 

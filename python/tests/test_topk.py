@@ -1,4 +1,4 @@
-"""What `torch.topk` does, for every kind of array."""
+"""Tests the features that `topk` shares with `torch.topk`, for every kind of array."""
 
 import io
 

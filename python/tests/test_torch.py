@@ -1,4 +1,4 @@
-"""Against `torch.topk`, and with torch's gradients, compiler and tracers."""
+"""Compares `topk` with `torch.topk`, and tests it with torch's autograd, compiler and tracers."""
 
 import pytest
 import torch
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.only("torch", "torch-cuda")
 
 
 def distinct(kind, *shape):
-    """Without ties, about which torch promises nothing."""
+    """Returns a tensor without ties, because torch does not specify how it breaks them."""
     return torch.randperm(torch.Size(shape).numel(), generator=torch.manual_seed(0)).view(shape).float().to(kind.device)
 
 
@@ -93,7 +93,7 @@ def test_autograd_sees_that_out_is_written(kind):
 
 
 class Subclass(torch.Tensor):
-    """Calls with it go through the operators."""
+    """A tensor subclass, which makes the package's calls go through its torch operators."""
 
 
 def test_out_through_the_operator(kind):

@@ -1,4 +1,4 @@
-"""The benchmark `benches/anywhere.py`, on the CPU."""
+"""Tests the benchmark `benches/anywhere.py`, on the CPU."""
 
 import csv
 import importlib

@@ -1,4 +1,4 @@
-"""torch's compile cache keeps no derivative of another version of the package."""
+"""Tests that torch's compile cache does not reuse a derivative from another version of the package."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""The sizes of cooperative kernels in a job of several ranks, for each way into the package."""
+"""Tests how many blocks a grid kernel uses in a job with several ranks, for each way of calling the package."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""torch's streams, graphs and allocator, on a GPU."""
+"""Tests calls with torch's streams, graphs and allocator, on a GPU."""
 
 import gc
 import io

@@ -1,6 +1,7 @@
-"""The adapters' functions with CUDA tensors, against torch on the CPU.
+"""Compares the adapters' functions on CUDA tensors with torch on the CPU.
 
-The servers' own code would need its kernels for these, so their tests pass tensors on the CPU.
+The servers' own code would need its compiled kernels for CUDA tensors, so `test_sglang.py` and `test_vllm.py` use only
+CPU tensors.
 """
 
 import runpy

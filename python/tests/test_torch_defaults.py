@@ -1,4 +1,4 @@
-"""In torch's modes, too, a default gives no wrong result: it is right, or an error."""
+"""Tests that under compilation, export and `vmap`, a call with default options is either correct or raises an error."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""Calls with a `DTensor`. `sharded_ranks.py` has the cases."""
+"""Tests calls on a `DTensor`. The cases that need several ranks are in `sharded_ranks.py`."""
 
 import json
 from contextlib import nullcontext

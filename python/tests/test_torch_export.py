@@ -1,4 +1,4 @@
-"""`torch.export` leaves the sizes open that it is told to: no check of a limit may put a condition on them."""
+"""Tests that dynamic sizes stay unconstrained in `torch.export`: no check of a limit may add a guard on them."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""The library's own results do not depend on `torch.set_flush_denormal`, and torch runs in the caller's mode."""
+"""Tests that results do not depend on `torch.set_flush_denormal`, and that torch's code runs in the caller's mode."""
 
 import numpy as np
 import pytest

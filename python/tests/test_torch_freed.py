@@ -1,5 +1,7 @@
-"""A tensor whose storage lacks its elements is an exception. The calls run in processes of their own, since they could
-crash one, or cost it its CUDA context."""
+"""Tests that a tensor whose storage is freed or too small raises an exception.
+
+The calls run in child processes, because a missed check could crash the process or break its CUDA context.
+"""
 
 import pytest
 import torch

@@ -1,4 +1,7 @@
-"""The operator `lean`, by which Inductor's code makes its calls. No program here needs a kernel of Inductor's own."""
+"""Tests the operator `lean`, through which Inductor's generated code calls the package.
+
+No program here needs a kernel that Inductor itself generates.
+"""
 
 import sys
 from functools import partial

@@ -1,4 +1,4 @@
-"""The derivatives of `log_softmax_topk`, against those of `torch.log_softmax` in float64.
+"""Compares the derivatives of `log_softmax_topk` with those of `torch.log_softmax` in float64.
 
 `test_torch_modes.py` runs the function in every mode and transform.
 """

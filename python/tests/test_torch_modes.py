@@ -1,4 +1,7 @@
-"""Every function in every way in which torch runs it: values and gradients are torch's own, or the error says why."""
+"""Tests every function in every torch execution mode, such as eager, compiled, exported or under `vmap`.
+
+The values and gradients must match torch's own, or the call must raise an error that gives the reason.
+"""
 
 import re
 from contextlib import contextmanager, nullcontext
@@ -129,6 +132,8 @@ WITHOUT_GRADIENT = {
 
 
 class Calling(torch.nn.Module):
+    """Wraps a function in a module, for exporting or tracing."""
+
     def __init__(self, call):
         super().__init__()
         self.call = call
@@ -159,7 +164,7 @@ def autocast(call, example):
     return cast
 
 
-# From a call and an example that needs no gradient, the function that is run.
+# For each mode, a function that takes a call and an example input without a gradient, and returns the callable to run.
 MODES = {
     "eager": lambda call, example: call,
     "compiled": compiled,
@@ -189,7 +194,10 @@ def without_loops_of_vmap():
 
 @contextmanager
 def refused(cause="no gradient"):
-    """The compiler wraps an exception in one of its own. That of older versions keeps nothing of the text."""
+    """Expects a `TypeError` that matches `cause`, or the compiler's wrapper around it.
+
+    In older versions of torch, the wrapper does not keep the message.
+    """
     with pytest.raises(
         Exception, match=cause if torch.__version__ >= "2.13" else f"{cause}|^Observed exception"
     ) as caught:
@@ -237,6 +245,8 @@ def backward(call):
 
 
 def forward(call):
+    """Returns a function that computes a tangent of `call` by forward-mode differentiation."""
+
     def tangent(x):
         with forward_ad.dual_level():
             return forward_ad.unpack_dual(call(forward_ad.make_dual(x, x.cos()))).tangent

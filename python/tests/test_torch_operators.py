@@ -1,4 +1,4 @@
-"""`select`, `sample`, `route` and `merge` as operators of torch, and the rule for `vmap`."""
+"""Tests `select`, `sample`, `route` and `merge` as torch operators, including their rule for `vmap`."""
 
 import numpy as np
 import pytest

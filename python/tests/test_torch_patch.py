@@ -1,4 +1,4 @@
-"""The patched `torch.topk`, against torch's own kernel and against a stable sort."""
+"""Compares the patched `torch.topk` with torch's own kernel and with a stable sort."""
 
 import logging
 import os
@@ -29,7 +29,7 @@ DTYPES = ["float32", "bfloat16", "float16", "float64", "int64", "int32", "int16"
 
 @contextmanager
 def patched(served, handed_back=0):
-    """Within it `torch.topk` is ours, and gets so many calls."""
+    """Patches `torch.topk`, and asserts on exit that the patch ran `served` calls and left `handed_back` to torch."""
     before = counts()
     with patch():
         yield
@@ -37,7 +37,7 @@ def patched(served, handed_back=0):
 
 
 def by_sorting(x, k, dim=-1, largest=True):
-    """Of equal keys a stable sort puts those with the smaller indices first."""
+    """Returns the expected values and indices, by a stable sort. Among equal keys, smaller indices come first."""
     results = x.detach().cpu().sort(dim=dim, descending=largest, stable=True)
     return [(each.narrow(dim, 0, k) if x.ndim else each).to(x.device) for each in results]
 
@@ -47,11 +47,15 @@ def tied(kind, *shape):
 
 
 def forms(results):
+    """Returns the shape, strides, dtype, device and storage offset of each result."""
     return [(each.shape, each.stride(), each.dtype, each.device, each.storage_offset()) for each in results]
 
 
 def in_process(kind, program, **variables):
-    """Runs a program with `device`, and the names of the adapter. Returns what it has printed, and its warnings."""
+    """Runs `program` in a child process, and returns its output lines and its standard error.
+
+    The program can use `torch`, `device`, and the names in `cluster_topk.integrations.torch`.
+    """
     start = f"import torch\nfrom cluster_topk.integrations.torch import *\ndevice = {kind.device!r}\n"
     if kind.device == "cuda" and IS_CUDA_EMULATED:
         start += "from emulated_cuda import kernels_on_cpu\nkernels_on_cpu.install()\n"

@@ -1,4 +1,4 @@
-"""The patched `torch.topk` gives the same bits in all circumstances, as the two passes of a checkpoint need it."""
+"""Tests that the patched `torch.topk` always gives the same bits, which the two passes of a checkpoint rely on."""
 
 import math
 import random

@@ -1,4 +1,4 @@
-"""What a program could notice of the patched `torch.topk` beside its results: order, memory, threads and contexts."""
+"""Tests what else a program could notice about the patched `torch.topk`: item order, memory, threads and contexts."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""What knows torch lies in `_torch`, and torch's private names in `_torch/private.py`."""
+"""Tests that code that depends on torch stays in `_torch`, and that private torch names stay in `_torch/private.py`."""
 
 import ast
 import re

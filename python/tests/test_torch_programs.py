@@ -1,4 +1,4 @@
-"""`benches/against_torch.py --programs`, on the CPU."""
+"""Tests the benchmark `benches/against_torch.py --programs`, on the CPU."""
 
 import csv
 import importlib

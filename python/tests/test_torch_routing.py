@@ -1,4 +1,4 @@
-"""A training step with `route`: its operators, and logits that are NaNs."""
+"""Tests a training step with `route`: how many operators it runs, its derivatives, and NaN logits."""
 
 from contextlib import nullcontext
 from functools import partial

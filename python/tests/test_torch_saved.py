@@ -1,4 +1,4 @@
-"""A selective checkpoint may save the result of any of torch's functions, so the package changes none in place."""
+"""Tests that the package modifies no torch function's result in place, since a selective checkpoint may save it."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""The gradients and operators of magnitudes, sparse arrays and packed rows."""
+"""Tests the gradients and torch operators for selection by magnitude, `sparsify` and packed rows."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""The example of speculative decoding, with Markov chains in place of its models."""
+"""Tests the example of speculative decoding, with Markov chains in place of its models."""
 
 import runpy
 from pathlib import Path

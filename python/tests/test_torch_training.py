@@ -1,4 +1,4 @@
-"""Calls that need a gradient and nothing else of torch: they take no operator, and few launches."""
+"""Tests eager calls that need only a gradient from torch. They must bypass the operators, and make few launches."""
 
 from functools import partial
 

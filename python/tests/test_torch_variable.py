@@ -1,4 +1,4 @@
-"""What a user is told about `CLUSTER_TOPK`: by `import torch`, and by `python -m cluster_topk`."""
+"""Tests the messages about the variable `CLUSTER_TOPK` that `import torch` and `python -m cluster_topk` print."""
 
 import os
 import sys

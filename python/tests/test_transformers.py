@@ -1,6 +1,6 @@
-"""The adapter for transformers, against the same models without it. It downloads distilgpt2.
+"""Compares transformers models with and without the adapter. The tests download distilgpt2.
 
-`ci.sh` also runs a part of this file with the oldest version that the adapter takes.
+`ci.sh` also runs part of this file with the oldest version of transformers that the adapter supports.
 """
 
 import copy

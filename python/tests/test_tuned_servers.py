@@ -1,6 +1,6 @@
-"""A tuning table and the adapters of both servers, with the shapes that SGLang 1.0 and vLLM 0.36 give them.
+"""Tests tuning tables with both servers' adapters, for the shapes that SGLang 1.0 and vLLM 0.36 use.
 
-The emulator would take days for these, so the arrays have no memory, and kernels are checked but not run.
+Emulating these calls would take days, so the arrays have no memory, and launches are validated but not run.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Views whose rows have no common pitch are read in place, unless they are small."""
+"""Tests that a view whose rows have no common pitch is read in place, unless it is small."""
 
 import io
 import tracemalloc

@@ -1,6 +1,6 @@
-"""The adapter for vLLM, through its own loader and functions, against its own torch code on the CPU.
+"""Tests the vLLM adapter through vLLM's own loader and functions, against its torch code on the CPU.
 
-The tests stand in for its compiled operators, where a call is to reach the original.
+Where a call must fall back to the original, the tests replace vLLM's compiled operators with stand-ins.
 """
 
 import pkgutil

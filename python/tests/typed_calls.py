@@ -1,4 +1,7 @@
-"""Calls that mypy must accept, and calls that it must refuse: it fails on an `ignore` without an error. Never run."""
+"""Calls that mypy must accept, and calls that it must reject. This file is type-checked, but never run.
+
+Each invalid call has a `type: ignore` comment, which mypy reports as unused if it accepts the call.
+"""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Calls the handler for CUDA as XLA does, on the current stream of `emulated`."""
+"""Calls the XLA handler for CUDA in the way that XLA does, on the current stream of `emulated`."""
 
 import ctypes
 from ctypes import byref, c_char_p, c_int, c_int64, c_void_p
@@ -18,8 +18,10 @@ class Runtime(ctypes.Structure):
 
 
 class Xla:
+    """A stand-in for XLA's runtime."""
+
     def __init__(self, path: str) -> None:
-        """The library at `path` is compiled from `xla.c`."""
+        """Loads the library at `path`, which must be compiled from `xla.c`."""
         self.library, self.version = ctypes.CDLL(path), (0, 1)
         self.library.call.restype = self.library.ask_for_metadata.restype = c_char_p
 
@@ -32,7 +34,7 @@ class Xla:
         return list(answer)
 
     def call(self, stage: int, arrays: list[emulated.ndarray]) -> str | None:
-        """The text of the error, if there is one."""
+        """Calls the handler for one execution stage. Returns its error message, or None if it succeeds."""
         count = len(arrays)
         dtypes = (c_int * count)(*(DTYPES[array.dtype.name] for array in arrays))
         data = (c_void_p * count)(*(array.memory.block.address for array in arrays))
@@ -42,7 +44,11 @@ class Xla:
 
 
 def buffers(x: np.ndarray, k: int, per_row: int = 0, per_device: int = 0) -> list[emulated.ndarray]:
-    """The operand and the results, which hold 77, on the current device. A workspace of no bytes is left out."""
+    """Returns the handler's buffers on the current device: `x`, the values, the indices and two workspaces.
+
+    All but `x` are filled with 77. `per_row` and `per_device` are the workspaces' sizes in bytes, and an empty
+    workspace is omitted.
+    """
     rows = x.shape[:-1]
     results = [(rows, k, x.dtype), (rows, k, "int32"), (rows, per_row, "uint8"), ((1, 1), per_device, "uint8")]
     return [

@@ -1,1 +1,5 @@
-"""Each fused call with its formulas: what a user can write in a few lines of torch around our own `topk`."""
+"""The cases of `formulas.py`.
+
+Each pairs a fused call with its "formulas": equivalents that a user could write in a few lines of torch around this
+package's `topk`.
+"""

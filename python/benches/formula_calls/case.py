@@ -1,4 +1,4 @@
-"""One call, and what it is timed beside."""
+"""Describes a benchmark case: one fused call, and the PyTorch reference implementations that it is timed against."""
 
 import math
 from collections.abc import Callable
@@ -17,18 +17,20 @@ def are_equal(ours: Any, theirs: Any) -> bool:
 
 
 class Case(NamedTuple):
+    """A fused call, its reference implementations, and the test of whether their results agree."""
+
     kind: str
-    # The keys, which describe the case in the CSV file, and its `k`.
+    # The keys and `k`, which describe the case in the CSV file.
     x: Tensor
     k: int | None
     ours: Call
-    # The fastest of them counts.
+    # The reference implementations. The fastest one is the baseline.
     formulas: list[Call]
     agree: Callable[[Any, Any], bool] = are_equal
-    # What else tells it from others of its kind.
+    # Text that distinguishes the case from others of the same kind.
     note: str = ""
 
 
 def between(random: Random, least: int, most: int) -> int:
-    """A number whose logarithm is uniform."""
+    """Returns a log-uniform random integer from `least` to `most`."""
     return round(math.exp(random.uniform(math.log(least), math.log(most))))

@@ -1,4 +1,4 @@
-"""The options of `topk`, and the functions that build on it."""
+"""Benchmark cases for the options of `topk`, and for the functions that build on it."""
 
 from collections.abc import Iterator
 from random import Random

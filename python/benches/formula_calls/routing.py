@@ -1,4 +1,4 @@
-"""`route`: its forward pass, and a training step."""
+"""Benchmark cases for `route`: its forward pass, and a training step."""
 
 import itertools
 from collections.abc import Callable, Iterator

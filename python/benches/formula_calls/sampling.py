@@ -1,4 +1,4 @@
-"""`sample`, `filter_logits` and `log_softmax_topk`."""
+"""Benchmark cases for `sample`, `filter_logits` and `log_softmax_topk`."""
 
 import math
 from collections.abc import Callable, Iterator

@@ -1,7 +1,7 @@
-"""What XLA's compiler for CUDA makes of programs with `top_k`. It needs no GPU, and nothing runs.
+"""Tests how XLA compiles programs with `top_k` for CUDA. Nothing runs, so no GPU is needed.
 
-It needs the packages `jax-cuda13-plugin` and `jax-cuda13-pjrt`, ptxas on the path, `JAX_PLATFORMS=cpu` and
-`JAX_SKIP_CUDA_CONSTRAINTS_CHECK=1`. `ci.sh --xla` provides all that.
+The tests need the packages `jax-cuda13-plugin` and `jax-cuda13-pjrt`, ptxas on the path, `JAX_PLATFORMS=cpu` and
+`JAX_SKIP_CUDA_CONSTRAINTS_CHECK=1`. `ci.sh --xla` sets all of that up.
 """
 
 import math

@@ -1,7 +1,7 @@
-"""Computes torch's own CUDA kernels on the CPU, since the emulated driver cannot run them.
+"""Computes torch's own CUDA kernels on the CPU, because the emulated driver cannot run them.
 
-The allocator, streams, graphs, plain copies, DLPack, autograd and autocast stay torch's. Each replaced kernel waits for
-the current stream, so none can go into a graph.
+torch's allocator, streams, graphs, plain copies, DLPack, autograd and autocast are not replaced. Each replaced kernel
+waits for the current stream, so none can be captured in a graph.
 """
 
 import warnings

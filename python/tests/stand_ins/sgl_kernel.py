@@ -1,4 +1,4 @@
-"""Stands in for SGLang's compiled kernels: any name of any submodule can be imported, and none can be called."""
+"""A stub for SGLang's compiled kernels. Any name can be imported from any submodule, but none can be called."""
 
 import sys
 from importlib.machinery import ModuleSpec

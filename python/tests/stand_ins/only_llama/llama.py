@@ -1,4 +1,4 @@
-"""Given a package of its own, SGLang does not import its hundreds of other models when it starts."""
+"""A model package with only Llama, which keeps SGLang from importing its hundreds of other models at startup."""
 
 from sglang.srt.models.llama import EntryClass
 
