@@ -1,4 +1,4 @@
-"""Cases of `sharded_ranks.py` for wrong arguments.
+"""Cases of `sharded_ranks.py` with invalid arguments.
 
 If every rank holds the argument, every rank raises the error of the call with the whole tensor.
 """
