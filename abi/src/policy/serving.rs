@@ -39,7 +39,7 @@ impl ServingMemory {
     /// Maximum number of blocks in a cluster.
     pub const MAX_MEMBERS: u32 = 16;
     /// Maximum number of rows that one block can be assigned when rows are assigned by length.
-    pub const MAX_ROWS: u32 = 256;
+    pub const MAX_ROWS_PER_BLOCK: u32 = 256;
     /// Number of histogram buckets that the general path sums into one bucket of a second, coarser histogram.
     pub const FINE_BUCKETS_PER_COARSE: u32 = 128;
     /// Maximum padding that a block needs when it keeps all of its keys in shared memory. Despite the name,

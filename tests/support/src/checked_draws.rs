@@ -104,16 +104,16 @@ fn leader(candidates: &[(i32, f64)], seed: u64) -> usize {
 ///
 /// Panics if the tokens differ. It also panics if the first and the last row give the same token, because the
 /// rows then do not cross the filter's limit.
-pub fn assert_as_sorted(case: &Case, draw: impl FnOnce(&Case) -> Vec<i32>) {
+pub fn assert_tokens_match_full_sort(case: &Case, draw: impl FnOnce(&Case) -> Vec<i32>) {
     let sorted = Case { wants_survivors: true, ..case.clone() };
     let expected = sorted.on_cpu(|logit| logit);
     sorted.check(&expected);
     assert_ne!(expected.0.first(), expected.0.last(), "the rows do not cross the edge");
-    assert_eq!(draw(&unweighed(case.clone())), expected.0);
+    assert_eq!(draw(&without_exact_weight_outputs(case.clone())), expected.0);
 }
 
 /// Returns `case` without the outputs that need the exact total weight of the survivors.
 #[must_use]
-pub fn unweighed(case: Case) -> Case {
+pub fn without_exact_weight_outputs(case: Case) -> Case {
     Case { wants_survivors: false, among: Among::Vocabulary, ..case }
 }

@@ -36,7 +36,7 @@ pub struct Case {
 
 /// The outputs of a sampling call: the sampled tokens, the survivors, the survivors' probabilities, and the
 /// sampled tokens' log-probabilities.
-pub type Drawn = (Vec<i32>, Vec<i32>, Vec<f32>, Floats);
+pub type SamplingOutputs = (Vec<i32>, Vec<i32>, Vec<f32>, Floats);
 
 /// Pairs of a seed and a token. At position 0, the seed gives the token a random variate that is less than
 /// e^−25 times the variate of token 0. They were found by searching 400 million seeds.
@@ -136,7 +136,7 @@ impl Case {
     /// vocabulary](Self::among_vocabulary). The CPU engine has already applied the mask and top-p to its
     /// logits, so only the other filters remain.
     #[must_use]
-    pub fn behind_top_p(&self) -> Self {
+    pub fn with_top_p_already_applied(&self) -> Self {
         let all = Self {
             max_k: self.length,
             ks: vec![-1; self.rows],
@@ -157,7 +157,7 @@ impl Case {
     /// Returns this case without the survivor outputs, and its expected result, given that this case's result
     /// is `drawn`. Without these outputs, a call with a large bound on `k` needs no sort.
     #[must_use]
-    pub fn without_survivors(&self, drawn: Drawn) -> (Self, Drawn) {
+    pub fn without_survivors(&self, drawn: SamplingOutputs) -> (Self, SamplingOutputs) {
         let unwritten = self.unwritten();
         (Self { wants_survivors: false, ..self.clone() }, (drawn.0, unwritten.1, unwritten.2, drawn.3))
     }
@@ -192,14 +192,14 @@ impl Case {
 
     /// Returns output buffers that are filled with values that no call writes.
     #[must_use]
-    pub fn unwritten(&self) -> Drawn {
+    pub fn unwritten(&self) -> SamplingOutputs {
         let all = self.rows * self.max_k;
         (vec![-7; self.rows], vec![-7; all], vec![-7.0; all], Floats(vec![7.0; self.rows]))
     }
 
     /// Samples on the CPU engine with logits of type `K`, and returns the outputs.
     #[must_use]
-    pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> Drawn {
+    pub fn on_cpu<K: Logit>(&self, convert: fn(f32) -> K) -> SamplingOutputs {
         let (logits, mask) = (Vec::from_iter(self.logits.iter().copied().map(convert)), self.mask());
         let (mut drawn, ks) = (self.unwritten(), self.valid_ks());
         let rows = Segments::rows(&logits, self.rows, self.length).pitch(self.length + 1);
@@ -338,7 +338,7 @@ impl Case {
     /// # Panics
     ///
     /// Panics if an output is wrong.
-    pub fn check(&self, (tokens, survivors, probabilities, log_probabilities): &Drawn) {
+    pub fn check(&self, (tokens, survivors, probabilities, log_probabilities): &SamplingOutputs) {
         for (row, token) in tokens.iter().enumerate() {
             let candidates = self.candidates(row, false);
             let [fewest, most] = self.surviving(row, &candidates);

@@ -2,7 +2,7 @@
 //! ids.
 
 use crate::generators::rng;
-use crate::sampling::{Case, Drawn};
+use crate::sampling::{Case, SamplingOutputs};
 use cluster_topk::sampling::Among;
 use rand::RngExt;
 
@@ -10,7 +10,7 @@ use rand::RngExt;
 const OF_EMPTY_PLACE: f32 = 96.0;
 
 /// The checked results of a case without ids.
-fn checked(whole: &Case) -> Drawn {
+fn checked(whole: &Case) -> SamplingOutputs {
     let drawn = whole.on_cpu(|logit| logit);
     whole.check(&drawn);
     drawn
@@ -20,7 +20,7 @@ fn checked(whole: &Case) -> Drawn {
 /// its expected result. Tokens that fail the mask or top-k are omitted, unless top-p or the log-probability
 /// needs the whole vocabulary.
 #[must_use]
-pub fn between_empty_places(whole: &Case) -> (Case, Drawn) {
+pub fn between_empty_places(whole: &Case) -> (Case, SamplingOutputs) {
     let (random, length) = (&mut rng(whole.seeds[0]), whole.length + 40);
     let needs_all = [whole.among, whole.top_p_among].contains(&Among::Vocabulary);
     let (mut logits, mut ids, mut allowed) = (Vec::new(), Vec::new(), Vec::new());
@@ -51,7 +51,7 @@ pub fn between_empty_places(whole: &Case) -> (Case, Drawn) {
 /// If top-k may be off, the shard has no survivor outputs, because they would be shorter than those of the
 /// whole rows.
 #[must_use]
-pub fn as_shard(case: &Case, id_offset: usize) -> (Case, Drawn) {
+pub fn as_shard(case: &Case, id_offset: usize) -> (Case, SamplingOutputs) {
     fn behind<T: Copy>(count: usize, before: T, rows: &[T], pitch: usize) -> Vec<T> {
         rows.chunks(pitch).flat_map(|row| [&vec![before; count], row].concat()).collect()
     }
@@ -70,7 +70,7 @@ pub fn as_shard(case: &Case, id_offset: usize) -> (Case, Drawn) {
 /// Returns each kind of case with ids for a seed, with its expected result. The sizes are passed to
 /// [`Case::random`].
 #[must_use]
-pub fn cases(seed: u64, (rows, length, max_k): (usize, usize, usize)) -> Vec<(Case, Drawn)> {
+pub fn cases(seed: u64, (rows, length, max_k): (usize, usize, usize)) -> Vec<(Case, SamplingOutputs)> {
     let case = Case::random(seed, rows, length, max_k);
     let case = if seed % 3 == 2 { case.among_vocabulary() } else { case };
     let (shard, drawn) = as_shard(&case, 1 + 37 * seed as usize);

@@ -18,7 +18,7 @@ pub fn check(requirement: Requirement, selected: &[usize], by: &str) {
     let mut set = selected.to_vec();
     set.sort_unstable();
     // Three eights tie for two places.
-    let sets: &[[usize; K]] = match requirement.membership() {
+    let sets: &[[usize; K]] = match requirement.effective_pair() {
         Pair::Smaller => &[[0, 1, 2]],
         Pair::Larger => &[[0, 2, 3]],
         Pair::NotGuaranteed | Pair::RunToRun | Pair::GpuToGpu => &[[0, 1, 2], [0, 1, 3], [0, 2, 3]],

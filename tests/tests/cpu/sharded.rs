@@ -15,7 +15,7 @@ use cluster_topk_tests::layout::named_fill;
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Direction, Form, IndexType, Number, Order, Request, Requirement, Written};
 use cluster_topk_tests::runner::cpu::CpuRunner;
-use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner, as_described};
+use cluster_topk_tests::runner::{Inputs, Outputs, PayloadOut, Runner, with_nan_order_and_fill};
 use rand::RngExt;
 use std::cell::Cell;
 use std::thread;
@@ -107,7 +107,7 @@ fn call<'a, K: TestKey>(
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
             };
-            let mut call = as_described(call, request);
+            let mut call = with_nan_order_and_fill(call, request);
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);
             }

@@ -96,7 +96,7 @@ fn sets_do_not_depend_on_threads() {
     for seed in 0..400 {
         let case = case::<i16>(seed << 8 | 7, 1 << 15);
         let [one, others @ ..] = runners.each_ref().map(|runner| run(runner, &case.request, &case.keys));
-        if case.request.requirement.membership() == Pair::NotGuaranteed {
+        if case.request.requirement.effective_pair() == Pair::NotGuaranteed {
             continue;
         }
         let sets = |selected: &[Vec<usize>]| -> Vec<Vec<usize>> {

@@ -24,7 +24,7 @@ fn all_spellings() {
 
 #[test]
 fn deterministic_sets_repeat() {
-    for requirement in Requirement::spellings().filter(|r| r.membership() != Pair::NotGuaranteed) {
+    for requirement in Requirement::spellings().filter(|r| r.effective_pair() != Pair::NotGuaranteed) {
         let set = |_| {
             let mut set = selected(requirement, Written::ALL[11]);
             set.sort_unstable();

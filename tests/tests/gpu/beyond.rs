@@ -3,7 +3,7 @@
 
 use super::clusters::CHUNK;
 use super::device::Device;
-use super::emulated::is_answered;
+use super::emulated::has_checkable_result;
 use super::harness::{Outcome, Tests};
 use super::limits::{Planted, STREAMED, filled, has_room};
 use super::long::{Long, LongKey, assert_streaming};
@@ -68,7 +68,7 @@ fn longest(device: &'static Device, len: usize) -> Outcome {
         let zero = |index: &u32| planted.binary_search(index).is_err();
         for pair in PAIRS {
             let selected = segment.select(pair, Direction::Smallest, 3000);
-            if !segment.is_answered() {
+            if !segment.has_checkable_result() {
                 continue;
             }
             let mut indices = selected.indices;
@@ -105,7 +105,7 @@ fn many<K: LongKey>(device: &'static Device, rows: usize, len: usize, [usual, pl
     let mut out = stream.alloc_zeros::<u32>(rows).expect("the GPU has room");
     let env = Env::gpu(device.runner.gpu().clone()).require((GpuToGpu, PreferLargerIndex, Unsorted));
     let check = |out: &mut CudaSlice<u32>, first: usize, name: &str| {
-        if !is_answered(rows * len) {
+        if !has_checkable_result(rows * len) {
             return;
         }
         let indices = stream.clone_dtoh(out).expect("the GPU failed");
@@ -140,7 +140,7 @@ fn many_clusters(device: &'static Device, count: usize) -> Outcome {
     let check = |name: &str, run: &dyn Fn(&mut CudaSlice<i32>) -> Result<(), Error>| {
         let mut out = stream.clone_htod(&vec![UNWRITTEN; count + 1]).expect("the GPU has room");
         run(&mut out).expect("it is served");
-        if !is_answered(logits.len()) {
+        if !has_checkable_result(logits.len()) {
             return;
         }
         let found = stream.clone_dtoh(&out).expect("the GPU failed");
@@ -172,7 +172,7 @@ fn many_clusters(device: &'static Device, count: usize) -> Outcome {
     // `f16`.
     let mut filtered = stream.clone_htod(&vec![1.0f32; (count + 1) * LEN]).expect("the GPU has room");
     filter_logits(rows(), 1, &mut filtered).run(&env).expect("it is served");
-    if !is_answered(logits.len()) {
+    if !has_checkable_result(logits.len()) {
         return Ok(());
     }
     let found = stream.clone_dtoh(&filtered).expect("the GPU failed");

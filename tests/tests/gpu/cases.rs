@@ -1,6 +1,6 @@
 //! Runs the inputs from public bug reports in `cluster_topk_tests::cases` on every GPU backend.
 
-use super::device::{Device, SERVED};
+use super::device::{Device, WEAKEST_REQUIREMENT};
 use super::harness::Tests;
 use cluster_topk_tests::cases::{self, Engine};
 use cluster_topk_tests::each_case;
@@ -24,13 +24,13 @@ impl Engine for Device {
     }
 
     fn on_every_backend<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
-        let answer = self.run(&Request { requirement: SERVED, ..request.clone() }, keys);
-        if request.requirement == SERVED { answer } else { run(&self.runner, request, keys) }
+        let answer = self.run(&Request { requirement: WEAKEST_REQUIREMENT, ..request.clone() }, keys);
+        if request.requirement == WEAKEST_REQUIREMENT { answer } else { run(&self.runner, request, keys) }
     }
 
     /// Each backend gets another requirement.
     fn in_some_ways<K: TestKey>(&self, request: &Request, keys: &[K]) {
-        let options = Options::with_some_nans(request.seed);
-        self.run(&Request { requirement: SERVED, options, ..request.clone() }, keys);
+        let options = Options::with_seeded_nan_order(request.seed);
+        self.run(&Request { requirement: WEAKEST_REQUIREMENT, options, ..request.clone() }, keys);
     }
 }

@@ -17,7 +17,7 @@ use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{
     Direction, Form, IndexType, Int, Number, Order, Request, Requirement, Written,
 };
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::f16;
 use rand::RngExt;
 use std::assert_matches;
@@ -220,7 +220,7 @@ fn plans(device: &'static Device) -> Outcome {
         let env = Env::gpu(gpu.with_variant(family)).require((GpuToGpu, PreferLargerIndex, Unsorted));
         let plan =
             max_keys(Segments::rows(&keys, count, len), 64, &mut out).plan(&env).expect("it is served");
-        let gpu = of_gpu(&plan).clone();
+        let gpu = expect_gpu_plan(&plan).clone();
         (plan, gpu)
     };
     for max_cluster_width in WIDTH_CAPS {

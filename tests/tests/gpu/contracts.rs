@@ -83,7 +83,7 @@ pub(crate) fn rows<K: TestKey>(
         let written = Written::KeysAndIndices(IndexType::U32);
         let request = Request { seed, requirement, direction, written, form, ..Request::single(k) };
         let answer = run(runner, &request, &keys);
-        let expected = match requirement.membership() {
+        let expected = match requirement.effective_pair() {
             Pair::NotGuaranteed => continue,
             Pair::Larger => &larger,
             Pair::RunToRun | Pair::GpuToGpu | Pair::Smaller => &smaller,

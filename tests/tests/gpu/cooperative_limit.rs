@@ -7,7 +7,7 @@ use cluster_topk::plan::GpuPlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{Gpu, Key};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 
 pub(crate) fn add(tests: &mut Tests) {
     for gpu in ["A100", "H200"] {
@@ -42,7 +42,7 @@ fn plan_of<K: Key>(gpu: &Gpu, [rows, length, k]: [usize; 3], last: usize) -> Gpu
     let request = max_keys(Segments::rows(keys, rows, length), k, best).always_last(last);
     // SAFETY: as above.
     let workspace = unsafe { DeviceViewMut::<u8>::from_raw(3 << 40, request.workspace_bytes(&env).unwrap()) };
-    of_gpu(&request.workspace(workspace).plan(&env).unwrap()).clone()
+    expect_gpu_plan(&request.workspace(workspace).plan(&env).unwrap()).clone()
 }
 
 /// The blocks of the largest launch whose blocks wait for each other outside a cluster, or 0.
@@ -120,7 +120,7 @@ fn selects(limit: u32) {
     let mut workspace = stream.alloc_zeros::<u8>(request.workspace_bytes(&env).unwrap()).unwrap();
     let request = request.workspace(&mut workspace);
     let plan = request.plan(&env).unwrap();
-    assert_eq!(cooperating_blocks(of_gpu(&plan)), limit, "{plan}");
+    assert_eq!(cooperating_blocks(expect_gpu_plan(&plan)), limit, "{plan}");
     request.run(&env).unwrap();
     keys.sort_unstable_by(|a, b| b.cmp(a));
     assert!(stream.clone_dtoh(&best).unwrap() == keys[..k], "{plan}");

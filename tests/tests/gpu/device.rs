@@ -14,7 +14,7 @@ use cluster_topk_tests::runner::gpu::GpuRunner;
 use std::sync::{Arc, OnceLock};
 
 /// The weakest requirement, which every backend of the GPU engine supports.
-pub(crate) const SERVED: Requirement = Requirement::of(Pair::NotGuaranteed, Order::Unsorted);
+pub(crate) const WEAKEST_REQUIREMENT: Requirement = Requirement::of(Pair::NotGuaranteed, Order::Unsorted);
 
 /// The first GPU, and the runners that use it.
 #[derive(Debug)]
@@ -74,19 +74,20 @@ impl Device {
         Ok(device)
     }
 
-    /// Runs a request, whose requirement must be [`SERVED`], on the default runner, and returns the checked
+    /// Runs a request, whose requirement must be [`WEAKEST_REQUIREMENT`], on the default runner, and returns the checked
     /// result.
     ///
     /// It first checks the request on each forced runner, and also on the baseline backend if the segments
     /// fit in a block. Those calls use other requirements, which are derived from the request.
     #[track_caller]
     pub(crate) fn run<K: TestKey>(&self, request: &Request, keys: &[K]) -> Answer<K> {
-        assert_eq!(request.requirement, SERVED);
+        assert_eq!(request.requirement, WEAKEST_REQUIREMENT);
         for runner in self.forced.iter().zip(0..) {
             run(runner.0, &self.forced_request(request, keys.len(), runner.1), keys);
         }
         if longest(request, keys.len()) <= MAX_LENGTH {
-            let mut others = Requirement::meanings().filter(|requirement| *requirement != SERVED);
+            let mut others =
+                Requirement::meanings().filter(|requirement| *requirement != WEAKEST_REQUIREMENT);
             let nth = request.seed as usize + request.k.upper() + keys.len();
             let requirement = others.nth(nth % 14).expect("there are more");
             run(&self.runner.on_baseline(), &Request { requirement, ..request.clone() }, keys);

@@ -77,7 +77,7 @@ pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
 
     let call = runner.last_call().expect("the call was made");
     // Ties are counted among collected keys.
-    let counts_ties = request.options.tells_ties && !case.keys.is_empty() && request.k.upper() > 0;
+    let counts_ties = request.options.writes_tie_counts && !case.keys.is_empty() && request.k.upper() > 0;
     assert!(call.workspace_bytes > 0 || !counts_ties, "{request:?}");
     call.kernel
 }

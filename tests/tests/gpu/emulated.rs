@@ -38,7 +38,7 @@ pub(crate) fn has_left_out_checks() -> bool {
 
 /// Returns whether a call on `keys` keys produces a result that can be checked. A rehearsal does not copy
 /// very large inputs to the CPU engine.
-pub(crate) fn is_answered(keys: usize) -> bool {
+pub(crate) fn has_checkable_result(keys: usize) -> bool {
     keys <= 1 << 24 || !leaves_out_check()
 }
 

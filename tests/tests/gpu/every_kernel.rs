@@ -1,7 +1,7 @@
 //! Runs every selection and sort kernel without options, once per key width. The inputs are small enough for
 //! the emulated driver to finish in seconds.
 
-use super::device::{Device, SERVED};
+use super::device::{Device, WEAKEST_REQUIREMENT};
 use super::harness::Tests;
 use super::kernels::{
     KernelForm, Reached, THROUGH_RING, beyond_the_ring, divided_if_any, forcing, kernels_of, reached,
@@ -83,7 +83,7 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
     for &family in Family::ALL {
         let Some(forced) = forcing(runner.gpu(), family).map(|gpu| runner.with(gpu)) else { continue };
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Plain) {
-            select::<K>(&forced, (1, row), k, SERVED);
+            select::<K>(&forced, (1, row), k, WEAKEST_REQUIREMENT);
             select::<K>(&forced, (1, row), k, Requirement::DEFAULT);
         }
         for Reached { row, k, .. } in reached::<K>(family, KernelForm::Ascending) {
@@ -92,7 +92,7 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
             if let Some(divided) = divided_if_any(family) {
                 // Only a row that no block holds can be split.
                 let dividing = forced.with(forced.gpu().clone().with_variant(divided));
-                select::<K>(&dividing, (1, 30_000), k, SERVED);
+                select::<K>(&dividing, (1, 30_000), k, WEAKEST_REQUIREMENT);
                 select::<K>(&dividing, (1, 30_000), k, ascending);
             }
         }
@@ -102,11 +102,11 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
     let narrow = |caps| radix(ClusterCaps { max_cluster_width: Some(2), ..caps });
     let selecting = if device.has_clusters().is_ok() {
         let resident = ClusterCaps { streaming: Streaming::Never, ..ClusterCaps::NONE };
-        select::<K>(&narrow(resident), (1, row), 50, SERVED);
-        select::<K>(&narrow(THROUGH_RING), (1, row), 50, SERVED);
-        select::<K>(&narrow(ClusterCaps::NONE), (1, row), 15_000, SERVED);
+        select::<K>(&narrow(resident), (1, row), 50, WEAKEST_REQUIREMENT);
+        select::<K>(&narrow(THROUGH_RING), (1, row), 50, WEAKEST_REQUIREMENT);
+        select::<K>(&narrow(ClusterCaps::NONE), (1, row), 15_000, WEAKEST_REQUIREMENT);
         if device.has_portable_clusters().is_ok() {
-            select::<K>(&radix(ClusterCaps::PORTABLE), (1, row), 50, SERVED);
+            select::<K>(&radix(ClusterCaps::PORTABLE), (1, row), 50, WEAKEST_REQUIREMENT);
         }
         narrow(ClusterCaps::NONE)
     } else {
@@ -131,7 +131,7 @@ fn warps_by_length<K: TestKey>(runner: &GpuRunner) {
     }
     let keys = keys::<K>(&mut rng(0), Distribution::Boundary, offsets[offsets.len() - 1] as usize);
     let form = Form::Ragged { offsets, int: Int::U32, max_length: None };
-    for requirement in [SERVED, Requirement::DEFAULT] {
+    for requirement in [WEAKEST_REQUIREMENT, Requirement::DEFAULT] {
         run(&runner, &Request { requirement, form: form.clone(), ..Request::single(40) }, &keys);
     }
 }
@@ -163,7 +163,7 @@ fn select<K: TestKey>(runner: &GpuRunner, (count, len): (usize, usize), k: usize
     let request = Request {
         seed: len as u64,
         requirement,
-        direction: if requirement == SERVED { Direction::Largest } else { Direction::Smallest },
+        direction: if requirement == WEAKEST_REQUIREMENT { Direction::Largest } else { Direction::Smallest },
         written: Written::KeysAndIndices(IndexType::U32),
         form: Form::Rows { count, size: Number::plain(len), pitch: None },
         k: Number::plain(k),

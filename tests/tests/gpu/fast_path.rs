@@ -10,7 +10,7 @@ use cluster_topk::plan::{GpuPlan, KernelPath};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Mask, PageTable, Plan};
 use cluster_topk_abi::plan::{Family, PrefillBlockSize, ServingBlockSize};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 
 const ROWS: usize = 4;
 const LENGTH: usize = 50_000;
@@ -45,7 +45,7 @@ fn zeros<T: DeviceRepr + ValidAsZeroBits>(count: usize) -> CudaSlice<T> {
 #[track_caller]
 fn path(plan: Result<Plan, Error>) -> KernelPath {
     let plan = plan.unwrap();
-    let path = of_gpu(&plan).path;
+    let path = expect_gpu_plan(&plan).path;
     assert!(plan.to_string().contains(&format!("\npath      {path}\n")), "{plan}");
     assert_eq!(path.to_string().starts_with("fast: "), path.is_fast());
     path
@@ -139,14 +139,14 @@ fn columns() {
     let (env, keys, mut out) = (env(), zeros::<f32>(16 * LENGTH), zeros::<u32>(16 * K));
     let is_copied = |plan: &Plan| plan.to_string().contains("\ncopy      the keys are copied");
     let along_axis = max_indices(Segments::axis(&keys, [2, LENGTH, 8]), K, &mut out).plan(&env).unwrap();
-    assert!(is_copied(&along_axis) && of_gpu(&along_axis).path.is_fast(), "{along_axis}");
-    assert_eq!(of_gpu(&along_axis).further_kernels, ["compact_32_transpose", "compact_32_write"]);
+    assert!(is_copied(&along_axis) && expect_gpu_plan(&along_axis).path.is_fast(), "{along_axis}");
+    assert_eq!(expect_gpu_plan(&along_axis).further_kernels, ["compact_32_transpose", "compact_32_write"]);
     let bytes = 4 * 16 * (LENGTH + K);
-    assert_eq!(of_gpu(&along_axis).workspace_bytes, bytes as u64);
+    assert_eq!(expect_gpu_plan(&along_axis).workspace_bytes, bytes as u64);
 
     // A few short segments take one launch.
     let tiny = max_indices(Segments::axis(&keys, [1, 3, 2]), 2, &mut out).plan(&unforced_env()).unwrap();
-    let GpuPlan { kernel, further_kernels, workspace_bytes, .. } = of_gpu(&tiny);
+    let GpuPlan { kernel, further_kernels, workspace_bytes, .. } = expect_gpu_plan(&tiny);
     assert_eq!((*kernel, further_kernels.len(), *workspace_bytes), ("compact_32_write", 0, 0), "{tiny}");
     let many = max_indices(Segments::axis(&keys, [1, 16, LENGTH]), 1, &mut zeros::<u32>(LENGTH))
         .plan(&unforced_env())
@@ -161,7 +161,7 @@ fn columns() {
         let mut workspace = zeros::<u8>(given);
         let plan =
             max_indices(interleaved(LENGTH), K, &mut out).workspace(&mut workspace).plan(&env).unwrap();
-        assert_eq!([is_copied(&plan), of_gpu(&plan).path.is_fast()], [copies; 2], "{plan}");
+        assert_eq!([is_copied(&plan), expect_gpu_plan(&plan).path.is_fast()], [copies; 2], "{plan}");
         assert_eq!(plan.to_string().contains("rows could be copied"), !copies, "{plan}");
     }
 }

@@ -11,7 +11,7 @@ use cluster_topk::{Gpu, Key, PageTable};
 use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_tests::generators::{Case, Shape};
 use cluster_topk_tests::request::{Pages, Part};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use emulated_driver::GPUS;
 use half::bf16;
 use std::collections::BTreeSet;
@@ -106,7 +106,7 @@ fn the_indexers_call() {
                 .require_contract(Contract::WEAKEST)
                 .unwrap();
             let plan = request.workspace(&mut workspace).plan(&env).unwrap();
-            assert!(of_gpu(&plan).path.is_fast(), "{plan}");
+            assert!(expect_gpu_plan(&plan).path.is_fast(), "{plan}");
         };
     }
     check!(f32);

@@ -1,6 +1,6 @@
 //! Tests capturing calls in CUDA graphs, and replaying them with new inputs.
 
-use super::device::{Device, SERVED, untracked};
+use super::device::{Device, WEAKEST_REQUIREMENT, untracked};
 use super::emulated::leaves_out_check;
 use super::harness::Tests;
 use cluster_topk::cudarc::driver::sys::{CUgraphInstantiate_flags, CUstreamCaptureMode};
@@ -111,7 +111,7 @@ impl Batch {
             keys_out: zeros(count * length),
             indices_out: stream.alloc_zeros(count * length).expect("the GPU has room"),
             room: None,
-            requirement: SERVED,
+            requirement: WEAKEST_REQUIREMENT,
         }
     }
 

@@ -14,7 +14,7 @@ use cluster_topk_tests::generators::{Shape, deferred_sizes, normal};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, Options, Order, Request, Requirement};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::{bf16, f16};
 use std::ops::Range;
 
@@ -48,7 +48,7 @@ pub(crate) fn with_items<K: TestKey>(gpu: &Gpu, seeds: Range<u64>) {
         case.request.requirement = Requirement::of(pairs, order);
         case.request.options = Options {
             by_magnitude: nth % 3 < 2,
-            tells_kth: nth % 3 != 1,
+            writes_kth_keys: nth % 3 != 1,
             nans: NanOrder::ALL[nth / 2 % 4],
             ..Options::NONE
         };
@@ -69,7 +69,7 @@ fn of_unequal_rows(gpu: &Gpu) {
             form: Form::Rows { count: 3, size: deferred_sizes(&[0, 699, ROW], ROW), pitch: None },
             k: deferred_sizes(&[5, 700, 800], 900),
             fill: Filling::Named,
-            options: Options { by_magnitude: true, tells_kth: true, ..Options::NONE },
+            options: Options { by_magnitude: true, writes_kth_keys: true, ..Options::NONE },
             ..case.request
         };
         let kernel = run_case(&grid(gpu, 6).with_variant(variant), &case);
@@ -110,7 +110,7 @@ fn the_kth_key_alone(gpu: &Gpu) {
                 .better_counts(&mut count)
                 .workspace(&mut workspace);
             let plan = request.plan(&env).unwrap();
-            assert!(of_gpu(&plan).further_kernels.is_empty(), "{plan}");
+            assert!(expect_gpu_plan(&plan).further_kernels.is_empty(), "{plan}");
             request.run(&env).unwrap();
             let found = (stream.clone_dtoh(&found).unwrap()[0], stream.clone_dtoh(&count).unwrap()[0]);
             assert_eq!(found, (-kth, better as u32), "{seed}, {tie_break:?}");

@@ -153,7 +153,7 @@ impl Test {
         let name = if is_rehearsed && emulated::is_used() { format!("rehearsal::{name}") } else { name };
         let trial = Trial::ignorable_test(name.clone(), move || match Device::get() {
             _ if let Some(reason) = obstacle => Ok(Completion::ignored_with(reason)),
-            _ if runs_tests_apart() => {
+            _ if spawns_process_per_test() => {
                 let mut command = emulated::command()?;
                 if is_rehearsed {
                     emulated::rehearse(&mut command);
@@ -209,7 +209,7 @@ fn is_apart() -> bool {
 /// Returns whether this process only starts a child process for each test. Only then may tests run in
 /// parallel. Within one process they would share a stream, which some of them capture, and some of them
 /// change the environment.
-pub(crate) fn runs_tests_apart() -> bool {
+pub(crate) fn spawns_process_per_test() -> bool {
     emulated::is_used() && !is_apart()
 }
 

@@ -10,7 +10,7 @@ use cluster_topk::plan::{EnginePlan, Fallback, KernelCode};
 use cluster_topk::prelude::*;
 use cluster_topk::{Error, Gpu};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use emulated_driver::GPUS;
 use std::assert_matches;
 use std::path::PathBuf;
@@ -136,8 +136,8 @@ fn select(gpu: &Gpu) -> (Result<KernelCode, Error>, Vec<u32>) {
     let request = max_keys(&keys, 1, &mut best);
     let is_loaded = request.prepare(&env).is_ok();
     let plan = request.plan(&env).unwrap();
-    let code = of_gpu(&plan).code;
-    assert_eq!(of_gpu(&plan).kernel, KERNEL);
+    let code = expect_gpu_plan(&plan).code;
+    assert_eq!(expect_gpu_plan(&plan).kernel, KERNEL);
     assert!(plan.to_string().contains(&format!("\ncode      {code}\n")), "{plan}");
     let ran = if is_loaded && matches!(code, KernelCode::Cubin { .. }) { Ok(()) } else { request.run(&env) };
     (ran.map(|()| code), stream.clone_dtoh(&best).unwrap())
@@ -175,7 +175,7 @@ fn every_kernel_has_a_cubin() {
             let keys = gpu.stream().clone_htod(&vec![K::default(); 20_000]).unwrap();
             let mut best = gpu.stream().alloc_zeros::<u32>(1).unwrap();
             let request = max_indices(&keys, 1, &mut best);
-            assert!(of_gpu(&request.plan(&env).unwrap()).kernel.ends_with("_portable"));
+            assert!(expect_gpu_plan(&request.plan(&env).unwrap()).kernel.ends_with("_portable"));
             request.prepare(&env).unwrap();
         }
     }

@@ -97,7 +97,7 @@ pub(crate) fn with_options<K: TestKey>(seed: u64, shape: Shape) -> Case<K> {
     request.remove(&Part::ALL);
     request.index_map.offset = pages.is_none().then_some(Number::Immediate(3, Int::U32, None));
     request.index_map.pages = pages;
-    request.options.tells_kth = seed % 4 == 2;
+    request.options.writes_kth_keys = seed % 4 == 2;
     if seed % 3 == 1 {
         let words = (0..shape.row.div_ceil(32) as u32).map(|word| !word);
         request.options.mask = Some(Mask::shared(words.collect()));

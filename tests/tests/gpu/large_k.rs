@@ -12,7 +12,7 @@ use cluster_topk_tests::cover::PAIRS;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::key::TestKey;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::{bf16, f16};
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -79,7 +79,7 @@ fn of<K: LongKey>(device: &Device, len: usize, caps: &[ClusterCaps], all: bool) 
                 let expected = Expected::of(&keys[1..], k, direction);
                 let plan = segment.check(arrangement, &PAIRS, direction, &expected);
                 // Of fewer keys than all lists hold, all are listed.
-                let gpu = of_gpu(&plan);
+                let gpu = expect_gpu_plan(&plan);
                 let listed = 1920 * gpu.cluster_width as usize;
                 assert_eq!(gpu.kernel.starts_with("radix_large_k"), 3 * k > 2 * listed, "{plan}");
             }

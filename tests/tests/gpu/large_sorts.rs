@@ -12,7 +12,7 @@ use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, IndexType, Int, Number, Order, Pair, Request, Requirement, Written};
-use cluster_topk_tests::runner::gpu::{GpuRunner, of_gpu};
+use cluster_topk_tests::runner::gpu::{GpuRunner, expect_gpu_plan};
 use half::bf16;
 
 pub(crate) fn add(tests: &mut Tests) {
@@ -93,7 +93,7 @@ fn in_two_launches(device: &Device) {
     let (stream, env) = (device.stream(), Env::gpu(runner.gpu().clone()));
     let [keys, mut best] = [(); 2].map(|()| stream.alloc_zeros::<f32>(3 * LEN).unwrap());
     let plan = max_keys(Segments::rows(&keys, 3, LEN), LEN - 5, &mut best).plan(&env).unwrap();
-    assert_eq!(of_gpu(&plan).further_kernels, ["sort_grid_32"], "{plan}");
+    assert_eq!(expect_gpu_plan(&plan).further_kernels, ["sort_grid_32"], "{plan}");
 }
 
 /// Compares the stable order of the `k` largest keys with that of the standard library.
@@ -109,7 +109,7 @@ fn beyond_a_block<K: TestKey + cluster_topk::cudarc::driver::DeviceRepr>(gpu: &G
     let mut workspace = stream.alloc_zeros::<u8>(bytes).expect("the GPU has room");
     let request = max_indices(&keys, k, &mut best).workspace(&mut workspace);
     let plan = request.plan(&env).expect("it is served");
-    assert!(of_gpu(&plan).order.as_ref().is_some_and(|order| !order.in_shared_memory), "{plan}");
+    assert!(expect_gpu_plan(&plan).order.as_ref().is_some_and(|order| !order.in_shared_memory), "{plan}");
     request.run(&env).expect("it is served");
     assert!(stream.clone_dtoh(&best).expect("the GPU failed") == expected[..k], "{plan}");
 }

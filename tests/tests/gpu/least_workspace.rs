@@ -9,7 +9,7 @@ use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::sampling::{Draw, sample};
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Direction, Gpu, Key};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 
 pub(crate) fn add(tests: &mut Tests) {
     for gpu in ["A100", "L4", "H200", "H100-MIG-1g"] {
@@ -81,7 +81,7 @@ fn selections_of<K: Key>(gpu: &Gpu, shape @ [rows, length, k]: [usize; 3]) -> us
             let request = if least == 0 { request() } else { request().workspace(output(3, least)) };
             let plan = request.plan(&env(&engine)).unwrap();
             assert!(
-                of_gpu(&plan).workspace_bytes <= least as u64,
+                expect_gpu_plan(&plan).workspace_bytes <= least as u64,
                 "{shape:?}: {modest} needs {least}\n{plan}"
             );
         }
@@ -120,7 +120,7 @@ fn jobs() {
             )
         };
         let (plan, bytes) = (draw().plan(&env).unwrap(), draw().workspace_bytes(&env).unwrap());
-        assert_eq!(of_gpu(&plan).wanted_workspace.unwrap_or(0), bytes as u64, "{plan}");
+        assert_eq!(expect_gpu_plan(&plan).wanted_workspace.unwrap_or(0), bytes as u64, "{plan}");
         assert_eq!(draw().run(&env), Ok(()));
         for bytes in [16, bytes / 2, bytes.saturating_sub(1)] {
             assert_eq!(draw().workspace(output(9, bytes)).run(&env), Ok(()));

@@ -18,7 +18,7 @@ use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pair};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::f16;
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ fn on_device<K: LongKey>(stream: &Arc<CudaStream>, keys: &[K]) -> CudaSlice<K> {
 pub(crate) fn filled<K: LongKey>(stream: &Arc<CudaStream>, pattern: &[K], len: usize) -> CudaSlice<K> {
     let tile = on_device(stream, pattern);
     let mut buffer = stream.alloc_zeros::<K>(len).expect("the GPU has room");
-    if !emulated::is_answered(len) {
+    if !emulated::has_checkable_result(len) {
         return buffer;
     }
     for start in (0..len).step_by(pattern.len()) {
@@ -211,7 +211,7 @@ fn portable(device: &'static Device, len: usize, pairs: &[Pair]) -> Outcome {
                 segment.check("portable", pairs, direction, &expected);
             }
             let plan = segment.select(Pair::Smaller, Direction::Largest, k).plan;
-            let gpu = of_gpu(&plan);
+            let gpu = expect_gpu_plan(&plan);
             assert_eq!((gpu.kernel, gpu.cluster_width), (kernel, 8), "{plan}");
             assert!(gpu.shared_bytes_per_block <= 48 << 10, "{plan}");
             let cluster = gpu.cluster.as_ref().expect("it is a cluster's");
@@ -257,7 +257,11 @@ fn overflow(device: &'static Device, streaming: Streaming) -> Outcome {
                         (Streaming::Always, false) => "radix_ring",
                         _ => "radix_resident",
                     };
-                    assert_eq!(of_gpu(&plan).kernel, format!("{family}_{}", 8 * size_of::<K>()), "{plan}");
+                    assert_eq!(
+                        expect_gpu_plan(&plan).kernel,
+                        format!("{family}_{}", 8 * size_of::<K>()),
+                        "{plan}"
+                    );
                 }
             }
         }

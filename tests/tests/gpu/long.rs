@@ -11,7 +11,7 @@ use cluster_topk::requirement::Requirements;
 use cluster_topk_tests::expected::Expected;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pair};
-use cluster_topk_tests::runner::gpu::{is_rehearsal, of_gpu};
+use cluster_topk_tests::runner::gpu::{expect_gpu_plan, is_rehearsal};
 
 /// A key type that can be stored in cudarc's buffers.
 pub(crate) trait LongKey: TestKey + DeviceRepr + ValidAsZeroBits {}
@@ -45,9 +45,9 @@ impl<K: LongKey> Long<'_, K> {
         }
     }
 
-    /// Returns whether calls on this segment [produce results that can be checked](emulated::is_answered).
-    pub(crate) fn is_answered(&self) -> bool {
-        emulated::is_answered(self.keys.len())
+    /// Returns whether calls on this segment [produce results that can be checked](emulated::has_checkable_result).
+    pub(crate) fn has_checkable_result(&self) -> bool {
+        emulated::has_checkable_result(self.keys.len())
     }
 
     fn under<R: Requirements>(&self, requirement: R, direction: Direction, k: usize) -> Selected<K> {
@@ -66,7 +66,7 @@ impl<K: LongKey> Long<'_, K> {
         let mut keys = stream.clone_dtoh(&keys).expect("the GPU failed");
         let mut indices = stream.clone_dtoh(&indices).expect("the GPU failed");
         stream.synchronize().expect("the GPU failed");
-        if is_rehearsal() && self.is_answered() {
+        if is_rehearsal() && self.has_checkable_result() {
             let all = stream.clone_dtoh(self.keys).expect("the GPU failed");
             let env = Env::cpu().require_contract(plan.contract).expect("the GPU has served it");
             let call = select(direction, Segments::single(&all).element_stride(self.stride), k);
@@ -91,7 +91,7 @@ impl<K: LongKey> Long<'_, K> {
             if last.is_none() {
                 println!("# {name}: {}", residency(&plan));
             }
-            if self.is_answered() {
+            if self.has_checkable_result() {
                 let items = indices.into_iter().zip(keys).collect();
                 expected.check(items, pair).unwrap_or_else(|wrong| panic!("{name} {pair:?}: {wrong}"));
             }
@@ -104,7 +104,7 @@ impl<K: LongKey> Long<'_, K> {
 /// If `streaming` is `Always`, asserts that the plan uses the ring kernel exactly when the chunks do not fit
 /// in shared memory. The exception is the kernel for large `k`, which always streams.
 pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
-    let gpu = of_gpu(plan);
+    let gpu = expect_gpu_plan(plan);
     let too_many = gpu.cluster.as_ref().is_some_and(|cluster| cluster.reread_chunks > 0);
     if streaming == Streaming::Always {
         let is_large = gpu.kernel.starts_with("radix_large_k");
@@ -115,7 +115,7 @@ pub(crate) fn assert_streaming(plan: &Plan, streaming: Streaming) {
 /// Describes how many chunks each block of the planned cluster has, and how many of them stay in shared
 /// memory.
 pub(crate) fn residency(plan: &Plan) -> String {
-    let gpu = of_gpu(plan);
+    let gpu = expect_gpu_plan(plan);
     let cluster = gpu.cluster.as_ref().expect("the cluster backend is forced");
     format!(
         "{} blocks, each with up to {} chunks, {} in shared memory and {} beyond, {} ({})",

@@ -9,7 +9,7 @@ use cluster_topk::gpu::PlannerOverride;
 use cluster_topk::{Gpu, NanOrder};
 use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::plan::ServingBlockSize::{T256, T512, T1024};
-use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
+use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, key_from_score, normal};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Order, Pair, Requirement};
 use half::{bf16, f16};
@@ -44,7 +44,7 @@ pub(crate) fn of_scores<K: TestKey>(seed: u64, shape: Shape, score: impl Fn(usiz
     let mut case = Case::<K>::of_full_rows(seed, shape);
     let sign = if case.request.direction == Direction::Largest { 1.0 } else { -1.0 };
     let normals = normal(seed, shape.segments * shape.row).into_iter().enumerate();
-    case.keys = normals.map(|(at, normal)| of_score(sign * score(at % shape.row, normal))).collect();
+    case.keys = normals.map(|(at, normal)| key_from_score(sign * score(at % shape.row, normal))).collect();
     case
 }
 
@@ -203,7 +203,7 @@ fn case_with_nan<K: TestKey>(aligned: usize, direction: Direction, order: Order)
     let row = len.next_multiple_of(8);
     let mut case = Case::<K>::of_full_rows(0, Shape { segments: 1, row, k: 600 });
     case.set_sizes(deferred_sizes(&[len], row));
-    case.keys = normal(0, row).into_iter().map(of_score).collect();
+    case.keys = normal(0, row).into_iter().map(key_from_score).collect();
     case.keys[len - 1] = K::from_bits64(u64::MAX);
     let request = &mut case.request;
     request.direction = direction;

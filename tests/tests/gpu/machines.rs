@@ -9,7 +9,7 @@ use cluster_topk::plan::EnginePlan;
 use cluster_topk::prelude::*;
 use cluster_topk::{ArgumentName, Error, Gpu};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use std::assert_matches;
 use std::sync::Arc;
 use std::thread;
@@ -82,7 +82,7 @@ fn select_by(backend: BackendOverride, gpu: Gpu, length: u32, k: usize) -> (u32,
     request.run(&env).unwrap_or_else(|error| panic!("{error}\n{plan}"));
     keys.sort_unstable_by(|a, b| b.cmp(a));
     assert!(stream.clone_dtoh(&best).unwrap() == keys[..k], "{plan}");
-    (of_gpu(&plan).blocks, of_gpu(&plan).cluster_width)
+    (expect_gpu_plan(&plan).blocks, expect_gpu_plan(&plan).cluster_width)
 }
 
 /// The keys of a call on device 0 are dropped while device 1 is current, or none.

@@ -155,7 +155,7 @@ fn main() -> ExitCode {
 
     let filters = take_filters(&mut arguments);
     let mut arguments = Arguments::from_iter(arguments);
-    if !harness::runs_tests_apart() {
+    if !harness::spawns_process_per_test() {
         arguments.test_threads = Some(1);
     }
     let mut trials = tests.into_trials(Options { require_gpu, only_lengthy });

@@ -17,7 +17,7 @@ use cluster_topk_tests::harness::run;
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::Filling;
 use cluster_topk_tests::request::{Form, Number, Order, Request, Requirement, Written};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use std::assert_matches;
 
 /// Items that a block of an H200 holds if keys have up to 32 bits. Of wider ones it holds half as many.
@@ -174,7 +174,7 @@ fn plans(device: &'static Device) -> Outcome {
         let request = max_keys(Segments::rows(&keys, 3, length), k, &mut out);
         let plan = request.plan(&env).expect("it is served");
         println!("{plan}");
-        let gpu = of_gpu(&plan);
+        let gpu = expect_gpu_plan(&plan);
         let bytes = request.workspace_bytes(&env).expect("it is served") as u64;
         assert_eq!(gpu.order.as_ref().map_or(0, |order| order.workspace_bytes), bytes);
         gpu.order.clone()
@@ -195,7 +195,7 @@ fn plans(device: &'static Device) -> Outcome {
     // Without items there is nothing to sort.
     let mut kth = stream.alloc_zeros::<i32>(3).expect("the GPU has room");
     let plan = kth_largest(Segments::rows(&keys, 3, 50_000), 50_000, &mut kth).plan(&env);
-    assert_eq!(of_gpu(&plan.expect("it is served")).order, None);
+    assert_eq!(expect_gpu_plan(&plan.expect("it is served")).order, None);
     Ok(())
 }
 

@@ -13,10 +13,10 @@ use cluster_topk::{Error, Gpu};
 use cluster_topk_abi::hash_u32;
 use cluster_topk_abi::plan::{Family, LaunchStyle, Variant};
 use cluster_topk_tests::cover::PAIRS;
-use cluster_topk_tests::generators::{Case, Distribution, Shape, keys, normal, of_score, rng};
+use cluster_topk_tests::generators::{Case, Distribution, Shape, key_from_score, keys, normal, rng};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Options, Order, Pair, Request, Requirement, Written};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::{bf16, f16};
 use std::assert_matches;
 use std::ops::Range;
@@ -126,9 +126,9 @@ fn wrong_bounds<K: TestKey>(gpu: &Gpu) {
     for seed in 0..6 {
         let shape = Shape { segments: 1, row: LEN, k: 2000 };
         let mut case = plain::<K>(seed, shape);
-        case.request.options.tells_kth = seed >= 2;
+        case.request.options.writes_kth_keys = seed >= 2;
         let score = |(index, normal): (usize, f32)| normal + if is_sampled(index) { 20.0 } else { 0.0 };
-        case.keys = Vec::from_iter(normal(seed, LEN).into_iter().enumerate().map(score).map(of_score));
+        case.keys = Vec::from_iter(normal(seed, LEN).into_iter().enumerate().map(score).map(key_from_score));
         case.request.direction = Direction::Largest;
         let filter = Variant::for_family(Family::SampledCooperative).next().unwrap();
         run_case(&grid(gpu, [2, 2, 1][seed as usize % 3]).with_variant(filter), &case);
@@ -152,7 +152,10 @@ fn a_job_with_less_workspace(gpu: &Gpu) {
         };
     }
     let plan = job!().plan(&env).unwrap();
-    assert!(of_gpu(&plan).grid.is_some() && job!().workspace_bytes(&env).unwrap() > ITEM_BYTES, "{plan}");
+    assert!(
+        expect_gpu_plan(&plan).grid.is_some() && job!().workspace_bytes(&env).unwrap() > ITEM_BYTES,
+        "{plan}"
+    );
     let refused = job!().workspace(&mut workspace.slice_mut(16..)).run(&env);
     assert_matches!(refused, Err(Error::BufferTooShort { .. }));
 

@@ -3,7 +3,7 @@
 
 use super::device::Device;
 use super::eligible::run_anywhere;
-use super::emulated::is_answered;
+use super::emulated::has_checkable_result;
 use super::graphs::{begin, end};
 use super::harness::{Outcome, Tests};
 use super::limits::has_room;
@@ -15,7 +15,7 @@ use cluster_topk_abi::policy::PrefillMemory;
 use cluster_topk_tests::generators::{Case, KINDS_OF_PREFILL, Shape, normal};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Direction, Pages};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::{bf16, f16};
 use std::ops::Range;
 
@@ -100,7 +100,7 @@ fn longest_row(gpu: &Gpu) {
 }
 
 fn is_prefill(plan: Result<Plan, cluster_topk::Error>) -> bool {
-    of_gpu(&plan.expect("the call is fine")).kernel.starts_with("prefill")
+    expect_gpu_plan(&plan.expect("the call is fine")).kernel.starts_with("prefill")
 }
 
 /// Starts, ends and rows of the page table are cut to their buffers.
@@ -188,7 +188,7 @@ fn far_starts(device: &'static Device, far: usize) -> Outcome {
             max_indices(Segments::rows(&keys, rows.len(), LEN).pitch(pitch).starts(&starts), K, &mut out);
         assert!(is_prefill(request.plan(&env)));
         request.run(&env).expect("the call is fine");
-        if !is_answered(elements) {
+        if !has_checkable_result(elements) {
             continue;
         }
         for (row, found) in rows.iter().zip(stream.clone_dtoh(&out).unwrap().chunks(K)) {

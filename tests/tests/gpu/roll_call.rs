@@ -50,7 +50,7 @@ fn selections() {
             let mut case = plain::<f32>(seed, Shape { segments, row, k });
             let order = if k <= 2048 { Order::StableSorted } else { Order::Unsorted };
             case.request.requirement = Requirement::of(PAIRS[seed as usize % PAIRS.len()], order);
-            case.request.options.tells_kth = seed == 4;
+            case.request.options.writes_kth_keys = seed == 4;
             assert!(run_case(&gpu().with_variant(variant), &case).starts_with("sampled_cooperative"));
         }
     }

@@ -11,7 +11,7 @@ use cluster_topk::Gpu;
 use cluster_topk::gpu::PlannerOverride;
 use cluster_topk_abi::plan::Family;
 use cluster_topk_abi::plan::ServingBlockSize::{self, T256, T512, T1024};
-use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, normal, of_score};
+use cluster_topk_tests::generators::{Case, Shape, deferred_sizes, key_from_score, normal};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::request::{Order, Pages, Pair, Requirement, StartsForm};
 use half::bf16;
@@ -90,7 +90,7 @@ fn indexer<K: TestKey>(
     const PAGE: usize = 64;
     let shape = Shape { segments, row, k };
     let mut case = Case::<K>::of_full_rows(0, shape);
-    case.keys = normal(0, segments * row).into_iter().map(of_score).collect();
+    case.keys = normal(0, segments * row).into_iter().map(key_from_score).collect();
     let pages = row.div_ceil(PAGE);
     let mut table = Pages::descending(segments * pages, pages, PAGE);
 

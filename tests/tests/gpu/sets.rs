@@ -16,7 +16,7 @@ use cluster_topk_tests::cover::WIDTH_CAPS;
 use cluster_topk_tests::generators::rng;
 use cluster_topk_tests::oracle::selected;
 use cluster_topk_tests::request::{Direction, Tie};
-use cluster_topk_tests::runner::gpu::{is_rehearsal, of_gpu};
+use cluster_topk_tests::runner::gpu::{expect_gpu_plan, is_rehearsal};
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::mem::DropGuard;
@@ -134,7 +134,7 @@ impl Case<'_> {
     fn width<R: Requirements>(&mut self, env: &Env<Gpu, R>, k: usize) -> u32 {
         let rows = Segments::rows(&self.on_device, 2, self.keys.len());
         let plan = max_indices(rows, k, &mut self.indices).plan(env).expect("it is served");
-        of_gpu(&plan).cluster_width
+        expect_gpu_plan(&plan).cluster_width
     }
 }
 

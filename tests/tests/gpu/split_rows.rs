@@ -43,7 +43,7 @@ fn with_nan(index: usize, key: f32) -> f32 {
 }
 
 /// Named key distributions, each of which makes the fast path start a recovery.
-pub(crate) const TROUBLES: [(&str, Keys); 7] = [
+pub(crate) const RECOVERY_INPUTS: [(&str, Keys); 7] = [
     ("NaNs", with_nan),
     ("good keys outside the sample", |i, z| if is_sampled(i) { z } else { z + 10.0 }),
     ("rising keys outside the sample", |i, z| if is_sampled(i) { z } else { 10.0 + i as f32 }),
@@ -82,7 +82,7 @@ fn in_trouble(gpu: &Gpu, rounds: Range<u64>) {
     for round in rounds {
         let mode = if round % 3 == 1 { ServingMode::GeneralPath } else { ServingMode::Default };
         let gpu = &dividing(gpu, 2).with_variant(mode);
-        for (seed, (_, key)) in (round * 101..).zip(TROUBLES) {
+        for (seed, (_, key)) in (round * 101..).zip(RECOVERY_INPUTS) {
             match (seed + round) % 4 {
                 1 => select::<bf16>(gpu, seed, key),
                 2 => select::<f16>(gpu, seed, key),

@@ -1,7 +1,7 @@
 //! Tests concurrent use of several streams, threads, contexts and GPUs, and buffers that are dropped right
 //! after a call.
 
-use super::device::{Device, SERVED, untracked};
+use super::device::{Device, WEAKEST_REQUIREMENT, untracked};
 use super::graphs::{Batch, How};
 use super::harness::{Outcome, Skip, Tests};
 use cluster_topk::Gpu;
@@ -82,8 +82,12 @@ fn four_threads_on_one_engine(device: &'static Device) {
                     let written = [Written::Keys, Written::Pairs(8), Written::KeysAndIndices(IndexType::U32)]
                         [i as usize % 3];
                     let seed = number * 100 + i;
-                    let request =
-                        Request { seed, requirement: SERVED, written, ..Request::single(length / 3) };
+                    let request = Request {
+                        seed,
+                        requirement: WEAKEST_REQUIREMENT,
+                        written,
+                        ..Request::single(length / 3)
+                    };
                     run(&runner, &request, &keys::<f32>(&mut rng(seed), Distribution::Bits, length));
                 }
             });
@@ -94,7 +98,7 @@ fn four_threads_on_one_engine(device: &'static Device) {
 /// Three rows of keys, the ten largest of each with their indices.
 fn rows(length: usize) -> Request {
     let form = Form::Rows { count: 3, size: Number::plain(length), pitch: None };
-    Request { form, requirement: SERVED, ..Request::single(10) }
+    Request { form, requirement: WEAKEST_REQUIREMENT, ..Request::single(10) }
 }
 
 /// Keys and sizes are freed as soon as the call is enqueued, and their memory is used again.
@@ -165,7 +169,7 @@ fn every_gpu(_: &'static Device) -> Outcome {
     for (seed, stream) in (0..).zip(&streams) {
         let runner = GpuRunner::on(Gpu::on(stream.clone()).expect("the device is there"));
         let keys: Vec<f32> = (0..256u16).map(f32::from).collect();
-        let request = Request { seed, requirement: SERVED, ..Request::single(8) };
+        let request = Request { seed, requirement: WEAKEST_REQUIREMENT, ..Request::single(8) };
         let mut selected = run(&runner, &request, &keys).selected.remove(0);
         selected.sort_unstable();
         assert_eq!(selected, (248..256).collect::<Vec<_>>());

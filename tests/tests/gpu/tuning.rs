@@ -10,7 +10,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::tuning::{Outcome, Report, Table};
 use cluster_topk::{Error, Gpu, Key, PageTable, Plan, Request};
 use cluster_topk_tests::generators::{Distribution, keys, rng};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use std::fs;
 use std::iter::zip;
 use std::time::Duration;
@@ -122,14 +122,14 @@ impl Call {
 
     /// The outputs hold the answer, which is then erased.
     #[track_caller]
-    fn is_answered(&mut self, gpu: &Gpu) {
+    fn has_checkable_result(&mut self, gpu: &Gpu) {
         assert_eq!(gpu.stream().clone_dtoh(&self.best).unwrap(), self.expected);
         gpu.stream().memset_zeros(&mut self.best).unwrap();
     }
 
     fn tune(&mut self, gpu: &Gpu) -> Report {
         let report = self.of(K).tune_within(&Env::gpu(gpu.clone()), Duration::MAX).unwrap();
-        self.is_answered(gpu);
+        self.has_checkable_result(gpu);
         report
     }
 
@@ -137,7 +137,7 @@ impl Call {
     fn plan(&mut self, gpu: &Gpu) -> Plan {
         let env = Env::gpu(gpu.clone());
         self.of(K).run(&env).unwrap();
-        self.is_answered(gpu);
+        self.has_checkable_result(gpu);
         self.of(K).plan(&env).unwrap()
     }
 }
@@ -170,15 +170,18 @@ fn the_fastest_wins() {
     table.save(&file).unwrap();
     let [tuned, loaded] = [table, Table::load(&file).unwrap()].map(|table| gpu.clone().with_tuning(&table));
     let plan = call.plan(&tuned);
-    assert!(of_gpu(&plan).kernel == rivals()[0].kernel && plan.reason.contains(&winner.name), "{plan}");
-    assert_ne!(of_gpu(&plan).kernel, of_gpu(&untuned).kernel);
+    assert!(
+        expect_gpu_plan(&plan).kernel == rivals()[0].kernel && plan.reason.contains(&winner.name),
+        "{plan}"
+    );
+    assert_ne!(expect_gpu_plan(&plan).kernel, expect_gpu_plan(&untuned).kernel);
     assert_eq!(call.plan(&loaded), plan);
     // The class has the `k` from 33 to 64.
     let mut is_tuned = |k| call.of(k).is_tuned(&Env::gpu(loaded.clone())).unwrap();
     assert_eq!([32, 33, 50].map(&mut is_tuned), [false, true, true]);
 
     let hurried = call.of(K).tune_within(&Env::gpu(gpu.clone()), Duration::ZERO).unwrap();
-    call.is_answered(&gpu);
+    call.has_checkable_result(&gpu);
     assert!(hurried.trials()[1..].iter().all(|trial| trial.outcome == Outcome::NotReached), "{hurried}");
     assert_eq!(hurried.winner(), hurried.planned());
     let unfinished = Env::gpu(gpu.clone().with_tuning(&table_of(&hurried)));
@@ -210,7 +213,7 @@ fn a_wrong_one_never_wins() {
 fn a_wrong_choice_of_the_planner_is_replaced() {
     let gpu = gpu();
     let mut call = Call::new(&gpu);
-    let planners_kernel = of_gpu(&call.plan(&gpu)).kernel;
+    let planners_kernel = expect_gpu_plan(&call.plan(&gpu)).kernel;
     let gpu = with_lazy_kernel(gpu, planners_kernel);
     // That also compares the outputs with the CPU's answer.
     let report = call.tune(&gpu);
@@ -312,25 +315,25 @@ fn an_entry_needs_its_workspace() {
     let (env, without) = (Env::gpu(tuned.clone()), call.plan(&tuned));
     let bytes = call.of(K).workspace_bytes(&env).unwrap();
     assert!(without.reason.ends_with("needs a larger workspace"), "{without}");
-    assert_eq!(of_gpu(&without).wanted_workspace, Some(bytes as u64));
+    assert_eq!(expect_gpu_plan(&without).wanted_workspace, Some(bytes as u64));
 
     let mut small = gpu.stream().alloc_zeros::<u8>(16).unwrap();
     let report = call.of(K).workspace(&mut small).tune_within(&env, Duration::MAX).unwrap();
     assert!(!report.to_string().contains("workspace"), "{report}");
-    call.is_answered(&gpu);
+    call.has_checkable_result(&gpu);
 
     // With dictated times a graph would only move the clock.
     // SAFETY: the test has a process of its own, in which no other thread reads the environment now.
     unsafe { std::env::remove_var("EMULATED_TIMES") };
     let mut workspace = gpu.stream().alloc_zeros::<u8>(bytes).unwrap();
     let request = call.of(K).workspace(&mut workspace);
-    assert_eq!(of_gpu(&request.plan(&env).unwrap()).kernel, "sampled_cooperative_32");
+    assert_eq!(expect_gpu_plan(&request.plan(&env).unwrap()).kernel, "sampled_cooperative_32");
     request.prepare(&env).unwrap();
     begin(gpu.stream());
     // SAFETY: engine and buffers outlive the launch of the graph, which is waited for.
     unsafe { request.capture(&env) }.unwrap();
     end(gpu.stream()).unwrap().launch().unwrap();
-    call.is_answered(&gpu);
+    call.has_checkable_result(&gpu);
 }
 
 fn an_entry_beyond_the_cooperative_limit_is_passed_over() {
@@ -341,7 +344,7 @@ fn an_entry_beyond_the_cooperative_limit_is_passed_over() {
     let mut plan = |gpu: Gpu| call.of(K).workspace(&mut workspace).plan(&Env::gpu(gpu)).unwrap();
     let under = |limit| gpu.clone().with_max_cooperative_multiprocessors(limit);
     let measured = plan(gpu.clone().with_tuning(&table));
-    let (kernel, blocks) = (of_gpu(&measured).kernel, of_gpu(&measured).blocks);
+    let (kernel, blocks) = (expect_gpu_plan(&measured).kernel, expect_gpu_plan(&measured).blocks);
     assert!(kernel == "sampled_cooperative_32" && blocks as usize > ROWS, "{measured}");
     for limit in [0, blocks - 1] {
         let tuned = plan(under(limit).with_tuning(&table));
@@ -383,7 +386,7 @@ fn the_ascending_order_has_its_own_entries() {
 
     let rivals = ["serving-t256", "serving-t512", "serving-t1024"].map(String::from);
     let report = request!().tune_among(&ascending(&gpu), Duration::MAX, Some(&rivals)).unwrap();
-    call.is_answered(&gpu);
+    call.has_checkable_result(&gpu);
     assert!(report.trials().len() >= 3 && report.contenders().count() == report.trials().len(), "{report}");
 
     // As if the last had won.
@@ -394,7 +397,7 @@ fn the_ascending_order_has_its_own_entries() {
     let plan = request!().plan(&ascending(&tuned)).unwrap();
     assert!(plan.reason.contains(&format!("the tuning table names {winner}")), "{plan}");
     request!().run(&ascending(&tuned)).unwrap();
-    call.is_answered(&gpu);
+    call.has_checkable_result(&gpu);
     let any_order = Env::gpu(tuned).require((GpuToGpu, PreferSmallerIndex, Unsorted));
     assert!(!request!().is_tuned(&any_order).unwrap());
 }

@@ -16,7 +16,7 @@ use cluster_topk::{BufferName, Error, Gpu};
 use cluster_topk_abi::plan::{Family, ServingBlockSize};
 use cluster_topk_abi::policy::BlockMemory;
 use cluster_topk_tests::generators::{Distribution, keys, rng};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 
 pub(crate) fn add(tests: &mut Tests) {
     tests.add("errors::a_wrong_workspace", workspace);
@@ -56,7 +56,7 @@ fn many_items(gpu: &Gpu, requirement: impl Requirements, missing_bytes: &[usize]
         let request = max_indices(&keys, K, &mut best).workspace(&mut workspace);
         let plan = request.plan(&env).expect("it is served");
         let text = plan.to_string();
-        assert_eq!(of_gpu(&plan).wanted_workspace, wanted, "{text}");
+        assert_eq!(expect_gpu_plan(&plan).wanted_workspace, wanted, "{text}");
         assert_eq!(
             text.contains(&format!("faster    with a workspace of {bytes} bytes")),
             wanted.is_some(),
@@ -76,7 +76,7 @@ fn baseline_needs_none(device: &'static Device) {
     let mut best = stream.alloc_zeros::<u32>(8000).expect("the GPU has room");
     let narrow = stream.alloc_zeros::<f32>(7000).expect("the GPU has room");
     // A workspace may allow faster kernels, which `workspace_bytes` then asks for.
-    let needed = |plan: Result<Plan, Error>| of_gpu(&plan.expect("it is served")).workspace_bytes;
+    let needed = |plan: Result<Plan, Error>| expect_gpu_plan(&plan.expect("it is served")).workspace_bytes;
     assert_eq!(needed(max_indices(&narrow, 7000, &mut best).plan(&env)), 0);
     let most = BlockMemory::new(8, 512, 32).sorted_capacity() as usize;
     assert_eq!(needed(max_indices(&keys, most, &mut best).plan(&env)), 0);
@@ -88,7 +88,10 @@ fn baseline_needs_none(device: &'static Device) {
     assert_eq!(needed(request.plan(&env.clone().require((GpuToGpu, PreferSmallerIndex, Unsorted)))), 0);
     assert_eq!(request.workspace_bytes(&env.clone().backend(BackendOverride::ForceBaseline)), Ok(0));
     let plan = request.plan(&env).expect("it is served without a workspace");
-    assert_eq!((of_gpu(&plan).backend, of_gpu(&plan).workspace_bytes), (Backend::Baseline, 0));
+    assert_eq!(
+        (expect_gpu_plan(&plan).backend, expect_gpu_plan(&plan).workspace_bytes),
+        (Backend::Baseline, 0)
+    );
 }
 
 /// A plan without a workspace says with how much the call would be faster. That must be enough for all steps
@@ -101,15 +104,18 @@ fn suggested(device: &'static Device) -> Outcome {
     let keys = stream.alloc_zeros::<f32>(1 << 24).expect("the GPU has room");
     let mut best = stream.alloc_zeros::<u32>(K).expect("the GPU has room");
     let plan = max_indices(&keys, K, &mut best).plan(&env).expect("it is served");
-    let Some(bytes) = of_gpu(&plan).wanted_workspace else {
+    let Some(bytes) = expect_gpu_plan(&plan).wanted_workspace else {
         return Err(Skip("no workspace makes the call faster on this device".into()));
     };
     let mut workspace = stream.alloc_zeros::<u8>(bytes as usize).expect("the GPU has room");
     let plan = max_indices(&keys, K, &mut best).workspace(&mut workspace).plan(&env).expect("it is served");
-    assert_eq!(of_gpu(&plan).wanted_workspace, None, "{plan}");
-    assert!(of_gpu(&plan).workspace_bytes <= bytes, "{bytes} bytes were suggested:\n{plan}");
+    assert_eq!(expect_gpu_plan(&plan).wanted_workspace, None, "{plan}");
+    assert!(expect_gpu_plan(&plan).workspace_bytes <= bytes, "{bytes} bytes were suggested:\n{plan}");
     // The indices of so many items are sorted by a kernel of their own.
-    assert!(of_gpu(&plan).further_kernels.iter().any(|kernel| kernel.starts_with("sort_")), "{plan}");
+    assert!(
+        expect_gpu_plan(&plan).further_kernels.iter().any(|kernel| kernel.starts_with("sort_")),
+        "{plan}"
+    );
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Tests invalid lengths, offsets and `k` in device memory. The kernels must stay within their buffers, and
 //! must process each row as if the values had been clamped to their bounds and to the buffers.
 
-use super::device::{Device, SERVED};
+use super::device::{Device, WEAKEST_REQUIREMENT};
 use super::emulated::leaves_out_check;
 use super::harness::Tests;
 use cluster_topk_tests::check::check_layout;
@@ -155,7 +155,7 @@ fn sizes(device: &Device, lengths: &[usize]) {
             for have in [all.len(), all.len() - n / 2, 5 * n + 3, 1, 0] {
                 let request = Request {
                     seed,
-                    requirement: SERVED,
+                    requirement: WEAKEST_REQUIREMENT,
                     written: Written::KeysAndIndices(IndexType::U32),
                     form: rows(numbers.clone(), n, n),
                     stride,
@@ -187,7 +187,7 @@ fn offsets(device: &Device, lengths: &[usize]) {
                 for (have, stride) in [(all.len(), 1), (all.len() / 2, 1), (all.len(), 3), (0, 1)] {
                     let request = Request {
                         seed,
-                        requirement: SERVED,
+                        requirement: WEAKEST_REQUIREMENT,
                         written,
                         form: Form::Ragged {
                             offsets: offsets.clone(),
@@ -226,7 +226,7 @@ fn begins_and_ends(device: &Device, lengths: &[usize]) {
                     };
                     let request = Request {
                         seed,
-                        requirement: SERVED,
+                        requirement: WEAKEST_REQUIREMENT,
                         written,
                         form,
                         stride,
@@ -253,7 +253,7 @@ fn ks(device: &Device, lengths: &[usize]) {
             {
                 let request = Request {
                     seed,
-                    requirement: SERVED,
+                    requirement: WEAKEST_REQUIREMENT,
                     written,
                     form: Form::Rows {
                         count: numbers.len(),
@@ -283,7 +283,7 @@ fn small<K: TestKey>(device: &Device) {
         let form = Form::Ragged { offsets, int: Int::I64, max_length: Some(n as i64 + 7) };
         let request = Request {
             seed,
-            requirement: SERVED,
+            requirement: WEAKEST_REQUIREMENT,
             written: Written::Pairs(8),
             form,
             k: Number::Sequence(ks, Int::I32, Bound::Runtime(0, n as i64)),

@@ -58,8 +58,8 @@ impl JobQueue {
 #[inline(always)]
 pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut JobQueue) -> bool {
     let job_index = jobs.completed_count.get().load(0) + 1;
-    // A job index from `MAX_ROWS` on is not loaded, and gives `NO_ROW`.
-    let row = jobs.rows.get().load_if_below(job_index, job_index, ServingMemory::MAX_ROWS, NO_ROW);
+    // A job index from `MAX_ROWS_PER_BLOCK` on is not loaded, and gives `NO_ROW`.
+    let row = jobs.rows.get().load_if_below(job_index, job_index, ServingMemory::MAX_ROWS_PER_BLOCK, NO_ROW);
     if row == NO_ROW {
         return false;
     }
@@ -107,8 +107,10 @@ impl LengthTotals {
     fn blocks_per_unit(self, rows: u32, blocks: u32) -> f32 {
         // Reserve a block for each short row, up to half of all blocks. In any case, reserve so many that
         // their job queues can hold all rows except one split row.
-        let reserved_blocks =
-            self.short_rows.min(blocks / 2).max(rows.saturating_sub(1).div_ceil(ServingMemory::MAX_ROWS));
+        let reserved_blocks = self
+            .short_rows
+            .min(blocks / 2)
+            .max(rows.saturating_sub(1).div_ceil(ServingMemory::MAX_ROWS_PER_BLOCK));
         let ratio_for_long_rows =
             blocks.saturating_sub(reserved_blocks) as f32 * reciprocal(self.long_row_units as f32);
         let ratio_for_all_rows = blocks as f32 * reciprocal(self.length_units as f32);
@@ -328,7 +330,7 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
             } else {
                 earlier_jobs.whole_rows()
             };
-            if (1..ServingMemory::MAX_ROWS).contains(&job_index) {
+            if (1..ServingMemory::MAX_ROWS_PER_BLOCK).contains(&job_index) {
                 queue.rows.get_mut().store(job_index, row);
             }
             // Two threads can claim the first job only if the lengths change during the launch.
@@ -376,7 +378,7 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     // The last warp, which is the least likely to have rows, empties the queue.
     if thread_index() >= THREADS - WARP_SIZE {
         let list = jobs.rows.get_mut();
-        strided(4 * lane(), ServingMemory::MAX_ROWS, 4 * WARP_SIZE)
+        strided(4 * lane(), ServingMemory::MAX_ROWS_PER_BLOCK, 4 * WARP_SIZE)
             .for_each(|offset| list.store16(offset, Vec16([NO_ROW; 4])));
         if lane() == 0 {
             jobs.first_job_claims.get_mut().store(0, 0);

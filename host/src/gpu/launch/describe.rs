@@ -5,7 +5,7 @@ use super::short_columns::ShortColumnsLaunch;
 use super::steps::{LaunchKind, SelectionRole, Steps};
 use crate::call::{Call, EnvSpec};
 use crate::error::Error;
-use crate::gpu::lower::SegmentsForm;
+use crate::gpu::lower::DeviceSegmentLayout;
 use crate::gpu::lower::compact::KeyCopy;
 use crate::gpu::tuning::TableAdvice;
 use crate::gpu::{DeviceMemory, Gpu};
@@ -25,7 +25,8 @@ impl Gpu {
         let planned = self.plan_call(call, spec)?;
         let max_length_assumed = matches!(
             planned.call.segments,
-            SegmentsForm::Ragged { max_length: None, .. } | SegmentsForm::Windows { max_length: None, .. }
+            DeviceSegmentLayout::Ragged { max_length: None, .. }
+                | DeviceSegmentLayout::Windows { max_length: None, .. }
         );
         Ok(Plan { max_length_assumed, ..self.describe(&planned, spec, reason) })
     }

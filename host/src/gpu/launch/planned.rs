@@ -8,7 +8,7 @@ use crate::call::{Call, EnvSpec};
 use crate::error::Error;
 use crate::gpu::driver::{self, Function};
 use crate::gpu::lower::compact::{CompactionLayout, KeyCopy, writes_keys_separately};
-use crate::gpu::lower::{DeviceCall, DeviceShape, IndexerOptions, KthRegions, SegmentsForm};
+use crate::gpu::lower::{DeviceCall, DeviceSegmentLayout, DeviceShape, IndexerOptions, KthRegions};
 use crate::gpu::{Counters, DeviceMemory, Gpu};
 use crate::key::Key;
 use crate::memory::HostMemory;
@@ -262,7 +262,7 @@ impl Gpu {
         shape: &HostShape<'_>,
         spec: &EnvSpec,
     ) -> Result<PlannedCall, Error> {
-        let segments = SegmentsForm::from_form(&shape.tighten_bounds(call.layout));
+        let segments = DeviceSegmentLayout::from_layout(&shape.tighten_bounds(call.layout));
         self.plan_kernels(
             DeviceCall { segments, ..DeviceCall::from_call(call, spec.contract) },
             spec,
@@ -359,7 +359,7 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
 /// Returns the mean length of ragged segments, or `None` for other layouts. Ragged segments are stored
 /// consecutively, so the host can compute their mean length without reading their offsets.
 fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
-    let SegmentsForm::Ragged { .. } = call.segments else { return None };
+    let DeviceSegmentLayout::Ragged { .. } = call.segments else { return None };
     let keys = (call.keys.len / call.element_stride) as u64;
     Some(keys / shape.num_segments.max(1))
 }

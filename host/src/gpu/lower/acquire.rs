@@ -1,7 +1,8 @@
 //! Obtains the device addresses of a call's buffers, and records in a [`StreamOrder`] which streams own them.
 
 use super::{
-    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, PayloadRegions, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceSegmentLayout, IndexerOptions, IntRegion,
+    PayloadRegions,
 };
 use crate::args::{self, IntView};
 use crate::call::{Call, PayloadOut, SegmentLayout};
@@ -50,15 +51,15 @@ pub(in crate::gpu) fn acquire_buffers<'s, K: Key>(
         region.address = out.source.acquire(streams, BufferName::ItemCounts)?;
     }
     match (&call.layout, &mut device_call.segments) {
-        (SegmentLayout::Rows { size, size_rule, .. }, SegmentsForm::Rows { size: scalar, .. }) => {
+        (SegmentLayout::Rows { size, size_rule, .. }, DeviceSegmentLayout::Rows { size: scalar, .. }) => {
             acquire_scalar(size, scalar, size_rule.buffer_name(), streams)?;
         }
-        (SegmentLayout::Ragged { offsets, .. }, SegmentsForm::Ragged { offsets: region, .. }) => {
+        (SegmentLayout::Ragged { offsets, .. }, DeviceSegmentLayout::Ragged { offsets: region, .. }) => {
             acquire_integers(offsets, region, BufferName::Offsets, streams)?;
         }
         (
             SegmentLayout::Windows { begins, ends, .. },
-            SegmentsForm::Windows { begins: begins_region, ends: ends_region, .. },
+            DeviceSegmentLayout::Windows { begins: begins_region, ends: ends_region, .. },
         ) => {
             acquire_integers(begins, begins_region, BufferName::Begins, streams)?;
             acquire_integers(ends, ends_region, BufferName::Ends, streams)?;

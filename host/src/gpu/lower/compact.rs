@@ -14,8 +14,8 @@
 //! 5. A kernel writes the items. If the key output has its own pitch, a second launch writes the keys.
 
 use super::{
-    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceShape, EligibleKeys, IndexerOptions, IntRegion,
-    KthRegions, PayloadRegions, Region, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceSegmentLayout, DeviceShape, EligibleKeys,
+    IndexerOptions, IntRegion, KthRegions, PayloadRegions, Region,
 };
 use crate::key::{Direction, KeyType};
 use crate::requirement::{Contract, OutputOrdering};
@@ -179,8 +179,10 @@ impl CompactionLayout {
         let segments = shape.num_segments;
         let (collected_pitch, max_collected_keys) = match call.segments {
             _ if key_copy == KeyCopy::None => (0, 0),
-            SegmentsForm::Ragged { .. } => (0, call.keys.len.div_ceil(call.element_stride) as u64),
-            SegmentsForm::Axis { .. } | SegmentsForm::Rows { .. } | SegmentsForm::Windows { .. } => {
+            DeviceSegmentLayout::Ragged { .. } => (0, call.keys.len.div_ceil(call.element_stride) as u64),
+            DeviceSegmentLayout::Axis { .. }
+            | DeviceSegmentLayout::Rows { .. }
+            | DeviceSegmentLayout::Windows { .. } => {
                 // The declared maximum may be far too large, but no segment is longer than the key buffer.
                 let longest = shape.max_segment_size.min(call.keys.len.div_ceil(call.element_stride) as u64);
                 (longest, longest.saturating_mul(segments))
@@ -291,7 +293,7 @@ impl CompactionLayout {
         if self.transposes() {
             let hi = shape.max_segment_size.into();
             let size = DeviceScalar { source: DeviceScalarSource::Immediate(hi), lo: 0, hi };
-            let segments = SegmentsForm::Rows { count: shape.num_segments.into(), size, pitch: None };
+            let segments = DeviceSegmentLayout::Rows { count: shape.num_segments.into(), size, pitch: None };
             return DeviceCall { segments, ..call_on_copy };
         }
         let per_segment_array = |offset, element_type| IntRegion {
@@ -300,7 +302,7 @@ impl CompactionLayout {
         };
         DeviceCall {
             // The spans at the start of the workspace: all begins, followed by all ends.
-            segments: SegmentsForm::Windows {
+            segments: DeviceSegmentLayout::Windows {
                 begins: per_segment_array(0, ScalarType::U64),
                 ends: per_segment_array(8 * shape.num_segments, ScalarType::U64),
                 max_length: Some(shape.max_segment_size.into()),
@@ -335,7 +337,11 @@ impl CompactionLayout {
             contract: INDEX_SORT_CONTRACT,
             keys: self.region(workspace, self.selected_offset, position_count),
             element_stride: 1,
-            segments: SegmentsForm::Rows { count: shape.num_segments.into(), size: row_len, pitch: None },
+            segments: DeviceSegmentLayout::Rows {
+                count: shape.num_segments.into(),
+                size: row_len,
+                pitch: None,
+            },
             k: row_len,
             keys_out: Some(self.region(workspace, self.sorted_offset, position_count)),
             payload: PayloadRegions::None,

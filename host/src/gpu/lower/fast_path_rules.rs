@@ -9,7 +9,7 @@
 
 use super::compact::writes_keys_separately;
 use super::{
-    DeviceCall, DeviceScalarSource, DeviceShape, IntRegion, KthRegions, PayloadRegions, SegmentsForm,
+    DeviceCall, DeviceScalarSource, DeviceSegmentLayout, DeviceShape, IntRegion, KthRegions, PayloadRegions,
 };
 use crate::key::Direction;
 use crate::plan::Obstacle;
@@ -64,8 +64,11 @@ impl DeviceCall {
     /// `unchecked_keys` is the number of keys of the last row that the kernel may read without a bounds
     /// check.
     pub(super) fn common_obstacle(&self, shape: &DeviceShape, unchecked_keys: u64) -> Option<Obstacle> {
-        let size =
-            if let SegmentsForm::Rows { size, .. } = &self.segments { Some(size.source) } else { None };
+        let size = if let DeviceSegmentLayout::Rows { size, .. } = &self.segments {
+            Some(size.source)
+        } else {
+            None
+        };
         let eligible = &self.eligible;
         let last_row_offset = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
         // Each group of `next_n` rows shares one length. The kernel divides the row index by `next_n` with a

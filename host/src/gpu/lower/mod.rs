@@ -87,7 +87,7 @@ pub(crate) struct DeviceScalar {
 
 /// How the key buffer is divided into segments. This is a [`SegmentLayout`] whose buffers are regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SegmentsForm {
+pub(crate) enum DeviceSegmentLayout {
     /// Evenly spaced rows.
     Rows {
         count: i128,
@@ -124,8 +124,8 @@ pub(crate) enum SegmentsForm {
     },
 }
 
-impl SegmentsForm {
-    pub(in crate::gpu) fn from_form<M: Memory>(layout: &SegmentLayout<'_, M>) -> Self {
+impl DeviceSegmentLayout {
+    pub(in crate::gpu) fn from_layout<M: Memory>(layout: &SegmentLayout<'_, M>) -> Self {
         match layout {
             SegmentLayout::Rows { count, size, pitch, .. } => {
                 Self::Rows { count: *count, size: to_device_scalar(size), pitch: *pitch }
@@ -262,7 +262,7 @@ pub(crate) type DeviceFill = crate::call::Fill<u64>;
 pub(crate) struct IndexerOptions {
     /// For each row, the position at which its keys start.
     pub starts: Option<IntRegion>,
-    /// How the row lengths are derived from the `size` of [`SegmentsForm::Rows`].
+    /// How the row lengths are derived from the `size` of [`DeviceSegmentLayout::Rows`].
     pub(crate) size_rule: SizeRule,
     /// For each segment, the row of the mask that it uses.
     pub mask_row_map: Option<IntRegion>,
@@ -339,7 +339,7 @@ pub(crate) struct DeviceCall {
     pub keys: Region,
     /// The distance between consecutive keys of a segment, in elements.
     pub element_stride: usize,
-    pub segments: SegmentsForm,
+    pub segments: DeviceSegmentLayout,
     pub k: DeviceScalar,
     pub keys_out: Option<Region>,
     pub payload: PayloadRegions,
@@ -373,9 +373,11 @@ impl DeviceCall {
     /// Returns whether the segment lengths are in device memory, so that the host does not know them.
     pub(in crate::gpu) const fn has_device_lengths(&self) -> bool {
         match &self.segments {
-            SegmentsForm::Rows { size, .. } => !matches!(size.source, DeviceScalarSource::Immediate(_)),
-            SegmentsForm::Axis { .. } => false,
-            SegmentsForm::Ragged { .. } | SegmentsForm::Windows { .. } => true,
+            DeviceSegmentLayout::Rows { size, .. } => {
+                !matches!(size.source, DeviceScalarSource::Immediate(_))
+            }
+            DeviceSegmentLayout::Axis { .. } => false,
+            DeviceSegmentLayout::Ragged { .. } | DeviceSegmentLayout::Windows { .. } => true,
         }
     }
 
@@ -418,7 +420,7 @@ impl DeviceCall {
             contract: call.effective_contract(contract),
             keys: Region::from_len(M::view_len::<K>(&call.keys)),
             element_stride: call.element_stride,
-            segments: SegmentsForm::from_form(&call.layout),
+            segments: DeviceSegmentLayout::from_layout(&call.layout),
             k: to_device_scalar(&call.k),
             keys_out: call.keys_out.as_ref().map(|out| Region::from_len(M::view_mut_len::<K>(out))),
             payload,

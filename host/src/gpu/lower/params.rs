@@ -1,8 +1,8 @@
 //! Computes a call's [`KernelParams`], and checks that its buffers are aligned and do not overlap.
 
 use super::{
-    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceShape, EligibleKeys, IntRegion, PageTableRegion,
-    PayloadRegions, Region, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceSegmentLayout, DeviceShape, EligibleKeys, IntRegion,
+    PageTableRegion, PayloadRegions, Region,
 };
 use crate::error::{BufferName, Error};
 use crate::gpu::driver::stream_order::{MAX_READ_BUFFERS, MAX_WRITTEN_BUFFERS};
@@ -57,7 +57,7 @@ pub(crate) fn lower(
     params.output_pitch = if has_one_output_row { shape.max_k } else { shape.output_pitch };
     params.k = lower_scalar(&mut buffers, BufferName::Ks, &call.k)?;
     match &call.segments {
-        SegmentsForm::Rows { size, .. } => {
+        DeviceSegmentLayout::Rows { size, .. } => {
             params.size = lower_scalar(&mut buffers, call.indexer.size_rule.buffer_name(), size)?;
             params.next_n = call.indexer.size_rule.next_n as u32;
             params.flags.set(Flags::LENGTHS_ARE_ENDS, call.indexer.sizes_are_ends());
@@ -67,13 +67,15 @@ pub(crate) fn lower(
             }
         }
         // Kernels that read along an axis get its strides in a separate parameter.
-        SegmentsForm::Axis { .. } => params.size = ScalarSource::immediate(shape.max_segment_size as i64),
-        SegmentsForm::Ragged { offsets, .. } => {
+        DeviceSegmentLayout::Axis { .. } => {
+            params.size = ScalarSource::immediate(shape.max_segment_size as i64)
+        }
+        DeviceSegmentLayout::Ragged { offsets, .. } => {
             params.segment_form = SegmentForm::Offsets;
             params.offsets = lower_sequence(&mut buffers, BufferName::Offsets, offsets, i64::MAX)?;
             params.size = ScalarSource::immediate(shape.max_segment_size as i64);
         }
-        SegmentsForm::Windows { begins, ends, .. } => {
+        DeviceSegmentLayout::Windows { begins, ends, .. } => {
             params.segment_form = SegmentForm::Windows;
             params.offsets = lower_sequence(&mut buffers, BufferName::Begins, begins, i64::MAX)?;
             params.size =
@@ -157,8 +159,10 @@ pub(crate) fn lower(
 
 /// Returns whether the call meets the conditions of [`Flags::PADDED_ROWS`].
 fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
-    let SegmentsForm::Rows { size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. }, .. } =
-        call.segments
+    let DeviceSegmentLayout::Rows {
+        size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. },
+        ..
+    } = call.segments
     else {
         return false;
     };

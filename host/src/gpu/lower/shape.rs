@@ -2,8 +2,8 @@
 //! memory, so it checks their declared bounds instead.
 
 use super::{
-    DeviceCall, DeviceScalar, DeviceScalarSource, IndexerOptions, IntRegion, KthRegions, PageTableRegion,
-    PayloadRegions, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceSegmentLayout, IndexerOptions, IntRegion, KthRegions,
+    PageTableRegion, PayloadRegions,
 };
 use crate::error::{ArgumentName, BufferName, Error};
 use crate::validate::{
@@ -34,7 +34,7 @@ pub(crate) struct DeviceShape {
     /// The number of elements that the longest output buffer must have; 0 if no slot is written.
     pub output_elements: u128,
     /// The distance between the first keys of consecutive rows, in elements; 0 unless the segments are
-    /// [rows](SegmentsForm::Rows).
+    /// [rows](DeviceSegmentLayout::Rows).
     pub(in crate::gpu) row_pitch: u64,
     /// The number of elements of the key buffer that a kernel may read. A value is read at the same offset as
     /// its key, so this is also limited by the number of values.
@@ -146,19 +146,19 @@ impl KeyExtent {
             return Err(Error::ZeroStride);
         }
         match &call.segments {
-            SegmentsForm::Rows { count, size, pitch } => Self::for_rows(call, *count, size, *pitch),
-            SegmentsForm::Axis { shape, element_stride, max_length } => {
+            DeviceSegmentLayout::Rows { count, size, pitch } => Self::for_rows(call, *count, size, *pitch),
+            DeviceSegmentLayout::Axis { shape, element_stride, max_length } => {
                 let (num_segments, axis) = resolve_axis(*shape, *element_stride, *max_length)?;
                 let max_segment_size = shape[1] as u64;
                 let required_keys = elements_spanned_by_axis(axis, num_segments, max_segment_size);
                 check_buffer_len(BufferName::Keys, required_keys, call.keys.len)?;
                 Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis, required_keys })
             }
-            SegmentsForm::Ragged { offsets, max_length } => {
+            DeviceSegmentLayout::Ragged { offsets, max_length } => {
                 let num_segments = checked_segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
                 Self::for_delimited_segments(call, num_segments, *max_length)
             }
-            SegmentsForm::Windows { begins, ends, max_length } => {
+            DeviceSegmentLayout::Windows { begins, ends, max_length } => {
                 let num_segments = checked_segment_count(begins.region.len as i128, 1)?;
                 check_buffer_len(BufferName::Ends, num_segments.into(), ends.region.len)?;
                 Self::for_delimited_segments(call, num_segments, *max_length)
@@ -231,17 +231,18 @@ impl DeviceCall {
             if page_table_range.contains(&offset) { page_table_range.end() + 1 - offset } else { 0 };
         match &mut self.segments {
             _ if max_keys >= max_segment_size.into() => {}
-            SegmentsForm::Rows {
+            DeviceSegmentLayout::Rows {
                 size: DeviceScalar { source: DeviceScalarSource::Immediate(_), .. },
                 ..
             }
-            | SegmentsForm::Axis { .. } => {}
-            SegmentsForm::Rows { size, pitch, .. } => {
+            | DeviceSegmentLayout::Axis { .. } => {}
+            DeviceSegmentLayout::Rows { size, pitch, .. } => {
                 // The pitch defaults to the upper bound, so it has to be made explicit when the bound
                 // changes.
                 (size.lo, size.hi, *pitch) = (size.lo.min(max_keys), max_keys, Some(row_pitch as usize));
             }
-            SegmentsForm::Ragged { max_length, .. } | SegmentsForm::Windows { max_length, .. } => {
+            DeviceSegmentLayout::Ragged { max_length, .. }
+            | DeviceSegmentLayout::Windows { max_length, .. } => {
                 *max_length = Some(max_keys);
             }
         }

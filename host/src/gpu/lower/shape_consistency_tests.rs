@@ -1,7 +1,7 @@
 //! Tests that the two engines validate calls consistently. If [`HostShape`] accepts a call for the CPU
 //! engine, [`DeviceShape`] must accept it with matching bounds.
 
-use super::{DeviceCall, DeviceShape, SegmentsForm};
+use super::{DeviceCall, DeviceSegmentLayout, DeviceShape};
 use crate::args::{Argument, Deferred, DeferredSequence, Immediate, constant};
 use crate::call::Call;
 use crate::error::{ArgumentName, Error};
@@ -27,7 +27,7 @@ fn staged_shape<K: Key>(
 ) -> Result<DeviceShape, Error> {
     let layout = host.tighten_bounds(call.layout);
     let call = DeviceCall::from_call(call, Contract::WEAKEST);
-    DeviceShape::from_call(&DeviceCall { segments: SegmentsForm::from_form(&layout), ..call })
+    DeviceShape::from_call(&DeviceCall { segments: DeviceSegmentLayout::from_layout(&layout), ..call })
 }
 
 /// Counts the checked calls, so that the test can assert that it covers each outcome.

@@ -33,7 +33,7 @@ const CALL: DeviceCall = DeviceCall {
     contract: Contract::WEAKEST,
     keys: region(1, 15),
     element_stride: 1,
-    segments: SegmentsForm::Rows { count: 3, size: immediate(5), pitch: None },
+    segments: DeviceSegmentLayout::Rows { count: 3, size: immediate(5), pitch: None },
     k: immediate(2),
     keys_out: Some(region(2, 6)),
     payload: PayloadRegions::Index { kind: ValueKind::IndexU32, output: region(3, 6) },
@@ -79,7 +79,7 @@ fn key_buffer_must_reach_the_last_key_of_the_last_row() {
     for (stride, pitch, needed) in
         [(1, None, 15), (2, None, 2 * 5 + 4 * 2 + 1), (3, Some(40), 2 * 40 + 4 * 3 + 1)]
     {
-        let segments = SegmentsForm::Rows { count: 3, size: immediate(5), pitch };
+        let segments = DeviceSegmentLayout::Rows { count: 3, size: immediate(5), pitch };
         let call_with_len =
             |len| DeviceCall { keys: region(1, len), element_stride: stride, segments, ..CALL };
         lower_to_params(&call_with_len(needed)).unwrap();
@@ -87,7 +87,7 @@ fn key_buffer_must_reach_the_last_key_of_the_last_row() {
     }
     // The key buffer may be empty if no key is read.
     for (count, size) in [(0, 5), (3, 0)] {
-        let segments = SegmentsForm::Rows { count, size: immediate(size), pitch: None };
+        let segments = DeviceSegmentLayout::Rows { count, size: immediate(size), pitch: None };
         DeviceShape::from_call(&DeviceCall { keys: region(1, 0), segments, ..CALL }).unwrap();
     }
 }
@@ -106,7 +106,7 @@ fn values_must_cover_the_segments() {
     // sizes are in device memory.
     let longer = DeviceCall { keys: region(1, 20), ..call(45, 18) };
     assert_eq!(lower_to_params(&longer).unwrap().keys_len, 15);
-    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
+    let segments = DeviceSegmentLayout::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     assert_eq!(lower_to_params(&DeviceCall { segments, ..call(30, 18) }).unwrap().keys_len, 10);
 }
 
@@ -128,7 +128,7 @@ fn outputs_must_hold_every_row() {
 
 #[test]
 fn scalars_in_device_memory_reach_the_kernel() {
-    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
+    let segments = DeviceSegmentLayout::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     let call = DeviceCall { segments, k: per_segment(6, 3, 2), ..CALL };
     let params = lower_to_params(&call).unwrap();
     for (found, address, hi) in [(params.size, 5 << 20, 5), (params.k, 6 << 20, 2)] {
@@ -138,7 +138,7 @@ fn scalars_in_device_memory_reach_the_kernel() {
     // The kernel has to clamp the sizes and `k` itself.
     assert!(!params.flags.contains(Flags::HOST_CHECKED));
     assert_too_short(&DeviceCall { k: per_segment(6, 2, 2), ..call }, BufferName::Ks, 3);
-    let segments = SegmentsForm::Rows { count: 3, size: per_segment(5, 2, 5), pitch: None };
+    let segments = DeviceSegmentLayout::Rows { count: 3, size: per_segment(5, 2, 5), pitch: None };
     assert_too_short(&DeviceCall { segments, ..call }, BufferName::Sizes, 3);
     let bad = Error::BadBounds { argument: ArgumentName::K, lo: 0, hi: 1 << 31 };
     assert_eq!(lower_to_params(&DeviceCall { k: per_segment(6, 3, 1 << 31), ..call }), Err(bad));
@@ -147,7 +147,8 @@ fn scalars_in_device_memory_reach_the_kernel() {
 #[test]
 fn ragged_segments_have_one_extra_offset() {
     let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::I64 };
-    let call = |max_length| DeviceCall { segments: SegmentsForm::Ragged { offsets, max_length }, ..CALL };
+    let call =
+        |max_length| DeviceCall { segments: DeviceSegmentLayout::Ragged { offsets, max_length }, ..CALL };
     let params = lower_to_params(&call(None)).unwrap();
     assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Offsets));
     assert_eq!(
@@ -164,7 +165,7 @@ fn begins_and_ends_are_one_per_segment() {
     let begins = IntRegion { region: region(5, 3), element_type: ScalarType::I64 };
     let call = |ends, max_length| {
         let ends = IntRegion { region: region(6, ends), element_type: ScalarType::U16 };
-        DeviceCall { segments: SegmentsForm::Windows { begins, ends, max_length }, ..CALL }
+        DeviceCall { segments: DeviceSegmentLayout::Windows { begins, ends, max_length }, ..CALL }
     };
     let params = lower_to_params(&call(3, None)).unwrap();
     assert_eq!((params.num_segments, params.segment_form), (3, SegmentForm::Windows));
@@ -309,7 +310,7 @@ fn padding_reaches_the_kernel() {
 /// Without the flag, a kernel sanitises the sizes and `k` itself.
 #[test]
 fn host_checked_flag_needs_immediate_sizes_and_k() {
-    let sizes = SegmentsForm::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
+    let sizes = DeviceSegmentLayout::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
     for (call, checked) in [
         (CALL, true),
         (DeviceCall { k: per_segment(6, 3, 2), ..CALL }, false),
@@ -326,7 +327,7 @@ fn deferred_scalar_needs_an_element_unless_there_are_no_segments() {
         DeviceScalar { source: DeviceScalarSource::Deferred(integers), lo: 0, hi: 2 }
     };
     let call = |count, len| {
-        let segments = SegmentsForm::Rows { count, size: immediate(5), pitch: None };
+        let segments = DeviceSegmentLayout::Rows { count, size: immediate(5), pitch: None };
         DeviceCall { segments, k: deferred(len), ..CALL }
     };
     lower_to_params(&call(3, 1)).unwrap();
@@ -359,7 +360,7 @@ fn masks_and_forced_keys_reach_the_kernel() {
     let size = immediate(70);
     let call = DeviceCall {
         keys: region(1, 210),
-        segments: SegmentsForm::Rows { count: 3, size, pitch: None },
+        segments: DeviceSegmentLayout::Rows { count: 3, size, pitch: None },
         ..CALL
     };
     for (mask, address, words_per_row, pitch) in [
@@ -389,8 +390,8 @@ fn mask_length_is_checked_only_if_the_host_knows_the_lengths() {
     let mask = Some((IntRegion { region: region(4, 1), element_type: ScalarType::U32 }, TableLayout::Shared));
     let eligible = EligibleKeys { mask, ..EligibleKeys::ALL };
     let offsets = IntRegion { region: region(5, 4), element_type: ScalarType::U32 };
-    let ragged = SegmentsForm::Ragged { offsets, max_length: None };
-    let rows = SegmentsForm::Rows { count: 3, size: immediate(70), pitch: None };
+    let ragged = DeviceSegmentLayout::Ragged { offsets, max_length: None };
+    let rows = DeviceSegmentLayout::Rows { count: 3, size: immediate(70), pitch: None };
     let shape =
         |segments| DeviceShape::from_call(&DeviceCall { keys: region(1, 210), segments, eligible, ..CALL });
     assert_eq!(shape(ragged).unwrap().mask_words, 1);
@@ -491,7 +492,7 @@ fn fast_path_is_enabled_only_without_an_obstacle() {
 /// Applies each of the [`call_changes`] to a call on three rows of 64 floats. Yields its name and the result.
 fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
     call_changes().into_iter().map(|(name, change)| {
-        let segments = SegmentsForm::Rows { count: 3, size: immediate(64), pitch: None };
+        let segments = DeviceSegmentLayout::Rows { count: 3, size: immediate(64), pitch: None };
         let mut call = DeviceCall { keys: region(1, 3 * 64), segments, ..CALL };
         change(&mut call);
         (name, call)
@@ -506,8 +507,8 @@ fn call_changes() -> Vec<CallChange> {
     const fn integers(mib: u64, len: usize, element_type: ScalarType) -> IntRegion {
         IntRegion { region: region(mib, len), element_type }
     }
-    const fn rows(count: i128, size: DeviceScalar, pitch: usize) -> SegmentsForm {
-        SegmentsForm::Rows { count, size, pitch: Some(pitch) }
+    const fn rows(count: i128, size: DeviceScalar, pitch: usize) -> DeviceSegmentLayout {
+        DeviceSegmentLayout::Rows { count, size, pitch: Some(pitch) }
     }
     const fn lengths(element_type: ScalarType) -> DeviceScalar {
         DeviceScalar { source: DeviceScalarSource::Sequence(integers(4, 3, element_type)), lo: 0, hi: 64 }
@@ -561,7 +562,7 @@ fn call_changes() -> Vec<CallChange> {
         ("narrow lengths", |call| call.segments = rows(3, lengths(ScalarType::U16), 64)),
         ("ragged", |call| {
             let offsets = integers(4, 4, ScalarType::U32);
-            call.segments = SegmentsForm::Ragged { offsets, max_length: None };
+            call.segments = DeviceSegmentLayout::Ragged { offsets, max_length: None };
         }),
         ("offset", |call| call.index_offset = Some(immediate(16))),
         ("narrow offsets", |call| call.index_offset = Some(lengths(ScalarType::U16))),
@@ -596,7 +597,8 @@ fn call_changes() -> Vec<CallChange> {
             call.indexer.page_row_map = Some(integers(12, 3, ScalarType::U32));
         }),
         ("axis", |call| {
-            call.segments = SegmentsForm::Axis { shape: [1, 64, 3], element_stride: 1, max_length: 64 };
+            call.segments =
+                DeviceSegmentLayout::Axis { shape: [1, 64, 3], element_stride: 1, max_length: 64 };
             call.element_stride = 3;
         }),
         ("keys with a pitch of their own", |call| {

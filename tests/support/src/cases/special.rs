@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::each_key_type;
-use crate::generators::{of_score, specials};
+use crate::generators::{key_from_score, specials};
 use crate::key::infinity;
 use crate::oracle::KeyOrder;
 use core::cmp::Ordering;
@@ -16,7 +16,7 @@ const NAN: f32 = f32::from_bits(0x7FC0_0000);
 /// tie-break decides, and each selected zero keeps its sign.
 pub fn sf1_signed_zeros_tie(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
-        let (sign, one) = (1u64 << (K::BITS - 1), of_score::<K>(1.0).bits());
+        let (sign, one) = (1u64 << (K::BITS - 1), key_from_score::<K>(1.0).bits());
         let alternating = of_bits::<K>(&[sign, 0, sign, 0, sign, 0, sign, 0]);
         let five = of_bits::<K>(&[one, sign, 0, sign, one | sign]);
         for direction in DIRECTIONS {
@@ -45,7 +45,7 @@ pub fn sf1_signed_zeros_tie(engine: &impl Engine) {
 /// Input: zeros of both signs, alone or mixed with ±∞ or ±1, and many values of `k`. Expected: the zeros tie.
 pub fn sf1_signed_zeros_among_others(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
-        let (sign, one, infinity) = (1u64 << (K::BITS - 1), of_score::<K>(1.0).bits(), infinity::<K>());
+        let (sign, one, infinity) = (1u64 << (K::BITS - 1), key_from_score::<K>(1.0).bits(), infinity::<K>());
         everywhere(engine, &of_bits::<K>(&[one, sign, 0, sign, one | sign]), &[1, 2, 4]);
         let mixes: [&[u64]; 3] =
             [&[0, sign], &[0, sign, 0, sign, infinity, infinity | sign], &[0, sign, one, one | sign]];
@@ -128,7 +128,7 @@ pub fn sf3_nans_of_negative_sign(engine: &impl Engine) {
 pub fn sf4_a_row_of_nan(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine, nan: u64) {
         let nan = K::from_bits64(nan);
-        let three = [of_score(-1.0), nan, of_score(2.0)];
+        let three = [key_from_score(-1.0), nan, key_from_score(2.0)];
         assert_eq!(selected(engine, &three, 1, LARGEST, SMALLER), [1]);
         assert_eq!(selected(engine, &three, 1, SMALLEST, SMALLER), [0]);
         everywhere(engine, &[nan; 5], &[2]);
@@ -179,7 +179,7 @@ fn every_pattern<K: TestKey>() -> Vec<K> {
 /// except that the zeros tie.
 pub fn sf8_halves_keep_their_order(engine: &impl Engine) {
     fn of<K: TestKey>(engine: &impl Engine) {
-        let five = [-3.5, -1.5, -7.5, 0.5, -2.5].map(of_score::<K>);
+        let five = [-3.5, -1.5, -7.5, 0.5, -2.5].map(key_from_score::<K>);
         assert_eq!(selected(engine, &five, 3, LARGEST, SMALLER), [3, 1, 4]);
         everywhere(engine, &five, &[3]);
         let all = every_pattern::<K>();

@@ -89,7 +89,7 @@ fn request(matrix: &Matrix, row: &[usize], seed: u64) -> (Request, Distribution,
         k,
         output_pitch,
         fill: filling,
-        options: Options::with_some_nans(seed),
+        options: Options::with_seeded_nan_order(seed),
         ..Request::single(0)
     };
     (request, Distribution::ALL[row[factor::DISTRIBUTION]], keys)

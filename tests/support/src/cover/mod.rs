@@ -153,7 +153,7 @@ pub const STAGE_CAPS: [Option<u32>; 3] = [None, Some(1), Some(2)];
 pub const ALONE: [u32; 3] = [ClusterCaps::NONE.single_block_max_seg_size, 0, i32::MAX as u32];
 
 /// The values of `ClusterCaps::min_chunks_per_block`.
-pub const JOIN: [u32; 2] = [1, 3];
+pub const MIN_CHUNKS_LEVELS: [u32; 2] = [1, 3];
 
 /// The numbers of segments. A case uses fewer if it would otherwise have too many keys.
 pub const COUNTS: [usize; 4] = [1, 2, 7, 300];
@@ -194,7 +194,7 @@ pub(crate) mod factor {
     pub(crate) const WIDTH_CAP: usize = 12;
     pub(crate) const STAGE_CAP: usize = 13;
     pub(crate) const ALONE: usize = 14;
-    pub(crate) const JOIN: usize = 15;
+    pub(crate) const MIN_CHUNKS_LEVELS: usize = 15;
 }
 
 impl Default for Matrix {
@@ -225,7 +225,13 @@ impl Matrix {
         let mut matrix = Self::default();
         matrix.lengths.extend(LONG);
         matrix.levels[factor::LENGTH] = matrix.lengths.len();
-        matrix.levels.extend([PAIRS.len(), WIDTH_CAPS.len(), STAGE_CAPS.len(), ALONE.len(), JOIN.len()]);
+        matrix.levels.extend([
+            PAIRS.len(),
+            WIDTH_CAPS.len(),
+            STAGE_CAPS.len(),
+            ALONE.len(),
+            MIN_CHUNKS_LEVELS.len(),
+        ]);
         matrix.bound = i32::MAX as usize;
         matrix
     }
@@ -241,7 +247,7 @@ impl Matrix {
             max_cluster_width: WIDTH_CAPS[row[factor::WIDTH_CAP]],
             max_resident_chunks: STAGE_CAPS[row[factor::STAGE_CAP]],
             single_block_max_seg_size: ALONE[row[factor::ALONE]],
-            min_chunks_per_block: JOIN[row[factor::JOIN]],
+            min_chunks_per_block: MIN_CHUNKS_LEVELS[row[factor::MIN_CHUNKS_LEVELS]],
             streaming: [Streaming::Always, Streaming::Never][row.iter().sum::<usize>() % 2],
             ..ClusterCaps::NONE
         }

@@ -201,14 +201,16 @@ pub fn scores<K: TestKey>(rng: &mut ChaCha12Rng, n: usize) -> Vec<K> {
     let (trend, steps) = (pick(rng, &[0.0, 0.0, 6.0, -6.0]) / n as f32, pick(rng, &[1e6, 1e6, 200.0]));
     let score = |index| {
         let bell = rng.random::<u32>().to_le_bytes().map(f32::from).iter().sum::<f32>() + rng.random::<f32>();
-        of_score((((bell - 510.5) / 148.0 + trend * index as f32 + mean) * steps).round() / steps * scale)
+        key_from_score(
+            (((bell - 510.5) / 148.0 + trend * index as f32 + mean) * steps).round() / steps * scale,
+        )
     };
     (0..n).map(score).collect()
 }
 
 /// Converts a score to a key. An integer key gets the leading bits of the `f32`.
 #[must_use]
-pub fn of_score<K: TestKey>(score: f32) -> K {
+pub fn key_from_score<K: TestKey>(score: f32) -> K {
     K::from_bits64(match K::NAME {
         "f16" => half::f16::from_f32(score).to_bits().into(),
         "bf16" => half::bf16::from_f32(score).to_bits().into(),
@@ -225,7 +227,7 @@ pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: O
         return;
     }
     let (len, sign) = (row.len(), 1u64 << (K::BITS - 1));
-    let huge = of_score(best as i8 as f32 * pick(rng, &[1e4, 1e9, 3e38, f32::INFINITY]));
+    let huge = key_from_score(best as i8 as f32 * pick(rng, &[1e4, 1e9, 3e38, f32::INFINITY]));
     match rng.random_range(0..8) {
         // A plateau, above which lie fewer than `k` keys, or a few more. Half of them are the zeros of a
         // ReLU.
@@ -257,7 +259,7 @@ pub fn spoil<K: TestKey>(rng: &mut ChaCha12Rng, row: &mut [K], k: usize, best: O
             let (period, run) = (1 + log_uniform(rng, len), 1 + log_uniform(rng, 2 * k));
             let first = rng.random_range(0..period);
             let high = row.iter_mut().enumerate().filter(|(index, _)| (index + first) % period < run);
-            high.for_each(|(_, key)| *key = of_score(best as i8 as f32 * rng.random_range(2e3..4e3)));
+            high.for_each(|(_, key)| *key = key_from_score(best as i8 as f32 * rng.random_range(2e3..4e3)));
         }
         _ => {}
     }

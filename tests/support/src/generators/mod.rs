@@ -29,7 +29,7 @@ mod sparse;
 pub use index_map::with_mapped_indices;
 pub(crate) use keys::generate;
 pub use keys::{
-    Distribution, exact_normal, keys, normal, of_score, scores, specials, spoil, standard_normal,
+    Distribution, exact_normal, key_from_score, keys, normal, scores, specials, spoil, standard_normal,
 };
 pub use options::{FormKind, Shape, deferred_sizes};
 pub use prefill::{KINDS_OF_PREFILL, misleading_key};

@@ -151,8 +151,8 @@ impl<K: TestKey> Case<K> {
     /// The options that an indexer of sparse attention needs.
     fn add_indexer_options(&mut self, rng: &mut ChaCha12Rng, shape: Shape) {
         let request = &mut self.request;
-        request.options.tells_raw_indices = rng.random();
-        request.options.tells_item_counts = rng.random();
+        request.options.writes_raw_indices = rng.random();
+        request.options.writes_item_counts = rng.random();
         if rng.random_bool(0.05) {
             select_nothing(request, rng);
         }
@@ -277,8 +277,8 @@ fn add_options(request: &mut Request, rng: &mut ChaCha12Rng, shape: Shape, mask_
     let offset = offset.map(|offset| Number::Immediate(offset.into(), Int::U32, None));
     request.index_map = IndexMap { offset, pages: None };
     request.fill = Filling::random(rng);
-    request.options.tells_kth = rng.random_bool(0.4);
-    request.options.tells_ties = request.options.tells_kth;
+    request.options.writes_kth_keys = rng.random_bool(0.4);
+    request.options.writes_tie_counts = request.options.writes_kth_keys;
 
     let deferred = pick(rng, &[0, 0, 1, segments]);
     let ks: Vec<i128> = (0..deferred).map(|_| rng.random_range(0..=k as u32).into()).collect();

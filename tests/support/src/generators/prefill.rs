@@ -1,6 +1,8 @@
 //! Generates calls that the prefill kernel supports.
 
-use super::{Case, Distribution, Shape, keys, log_uniform, normal, of_score, pick, rng, with_mapped_indices};
+use super::{
+    Case, Distribution, Shape, key_from_score, keys, log_uniform, normal, pick, rng, with_mapped_indices,
+};
 use crate::key::TestKey;
 use crate::request::{IndexMap, IndexType, Options, Order, Pages, Written};
 use rand::RngExt;
@@ -24,7 +26,9 @@ impl<K: TestKey> Case<K> {
                 with_full_rows(keys(rng, distribution, all))
             }
             // Many ties.
-            4 => with_full_rows(normal(seed, all).into_iter().map(|score| of_score(score.round())).collect()),
+            4 => with_full_rows(
+                normal(seed, all).into_iter().map(|score| key_from_score(score.round())).collect(),
+            ),
             _ => with_full_rows((0..all).map(|at| misleading_key(at % shape.row, rng.random())).collect()),
         };
         if rng.random_bool(0.6) {
@@ -73,10 +77,10 @@ const OUTPUTS: [Written; 5] = [
 #[must_use]
 pub fn misleading_key<K: TestKey>(index: usize, random: u8) -> K {
     match index % 32 {
-        31 => of_score(1.5),
-        30 => of_score(1.25),
-        0 | 8 | 16 | 24 => of_score(60_000.0),
-        1 | 9 | 17 | 25 => of_score(-60_000.0),
-        _ => K::from_bits64(of_score::<K>(1.0).bits() + u64::from(random % 3)),
+        31 => key_from_score(1.5),
+        30 => key_from_score(1.25),
+        0 | 8 | 16 | 24 => key_from_score(60_000.0),
+        1 | 9 | 17 | 25 => key_from_score(-60_000.0),
+        _ => K::from_bits64(key_from_score::<K>(1.0).bits() + u64::from(random % 3)),
     }
 }

@@ -106,7 +106,7 @@ fn request(rng: &mut ChaCha12Rng, seed: u64, max_keys: usize) -> (Request, usize
         k,
         output_pitch,
         fill: filling,
-        options: Options::with_some_nans(seed),
+        options: Options::with_seeded_nan_order(seed),
         ..Request::single(0)
     };
     (request, keys)

@@ -25,13 +25,13 @@ pub struct Options {
     /// Whether output rows are padded up to the pitch, instead of only up to `k`.
     pub fills_to_pitch: bool,
     /// Whether the call writes each segment's k-th key, and the number of better keys.
-    pub tells_kth: bool,
+    pub writes_kth_keys: bool,
     /// Whether the call writes the number of keys that tie with the k-th key.
-    pub tells_ties: bool,
+    pub writes_tie_counts: bool,
     /// Whether the call also writes the indices without applying the [`IndexMap`](super::IndexMap).
-    pub tells_raw_indices: bool,
+    pub writes_raw_indices: bool,
     /// Whether the call writes the number of items that it selected from each segment.
-    pub tells_item_counts: bool,
+    pub writes_item_counts: bool,
     /// Which keys may be selected.
     pub mask: Option<Mask>,
 }
@@ -46,17 +46,17 @@ impl Options {
         by_magnitude: false,
         keys_pitch: None,
         fills_to_pitch: false,
-        tells_kth: false,
-        tells_ties: false,
-        tells_raw_indices: false,
-        tells_item_counts: false,
+        writes_kth_keys: false,
+        writes_tie_counts: false,
+        writes_raw_indices: false,
+        writes_item_counts: false,
         mask: None,
     };
 
     /// Returns [`Self::NONE`], except that every third seed orders NaNs by their sign, which runs different
     /// device code.
     #[must_use]
-    pub const fn with_some_nans(seed: u64) -> Self {
+    pub const fn with_seeded_nan_order(seed: u64) -> Self {
         let mut options = Self::NONE;
         if seed % 3 == 2 {
             options.nans = NanOrder::BySignAndPayload;
@@ -157,7 +157,7 @@ impl Request {
         let options = &mut self.options;
         for part in parts {
             match part {
-                Part::TieCounts => options.tells_ties = false,
+                Part::TieCounts => options.writes_tie_counts = false,
                 Part::KeysPitch => options.keys_pitch = self.output_pitch,
                 Part::Mask => options.mask = None,
                 Part::Always => (options.always_first, options.always_last) = (0, 0),
@@ -165,9 +165,9 @@ impl Request {
                 Part::SkipNegativeInfinity => options.skips_negative_infinity = false,
                 Part::Pages => self.index_map.pages = None,
                 Part::IndexOffsets => self.index_map.offset = None,
-                Part::Kth => (options.tells_kth, options.tells_ties) = (false, false),
-                Part::RawIndices => options.tells_raw_indices = false,
-                Part::ItemCounts => options.tells_item_counts = false,
+                Part::Kth => (options.writes_kth_keys, options.writes_tie_counts) = (false, false),
+                Part::RawIndices => options.writes_raw_indices = false,
+                Part::ItemCounts => options.writes_item_counts = false,
                 Part::FillToPitch => options.fills_to_pitch = false,
                 Part::SortedByIndex => {
                     if self.requirement.ordering() == Order::SortedByIndex {

@@ -102,7 +102,7 @@ impl Requirement {
     /// Returns the library's contract for this requirement.
     #[must_use]
     pub const fn contract(self) -> Contract {
-        let (determinism, tie_break) = match self.membership() {
+        let (determinism, tie_break) = match self.effective_pair() {
             Pair::NotGuaranteed => (Determinism::NotGuaranteed, TieBreak::Unspecified),
             Pair::RunToRun => (Determinism::RunToRun, TieBreak::Unspecified),
             Pair::GpuToGpu => (Determinism::GpuToGpu, TieBreak::Unspecified),
@@ -120,7 +120,7 @@ impl Requirement {
 
     /// Returns the pair of determinism and tie-break, with the default applied.
     #[must_use]
-    pub const fn membership(self) -> Pair {
+    pub const fn effective_pair(self) -> Pair {
         match self.pair {
             None => Pair::Smaller,
             Some(pair) => pair,

@@ -2,7 +2,7 @@
 
 use super::arguments::{AnySegments, Arguments, Buffers};
 use super::numbers::Ints;
-use super::options::{as_described, assert_instance, with_options};
+use super::options::{assert_options_are_supported, with_nan_order_and_fill, with_options};
 use super::requirements::Spelling;
 use super::{Inputs, Outputs, PayloadOut, Runner};
 use crate::key::TestKey;
@@ -64,7 +64,7 @@ pub(crate) fn call<K: TestKey, R: Spelling>(
     inputs: Inputs<'_, K>,
     out: &mut Outputs<K>,
 ) -> Result<(), Error> {
-    assert_instance(request);
+    assert_options_are_supported(request);
     let buffers = Buffers::of(request, &|_, int, numbers| Ints::new(int, numbers));
     let arguments = buffers.arguments(request);
     match buffers.segments(request, inputs.keys) {
@@ -92,7 +92,7 @@ fn outputs<'a, K: TestKey, R: Spelling, S: Argument<'a, HostMemory>>(
                 Direction::Largest => $largest($($argument),*),
                 Direction::Smallest => $smallest($($argument),*),
             };
-            let mut call = as_described(call, request);
+            let mut call = with_nan_order_and_fill(call, request);
             $(call = $more(call);)*
             if let Some(pitch) = request.output_pitch {
                 call = call.output_pitch(pitch);

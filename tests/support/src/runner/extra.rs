@@ -46,12 +46,12 @@ impl<K: TestKey> Extra<Vec<K>, Vec<u32>> {
         let canaries = |len| (0..len).map(|slot| canary::<K>(request.seed, slot));
         let counts = || vec![UNTOUCHED; segments];
         Self {
-            kth_keys: options.tells_kth.then(|| canaries(segments).map(|(key, ..)| key).collect()),
-            better_counts: options.tells_kth.then(counts),
-            tie_counts: options.tells_ties.then(counts),
-            item_counts: options.tells_item_counts.then(counts),
+            kth_keys: options.writes_kth_keys.then(|| canaries(segments).map(|(key, ..)| key).collect()),
+            better_counts: options.writes_kth_keys.then(counts),
+            tie_counts: options.writes_tie_counts.then(counts),
+            item_counts: options.writes_item_counts.then(counts),
             raw_indices: options
-                .tells_raw_indices
+                .writes_raw_indices
                 .then(|| canaries(len).map(|(.., index)| index as u32).collect()),
         }
     }

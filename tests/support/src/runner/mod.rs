@@ -9,7 +9,7 @@ mod options;
 pub(crate) mod requirements;
 
 pub use extra::Extra;
-pub use options::as_described;
+pub use options::with_nan_order_and_fill;
 
 use crate::key::TestKey;
 use crate::layout::{Output, canary, value_of};

@@ -12,7 +12,7 @@ type Call<'a, K, M, S> = cluster_topk::Request<'a, 'a, K, M, S, KeysAndIndices<u
 
 /// Applies the request's NaN order to `call`, and `without_fill` if the request has no fill. If the request
 /// has the defaults, neither method is called, just as in a user's code.
-pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
+pub fn with_nan_order_and_fill<'i, 'o, K: Key, M: Memory, S, O>(
     mut call: cluster_topk::Request<'i, 'o, K, M, S, O>,
     request: &Request,
 ) -> cluster_topk::Request<'i, 'o, K, M, S, O> {
@@ -23,7 +23,7 @@ pub fn as_described<'i, 'o, K: Key, M: Memory, S, O>(
 }
 
 /// Panics if the request has options that the runners would ignore for its kind of output.
-pub(super) fn assert_instance(request: &Request) {
+pub(super) fn assert_options_are_supported(request: &Request) {
     let takes_options = request.written == Written::KeysAndIndices(IndexType::U32);
     let plain = Options { nans: request.options.nans, ..Options::NONE };
     assert!(takes_options || request.options == plain, "no instance has options: {request:?}");

@@ -36,7 +36,10 @@ fn a_top_p_of_the_vocabulary_leaves_what_two_calls_do() {
         let case = Case::random(seed, 5, length, k.min(length)).among_vocabulary();
         let filtered = case.filtered_on_cpu(|logit| logit, keeps_ties);
         case.check_filtered(&filtered, keeps_ties);
-        assert!(case.behind_top_p().filtered_on_cpu(|logit| logit, keeps_ties) == filtered, "seed {seed}");
+        assert!(
+            case.with_top_p_already_applied().filtered_on_cpu(|logit| logit, keeps_ties) == filtered,
+            "seed {seed}"
+        );
     }
 }
 

@@ -79,7 +79,7 @@ fn a_top_p_of_the_vocabulary_draws_the_tokens_of_two_calls() {
         let case = plain.clone().among_vocabulary();
         let drawn = case.on_cpu(|logit| logit);
         case.check(&drawn);
-        assert!(case.behind_top_p().on_cpu(|logit| logit) == drawn, "seed {seed}");
+        assert!(case.with_top_p_already_applied().on_cpu(|logit| logit) == drawn, "seed {seed}");
         differing += usize::from(plain.on_cpu(|logit| logit).1 != drawn.1);
         let (case, expected) = case.without_survivors(drawn);
         assert!(case.on_cpu(bf16::from_f32) == expected, "seed {seed}, without survivors");

@@ -7,8 +7,8 @@ use crate::harness::Tests;
 use crate::hostile::are_changing;
 use cluster_topk::Gpu;
 use cluster_topk_tests::checked_draws::{
-    assert_as_sorted, at_the_edge_of_top_k, at_the_edge_of_top_p, unweighed,
-    with_a_second_leader_at_the_edge, with_removed_leaders,
+    assert_tokens_match_full_sort, at_the_edge_of_top_k, at_the_edge_of_top_p,
+    with_a_second_leader_at_the_edge, with_removed_leaders, without_exact_weight_outputs,
 };
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
@@ -33,7 +33,7 @@ fn edge_of_top_p(gpu: &Gpu) {
         [(Kind::Flat, 0.0), (Kind::FlatBf16, 0.01), (Kind::Tied, 0.0)].iter().enumerate()
     {
         let case = at_the_edge_of_top_p(*kind, length(), *min_p, 0.75);
-        with_logit_type!(kind, convert => assert_as_sorted(&case, |case| drawn(&engines[nth], case, convert).0));
+        with_logit_type!(kind, convert => assert_tokens_match_full_sort(&case, |case| drawn(&engines[nth], case, convert).0));
     }
 }
 
@@ -43,7 +43,7 @@ fn edge_of_top_k(gpu: &Gpu) {
     for (nth, (kind, k)) in cases.into_iter().enumerate() {
         let case = at_the_edge_of_top_k(kind, length(), k);
         let engine = &engines[nth % 3];
-        with_logit_type!(kind, convert => assert_as_sorted(&case, |case| drawn(engine, case, convert).0));
+        with_logit_type!(kind, convert => assert_tokens_match_full_sort(&case, |case| drawn(engine, case, convert).0));
     }
 }
 
@@ -53,7 +53,7 @@ fn stored_tokens(gpu: &Gpu) {
         if emulated::is_used() { (LENGTHS[0], &[0, 4][..]) } else { (LENGTHS[1], &all[..]) };
     for (nth, kind) in Kind::ALL.into_iter().enumerate() {
         let batch = Batch { kind, length, rules };
-        let case = unweighed(batch.case());
+        let case = without_exact_weight_outputs(batch.case());
         with_logit_type!(kind, convert => batch.check_tokens(&drawn(&engines[nth % 3], &case, convert).0));
     }
 }
@@ -74,12 +74,12 @@ fn later_leaders(gpu: &Gpu) {
         compare(engine, with_removed_leaders(16_500, leaders));
     }
     let case = with_a_second_leader_at_the_edge(16_500);
-    assert_as_sorted(&case, |case| drawn(&engines[1], case, |logit| logit).0);
+    assert_tokens_match_full_sort(&case, |case| drawn(&engines[1], case, |logit| logit).0);
 }
 
 fn compare(gpu: &Gpu, case: Case) {
     let expected = case.on_cpu(|logit| logit).0;
-    let found = drawn(gpu, &unweighed(case), |logit| logit).0;
+    let found = drawn(gpu, &without_exact_weight_outputs(case), |logit| logit).0;
     assert!(are_changing() || found == expected, "{found:?} for {expected:?}");
 }
 

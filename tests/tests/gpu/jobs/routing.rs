@@ -9,7 +9,7 @@ use cluster_topk::routing::GroupedRouter;
 use cluster_topk::{BufferName, Error, Gpu, Logit};
 use cluster_topk_abi::policy::RouterBlockPolicy;
 use cluster_topk_tests::logit_routing;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::{bf16, f16};
 use std::assert_matches;
 
@@ -130,7 +130,7 @@ fn check_route<K: Logit + DeviceRepr + Default>(
     let (mut experts, mut weights) = (upload(gpu, &vec![-7; items]), upload(gpu, &vec![-7.0; items]));
     let routing = case.router.route_logits(&logits, case.tokens, case.activation, &mut experts, &mut weights);
     let routing = case.options(routing).bias(&bias).unpadded_tokens(&unpadded);
-    let kernel = of_gpu(&routing.plan(&env(gpu)).unwrap()).kernel;
+    let kernel = expect_gpu_plan(&routing.plan(&env(gpu)).unwrap()).kernel;
     routing.run(&env(gpu)).unwrap();
     let routed = (download(gpu, &experts), download(gpu, &weights));
     case.check(&routed);

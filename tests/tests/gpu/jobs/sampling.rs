@@ -164,7 +164,7 @@ pub(super) fn drawn<K: Logit + DeviceRepr + Default>(
     gpu: &Gpu,
     case: &sampling::Case,
     convert: fn(f32) -> K,
-) -> sampling::Drawn {
+) -> sampling::SamplingOutputs {
     let (drawn, has_sorted) = drawn_with(gpu, case, convert, true);
     if has_sorted && !case.wants_survivors && case.length <= 4096 {
         assert!(
@@ -181,7 +181,7 @@ fn drawn_with<K: Logit + DeviceRepr + Default>(
     case: &sampling::Case,
     convert: fn(f32) -> K,
     has_workspace: bool,
-) -> (sampling::Drawn, bool) {
+) -> (sampling::SamplingOutputs, bool) {
     let logits = changing(upload(gpu, &Vec::from_iter(case.logits.iter().copied().map(convert))));
     let [temperatures, min_ps, top_ps] =
         [&case.temperatures, &case.min_ps, &case.top_ps].map(|each| upload(gpu, each));

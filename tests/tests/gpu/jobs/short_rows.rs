@@ -12,7 +12,7 @@ use cluster_topk::cudarc::driver::DeviceRepr;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, filter_logits, sample, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Logit};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use cluster_topk_tests::sampling::{Case, RARE_SEEDS};
 use cluster_topk_tests::stored_draws::{Batch, Kind, RULES, TEAM_LENGTHS};
 use half::{bf16, f16};
@@ -50,7 +50,7 @@ fn launch_of(gpu: &Gpu, rows: usize, length: usize) -> (&'static str, usize, usi
     let draw = Draw { seed: DeferredSequence::new(&seeds), position: 0 };
     let sampling = sample_all(Segments::rows(&logits, rows, length), draw, &mut tokens).top_p(0.5);
     let plan = sampling.plan(&env(gpu)).unwrap();
-    let plan = of_gpu(&plan);
+    let plan = expect_gpu_plan(&plan);
     (plan.kernel, plan.blocks as usize, plan.threads_per_block as usize)
 }
 
@@ -249,7 +249,7 @@ fn with_the_workspace_of_a_larger_k(gpu: &Gpu, prepared_k: usize) {
     assert!(small.len() < enough.len());
     for (workspace, is_searched) in [(&mut small, true), (&mut enough, false)] {
         let plan = sampling!(50).workspace(workspace).plan(&env).unwrap();
-        assert_eq!(of_gpu(&plan).kernel == "draw_32_short", is_searched);
+        assert_eq!(expect_gpu_plan(&plan).kernel == "draw_32_short", is_searched);
     }
 
     sampling!(prepared_k).prepare(&env).unwrap();

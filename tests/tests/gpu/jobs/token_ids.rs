@@ -9,7 +9,7 @@ use cluster_topk::args::DeferredSequence;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Among, Draw, sample, sample_all};
 use cluster_topk::{Gpu, Mask};
-use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, unweighed};
+use cluster_topk_tests::checked_draws::{at_the_edge_of_top_p, without_exact_weight_outputs};
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::Kind;
 use cluster_topk_tests::token_ids::cases;
@@ -65,7 +65,11 @@ fn as_the_whole_row(gpu: &Gpu) {
     }
     // The last ids, in a row that is checked.
     let id_offset = i32::MAX as usize - 16_500;
-    let case = unweighed(Case { rows: 2, id_offset, ..at_the_edge_of_top_p(Kind::Flat, 16_500, 0.0, 0.75) });
+    let case = without_exact_weight_outputs(Case {
+        rows: 2,
+        id_offset,
+        ..at_the_edge_of_top_p(Kind::Flat, 16_500, 0.0, 0.75)
+    });
     assert_eq!(drawn(gpu, &case, |logit| logit).0, case.on_cpu(|logit| logit).0);
 }
 

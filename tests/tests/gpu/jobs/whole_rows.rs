@@ -11,7 +11,7 @@ use cluster_topk::gpu::ClusterCaps;
 use cluster_topk::prelude::*;
 use cluster_topk::sampling::{Draw, filter_logits, sample_all};
 use cluster_topk::{BufferName, Error, Gpu, Mask};
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use cluster_topk_tests::sampling::Case;
 use cluster_topk_tests::stored_draws::{Batch, Kind, LENGTHS, RULES};
 use cluster_topk_tests::with_logit_type;
@@ -79,7 +79,7 @@ pub(super) fn check_stored(gpu: &Gpu, batch: Batch<'_>, calls: &[Call]) {
 fn width_for_one_row(gpu: &Gpu, length: usize) -> u32 {
     let (logits, mut token) = (upload(gpu, &vec![0.0f32; length]), upload(gpu, &[0]));
     let sampling = sample_all(Segments::rows(&logits, 1, length), Draw { seed: 0, position: 0 }, &mut token);
-    of_gpu(&sampling.plan(&env(gpu)).unwrap()).cluster_width
+    expect_gpu_plan(&sampling.plan(&env(gpu)).unwrap()).cluster_width
 }
 
 /// Returns three versions of the engine: unchanged, with clusters of at most three blocks, and with the

@@ -1,7 +1,7 @@
 //! The key distributions that mislead a sample or a histogram. All tests that count work share them.
 
 use cluster_topk_abi::hash_u32;
-use cluster_topk_tests::generators::{normal, of_score};
+use cluster_topk_tests::generators::{key_from_score, normal};
 use cluster_topk_tests::key::TestKey;
 use half::bf16;
 use std::cell::Cell;
@@ -116,6 +116,6 @@ impl Keys {
     /// Returns a row of `len` keys with this distribution.
     pub(super) fn row<K: TestKey>(self, len: usize) -> Vec<K> {
         let key = self.in_row(len);
-        normal(3, len).into_iter().enumerate().map(|(index, z)| of_score(key(index, z))).collect()
+        normal(3, len).into_iter().enumerate().map(|(index, z)| key_from_score(key(index, z))).collect()
     }
 }

@@ -8,7 +8,7 @@ use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify_in_place;
 use cluster_topk::{Gpu, Mask, Plan, kth_largest};
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 use half::bf16;
 
 /// Nothing is forced. A cluster has an eighth of the GPU at most, so no sound fit chooses one for these rows.
@@ -53,7 +53,7 @@ fn whatever_the_options<K: LongKey>(
         (stream.alloc_zeros::<i32>(rows).unwrap(), stream.alloc_zeros::<u32>(len.div_ceil(32)).unwrap());
     let mut workspace = stream.alloc_zeros::<u8>(11 * rows * len).unwrap();
     let check = |option: &str, plan: Plan| {
-        assert!(holds(option, of_gpu(&plan)), "{} {shape:?}, {option}: {plan}", K::NAME);
+        assert!(holds(option, expect_gpu_plan(&plan)), "{} {shape:?}, {option}: {plan}", K::NAME);
     };
     macro_rules! check {
         ($($option:literal => $request:expr,)*) => {

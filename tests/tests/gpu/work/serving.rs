@@ -6,7 +6,7 @@ use super::counts::stream;
 use super::hard_keys::Keys;
 use super::indexer::Indexer;
 use crate::kernels::divided;
-use crate::split_rows::{SHAPE, TROUBLES};
+use crate::split_rows::{RECOVERY_INPUTS, SHAPE};
 use cluster_topk::requirement::OutputOrdering::{self, SortedByIndex, StableSorted, Unsorted};
 use cluster_topk_abi::plan::ServingBlockSize::{T512, T1024};
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
@@ -84,7 +84,7 @@ pub(super) fn a_sample_of_single_keys_is_sparse() {
 }
 
 pub(super) fn rows_in_trouble_are_rescued() {
-    for (name, key) in TROUBLES {
+    for (name, key) in RECOVERY_INPUTS {
         let call = Indexer {
             forced: Some(divided(Family::Serving(T512))),
             ..Indexer::of(&[SHAPE.row], SHAPE.row, SHAPE.k)

@@ -8,7 +8,7 @@ use cluster_topk::Direction::Largest;
 use cluster_topk::prelude::*;
 use cluster_topk::sparsity::sparsify;
 use cluster_topk_abi::plan::Family;
-use cluster_topk_tests::runner::gpu::of_gpu;
+use cluster_topk_tests::runner::gpu::expect_gpu_plan;
 
 /// No keys take the network more than two sorts.
 pub(super) fn no_keys_are_a_cliff_for_the_network() {
@@ -48,5 +48,5 @@ pub(super) fn the_network_selects_for_other_jobs() {
     assert_eq!(work.steps, ["network_32", "place_32_scatter", "place_32_scatter"]);
 
     let classes = max_keys(Segments::axis(&keys, [2, 16, 1 << 14]), 12, &mut out);
-    assert_eq!(of_gpu(&classes.workspace(&mut workspace).plan(&env).unwrap()).kernel, "network_32");
+    assert_eq!(expect_gpu_plan(&classes.workspace(&mut workspace).plan(&env).unwrap()).kernel, "network_32");
 }

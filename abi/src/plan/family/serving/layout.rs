@@ -160,7 +160,7 @@ impl ServingLayoutPlanner<'_> {
             .unwrap_or_else(|| self.allocate_for_streaming(blocks_per_sm));
         // The slots have two other uses. For a row in registers, they hold one 4-byte page table entry per
         // thread. And while the kernel assigns rows by length, each of a block's rows takes one slot.
-        let min_slots = (self.threads / 2).max(ServingMemory::MAX_ROWS);
+        let min_slots = (self.threads / 2).max(ServingMemory::MAX_ROWS_PER_BLOCK);
         let slot_capacity = slots.slot_capacity.max(min_slots).next_multiple_of(CAPACITY_ALIGN);
         SlotAllocation { slot_capacity, ..slots }
     }

@@ -119,8 +119,8 @@ fn is_width_available(width: u32, planner: &Planner, problem: &Problem) -> bool 
 /// Returns whether a divided launch supports the rows, and whether any row could be long enough to be split.
 fn can_divide(shape: LaunchShape, plan: &ServingPlan, problem: &Problem) -> bool {
     let rows = problem.num_segments;
-    // Each block keeps a list of the rows that are assigned to it, which has `MAX_ROWS` entries.
-    let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS - 1);
+    // Each block keeps a list of the rows that are assigned to it, which has `MAX_ROWS_PER_BLOCK` entries.
+    let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS_PER_BLOCK - 1);
     let has_few_enough_rows = rows <= MAX_DIVIDED_ROWS.min(max_listed_rows)
         && rows * u64::from(problem.max_len()) < DIVIDED_KEYS_LIMIT;
     // While a block assigns the rows, it keeps each row's start and length in a slot. A block that finds a
@@ -147,7 +147,8 @@ pub(in crate::plan) fn split_off_short_rows(
     if plan.assignment == RowAssignment::ByBlockIndex {
         // Few rows remain for this launch, so each block inspects several rows, and handles the long ones.
         let rows = launch.shape.blocks;
-        let rows_per_scan = (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS);
+        let rows_per_scan =
+            (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS_PER_BLOCK);
         plan.assignment = RowAssignment::ByLength;
         plan.rows_per_scan = rows_per_scan;
         launch.shape.blocks = rows.div_ceil(rows_per_scan);

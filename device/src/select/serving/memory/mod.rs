@@ -179,7 +179,7 @@ impl ServingBlockMemory {
                 published_words: arena.alloc(4),
             },
             jobs: JobQueue {
-                rows: arena.alloc(ServingMemory::MAX_ROWS),
+                rows: arena.alloc(ServingMemory::MAX_ROWS_PER_BLOCK),
                 current: arena.alloc_cell(),
                 completed_count: arena.alloc(1),
                 first_job_claims: arena.alloc(1),

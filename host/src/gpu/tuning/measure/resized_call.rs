@@ -9,7 +9,7 @@ use super::verify::InputSample;
 use crate::error::Error;
 use crate::gpu::launch::planned::PlannedCall;
 use crate::gpu::lower::{
-    DeviceCall, DeviceScalar, DeviceScalarSource, IntRegion, PayloadRegions, Region, SegmentsForm,
+    DeviceCall, DeviceScalar, DeviceScalarSource, DeviceSegmentLayout, IntRegion, PayloadRegions, Region,
 };
 use crate::gpu::tuning::CallSize;
 use crate::table::{Spacing, TableLayout};
@@ -85,11 +85,13 @@ impl ResizedCallBuilder<'_> {
     /// of keys in the segments, as do the `replace_…` methods that it calls.
     fn replace_segments(&mut self) -> Result<u64, Error> {
         match self.call.segments {
-            SegmentsForm::Rows { .. } if self.original.transposes() => Ok(self.replace_interleaved_rows()),
-            SegmentsForm::Rows { size, .. } => self.replace_rows(size),
-            SegmentsForm::Axis { element_stride, .. } => Ok(self.replace_axis(element_stride)),
-            SegmentsForm::Ragged { .. } => self.replace_ragged(),
-            SegmentsForm::Windows { .. } => self.replace_windows(),
+            DeviceSegmentLayout::Rows { .. } if self.original.transposes() => {
+                Ok(self.replace_interleaved_rows())
+            }
+            DeviceSegmentLayout::Rows { size, .. } => self.replace_rows(size),
+            DeviceSegmentLayout::Axis { element_stride, .. } => Ok(self.replace_axis(element_stride)),
+            DeviceSegmentLayout::Ragged { .. } => self.replace_ragged(),
+            DeviceSegmentLayout::Windows { .. } => self.replace_windows(),
         }
     }
 
@@ -111,7 +113,7 @@ impl ResizedCallBuilder<'_> {
 
         let lengths = self.scaled_lengths(self.max_len as u64, self.original.shape.max_segment_size);
         let size = self.scalar_like(size, self.max_len, &lengths)?;
-        self.call.segments = SegmentsForm::Rows { count: self.rows as i128, size, pitch: Some(pitch) };
+        self.call.segments = DeviceSegmentLayout::Rows { count: self.rows as i128, size, pitch: Some(pitch) };
         Ok(lengths.iter().sum())
     }
 
@@ -119,7 +121,7 @@ impl ResizedCallBuilder<'_> {
     fn replace_interleaved_rows(&mut self) -> u64 {
         let len = self.max_len as i128;
         let size = DeviceScalar { source: DeviceScalarSource::Immediate(len), lo: 0, hi: len };
-        self.call.segments = SegmentsForm::Rows { count: self.rows as i128, size, pitch: Some(1) };
+        self.call.segments = DeviceSegmentLayout::Rows { count: self.rows as i128, size, pitch: Some(1) };
         self.call.element_stride = self.rows;
         self.call.keys.len = self.rows.saturating_mul(self.max_len);
         self.call.keys.len as u64
@@ -135,7 +137,8 @@ impl ResizedCallBuilder<'_> {
         let total_keys = self.rows.saturating_mul(self.max_len);
         self.call.keys.len = total_keys.saturating_mul(element_stride);
         let shape = [outer, self.max_len, inner].map(|extent| extent as i128);
-        self.call.segments = SegmentsForm::Axis { shape, element_stride, max_length: self.max_len as i128 };
+        self.call.segments =
+            DeviceSegmentLayout::Axis { shape, element_stride, max_length: self.max_len as i128 };
         total_keys as u64
     }
 
@@ -150,7 +153,7 @@ impl ResizedCallBuilder<'_> {
         self.call.keys.len =
             (total_keys.max(mean * self.rows as u64) as usize).saturating_mul(self.call.element_stride);
         let offsets = self.upload_integers(ScalarType::U64, &offsets)?;
-        self.call.segments = SegmentsForm::Ragged { offsets, max_length: Some(self.max_len as i128) };
+        self.call.segments = DeviceSegmentLayout::Ragged { offsets, max_length: Some(self.max_len as i128) };
         Ok(total_keys)
     }
 
@@ -159,7 +162,7 @@ impl ResizedCallBuilder<'_> {
             prefix_sums(&self.scaled_lengths(self.max_len as u64, self.original.shape.max_segment_size));
         let total_keys = offsets[self.rows];
         self.call.keys.len = (total_keys as usize).max(self.max_len).saturating_mul(self.call.element_stride);
-        self.call.segments = SegmentsForm::Windows {
+        self.call.segments = DeviceSegmentLayout::Windows {
             begins: self.upload_integers(ScalarType::U64, &offsets[..self.rows])?,
             ends: self.upload_integers(ScalarType::U64, &offsets[1..])?,
             max_length: Some(self.max_len as i128),

@@ -11,7 +11,7 @@ use crate::request::Filling;
 use crate::request::{Direction, Int, Request, Written};
 use crate::runner::arguments::{AnySegments, Arguments, Buffers};
 use crate::runner::numbers::{Ints, Stored, Typed};
-use crate::runner::options::{as_described, assert_instance, with_options};
+use crate::runner::options::{assert_options_are_supported, with_nan_order_and_fill, with_options};
 use crate::runner::{Extra, Inputs, Outputs, PayloadOut};
 use cluster_topk::args::Argument;
 use cluster_topk::cudarc::driver::CudaView;
@@ -34,7 +34,7 @@ pub(crate) fn call<K: TestKey>(
     inputs: Inputs<'_, K>,
     out: &mut Outputs<K>,
 ) -> Result<(), Error> {
-    assert_instance(request);
+    assert_options_are_supported(request);
     let stream = runner.gpu.stream();
     let seed = request.seed;
     // Keys that would win in one direction or the other: a key read from outside spoils the answer.
@@ -172,7 +172,7 @@ macro_rules! run {
             Direction::Largest => $largest,
             Direction::Smallest => $smallest,
         };
-        let mut typed = as_described(entry($($argument),*), $call.request);
+        let mut typed = with_nan_order_and_fill(entry($($argument),*), $call.request);
         $(typed = $more(typed);)*
         if let Some(pitch) = $call.request.output_pitch {
             typed = typed.output_pitch(pitch);

@@ -39,7 +39,7 @@ pub fn is_rehearsal() -> bool {
 ///
 /// Panics if the plan is for another engine.
 #[must_use]
-pub fn of_gpu(plan: &Plan) -> &GpuPlan {
+pub fn expect_gpu_plan(plan: &Plan) -> &GpuPlan {
     match &plan.engine {
         EnginePlan::Gpu(gpu) => gpu,
         _ => panic!("the GPU engine plans for itself: {plan}"),
@@ -207,7 +207,7 @@ impl GpuRunner {
                 return called;
             }
         };
-        let gpu = of_gpu(&plan);
+        let gpu = expect_gpu_plan(&plan);
         match (self.backend, &gpu.cluster) {
             (BackendOverride::Automatic, _) => {}
             (BackendOverride::ForceBaseline, None) => assert_eq!(gpu.grid, None, "{plan}"),

@@ -4,7 +4,7 @@
 use super::MemoryReader;
 use super::mirror::{HostMirror, ScalarMirror};
 use crate::error::Error;
-use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region, SegmentsForm, lower};
+use crate::gpu::lower::{DeviceCall, DeviceSegmentLayout, DeviceShape, PayloadRegions, Region, lower};
 use cluster_topk_abi::key_order::{Direction, Magnitude};
 use cluster_topk_abi::params::{
     AxisStrides, Flags, KernelParams, PageTable, ScalarForm, SegmentForm, TableRows,
@@ -64,7 +64,7 @@ impl<'m> InputReader<'m> {
         let pages = call.page_table.map_or(NO_BUFFER, |table| table.entries.region);
         Ok(Self {
             params,
-            axis: matches!(call.segments, SegmentsForm::Axis { .. }).then_some(shape.axis),
+            axis: matches!(call.segments, DeviceSegmentLayout::Axis { .. }).then_some(shape.axis),
             magnitude: if call.eligible.by_magnitude {
                 Magnitude::of(call.key_type)
             } else {
