@@ -25,7 +25,7 @@ from against_torch import CALLS_IN_GRAPH, Timer, replaying
 from anywhere_calls import FUNCTIONS, Call, draw, work_of
 
 import cluster_topk
-from cluster_topk._commands.timing import fastest
+from cluster_topk._commands.timing import min_times
 
 # The most that a call may take of torch's time without being lost. `benches/src/report/anywhere.rs` has it, too.
 LOSS = 1.05
@@ -117,7 +117,7 @@ def measure(machine: Cpu | Gpu, call: Call) -> Row:
     if not work.is_right(work.ours(), work.torch()):
         return Row(call, "WRONG")
     timers = [machine.timer(work.ours), machine.timer(work.torch)]
-    ours, theirs = fastest(timers, TURNS_SECONDS[machine.device])
+    ours, theirs = min_times(timers, TURNS_SECONDS[machine.device])
     return Row(call, "right", ours, theirs)
 
 

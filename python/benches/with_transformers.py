@@ -34,7 +34,7 @@ for name, number in (("TopKLogitsWarper", 50), ("TopPLogitsWarper", 0.9), ("MinP
     compare(f"{name}({number}), 1 x 50,257", [partial(warper, prompt, logits) for warper in warpers], 300)
 
 original = modeling_deepseek_v32.select_topk_indices
-ours = adapter.replaced("select_topk_indices", adapter._select_topk_indices, original)
+ours = adapter.make_replacement("select_topk_indices", adapter._select_topk_indices, original)
 for queries, keys in ((1, 32_768), (512, 8192)):
     scores = torch.randn(1, queries, keys).masked_fill(
         torch.ones(queries, keys).triu(keys - queries + 1) > 0, -torch.inf

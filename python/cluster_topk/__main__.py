@@ -6,6 +6,6 @@ import sys
 from ._commands.main import main
 
 if __name__ == "__main__":
-    # The commands time us beside `torch.topk`, which must be torch's own.
+    # The commands time our kernels against `torch.topk`, so `import torch` must not patch it.
     variable = os.environ.pop("CLUSTER_TOPK", "")
-    sys.exit(main(variable=variable))
+    sys.exit(main(cluster_topk_variable=variable))

@@ -25,7 +25,7 @@ def logged():
     """The lines that the adapters log, as if they had logged none before."""
     lines, handler, logger = [], logging.Handler(), _log.logger
     handler.emit = lambda record: lines.append(record.getMessage().removeprefix("cluster_topk: "))
-    _log._said.clear()
+    _log._logged.clear()
     _comparison._tallies.clear()
     logger.setLevel(logging.INFO)
     logger.addHandler(handler)
@@ -38,7 +38,7 @@ def logged():
 def ask_for_order(monkeypatch, order):
     """As in a new process, whose `CLUSTER_TOPK_ORDER` is that. An empty one counts as unset."""
     monkeypatch.setenv("CLUSTER_TOPK_ORDER", order)
-    monkeypatch.setattr(_order, "_chosen", None)
+    monkeypatch.setattr(_order, "_chosen_order", None)
 
 
 def complaints(lines):
@@ -177,7 +177,7 @@ def preferring_prefill(out, x, options, raw):
 
 def assert_prefill_kernel(monkeypatch, call, expected):
     """A call makes one launch, of the kernel for prefills, and returns the expected indices."""
-    monkeypatch.setattr(_order, "_chosen", "ascending")
+    monkeypatch.setattr(_order, "_chosen_order", "ascending")
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
     monkeypatch.setenv("EMULATED_TIMES", "*=10")
@@ -203,16 +203,16 @@ def on_emulated_gpu(monkeypatch, around=lambda *call: nullcontext()):
         view = np.lib.stride_tricks.as_strided(whole.view_[x.storage_offset() :], x.shape, strides)
         return emulated.ndarray(whole.memory, view)
 
-    def run(out, x, options, raw, prepared_select=_indexer.prepared_select):
+    def run(out, x, options, raw, prepare_and_select=_indexer.prepare_and_select):
         there = moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw)
         with around(*there):
             made = len(emulated.state.allocations)
             # The first call of a stream zeroes its counters.
-            prepared_select(*there)
+            prepare_and_select(*there)
             there[0].set(out.numpy())
             emulated.call("cuCtxSynchronize")
             profile.write_text("")
-            prepared_select(*there)
+            prepare_and_select(*there)
         out.copy_(torch.from_numpy(there[0].get()))
         # If the planner divides the rows, each of the two calls gets a workspace.
         workspaces = 2 * ("serving_divided" in profile.read_text())
@@ -221,5 +221,5 @@ def on_emulated_gpu(monkeypatch, around=lambda *call: nullcontext()):
 
     launches, profile = [], pathlib.Path(os.environ["EMULATED_PROFILE"], "work.csv")
     with monkeypatch.context() as patch:
-        patch.setattr(_indexer, "prepared_select", run)
+        patch.setattr(_indexer, "prepare_and_select", run)
         yield launches

@@ -14,7 +14,7 @@ from adapters import complaints, logged
 from torch import distributed
 
 from cluster_topk import __version__
-from cluster_topk.integrations import _agreement, _table
+from cluster_topk.integrations import _agreement, _tuning_table
 
 ALONE = SimpleNamespace(world_size=1, rank_in_group=0, cpu_group=None, device_group=None)
 _SILENCE = "rank 0 has not voted within 0.5 s. Check that it has the adapter"
@@ -80,9 +80,9 @@ def make_rank_0_differ(rank, difference, uninstall, install):
     elif difference == "a failed install":
         uninstall()
         os.environ["CLUSTER_TOPK"] = "sampler"
-        _table.load = MagicMock(side_effect=ImportError("a library is missing"))
+        _tuning_table.load = MagicMock(side_effect=ImportError("a library is missing"))
         install()
-        _table.load.assert_called_once()
+        _tuning_table.load.assert_called_once()
     elif difference == "another version":
         _agreement.__version__ = "99.0.0"
     elif difference == "check mode":

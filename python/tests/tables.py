@@ -25,7 +25,7 @@ def table_file(tmp_path, monkeypatch):
     """The path of a table that is still missing. The command uses the emulated GPU, which has dictated times."""
     monkeypatch.setenv("EMULATED_TIMES", "*=10")
     monkeypatch.setitem(sys.modules, "cupy", emulated)
-    monkeypatch.setattr(tune, "_torch", lambda: None)
+    monkeypatch.setattr(tune, "_cuda_torch", lambda: None)
     yield tmp_path / "table.json"
     # The table outlives the block.
     with tuning(tmp_path / "empty.json"):

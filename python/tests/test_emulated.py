@@ -202,7 +202,9 @@ def test_more_booleans_than_cupy_packs_at_once(kind, shape, monkeypatch):
     # As in a capture that comes before the kernel is loaded.
     monkeypatch.setattr(_native, "pack_mask_on_gpu", lambda *_: None)
     monkeypatch.setattr(emulated.state, "wrap", 2**31 >> 24)
-    monkeypatch.setattr(_frameworks.CuPy, "most_packed", getattr(_frameworks.CuPy, "most_packed", 2**31) >> 24, False)
+    monkeypatch.setattr(
+        _frameworks.CuPy, "max_packbits_size", getattr(_frameworks.CuPy, "max_packbits_size", 2**31) >> 24, False
+    )
     allowed = keys(shape) > 0
     wanted = np.packbits(np.pad(allowed, [(0, 0), (0, -shape[1] % 32)]), axis=-1, bitorder="little").view("int32")
     assert pack_mask(kind.put(allowed)).get().tolist() == wanted.tolist()

@@ -136,7 +136,7 @@ def test_an_indexer_gets_the_best_launch_for_all_lengths(file, monkeypatch, caps
 
     winner, other, *_ = rivals(1, 600, 50, of_indexer=True)
     monkeypatch.setattr(tune, "select", dictating)
-    monkeypatch.setattr(tune, "_cases", lambda given: [tune.Case(1, 600, 50, "plain")])
+    monkeypatch.setattr(tune, "_cases", lambda args: [tune.Case(1, 600, 50, "plain")])
     assert main(["tune", str(file), "--indexer", "50,600", "--order", "any", "--processes", "1"]) == 0
     lines = re.findall(rf"1 x 600, 50, plain +(\w+) +([\d.]+) +([\d.]+) +-  {winner.name}", capsys.readouterr().out)
     assert lines == [(name, "10.0", "6.0") for name in ("full", "spread", "mixed")]

@@ -19,9 +19,9 @@ from cluster_topk._commands import check, rows, servers, timing
 def small(monkeypatch):
     monkeypatch.setattr(check, "SHAPES", check.SHAPES[-2:])
     monkeypatch.setattr(timing, "SHAPES", [(3, 100, 5)])
-    monkeypatch.setattr(servers, "of_indexer", lambda gpu, dtype: [])
-    monkeypatch.setattr(servers, "of_sampler_and_router", lambda gpu: [])
-    monkeypatch.setattr(check, "of_further_kernels", list)
+    monkeypatch.setattr(servers, "indexer_checks", lambda gpu, dtype: [])
+    monkeypatch.setattr(servers, "sampler_and_router_checks", lambda gpu: [])
+    monkeypatch.setattr(check, "remaining_kernel_checks", list)
 
 
 @pytest.fixture(scope="module")
@@ -30,7 +30,7 @@ def first_round():
     # The emulator would take a minute to give the longest rows to each.
     program = """
 from cluster_topk._commands import check, main, servers
-del check.RUNS[0]
+del check.TIE_RUN_SHAPES[0]
 servers.BLOCK_SIZES, servers.VOCABULARY = (512,), 4200
 raise SystemExit(main.main())
 """
@@ -57,7 +57,7 @@ def test_every_family_is_checked(first_round):
         verdicts = dict(line.split()[:2] for line in lines if ("a run of ties" in line) == is_run)
         assert {family: verdicts[family] for family in _native.families()} == dict.fromkeys(_native.families(), "right")
     of_the_fault = "sampled_cooperative_32 for a run of ties in float32, 8 x 262,144, k = 64"
-    assert check.RunOfTies("sampled-cooperative").run(0) == (of_the_fault, True)
+    assert check.TieRunCheck("sampled-cooperative").run(0) == (of_the_fault, True)
 
 
 @pytest.mark.only("emulated")
@@ -103,7 +103,7 @@ def test_a_family_that_cannot_sort_is_checked_in_any_order(monkeypatch, is_right
         return kernel, values, indices
 
     monkeypatch.setattr(_native, "trial", unsorted_only)
-    what, verdict = check.Check("warp", "float32", [(5, 200, 8)], has_ties=False, has_options=False).run(0)
+    what, verdict = check.TopKCheck("warp", "float32", [(5, 200, 8)], has_ties=False, has_options=False).run(0)
     assert (what.endswith("in any order"), verdict) == (True, is_right)
 
 
@@ -126,8 +126,8 @@ for check in {checks}:
 @pytest.mark.only("emulated")
 @pytest.mark.parametrize("threads", servers.BLOCK_SIZES)
 def test_the_fast_path_decides_the_rows_in_a_block_a_cluster_and_a_divided_launch(tmp_path, threads):
-    setup = f"servers.BLOCK_SIZES, servers._NAN_WITH_SIGN = ({threads},), bytes(4)"
-    checks = "[check for check in servers.of_indexer(0, 'float32') if check.name != 'prefill']"
+    setup = f"servers.BLOCK_SIZES, servers._NEGATIVE_NAN = ({threads},), bytes(4)"
+    checks = "[check for check in servers.indexer_checks(0, 'float32') if check.name != 'prefill']"
     found = stages_of_checks(tmp_path, setup, checks)
     reached = set()
     for what, kernel, stages in found:
@@ -144,7 +144,7 @@ def test_the_fast_path_decides_the_rows_in_a_block_a_cluster_and_a_divided_launc
 
 @pytest.mark.only("emulated")
 def test_every_variant_that_a_check_names_exists():
-    case = servers.few_rows("float32", 1, 1, 8, has_starts=False, is_ascending=True)
+    case = servers.serving_case("float32", 1, 1, 8, has_starts=False, is_ascending=True)
     checks = [each for checks in check.rounds_of_checks(0) for each in checks]
     for variant in {each.variant for each in checks if isinstance(each, servers.IndexerCheck)}:
         assert _native.trial_of_indexer(case, None, variant)
@@ -155,7 +155,7 @@ def test_every_variant_that_a_check_names_exists():
 @pytest.mark.only("emulated")
 def test_the_check_of_a_prefill_takes_the_kernel_for_prefills(tmp_path, monkeypatch):
     monkeypatch.setenv("EMULATED_GPU", "H200")
-    checks = "[check for check in servers.of_indexer(0, 'float32') if check.name == 'prefill']"
+    checks = "[check for check in servers.indexer_checks(0, 'float32') if check.name == 'prefill']"
     assert [kernel.split("_")[:2] for _, kernel, _ in stages_of_checks(tmp_path, "", checks)] == [["prefill", "32"]] * 2
 
 
@@ -163,7 +163,7 @@ def test_the_check_of_a_prefill_takes_the_kernel_for_prefills(tmp_path, monkeypa
 @pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
 def test_the_nan_lies_behind_every_sample_and_is_selected(dtype):
     for has_starts in (False, True):
-        case = servers.few_rows(dtype, 256, 1, 512, has_starts, is_ascending=True)
+        case = servers.serving_case(dtype, 256, 1, 512, has_starts, is_ascending=True)
         bits = np.frombuffer(case.keys, "uint32" if dtype == "float32" else "uint16").astype("uint32")
         keys = (bits if dtype == "float32" else bits << 16).view("float32")
         end = (case.starts[0] if has_starts else 0) + case.lengths[0]
@@ -183,8 +183,8 @@ import emulated as e, cluster_topk as c
 from cluster_topk._commands import servers
 for threads in servers.BLOCK_SIZES:
     for variant in (f"serving-t{threads}", f"serving-cluster-t{threads}-w2"):
-        servers._of_variant(variant, "float32", threads, blocks=1, k=512)[0].run(0)
-servers.of_sampler_and_router(0)[-1].run(0)
+        servers._variant_checks(variant, "float32", threads, blocks=1, k=512)[0].run(0)
+servers.sampler_and_router_checks(0)[-1].run(0)
 x, lengths, logits = e.empty((2, 2048), "float32"), e.empty((2,), "int32"), e.empty((2, 128), "float32")
 for is_dependent in (True, False):
     c.set_dependent_launches(is_dependent)
@@ -212,7 +212,7 @@ def test_a_wrong_index_of_the_indexer_is_found(monkeypatch, fault, is_ascending)
         return kernels, indices
 
     monkeypatch.setattr(_native, "trial_of_indexer", wrong)
-    case = partial(servers.few_rows, "float32", 256, 1, 512, False, is_ascending)
+    case = partial(servers.serving_case, "float32", 256, 1, 512, False, is_ascending)
     assert servers.IndexerCheck("serving-t256", "float32", case).run(0)[1] is False
 
 
@@ -228,7 +228,9 @@ def test_a_wrong_result_of_a_job_is_found(monkeypatch, job):
     monkeypatch.setattr(servers, "VOCABULARY", 200)
     monkeypatch.setattr(_native, f"trial_of_{job}", wrong)
     first = next(
-        each for each in servers.of_sampler_and_router(0) + rows.of_merge_sparsify_and_mask() if each.name == job
+        each
+        for each in servers.sampler_and_router_checks(0) + rows.merge_sparsify_and_mask_checks()
+        if each.name == job
     )
     assert first.run(0)[1] is False
 
@@ -249,7 +251,7 @@ def test_a_draw_that_is_wrong_only_for_some_logits_is_found(monkeypatch, logits)
 
     monkeypatch.setattr(servers, "VOCABULARY", 200)
     monkeypatch.setattr(_native, "trial_of_sampler", wrong)
-    verdicts = [each.run(0)[1] for each in servers.of_sampler_and_router(0) if each.name == "sampler"]
+    verdicts = [each.run(0)[1] for each in servers.sampler_and_router_checks(0) if each.name == "sampler"]
     assert verdicts.count(False) == 1
 
 
@@ -283,7 +285,7 @@ def test_only_the_checks_that_apply_to_a_gpu_without_clusters_are_counted():
     program = """
 from cluster_topk._commands import main, servers
 servers.BLOCK_SIZES = (512,)
-main.rounds_of_checks = lambda gpu: [servers.of_indexer(0, "float32")[:12:4]]
+main.rounds_of_checks = lambda gpu: [servers.indexer_checks(0, "float32")[:12:4]]
 raise SystemExit(main.main(["--no-times"]))
 """
     said = run(program, EMULATED_CAPABILITY="80")
@@ -303,7 +305,7 @@ def test_a_gpu_that_is_named_and_missing_gives_status_1():
 @pytest.mark.only("numpy", "torch")
 def test_without_a_gpu_it_says_why_and_uses_the_cpu(kind, small, monkeypatch, capsys):
     if kind.name == "numpy":
-        monkeypatch.setattr("cluster_topk._commands.main.imported", lambda name: np if name == "numpy" else None)
+        monkeypatch.setattr("cluster_topk._commands.main.import_or_none", lambda name: np if name == "numpy" else None)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setattr(_native, "describe", lambda gpu, describe=_native.describe: describe(99))
     assert main([]) == 0
@@ -333,7 +335,9 @@ def test_a_wrong_answer_gives_status_1(kind, part, small, monkeypatch, capsys):
 
 @pytest.mark.only("numpy", "torch")
 def test_a_wrong_answer_among_the_times_gives_status_1(kind, small, monkeypatch):
-    monkeypatch.setattr("cluster_topk._commands.main.imported", lambda name: kind.xp if name == kind.name else None)
+    monkeypatch.setattr(
+        "cluster_topk._commands.main.import_or_none", lambda name: kind.xp if name == kind.name else None
+    )
     monkeypatch.setattr(timing, "topk", lambda x, k, topk=timing.topk: topk(x, k, largest=False))
     assert main(["--cpu", "--seconds", "0"]) == 1
 

@@ -62,7 +62,7 @@ from sglang.srt.sampling.sampling_params import TOP_K_ALL
 from torch.testing import assert_close
 
 from cluster_topk import _native, filter_logits, sample, select
-from cluster_topk.integrations import _draw, _indexer, _order, _replacement
+from cluster_topk.integrations import _indexer, _order, _replacement, _sampler
 
 pytestmark = pytest.mark.only("torch")
 kernels = importlib.import_module("sglang.kernels.ops.attention.dsv4.topk")
@@ -94,7 +94,7 @@ def loaded():
         "installed as the sampler of sglang",
     ]
     # Or the first test of the indexer would have one more line in its log.
-    _order.order()
+    _order.index_order()
 
 
 def reference(x, lengths, table, k, page_size, starts=None):
@@ -176,7 +176,7 @@ def test_deterministic_means_the_smaller_index(module):
 
 
 def test_an_unknown_indexer_call_goes_to_the_original(module, monkeypatch):
-    monkeypatch.setattr(_order, "_chosen", "any")
+    monkeypatch.setattr(_order, "_chosen_order", "any")
     out = torch.empty(4, 16).int()
     with logged() as lines:
         for _ in range(2):
@@ -217,7 +217,7 @@ def test_a_short_row_of_qwen_needs_no_scores(monkeypatch, unprepared):
 
 def test_qwen_decodes_on_the_fast_path_also_by_the_function_of_its_prefills(monkeypatch, unprepared):
     """Their indexer takes that function in the deterministic mode, and as here without a GPU."""
-    monkeypatch.setattr(_order, "_chosen", "any")
+    monkeypatch.setattr(_order, "_chosen_order", "any")
     monkeypatch.setattr(glue, "parse_qsa_profile", lambda config: config)
     monkeypatch.setattr(qsa_indexer.QSAIndexer, "__init__", lambda self, **_: torch.nn.Module.__init__(self))
     built, x, lengths = glue.build_qsa_indexer("any", layer_id=0), scores(2, 4096), ints(4000, 700)
@@ -285,7 +285,7 @@ def test_the_check_finds_a_wrong_slot(module, monkeypatch):
 @FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, unprepared, order, path, width):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     x, out, offsets = scores(2, width, width + 2), torch.empty(2, 512).int(), ints(7, 1000)
     starts, lengths = ints(3, 61), ints(2500, width - 61)
     table, page_rows = torch.randperm(3 * 4220).int().view(3, -1), ints(2, 0)
@@ -340,13 +340,13 @@ def qwen_prefill(monkeypatch, x, starts, lengths, k, longest):
 def bounds(monkeypatch):
     """The `max_length` of each call of the indexer."""
 
-    def noted(out, x, options, raw, prepared_select=_indexer.prepared_select):
+    def noted(out, x, options, raw, prepare_and_select=_indexer.prepare_and_select):
         found.append(options["max_length"])
-        prepared_select(out, x, options, raw)
+        prepare_and_select(out, x, options, raw)
 
     found = []
-    monkeypatch.setattr(_order, "_chosen", "ascending")
-    monkeypatch.setattr(_indexer, "prepared_select", noted)
+    monkeypatch.setattr(_order, "_chosen_order", "ascending")
+    monkeypatch.setattr(_indexer, "prepare_and_select", noted)
     return found
 
 
@@ -402,7 +402,7 @@ def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
 # Behind the prefills, whose tuning table would load the kernels of all its shapes again.
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_a_decode_call_takes_the_fast_path(monkeypatch, order):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     # The last row ends within a vector, and the table is the front of a wider and longer one.
     x, lengths, out = scores(2, 4094, 4096), ints(4094, 2500), torch.empty(2, 2048).int()
     table = torch.randperm(600).int().view(3, 200)[:, :64]
@@ -471,7 +471,9 @@ def test_an_unknown_router_call_goes_to_the_original(triton_gate, options, reaso
 def test_a_router_that_must_round_as_theirs_goes_to_the_original():
     original, adapter = MagicMock(), importlib.import_module("cluster_topk.integrations.sglang")
     with logged() as lines:
-        _replacement.serve("the gate", adapter.moe_fused_gate, original, LOGITS, BIAS, 6, aot_gate_numerics=True)
+        _replacement.call_with_fallback(
+            "the gate", adapter.moe_fused_gate, original, LOGITS, BIAS, 6, aot_gate_numerics=True
+        )
     assert (original.call_count, ["aot_gate_numerics" in line for line in lines]) == (1, [True])
 
 
@@ -479,7 +481,11 @@ def test_an_original_may_lack_only_the_last_keywords():
     def ours(x, k=1, *, old=False, new=False): ...
 
     originals = lambda x, k=1, *, old=False: 0, lambda x: 0, lambda x, k=1, *, other=False: 0
-    assert [_replacement.fits("a function", ours, original) for original in originals] == [True, False, False]
+    assert [_replacement.signature_matches("a function", ours, original) for original in originals] == [
+        True,
+        False,
+        False,
+    ]
 
 
 @pytest.mark.parametrize("scales", [False, True])
@@ -646,14 +652,14 @@ def test_the_sampler_draws_the_tokens_of_two_calls_and_leaves_the_logits(sampler
         logits = 3 * scores(3, 5000, seed=seed)
         kept = filter_logits(logits, temperature=temperature, top_p=batch.top_ps)
         torch.manual_seed(seed)
-        expected = _draw.drawn(kept, None, temperature=temperature, ks=batch.top_ks, min_p=batch.min_ps)
+        expected = _sampler.sample_tokens(kept, None, temperature=temperature, ks=batch.top_ks, min_p=batch.min_ps)
         torch.manual_seed(seed)
         assert tokens_of(samplers[0], logits, batch).equal(expected)
         assert logits.equal(3 * scores(3, 5000, seed=seed))
 
 
 def test_a_refused_draw_goes_to_the_original(samplers, monkeypatch):
-    monkeypatch.setattr(_draw, "sample", MagicMock(side_effect=RuntimeError("out of memory")))
+    monkeypatch.setattr(_sampler, "sample", MagicMock(side_effect=RuntimeError("out of memory")))
     with logged() as lines:
         tokens = tokens_of(samplers[0], scores(3, 5000), batch_of([9] * 3, [1e-6] * 3, [0] * 3))
     assert lines == ["the sampler is left to the original: out of memory"]
@@ -673,7 +679,7 @@ def test_if_the_first_draw_fails_all_ranks_with_the_same_rows_fall_back(samplers
         parallel.attn_cp_size = parallel.attn_cp_group.world_size
         sampler.get_parallel, sampler.is_dp_attention_enabled = lambda: parallel, lambda: "attention" in layout
         if rank in failing:
-            fail_once(_draw, "sample", RuntimeError("the driver is too old"))
+            fail_once(_sampler, "sample", RuntimeError("the driver is too old"))
         return three_steps(flat_draw_of(sampler.create_sampler()))
 
     found = on_ranks(monkeypatch, of_rank, 4)
@@ -721,7 +727,7 @@ def test_no_rank_falls_back_alone_later(samplers, monkeypatch):
         sampler.get_parallel = lambda: parallel
         step = flat_draw_of(sampler.create_sampler())
         step()
-        fail_once(_draw, "sample", RuntimeError("a launch has failed"))
+        fail_once(_sampler, "sample", RuntimeError("a launch has failed"))
         with logged(), pytest.raises(RuntimeError) as raised:
             step()
         return str(raised.value)
@@ -745,7 +751,7 @@ def test_the_check_finds_another_set_and_another_token(samplers, monkeypatch):
     for owner, name, wrong in (
         (sampler, right.__name__, lambda probs, ks, *more: right(probs, ks + 1, *more)),
         (sampler, right.__name__, lambda probs, ks, *more: right(probs, ks - 1, *more)),
-        (_draw, "sample", lambda logits, *more, **rule: sample(-logits, *more, **rule)),
+        (_sampler, "sample", lambda logits, *more, **rule: sample(-logits, *more, **rule)),
     ):
         with monkeypatch.context() as patch, logged() as lines:
             patch.setattr(owner, name, wrong)
@@ -756,12 +762,12 @@ def test_the_check_finds_another_set_and_another_token(samplers, monkeypatch):
 def test_no_draw_waits_for_the_compiler():
     import emulated
 
-    _draw.prepare_draw(emulated.empty((1,), "float32"))
+    _sampler.prepare_sampler(emulated.empty((1,), "float32"))
     random = np.random.default_rng(0)
     for rows, vocabulary in (2 ** random.uniform([0, 15], [10, 18.1], (50, 2))).astype(int).tolist():
         logits = emulated.broadcast_to(emulated.empty((vocabulary,), "float32"), (rows, vocabulary))
         # A capture refuses a kernel that is not loaded.
-        for k in (*_draw._BOUNDS, None):
+        for k in (*_sampler._MAX_K_CHOICES, None):
             with emulated.graph():
                 sample(logits, k, seed=0, position=0)
 

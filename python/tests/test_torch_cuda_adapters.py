@@ -13,7 +13,7 @@ from adapters import as_sets, by_expert, complaints, ints, logged, scores
 from torch.testing import assert_close
 
 from cluster_topk import sample
-from cluster_topk.integrations import _draw, _filter, _order, _replacement, sglang, vllm
+from cluster_topk.integrations import _filter, _order, _replacement, _sampler, sglang, vllm
 
 pytestmark = pytest.mark.only("torch-cuda")
 K = 16
@@ -43,7 +43,7 @@ def test_a_graph_of_vllms_decode_serves_longer_rows(kind):
 
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_sglangs_pages_on_another_stream(kind, monkeypatch, order):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     x, lengths, table = scores(2, 256), ints(250, 9), ints([7, 2, 5, 0], [1, 3, 4, 6])
     with torch.cuda.stream(torch.cuda.Stream()):
         out = torch.empty(2, K, dtype=torch.int32, device="cuda")
@@ -66,9 +66,9 @@ def test_routers(kind):
 
 def test_a_filter_and_a_draw(kind):
     x = scores(2, 100)
-    kept = _filter.filtered(x.cuda(), ks=ints(1, 3).cuda())
+    kept = _filter.apply_filters(x.cuda(), ks=ints(1, 3).cuda())
     assert_close(kept.cpu(), x.where(x >= x.topk(3).values[[0, 1], [0, 2]][:, None], -torch.inf))
-    tokens = _draw.drawn(x.cuda(), 3, ks=ints(1, 1).cuda())
+    tokens = _sampler.sample_tokens(x.cuda(), 3, ks=ints(1, 1).cuda())
     assert tokens.tolist() == x.argmax(-1).tolist()
 
 
@@ -131,7 +131,7 @@ def test_a_check_compares_on_the_gpu_but_not_in_a_graph(kind, monkeypatch):
     x = scores(4, 32)
     best, their_experts = x.sigmoid().topk(2)
     x, weights, experts = x.cuda(), (best / best.sum(-1, keepdim=True)).cuda(), their_experts.int().cuda()
-    gate = _replacement.replaced("the gate", sglang.moe_fused_gate, original)
+    gate = _replacement.make_replacement("the gate", sglang.moe_fused_gate, original)
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
     with logged() as lines:
         gate(x, None, 2)
@@ -148,11 +148,11 @@ def test_the_gpu_of_the_scores_tells_whether_a_call_is_recorded(kind, monkeypatc
     on_gpu, out = (x.to("cuda:1"), lengths.to("cuda:1")), torch.empty(3, K, dtype=torch.int32, device="cuda:1")
     arguments = SELECTOR, *on_gpu, 1, out, K, 40
     vllm.forward(*arguments)
-    checked = _replacement.replaced("the indexer", vllm.forward, lambda *arguments: None)
+    checked = _replacement.make_replacement("the indexer", vllm.forward, lambda *arguments: None)
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
     beside, stream, graph = x.to("cuda:0"), torch.cuda.Stream(1), torch.cuda.CUDAGraph()
     with logged() as lines, torch.cuda.device(1), torch.cuda.graph(graph, stream=stream):
-        assert not _replacement.is_recorded(beside)
+        assert not _replacement.is_captured_or_compiled(beside)
         with torch.cuda.device(0):
             vllm.forward(*arguments)
             checked(*arguments)

@@ -370,7 +370,7 @@ def test_torch_does_not_warn_of_the_new_kernel(kind, capfd):
 def test_a_torch_without_the_interface_keeps_its_kernel(kind, monkeypatch, caplog):
     if HAS_INTERFACE:
         monkeypatch.setattr(torch, "__version__", "2.9.1")
-    monkeypatch.setattr(_log, "_said", set())
+    monkeypatch.setattr(_log, "_logged", set())
     x = distinct(kind, 9)
     for _ in range(2):
         with patched(0):
@@ -403,7 +403,9 @@ def test_a_check_compares_and_gives_torchs_result(kind, monkeypatch, caplog):
         assert_equal([tuple(torch.topk(*call)) for call in calls], expected)
         assert caplog.messages == ["cluster_topk: torch.topk: 0 of 1 checked calls have differed"]
         wrong = iter(range(100))
-        monkeypatch.setattr(_torch_check, "_keys", lambda *_: _comparison.Keys(torch.tensor([[next(wrong)]])))
+        monkeypatch.setattr(
+            _torch_check, "_topk_keys", lambda *_: _comparison.ComparableKeys(torch.tensor([[next(wrong)]]))
+        )
         x.topk(1)
     assert "torch.topk differs in 1 of 1 rows" in caplog.text
     before = counts()

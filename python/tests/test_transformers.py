@@ -21,7 +21,7 @@ from cluster_topk._helpers.versions import is_before
 from cluster_topk.integrations import _comparison
 from cluster_topk.integrations import torch as torch_adapter
 from cluster_topk.integrations import transformers as adapter
-from cluster_topk.integrations._replacement import Served, serve
+from cluster_topk.integrations._replacement import CallOutcome, call_with_fallback
 from cluster_topk.integrations.transformers import patch, unpatch
 
 pytestmark = pytest.mark.only("torch")
@@ -185,7 +185,9 @@ def test_the_check_reports_differences_and_returns_the_original(gpt2, monkeypatc
         assert generated(patch(gpt2), 3, top_k=9, top_p=0.9) == expected
         assert not complaints(lines)
         assert "TopPLogitsWarper: 0 of 1 checked calls have differed" in lines
-        monkeypatch.setattr(adapter, "filtered", lambda logits, k, real=adapter.filtered, **_: real(logits, k - 1))
+        monkeypatch.setattr(
+            adapter, "apply_filters", lambda logits, k, real=adapter.apply_filters, **_: real(logits, k - 1)
+        )
         assert generated(gpt2, 3, top_k=9) == generated(unpatch(gpt2), 3, top_k=9)
     assert len(complaints(lines)) == 3
     assert lines[-1].startswith("TopKLogitsWarper differs in 1 of 1 rows. Row 0 has 1 other keys, first -inf for")
@@ -319,12 +321,12 @@ print({"vllm", "sglang"} & set(sys.modules))
 
 def test_a_private_name_that_only_a_call_misses_leaves_it_to_the_original(monkeypatch):
     def ours(x):
-        return Served(topk(x, 1), keys=None)
+        return CallOutcome(topk(x, 1), to_keys=None)
 
     x = torch.zeros(3)
     monkeypatch.delattr(torch.autograd.forward_ad, "_current_level")
     with logged() as lines:
-        assert serve("top", ours, lambda x: "the original's", x) == "the original's"
+        assert call_with_fallback("top", ours, lambda x: "the original's", x) == "the original's"
     assert ["_current_level" in line for line in complaints(lines)] == [True]
 
 

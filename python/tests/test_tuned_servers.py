@@ -50,17 +50,17 @@ def servers(monkeypatch):
         is_tensor = isinstance(x, torch.Tensor)
         return phantom(tuple(x.shape), str(x.dtype).removeprefix("torch."), x.stride()) if is_tensor else x
 
-    def run(out, x, options, raw, prepared_select=_indexer.prepared_select):
-        prepared_select(moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw))
+    def run(out, x, options, raw, prepare_and_select=_indexer.prepare_and_select):
+        prepare_and_select(moved(out), moved(x), {name: moved(value) for name, value in options.items()}, moved(raw))
         emulated.call("cuCtxSynchronize")
 
     emulated.call("cuCtxSynchronize")
     monkeypatch.setenv("EMULATED_RUNS_KERNELS", "0")
-    monkeypatch.setattr(_indexer, "prepared_select", run)
+    monkeypatch.setattr(_indexer, "prepare_and_select", run)
     # That takes most of the time, and has its own test.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: True)
-    monkeypatch.setattr(_indexer, "_prepared", set())
-    monkeypatch.setattr(_order, "_chosen", DEFAULT_ORDER)
+    monkeypatch.setattr(_indexer, "_prepared_kinds", set())
+    monkeypatch.setattr(_order, "_chosen_order", DEFAULT_ORDER)
 
 
 def meta(*shape):
@@ -141,9 +141,9 @@ def untimed_command(file, monkeypatch):
     def run(arguments):
         with monkeypatch.context() as patch:
             patch.setattr(tune, "select", tuned)
-            patch.setattr(tune, "_keys", lambda shape, dtype, gpu: phantom(shape, dtype))
+            patch.setattr(tune, "_random_keys", lambda shape, dtype, gpu: phantom(shape, dtype))
             patch.setattr(tune._Call, "_page_table", lambda call, x: pages_of(x))
-            patch.setattr(tune.Case, "lengths", lambda case: {"empty": [0] * case.rows})
+            patch.setattr(tune.Case, "lengths_by_batch", lambda case: {"empty": [0] * case.rows})
             assert main([*arguments, "--processes", "1"]) == 0
         file.write_text(json.dumps({"version": 2, "entries": made}))
         with tuning(file):
@@ -162,7 +162,7 @@ def untimed_command(file, monkeypatch):
     ids=["DeepSeek-V3.2", "DeepSeek-V4 and Qwen", "DeepSeek-V3.2, ascending", "DeepSeek-V4 and Qwen, ascending"],
 )
 def test_the_documented_command_covers_every_call(file, untimed_command, servers, monkeypatch, k, compression, order):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     made = untimed_command(["tune", str(file), "--indexer", f"{k},{CONTEXT}", "--order", order])
     fewest_classes = {calls_of_sglang: 30 if order == "any" else 15, calls_of_vllm: 30}
     if compression > 1:
@@ -185,7 +185,7 @@ def test_the_adapters_follow_what_the_command_has_timed_and_saved(file, request,
     command = "--indexer", "50,192", "--batches", "2", "--form", "plain", "--form", "paged"
     assert main(["tune", str(file), *command, "--order", order, *HURRIED]) == 0
     request.getfixturevalue("servers")
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     with logged() as lines:
         for longest in (100, 192):
             sglang_decode(2, longest + PAGE, 50)
@@ -195,7 +195,7 @@ def test_the_adapters_follow_what_the_command_has_timed_and_saved(file, request,
 
 
 def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, untimed_command, servers, monkeypatch):
-    monkeypatch.setattr(_order, "_chosen", "any")
+    monkeypatch.setattr(_order, "_chosen_order", "any")
 
     def calls():
         for longest in (5000, 6000):
@@ -235,7 +235,7 @@ def test_each_new_class_is_logged_once_with_the_command_that_tunes_it(file, unti
 
 
 def test_the_logged_command_tunes_the_ascending_order(file, untimed_command, servers, monkeypatch):
-    monkeypatch.setattr(_order, "_chosen", "ascending")
+    monkeypatch.setattr(_order, "_chosen_order", "ascending")
 
     def said():
         with logged() as lines:
@@ -257,7 +257,7 @@ sys.modules["vllm"] = types.SimpleNamespace(__version__="0.36.0")
 x, out = emulated.full((1, 8), 0, "float32"), emulated.empty((1, 2), "int32")
 for _ in range(2):
     _replacement.install_parts("vllm", "0.36", ["indexer"], {"indexer": lambda: True})
-    _indexer.prepared_select(out, x, {"lengths": [2]})
+    _indexer.prepare_and_select(out, x, {"lengths": [2]})
 print(sorted(out.get()[0].tolist()))
 """
 
@@ -276,17 +276,17 @@ def test_a_table_that_cannot_be_loaded_is_one_warning(tmp_path, content, why):
 
 
 def test_a_table_that_is_loaded_after_the_first_call_is_compiled(file, monkeypatch):
-    monkeypatch.setattr(_indexer, "steps", lambda most: [2, 600])
+    monkeypatch.setattr(_indexer, "sizes_to_prepare", lambda most: [2, 600])
     x, out = emulated.full((2, 600), 0, "float16"), emulated.empty((2, 50), "int32")
     options = {"lengths": emulated.full((2,), 600, "int32")}
     before = set_dependent_launches(False)
     with tuning(file, seconds=0):
-        _indexer.prepared_select(out, x, options)
+        _indexer.prepare_and_select(out, x, options)
     # No server's call needs this kernel, so no other test has loaded it.
     file.write_text(re.sub(r'"(variant|candidate)":[^,}]*', r'"\1":"sampled-cluster-w2"', file.read_text()))
     with tuning(file):
         pass
     assert "names sampled-cluster-w2" in plan(x, 50, sorted=False, values=False, indices=out, **options)
     with emulated.graph():
-        _indexer.prepared_select(out, x, options)
+        _indexer.prepare_and_select(out, x, options)
     set_dependent_launches(before)

@@ -65,7 +65,7 @@ from vllm.v1.worker.gpu.sample import batch_shard, states
 from vllm.v1.worker.gpu.sample import sampler as gpu_sampler
 
 from cluster_topk import sample, select
-from cluster_topk.integrations import _draw, _filter, _indexer, _log, _order
+from cluster_topk.integrations import _filter, _indexer, _log, _order, _sampler
 
 pytestmark = pytest.mark.only("torch")
 THEIR_FORWARD, THEIR_FILTER = SparseIndexerTopk.forward, sampler.apply_top_k_top_p
@@ -94,7 +94,7 @@ def loaded():
     assert lines == [f"installed as the {part} of vllm" for part in ("indexer", "sampler", "router")]
     assert (sampler.apply_top_k_top_p.__wrapped__, _log.logger.parent.name) == (THEIR_FILTER, "vllm")
     # Or the first test of the indexer would have one more line in its log.
-    _order.order()
+    _order.index_order()
 
 
 def test_unknown_versions_and_signatures_are_left_alone(monkeypatch):
@@ -325,7 +325,7 @@ def test_the_log_says_what_does_not_repeat(monkeypatch, operators):
     assert "their order may change" in of_any
     ignored, default = said("ascendng")
     assert ignored == "CLUSTER_TOPK_ORDER is 'ascendng', and is ignored: it must be any or ascending"
-    assert (default.startswith("by default, "), _order.order()) == (True, "ascending")
+    assert (default.startswith("by default, "), _order.index_order()) == (True, "ascending")
     monkeypatch.setenv("CLUSTER_TOPK_CHECK", "1")
     assert said("ascending")[1] == f"with CLUSTER_TOPK_CHECK the server gets the original's result{MAY_NOT_REPEAT}"
 
@@ -341,7 +341,7 @@ def test_compiled_code_writes_ascending_indices(monkeypatch):
 @FAST_ROWS
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_every_function_of_the_indexer_takes_the_fast_path(monkeypatch, order, path, width):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     # Loading the kernels of all shapes takes the emulated GPU long.
     monkeypatch.setattr(_indexer, "_prepare", lambda *call: False)
     x, out, selector = scores(2, width, width + 2), torch.empty(2, 512).int(), get_indexer_topk("auto")
@@ -381,7 +381,7 @@ def test_every_prefill_takes_the_kernel_for_prefills(monkeypatch, hook):
 @pytest.mark.parametrize(("seq_lens", "next_n"), [(ints(4094, 2500), 1), (ints([4094]), 2), (ints([3001], [3]), 3)])
 @pytest.mark.parametrize("order", ["any", "ascending"])
 def test_a_decode_call_takes_the_fast_path(monkeypatch, seq_lens, next_n, order):
-    monkeypatch.setattr(_order, "_chosen", order)
+    monkeypatch.setattr(_order, "_chosen_order", order)
     x = scores(len(seq_lens) * next_n, 4094, 4096)
     out = torch.empty(len(x), 2176).int()[:, :2048]
     with on_emulated_gpu(monkeypatch) as launches:
@@ -395,13 +395,13 @@ def test_the_first_call_compiles_what_any_capture_needs(monkeypatch, options):
     import emulated
 
     # An earlier test may have named a tuning table, which lasts for the process.
-    monkeypatch.setattr(_indexer._table, "report_class", lambda *call: None)
+    monkeypatch.setattr(_indexer._tuning_table, "log_table_entry", lambda *call: None)
 
     def call(rows, length):
         x = emulated.broadcast_to(emulated.empty((length,), "float16"), (rows, length))
         arrays = emulated.empty((rows, 512), "int32"), x
         lengths = emulated.full((rows // options.get("next_n", 1),), 0, "int32")
-        return lambda: _indexer.prepared_select(*arrays, {"lengths": lengths, **options})
+        return lambda: _indexer.prepare_and_select(*arrays, {"lengths": lengths, **options})
 
     with logged() as lines:
         call(2, 100)()
@@ -444,7 +444,7 @@ def test_the_check_ignores_the_tail_of_a_row_without_a_filter(monkeypatch):
 
 def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
     prepared = []
-    for module in (_filter, _draw):
+    for module in (_filter, _sampler):
         monkeypatch.setattr(module, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
     # The sampler itself reaches neither.
     runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
@@ -457,7 +457,7 @@ def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
 def test_no_draw_loads_a_kernel_after_the_warm_up():
     import emulated
 
-    _draw.prepare_draw(emulated.empty((1,), "float32"))
+    _sampler.prepare_sampler(emulated.empty((1,), "float32"))
     for rows, vocabulary in [(1, 32_000), (3, 262_144), (40, 128_256), (1024, 151_936)]:
         logits = emulated.broadcast_to(emulated.empty((vocabulary,), "float32"), (rows, vocabulary))
         ks, top_ps = emulated.empty((rows,), "int32"), emulated.empty((rows,), "float32")
@@ -498,7 +498,7 @@ def test_the_draw_gets_a_bound_if_every_request_has_a_top_k(monkeypatch, batch, 
     # The last request has no top-k.
     k, logits, bounds, tokens = top_k_of_requests([20, 64, 65, 1025, 5000], batch), scores(2, 5000), [], []
     drawn_by_their_sampler(logits, k, None)
-    monkeypatch.setattr(_draw, "sample", recording)
+    monkeypatch.setattr(_sampler, "sample", recording)
     # Neither a tensor from elsewhere nor a CUDA graph may have the bound.
     for given, is_captured in (k, False), (k.clone(), False), (k, True):
         monkeypatch.setattr("cluster_topk._torch.framework.Torch.is_capturing", lambda *_, answer=is_captured: answer)
@@ -580,7 +580,7 @@ def test_a_rank_with_rows_of_its_own_falls_back_alone(flashinfer, monkeypatch):
     def of_rank(rank):
         in_groups(coordinator([0, 1]))
         if rank == 1:
-            fail_once(_draw, "sample", RuntimeError("a launch has failed"))
+            fail_once(_sampler, "sample", RuntimeError("a launch has failed"))
         return step_of_the_runner(rank, is_sharded=True)
 
     assert [tokens == [0] * 4 for tokens in on_ranks(monkeypatch, of_rank)] == [False, True]
@@ -592,7 +592,7 @@ def tied_survivors():
 
 
 # The function of ours that fails, and a step that calls it.
-STEPS = {"the draw": (_draw, "sample", flat_draw), "the filter": (_filter, "filter_logits", tied_survivors)}
+STEPS = {"the draw": (_sampler, "sample", flat_draw), "the filter": (_filter, "filter_logits", tied_survivors)}
 
 
 @pytest.mark.parametrize("failing", [(), (3,), (0, 1, 2, 3)], ids=str)
@@ -650,7 +650,7 @@ def test_each_function_has_its_own_vote(flashinfer, monkeypatch):
         in_groups(coordinator([0, 1]))
         tied_survivors()
         if rank == 1:
-            fail_once(_draw, "sample", RuntimeError("the driver is too old"))
+            fail_once(_sampler, "sample", RuntimeError("the driver is too old"))
         return three_steps(flat_draw)[0]
 
     assert on_ranks(monkeypatch, of_rank) == [[[0] * 4] * 3] * 2
@@ -716,7 +716,7 @@ def test_the_check_of_the_draw(flashinfer, monkeypatch, k, p):
         assert lines == ["flashinfer_sample: 0 of 1 checked calls have differed"]
     assert sampler.flashinfer_sample(scores(4, 5000), k, p).tolist() == scores(4, 5000).argmax(-1).tolist()
     for owner, name, wrong in (
-        (_draw, "sample", lambda logits, **rule: sample(-logits, **rule)),
+        (_sampler, "sample", lambda logits, **rule: sample(-logits, **rule)),
         (_filter, "filter_logits", lambda logits, k, **rule: logits),
     ):
         with monkeypatch.context() as patch, logged() as lines:

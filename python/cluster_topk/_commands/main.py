@@ -8,128 +8,134 @@ from dataclasses import dataclass
 from typing import Any
 
 from .. import _native
-from .._helpers.console import imported, progress, say
+from .._helpers.console import import_or_none, print_line, show_progress
 from .._torch.timing import gpu_count
 from .._torch.variable import report
 from .._tuning import tune
 from . import timing
 from .check import AnyCheck, rounds_of_checks
 
-# The share of the time that checks may take.
-_CHECKS_SHARE = 0.6
+# The fraction of `--seconds` that the checks may take.
+_CHECK_TIME_FRACTION = 0.6
 
 
 @dataclass
 class _Tally:
-    """What has become of the checks. One that turns out not to apply is not counted at all."""
+    """Counts the results of the checks. A check that does not apply to the GPU is removed from `total`."""
 
     total: int
     right: int = 0
     wrong: int = 0
 
-    def left_out(self) -> str:
-        """A sentence."""
-        without_time = self.total - self.right - self.wrong
-        if not without_time:
+    def describe_skipped(self) -> str:
+        """Returns a sentence that says how many checks were skipped for lack of time."""
+        skipped = self.total - self.right - self.wrong
+        if not skipped:
             return "No check was left out."
-        return f"Left out of {self.total} checks: {without_time} for lack of time (see --seconds)."
+        return f"Left out of {self.total} checks: {skipped} for lack of time (see --seconds)."
 
 
-def _checks(gpu: int | None, seconds: float) -> _Tally:
-    """The first round runs however long it takes, and only its successes are listed."""
-    say(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
+def _run_checks(gpu: int | None, seconds: float) -> _Tally:
+    """Runs the first round of checks in full, and further checks until `seconds` have passed.
+
+    Prints every result of the first round, but only the failures of later rounds.
+    """
+    print_line(f"\nChecks against {'a sort' if gpu is None else 'the CPU engine'}")
     rounds = list(rounds_of_checks(gpu))
-    checks = [check for each in rounds for check in each]
+    checks = [check for check_round in rounds for check in check_round]
     tally = _Tally(len(checks))
     start = time.monotonic()
-    for place, check in enumerate(checks):
-        is_first_round = place < len(rounds[0])
-        spent = time.monotonic() - start
-        if not is_first_round and spent > seconds:
+    for i, check in enumerate(checks):
+        is_first_round = i < len(rounds[0])
+        elapsed = time.monotonic() - start
+        if not is_first_round and elapsed > seconds:
             break
-        share_of_time = spent / seconds if seconds else 1
-        progress(_CHECKS_SHARE * max(place / len(checks), share_of_time), f"{check.name}, {check.dtype}")
+        time_fraction = elapsed / seconds if seconds else 1
+        show_progress(_CHECK_TIME_FRACTION * max(i / len(checks), time_fraction), f"{check.name}, {check.dtype}")
 
-        verdict, what = _verdict(check, gpu)
+        verdict, description = _run_check(check, gpu)
         if verdict == "right":
             tally.right += 1
         elif verdict == "WRONG":
             tally.wrong += 1
         else:
-            # The checks pair every family with every kind of call, and no GPU has all these kernels.
+            # The checks pair every family with every kind of call, but no GPU has kernels for all combinations.
             tally.total -= 1
         if is_first_round or verdict == "WRONG":
-            say(f"  {check.name:25} {verdict:6} {what}")
-    say(f"  {tally.right} of {tally.right + tally.wrong} are right")
+            print_line(f"  {check.name:25} {verdict:6} {description}")
+    print_line(f"  {tally.right} of {tally.right + tally.wrong} are right")
     return tally
 
 
-def _verdict(check: AnyCheck, gpu: int | None) -> tuple[str, str]:
-    """Runs a check. Returns "right", "WRONG" or "-" if it does not apply, and what has happened."""
+def _run_check(check: AnyCheck, gpu: int | None) -> tuple[str, str]:
+    """Returns the check's verdict ("right", "WRONG", or "-" if it does not apply), and a description of the call."""
     try:
         outcome = check.run(gpu)
     except RuntimeError as error:
         return "WRONG", f"{check.dtype}: {error}"
     if outcome is None:
         return "-", "does not apply to this GPU"
-    what, is_right = outcome
-    return "right" if is_right else "WRONG", what
+    description, is_right = outcome
+    return "right" if is_right else "WRONG", description
 
 
-def _times(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
-    """Returns the number of faults."""
+def _run_benchmarks(torch: Any, numpy: Any, gpu: int | None, seconds: float) -> int:
+    """Prints a table of times. Returns the number of shapes that gave a wrong result or an error."""
     if gpu is not None and not gpu_count(torch):
-        say("\nTiming the GPU requires a CUDA build of PyTorch.")
+        print_line("\nTiming the GPU requires a CUDA build of PyTorch.")
         gpu = None
     if not torch and not numpy:
-        say("\nTo time the CPU takes torch or NumPy.")
+        print_line("\nTo time the CPU takes torch or NumPy.")
         return 0
-    say(f"\nMicroseconds for float32 {'on the CPU' if gpu is None else 'in a CUDA graph'}")
+    print_line(f"\nMicroseconds for float32 {'on the CPU' if gpu is None else 'in a CUDA graph'}")
     heading = f"  {'rows x length, k':26}{'topk':>12}"
     if torch:
         heading += f"{'torch.topk':>12}{'ratio':>8}"
-    say(heading)
+    print_line(heading)
 
     seconds_per_shape = seconds / len(timing.SHAPES)
     wrong = 0
-    for place, shape in enumerate(timing.SHAPES):
+    for i, shape in enumerate(timing.SHAPES):
         name = "{:,} x {:,}, {:,}".format(*shape)
-        progress(_CHECKS_SHARE + (1 - _CHECKS_SHARE) * place / len(timing.SHAPES), name)
+        show_progress(_CHECK_TIME_FRACTION + (1 - _CHECK_TIME_FRACTION) * i / len(timing.SHAPES), name)
         cells, is_right = _timed_cells(torch, numpy, gpu, shape, seconds_per_shape)
         if not is_right:
             cells += "  WRONG"
             wrong += 1
-        say(f"  {name:26}{cells}")
+        print_line(f"  {name:26}{cells}")
     return wrong
 
 
 def _timed_cells(
     torch: Any, numpy: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float
 ) -> tuple[str, bool]:
-    """The times of a shape, or its error, as the cells of a line; and whether the answer was right."""
+    """Times one shape. Returns its formatted times or its error message, and whether the result was correct."""
     try:
         if torch:
-            times, is_right = timing.beside_torch(torch, gpu, shape, seconds)
+            times, is_right = timing.time_with_torch(torch, gpu, shape, seconds)
         else:
-            times, is_right = timing.alone(numpy, shape, seconds)
+            times, is_right = timing.time_with_numpy(numpy, shape, seconds)
     except RuntimeError as error:
         return f"  {error}", False
-    cells = "".join(f"{1e6 * each:12,.1f}" for each in times)
+    cells = "".join(f"{1e6 * time_taken:12,.1f}" for time_taken in times)
     if torch:
-        ours, theirs = times
-        cells += f"{theirs / ours:8.1f}"
+        our_seconds, torch_seconds = times
+        cells += f"{torch_seconds / our_seconds:8.1f}"
     return cells, is_right
 
 
-def _devices_of(torch: Any, gpu: int | None) -> list[str]:
-    """Those on which to try the patch."""
+def _torch_devices(torch: Any, gpu: int | None) -> list[str]:
+    """Returns the torch devices on which to try the patch of `torch.topk`."""
     if not torch:
         return []
     return ["cpu", f"cuda:{gpu}"] if gpu is not None and gpu < gpu_count(torch) else ["cpu"]
 
 
-def main(arguments: list[str] | None = None, *, variable: str = "") -> int:
-    """`variable` is the user's value of `CLUSTER_TOPK`."""
+def main(arguments: list[str] | None = None, *, cluster_topk_variable: str = "") -> int:
+    """Runs the command, and returns its exit status.
+
+    `cluster_topk_variable` is the value of `CLUSTER_TOPK`, which `__main__` has removed from the environment.
+    """
     arguments = sys.argv[1:] if arguments is None else arguments
     if arguments[:1] == ["tune"]:
         return tune.main(arguments[1:])
@@ -145,34 +151,35 @@ def main(arguments: list[str] | None = None, *, variable: str = "") -> int:
     if (options.gpu or 0) not in range(2**31) or not options.seconds >= 0:
         parser.error("--gpu and --seconds must not be negative")
 
-    progress(0, "imports")
-    modules = {name: imported(name) for name in ("torch", "numpy", "cupy")}
+    show_progress(0, "imports")
+    modules = {name: import_or_none(name) for name in ("torch", "numpy", "cupy")}
     versions = [f"{name} {module.__version__}" if module else f"no {name}" for name, module in modules.items()]
-    say(", ".join([f"cluster-topk {_native.VERSION}", f"Python {platform.python_version()}", *versions]))
-    say(platform.platform())
+    print_line(", ".join([f"cluster-topk {_native.VERSION}", f"Python {platform.python_version()}", *versions]))
+    print_line(platform.platform())
     gpu = None if options.cpu else options.gpu or 0
-    # Also a GPU that we refuse, since the patch then has no effect on it.
-    devices = _devices_of(modules["torch"], gpu)
+    # Choose the devices before `gpu` is reset below, so that the patch is also tried on a GPU that we cannot use.
+    devices = _torch_devices(modules["torch"], gpu)
     try:
-        say("The CPU is used." if gpu is None else f"GPU {gpu}: {_native.describe(gpu)}")
+        print_line("The CPU is used." if gpu is None else f"GPU {gpu}: {_native.describe(gpu)}")
     except (OSError, ValueError) as error:
-        say(f"\nFAILED: {error}")
+        print_line(f"\nFAILED: {error}")
         return 1
     except RuntimeError as error:
         if options.gpu is not None:
-            say(f"\nFAILED: GPU {gpu} cannot be used: {error}")
+            print_line(f"\nFAILED: GPU {gpu} cannot be used: {error}")
             return 1
-        say(f"The CPU is used, since GPU {gpu} cannot be: {error}")
+        print_line(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
-    progress(0, "CLUSTER_TOPK=topk")
-    for line in report(variable, devices):
-        say(line)
-    tally = _checks(gpu, _CHECKS_SHARE * options.seconds)
+    # This tries the patch of `torch.topk` in another process, and reports whether it takes effect.
+    show_progress(0, "CLUSTER_TOPK=topk")
+    for line in report(cluster_topk_variable, devices):
+        print_line(line)
+    tally = _run_checks(gpu, _CHECK_TIME_FRACTION * options.seconds)
     wrong = tally.wrong
     if not options.no_times:
-        wrong += _times(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
+        wrong += _run_benchmarks(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
     if wrong:
-        say(f"\nFAILED: wrong answers or errors: {wrong}. {tally.left_out()}")
+        print_line(f"\nFAILED: wrong answers or errors: {wrong}. {tally.describe_skipped()}")
         return 1
-    say(f"\nAll answers are right. {tally.left_out()}" + (" No GPU was checked." if gpu is None else ""))
+    print_line(f"\nAll answers are right. {tally.describe_skipped()}" + (" No GPU was checked." if gpu is None else ""))
     return 0

@@ -1,10 +1,10 @@
-"""The checks of the calls that join, thin out or pack rows, each on a GPU against the CPU engine."""
+"""The checks of `merge`, `sparsify` and `pack_mask`. Each compares a GPU with the CPU engine."""
 
 import random
 from array import array
 from dataclasses import dataclass
 
-from .servers import JobCheck, normal
+from .servers import JobCheck, normal_floats
 
 
 @dataclass(frozen=True)
@@ -17,13 +17,13 @@ class MergeCase:
 
     @property
     def values(self) -> bytes:
-        return normal(self.parts * self.rows * self.length)
+        return normal_floats(self.parts * self.rows * self.length)
 
     @property
     def ids(self) -> bytes:
-        """Every seventh place is empty."""
-        places = range(self.parts * self.rows * self.length)
-        return array("q", [place if place % 7 else -1 for place in places]).tobytes()
+        """The int64 id of each value. Every seventh id is -1, which marks an empty slot."""
+        slots = range(self.parts * self.rows * self.length)
+        return array("q", [slot if slot % 7 else -1 for slot in slots]).tobytes()
 
     def __str__(self) -> str:
         return f"{self.parts} parts of {self.rows} x {self.length:,}, k = {self.k}"
@@ -38,7 +38,7 @@ class SparsifyCase:
 
     @property
     def keys(self) -> bytes:
-        return normal(self.rows * self.length)
+        return normal_floats(self.rows * self.length)
 
     def __str__(self) -> str:
         return f"{self.rows} x {self.length:,}, k = {self.k}"
@@ -58,8 +58,8 @@ class MaskCase:
         return f"{self.rows} x {self.length:,}"
 
 
-def of_merge_sparsify_and_mask() -> list[JobCheck]:
-    """The lengths are odd, so that rows begin at every alignment."""
+def merge_sparsify_and_mask_checks() -> list[JobCheck]:
+    """Returns one check for each function. The lengths are odd, so that the rows start at varying alignments."""
     return [
         JobCheck("merge", MergeCase(4, 3, 101, k=50)),
         JobCheck("sparsify", SparsifyCase(3, 1001, k=100)),

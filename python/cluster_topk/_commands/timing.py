@@ -1,4 +1,4 @@
-"""The times of `python -m cluster_topk`."""
+"""The benchmark of `python -m cluster_topk`, which times `topk` and, if torch is installed, `torch.topk`."""
 
 import time
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from typing import Any
 from .. import topk
 from .._torch.timing import in_graph, rivals
 
-# Rows, length and k: routers, vocabularies, indexers of attention, and searches.
+# Shapes as (rows, length, k), typical of expert routing, vocabularies, sparse attention and vector search.
 SHAPES = [
     *[(8, 256, 8), (16_384, 256, 8), (262_144, 16, 2), (1024, 4096, 16)],
     *[(1, 151_936, 20), (128, 151_936, 50), (1, 131_072, 2048), (64, 131_072, 2048)],
@@ -16,31 +16,33 @@ SHAPES = [
 ]
 
 
-def _on_cpu(call: Callable[[], object]) -> float:
+def _time_on_cpu(call: Callable[[], object]) -> float:
     start = time.perf_counter()
     call()
     return time.perf_counter() - start
 
 
-def fastest(timers: list[Callable[[], float]], seconds: float) -> list[float]:
-    """In turns, so that other work on the machine hits all alike."""
-    end = time.monotonic() + seconds
-    turns = [[timer() for timer in timers]]
-    while time.monotonic() < end and len(turns) < 100:
-        turns.append([timer() for timer in timers])
-    return list(map(min, zip(*turns, strict=True)))
+def min_times(timers: list[Callable[[], float]], seconds: float) -> list[float]:
+    """Returns each timer's shortest time. The timers alternate, so that other load on the machine affects all alike."""
+    deadline = time.monotonic() + seconds
+    rounds = [[timer() for timer in timers]]
+    while time.monotonic() < deadline and len(rounds) < 100:
+        rounds.append([timer() for timer in timers])
+    return list(map(min, zip(*rounds, strict=True)))
 
 
-def beside_torch(torch: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
-    """The seconds of `topk` and of `torch.topk`, and whether they agree."""
+def time_with_torch(
+    torch: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float
+) -> tuple[list[float], bool]:
+    """Returns the times of `topk` and `torch.topk` in seconds, and whether their results agree."""
     with rivals(torch, topk, gpu, shape) as (calls, is_right):
-        timers = [partial(_on_cpu, call) if gpu is None else in_graph(torch, call) for call in calls]
-        return fastest(timers, seconds), is_right
+        timers = [partial(_time_on_cpu, call) if gpu is None else in_graph(torch, call) for call in calls]
+        return min_times(timers, seconds), is_right
 
 
-def alone(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
-    """The seconds of `topk` on the CPU, and whether it agrees with NumPy."""
+def time_with_numpy(numpy: Any, shape: tuple[int, int, int], seconds: float) -> tuple[list[float], bool]:
+    """Returns the time of `topk` on the CPU in seconds, and whether its values agree with NumPy's."""
     *size, k = shape
     x = numpy.random.default_rng(0).random(size, "float32")
-    best = numpy.sort(numpy.partition(x, -k)[:, -k:])[:, ::-1]
-    return fastest([partial(_on_cpu, partial(topk, x, k))], seconds), bool((topk(x, k).values == best).all())
+    expected = numpy.sort(numpy.partition(x, -k)[:, -k:])[:, ::-1]
+    return min_times([partial(_time_on_cpu, partial(topk, x, k))], seconds), bool((topk(x, k).values == expected).all())

@@ -1,4 +1,8 @@
-"""The interface of a framework, NumPy and CuPy behind it, and the lookup. None is imported before its arrays arrive."""
+"""The `Framework` interface, its implementations for NumPy and CuPy, and the lookup of an array's framework.
+
+The implementation for torch is in `_torch/framework.py`. This package never imports a framework itself: it uses the
+module that the caller has already imported.
+"""
 
 from .base import Framework
 from .cupy import CuPy

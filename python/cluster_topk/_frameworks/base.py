@@ -1,4 +1,4 @@
-"""What the package needs of a framework."""
+"""`Framework`: the array operations that the package needs from NumPy, CuPy and torch."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -9,21 +9,27 @@ from .. import _native
 from .._arguments import lists, masks, rows, scalars
 from .._helpers.versions import require
 
-# The ways of a call to the native module. `_torch/__init__.py` shows them; other frameworks have only the first.
+# The dispatch path by which a call reaches the native module. `_torch/__init__.py` describes the four paths. NumPy and
+# CuPy always take the direct path.
 Way = Literal["direct", "gradient", "operator", "sharded"]
 
 
 class Framework(ABC):
-    """Everything works on the framework's current stream, and nothing waits."""
+    """The operations on the arrays of one framework. Both the Python code and the native module call these methods.
+
+    All methods enqueue their work on the framework's current stream, and none of them synchronises. A parameter called
+    `like` is an array that determines the device.
+    """
 
     module: Any
-    # The class of its arrays.
+    # The framework's array class.
     array: type
-    # Makes a DLPack capsule of an array. None if the class has DLPack's C exchange API.
+    # Exports an array as a DLPack capsule. None if the array class has DLPack's C exchange API, which needs no capsule.
     export: Callable[[Any], object] | None
-    # For a framework whose arrays can lose their memory.
+    # Checks that an array's storage has not been freed or shrunk. Only torch needs this check.
     storages: _native.Storages | None = None
 
+    # These functions of `_arguments` take a framework first. They are methods so that the native module can call them.
     listed = lists.listed
     bytes_of_flags = lists.bytes_of_flags
     mask_words = masks.mask_words
@@ -31,57 +37,63 @@ class Framework(ABC):
     row_starts = rows.row_starts
 
     def signed_ids(self, ids: Any) -> Any:
-        """Ids of uint32 as int64, with -1 for their empty places."""
+        """Converts uint32 ids to int64. The id 2^32 - 1, which marks an empty slot, becomes -1."""
         with self.working(ids):
             wide = self.converted(ids, "int64")
             return self.module.where(wide != 2**32 - 1, wide, -1)
 
     @abstractmethod
     def stream(self, x: Any) -> int:
-        """The handle of the current stream on the GPU of `x`."""
+        """Returns the handle of the current stream on the GPU of `x`."""
 
     @abstractmethod
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
-        """A contiguous array on the device of `like`, full of `value` if there is one."""
+        """Allocates a contiguous array on the device of `like`, and fills it with `value` unless that is None."""
 
     @abstractmethod
     def counting(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
-        """So many integers from 0 on, on the device of `like`. The `step` is above 0."""
+        """Returns the `count` integers 0, `step`, 2 * `step`, … on the device of `like`. `step` must be positive."""
 
     @abstractmethod
     def converted(self, x: Any, dtype: str) -> Any:
-        """A contiguous copy with elements of this type."""
+        """Returns a contiguous copy of `x`, converted to `dtype`."""
 
     @abstractmethod
-    def on_host(self, numbers: Any, dtype: str) -> Any:
-        """An array in host memory."""
+    def on_host(self, values: Any, dtype: str) -> Any:
+        """Converts nested lists of numbers to an array in host memory."""
 
     @abstractmethod
-    def of_bytes(self, elements: bytearray, dtype: str) -> Any:
-        """One of one dimension in that memory, which is not empty."""
+    def of_bytes(self, buffer: bytearray, dtype: str) -> Any:
+        """Returns a one-dimensional host array that shares the memory of `buffer`, which must not be empty."""
 
     @abstractmethod
-    def moved(self, host: Any, like: Any) -> Any:
-        """That array on the device of `like`."""
+    def moved(self, host_array: Any, like: Any) -> Any:
+        """Returns `host_array` on the device of `like`, which makes a copy if that device is a GPU."""
 
     @abstractmethod
-    def assign(self, to: Any, source: Any) -> None:
-        """Copies the elements of an array of the same shape."""
+    def assign(self, target: Any, source: Any) -> None:
+        """Copies `source` into `target`, which must have the same shape."""
 
     @abstractmethod
-    def put(self, to: Any, places: Any, value: bool) -> Any:
-        """`to`, or a copy, with `value` in the elements of each row that the same row of `places` names."""
+    def put(self, target: Any, indices: Any, value: bool) -> Any:
+        """Sets the elements of `target` at `indices` to `value`, and returns `target` or an updated copy.
+
+        Each row of `indices` holds column indices for the same row of `target`.
+        """
 
     @abstractmethod
     def packed(self, bits: Any) -> Any:
-        """An int32 for the 32 booleans along the last dimension, the first as the lowest bit."""
+        """Packs the last dimension, of exactly 32 booleans, into an int32. The first boolean is the lowest bit."""
 
     @abstractmethod
     def dtype_name(self, dtype: Any) -> str:
-        """The name of a dtype, such as "int32"."""
+        """Returns the name of one of the framework's dtypes, such as "int32"."""
 
     def empty(self, like: Any, gpu: int | None, shape: tuple[int, ...], strides: tuple[int, ...], dtype: str) -> Any:
-        """`allocate` without a value, for a framework with the exchange API that is faster if it is told more."""
+        """Allocates an uninitialised contiguous array. The native module calls this if `export` is None.
+
+        `gpu` (None for the CPU) and `strides` are redundant, but a framework can use them to allocate faster.
+        """
         return self.allocate(like, shape, dtype, None)
 
     def allocate_like(self, x: Any, dtype: str) -> Any:
@@ -89,130 +101,137 @@ class Framework(ABC):
         return self.allocate(x, tuple(x.shape), dtype, None)
 
     def padded(self, x: Any, length: int, value: float) -> Any:
-        """A copy whose rows have this `length`, and end in `value`."""
-        rest = self.allocate(x, (*x.shape[:-1], length - x.shape[-1]), self.dtype_name(x.dtype), value)
+        """Returns a copy of `x` whose rows are padded to `length` with `value`."""
+        padding = self.allocate(x, (*x.shape[:-1], length - x.shape[-1]), self.dtype_name(x.dtype), value)
         with self.working(x):
-            return self.concatenated([x, rest], -1)
+            return self.concatenated([x, padding], -1)
 
     def piled(self, parts: Sequence[Any], length: int, value: float) -> Any:
-        """The parts joined along their first dimension, each `padded` to this `length`."""
+        """Concatenates `parts` along the first dimension, and pads their rows to `length` with `value`."""
         first, count = parts[0], sum(part.shape[0] for part in parts)
-        whole = self.allocate(first, (count, *first.shape[1:-1], length), self.dtype_name(first.dtype), value)
-        place = 0
+        result = self.allocate(first, (count, *first.shape[1:-1], length), self.dtype_name(first.dtype), value)
+        offset = 0
         for part in parts:
-            whole[place : place + part.shape[0], ..., : part.shape[-1]] = part
-            place += part.shape[0]
-        return whole
+            result[offset : offset + part.shape[0], ..., : part.shape[-1]] = part
+            offset += part.shape[0]
+        return result
 
     def concatenated(self, parts: Sequence[Any], dim: int) -> Any:
-        """A new array. Unlike writes to one, this changes nothing that a checkpoint of torch may have saved."""
+        """Concatenates `parts` into a new array.
+
+        This modifies no array in place, so it is safe even if torch's activation checkpointing has saved the arrays.
+        """
         return self.module.concatenate(parts, dim)
 
     def working(self, like: Any) -> AbstractContextManager[None]:
-        """In this context the framework's own functions may work on arrays of the device of `like`."""
+        """Returns the context that must be active while the framework's own functions run on the device of `like`."""
         return nullcontext()
 
     def is_on_gpu(self, x: Any) -> bool:
         return False
 
     def is_capturing(self, like: Any) -> bool:
-        """Whether work on this array goes into a CUDA graph."""
+        """Returns whether the current stream on the device of `like` is capturing a CUDA graph."""
         return False
 
     def moved_last(self, x: Any, dim: int) -> Any:
-        """A view in which `dim` is the last dimension."""
+        """Returns a view of `x` in which `dim` is the last dimension."""
         return self.moved_dim(self.plain(x), dim, -1)
 
     def first_row(self, x: Any) -> Any:
-        """A view of the first row along the last dimension."""
+        """Returns a view of the first row of `x`. Rows run along the last dimension."""
         return self.plain(x)[(0,) * (len(x.shape) - 1)]
 
     def flattened(self, name: str, x: Any) -> Any:
-        """An argument in one dimension, which may be a copy."""
+        """Checks that the argument `x` is readable, and flattens it. The result may be a copy."""
         scalars.expect_readable(name, x)
         with self.working(x):
             return self.plain(x).reshape((-1,))
 
-    def moved_dim(self, x: Any, dim: int, place: int) -> Any:
-        """A view in which `dim` has that place among the dimensions."""
-        return self.module.moveaxis(x, dim, place)
+    def moved_dim(self, x: Any, dim: int, destination: int) -> Any:
+        """Returns a view of `x` in which the dimension `dim` has moved to the position `destination`."""
+        return self.module.moveaxis(x, dim, destination)
 
     def strided(self, x: Any, shape: tuple[int, ...], strides: tuple[int, ...]) -> Any:
-        """A view of a new array, with strides that count elements."""
-        return self.module.lib.stride_tricks.as_strided(x, shape, tuple(each * x.dtype.itemsize for each in strides))
+        """Returns a strided view of the newly allocated array `x`. The `strides` are in elements, not bytes."""
+        return self.module.lib.stride_tricks.as_strided(x, shape, tuple(step * x.dtype.itemsize for step in strides))
 
-    def smaller(self, one: int, other: int) -> int:
-        """`min` of two integers, which in a trace may be symbols."""
-        return min(one, other)
+    def smaller(self, a: int, b: int) -> int:
+        """Returns the minimum of two integers, which may be symbolic while torch traces a call."""
+        return min(a, b)
 
-    def larger(self, one: int, other: int) -> int:
-        """`max` of two integers, which in a trace may be symbols."""
-        return max(one, other)
+    def larger(self, a: int, b: int) -> int:
+        """Returns the maximum of two integers, which may be symbolic while torch traces a call."""
+        return max(a, b)
 
     def assume(self, condition: Any) -> None:
-        """Has a trace that cannot tell take the condition for true, and check it when it runs."""
+        """Tells torch's tracer to assume that a symbolic `condition` is true, and to check it at run time."""
         return
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
-        """Whether the framework's `stack` may join these arrays."""
+        """Returns whether the framework's own `stack` and `concatenate` can join `parts` in the current context."""
         return True
 
     def expect_readable(self, name: str, x: Any) -> None:
-        """Refuses an array whose memory does not hold its values, before the framework's own functions read it."""
+        """Raises if the memory of `x` does not hold its values, as with a masked array or a freed tensor.
+
+        Call this before the framework's own functions read `x`. `name` is the argument's name for the error message.
+        """
         scalars.expect_readable(name, x)
 
     def plain(self, x: Any) -> Any:
-        """An array without a subclass that could change what the framework's own functions do. It has the same memory.
+        """Returns `x` as an instance of the base array class, because a subclass could change what operations do.
 
-        torch's subclasses stay, since they must see these functions.
+        The result shares the memory of `x`. Tensor subclasses are returned unchanged, because they must be able to
+        intercept torch's functions.
         """
         return x
 
     def readable(self, name: str, x: Any) -> Any:
-        """An argument, checked and ready for the framework's own functions."""
+        """Checks the argument `x` with `expect_readable`, and returns it as an instance of the base array class."""
         self.expect_readable(name, x)
         return self.plain(x)
 
     def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
-        """The same for the arrays of a list."""
+        """Applies `readable` to each array of the list argument `name`."""
         return [self.readable(f"a part of {name}", part) for part in parts]
 
     def unwrapped(self, name: str, x: Any) -> Any:
-        """For an argument of a subclass, the array that has its memory."""
+        """Returns the array that holds the memory of `x`, which is an instance of a subclass and may be a wrapper."""
         self.expect_readable(name, x)
         return x
 
     def export_read_only(self, x: Any) -> object | None:
-        """A capsule for an array that `export` has refused only because it must not be written."""
+        """Returns a DLPack capsule if `export` has rejected `x` only because it is read-only, and None otherwise."""
         return None
 
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
-        """What is raised for the framework's `error` in the export of an argument."""
+        """Returns the exception to raise when the DLPack export of the argument `name` has failed with `error`."""
         if isinstance(error, AttributeError):
             require(self.module, f"the export of {name} by DLPack")
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
 
     def way(self, x: Any, out: Any) -> Way:
-        """The way of a call that is not being compiled. `out` holds the arrays that are given for its results."""
+        """Returns the dispatch path of a call that is not being compiled. `out` holds the caller's output arrays."""
         return "direct"
 
     def must_repeat(self, x: Any) -> bool:
-        """Whether a second call must give the same items in the same order, whatever contract it names."""
+        """Returns whether a call on `x` must be deterministic, in items and order, whatever its options request."""
         return False
 
     def is_plain_on_cpu(self, x: Any) -> bool:
-        """Whether the native module may work on this array in place of the framework's own functions."""
+        """Returns whether `x` is on the CPU, and the native module may process it instead of the framework."""
         return False
 
     def are_plain_on_cpu(self, parts: Sequence[Any]) -> bool:
-        """The same for a list, none of whose parts is of a subclass."""
+        """Returns whether all `parts` satisfy `is_plain_on_cpu`, and none is an instance of a subclass."""
         return all(type(part) is self.array and self.is_plain_on_cpu(part) for part in parts)
 
     def is_plain_on_gpu(self, x: Any) -> bool:
-        """The same for an array on a GPU."""
+        """Returns whether `x` is on an NVIDIA GPU, and the native module may process it instead of the framework."""
         return False
 
     def mark_written(self, out: Any) -> None:
-        """Tells it that these arrays were written without its knowledge."""
+        """Tells the framework that the native module has modified the arrays in `out`. torch's autograd needs this."""
         return

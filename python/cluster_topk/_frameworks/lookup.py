@@ -1,4 +1,4 @@
-"""Finds the framework of an array, and the way of a call."""
+"""Finds the framework of an array, and the dispatch path of a call."""
 
 import sys
 from typing import Any
@@ -10,48 +10,50 @@ from .cupy import CuPy
 from .numpy import NumPy
 
 
-def _torch() -> Framework:
+def _torch_framework() -> Framework:
     from .._torch.framework import TORCH
 
     return TORCH
 
 
-def _adapter(name: str, x: Any) -> Framework:
-    array = type(x)
+def _detect_framework(name: str, x: Any) -> Framework:
+    """Returns the framework of `x` and caches it. Raises a TypeError that names the argument if `x` is unsupported."""
+    array_class = type(x)
     if is_tensor(x):
-        return FRAMEWORKS.setdefault(array, _torch())
-    for package, adapter in (("numpy", NumPy), ("cupy", CuPy)):
-        if (module := sys.modules.get(package)) and issubclass(array, module.ndarray):
-            return FRAMEWORKS.setdefault(array, adapter(module))
-    if (jax := sys.modules.get("jax")) and issubclass(array, (jax.Array, jax.core.Tracer)):
+        return FRAMEWORKS.setdefault(array_class, _torch_framework())
+    for package, framework_class in (("numpy", NumPy), ("cupy", CuPy)):
+        if (module := sys.modules.get(package)) and issubclass(array_class, module.ndarray):
+            return FRAMEWORKS.setdefault(array_class, framework_class(module))
+    if (jax := sys.modules.get("jax")) and issubclass(array_class, (jax.Array, jax.core.Tracer)):
         raise TypeError(f"{name} is an array of JAX: the only function that takes one is cluster_topk.jax.top_k")
     raise not_an_array(name, x)
 
 
-# By the class of an array. `torch.compile` must not see this table, or it would compile again when that changes.
+# The cached framework of each array class. `torch.compile` must not trace a lookup in this cache, or it would recompile
+# whenever an entry is added.
 FRAMEWORKS: dict[type, Framework] = {}
 
 
 def looked_up(name: str, x: Any) -> Framework:
-    """The framework of an argument, for a call that `torch.compile` does not trace."""
-    return FRAMEWORKS.get(type(x)) or _adapter(name, x)
+    """Returns the framework of the argument `x`. Use this only in code that `torch.compile` does not trace."""
+    return FRAMEWORKS.get(type(x)) or _detect_framework(name, x)
 
 
 def framework_of(name: str, x: Any) -> Framework:
-    """The framework of an argument, whether or not the call is traced."""
-    return _torch() if is_compiling() and is_tensor(x) else looked_up(name, x)
+    """Returns the framework of the argument `x`. `torch.compile` may trace this function."""
+    return _torch_framework() if is_compiling() and is_tensor(x) else looked_up(name, x)
 
 
 def way_of(name: str, x: Any, out: Any = None) -> tuple[Way, Framework]:
-    """The way that a call takes, and the framework of its first argument."""
-    # Every call passes here, so it calls as little as it can.
+    """Returns the dispatch path and the framework of a call whose first argument is `x`."""
+    # Every call runs this function, so `looked_up` is inlined to save time.
     if is_compiling() and is_tensor(x):
         from .._torch.ways import compiled_way
 
-        return compiled_way(name, x), _torch()
-    framework = FRAMEWORKS.get(type(x)) or _adapter(name, x)
+        return compiled_way(name, x), _torch_framework()
+    framework = FRAMEWORKS.get(type(x)) or _detect_framework(name, x)
     way = framework.way(x, out)
     if way == "operator":
-        # torch may read it before the operator does.
+        # torch may read `x` before our operator runs and can check it.
         framework.expect_readable(name, x)
     return way, framework

@@ -1,4 +1,4 @@
-"""NumPy as a framework."""
+"""The `Framework` for NumPy arrays. `CuPy` inherits most of these methods."""
 
 import sys
 from types import SimpleNamespace
@@ -12,27 +12,27 @@ class NumPy(Framework):
     def __init__(self, module: Any) -> None:
         self.module = module
         self.array = module.ndarray
-        # Only a capsule with a version can say that an array is read-only.
-        self.has_versions = not is_before(module, (2, 1))
+        # Only a versioned DLPack capsule can mark an array as read-only. Older NumPy refuses to export such arrays.
+        self.has_versioned_dlpack = not is_before(module, (2, 1))
 
     def export(self, x: Any) -> object:
-        return x.__dlpack__(max_version=(1, 0)) if self.has_versions else x.__dlpack__()
+        return x.__dlpack__(max_version=(1, 0)) if self.has_versioned_dlpack else x.__dlpack__()
 
     def export_read_only(self, x: Any) -> object | None:
-        if self.has_versions or x.flags.writeable:
+        if self.has_versioned_dlpack or x.flags.writeable:
             return None
-        # The same memory as another array, which keeps `x` alive.
+        # Export a writable alias of the same memory. The alias keeps `x` alive.
         interface = x.__array_interface__
         address, _is_read_only = interface["data"]
         alias = SimpleNamespace(__array_interface__={**interface, "data": (address, False)}, owner=x)
         return self.export(self.module.asarray(alias))
 
     def plain(self, x: Any) -> Any:
-        # A `matrix`, for example, has two dimensions whatever is done to it.
+        # A subclass can change what operations do. For example, a `matrix` stays two-dimensional when it is reshaped.
         return x if type(x) is self.array else self.module.ndarray.view(x, self.array)
 
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
-        # NumPy's own words are about DLPack, and do not name the dtype.
+        # NumPy's own error messages mention only DLPack, and do not name the dtype.
         if x.dtype.kind not in "biufc" or x.dtype.char in "gG":
             return type(error)(f"{name} has the dtype {x.dtype}, which cannot be read from an array of NumPy")
         if not x.dtype.isnative:
@@ -54,26 +54,27 @@ class NumPy(Framework):
     def converted(self, x: Any, dtype: str) -> Any:
         return self.plain(x).astype(dtype, order="C")
 
-    def on_host(self, numbers: Any, dtype: str) -> Any:
-        return sys.modules["numpy"].array(numbers, dtype)
+    def on_host(self, values: Any, dtype: str) -> Any:
+        return sys.modules["numpy"].array(values, dtype)
 
-    def of_bytes(self, elements: bytearray, dtype: str) -> Any:
-        return sys.modules["numpy"].frombuffer(elements, dtype)
+    def of_bytes(self, buffer: bytearray, dtype: str) -> Any:
+        return sys.modules["numpy"].frombuffer(buffer, dtype)
 
-    def moved(self, host: Any, like: Any) -> Any:
+    def moved(self, host_array: Any, like: Any) -> Any:
         with self.working(like):
-            return self.module.asarray(host)
+            return self.module.asarray(host_array)
 
-    def assign(self, to: Any, source: Any) -> None:
-        with self.working(to):
-            self.module.copyto(self.plain(to), source)
+    def assign(self, target: Any, source: Any) -> None:
+        with self.working(target):
+            self.module.copyto(self.plain(target), source)
 
-    def put(self, to: Any, places: Any, value: bool) -> Any:
-        # Not by `put_along_axis`, which older versions of CuPy lack. A number would be copied from the host.
-        grid = self.module.indices(places.shape[:-1])
+    def put(self, target: Any, indices: Any, value: bool) -> Any:
+        # Older versions of CuPy lack `put_along_axis`. The value is passed as an array, because CuPy would copy a
+        # Python scalar from the host.
+        grid = self.module.indices(indices.shape[:-1])
         row_indices = [grid[dim, ..., None] for dim in range(grid.shape[0])]
-        to[(*row_indices, places)] = self.allocate(to, (), "bool", value)
-        return to
+        target[(*row_indices, indices)] = self.allocate(target, (), "bool", value)
+        return target
 
     def packed(self, bits: Any) -> Any:
         return self.module.packbits(bits.reshape(-1), bitorder="little").view("int32").reshape(bits.shape[:-1])
@@ -82,5 +83,5 @@ class NumPy(Framework):
         return str(self.module.dtype(dtype))
 
     def is_plain_on_cpu(self, x: Any) -> bool:
-        # DLPack describes only the machine's own order of bytes, and strides of whole elements.
+        # DLPack can describe only the native byte order, and strides that are multiples of the element size.
         return bool(self.module.__name__ == "numpy" and x.dtype.isnative and x.flags.aligned)

@@ -1,1 +1,1 @@
-"""Small tools that know neither a framework nor a call."""
+"""Small utilities that import no framework and no other part of the package."""

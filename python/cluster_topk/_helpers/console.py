@@ -1,22 +1,24 @@
-"""What the commands of `python -m cluster_topk` share."""
+"""Terminal output and optional imports for the commands of `python -m cluster_topk`."""
 
 import importlib
 import sys
 from typing import Any
 
 
-def progress(share: float, text: str) -> None:
+def show_progress(fraction: float, text: str) -> None:
+    """Redraws the progress bar, if stderr is a terminal. `fraction` is the part of the work that is done."""
     if sys.stderr.isatty():
-        print(f"\r\033[K[{'#' * round(30 * min(share, 1)):30}] {text}", end="", file=sys.stderr, flush=True)
+        print(f"\r\033[K[{'#' * round(30 * min(fraction, 1)):30}] {text}", end="", file=sys.stderr, flush=True)
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
+    """Erases the progress bar, and prints a line to stdout."""
     if sys.stderr.isatty():
         print("\r\033[K", end="", file=sys.stderr, flush=True)
     print(line, flush=True)
 
 
-def imported(name: str) -> Any:
+def import_or_none(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except (ImportError, OSError):

@@ -1,4 +1,8 @@
-"""Locks that no thread holds while another forks. The child would wait for ever, or find a state half written."""
+"""Locks that are safe across a fork.
+
+A thread that forks first acquires all of these locks. If another thread held one during the fork, the child process
+would wait for that lock forever, or would see half-written state.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +12,17 @@ from threading import RLock
 from weakref import WeakSet
 
 _locks: WeakSet[RLock] = WeakSet()
-# Every use of a lock passes here first. So a fork that holds it waits only for the work that has begun.
+# `lock_of` acquires the gate before it returns a lock, and a forking thread acquires the gate first. The fork therefore
+# waits only for threads that have already passed the gate.
 _gate = RLock()
 _held_for_fork = ExitStack()
 
 
 def lock_of(owner: object) -> RLock:
-    """The lock in the attribute `_lock`, which is made on first use.
+    """Returns the lock in the attribute `_lock` of `owner`, and creates the lock on first use.
 
-    A copy of the owner has none, and `torch.compile` cannot trace a constructor that makes one.
+    The lock is created lazily because a copy of the owner has no lock, and because `torch.compile` cannot trace a
+    constructor that creates one.
     """
     with _gate:
         lock: RLock = vars(owner).setdefault("_lock", RLock())
@@ -24,16 +30,16 @@ def lock_of(owner: object) -> RLock:
         return lock
 
 
-def _take_all() -> None:
+def _acquire_all() -> None:
     _held_for_fork.enter_context(_gate)
     for lock in list(_locks):
         _held_for_fork.enter_context(lock)
 
 
 def _release_all() -> None:
-    # Once the gate is open, another thread's fork may fill the stack again.
+    # Empty the stack first: as soon as the gate is released, a fork in another thread may fill the stack again.
     _held_for_fork.pop_all().close()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_take_all, after_in_parent=_release_all, after_in_child=_release_all)
+    os.register_at_fork(before=_acquire_all, after_in_parent=_release_all, after_in_child=_release_all)

@@ -1,4 +1,4 @@
-"""The signatures that `help`, `inspect` and the reference show."""
+"""Adjusts the signatures that `help`, `inspect` and the API reference show."""
 
 from collections.abc import Callable
 from inspect import Parameter, signature
@@ -9,17 +9,18 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 NO_DEFAULT = Parameter.empty
 
 
-# Without the underscore pdoc would print the decorator above each function.
+# The name starts with an underscore because pdoc would otherwise print the decorator above each function.
 def _shown_with_defaults(**defaults: object) -> Callable[[_Function], _Function]:
-    """Shows what leaving a parameter out means, in place of the markers `REQUIRED` and `UNSAID`.
+    """Returns a decorator that shows `defaults` in a function's signature, instead of the function's real defaults.
 
-    The function itself is returned, since a wrapper would show in the time of a call. Type checkers need overloads.
+    The real defaults are sentinels that mean "this argument was omitted". The decorator returns the function itself,
+    because a wrapper would slow down every call. Type checkers ignore the new signature, so they need overloads.
     """
 
     def decorate(function: _Function) -> _Function:
-        real = signature(function)
-        shown = [each.replace(default=defaults.get(name, each.default)) for name, each in real.parameters.items()]
-        vars(function)["__signature__"] = real.replace(parameters=shown)
+        actual = signature(function)
+        shown = [old.replace(default=defaults.get(name, old.default)) for name, old in actual.parameters.items()]
+        vars(function)["__signature__"] = actual.replace(parameters=shown)
         return function
 
     return decorate

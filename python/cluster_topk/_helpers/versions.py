@@ -1,18 +1,19 @@
-"""The oldest versions of the frameworks with which the package works."""
+"""The oldest supported version of each framework, and version checks."""
 
 import re
 from typing import Any
 
-OLDEST: dict[str, tuple[int, ...]] = {"torch": (2, 5), "numpy": (1, 26), "cupy": (13, 0), "jax": (0, 6, 2)}
+MIN_VERSIONS: dict[str, tuple[int, ...]] = {"torch": (2, 5), "numpy": (1, 26), "cupy": (13, 0), "jax": (0, 6, 2)}
 
 
 def is_before(module: Any, version: tuple[int, ...]) -> bool:
+    """Returns whether the version of `module` is older than `version`."""
     return tuple(map(int, re.findall(r"\d+", module.__version__)[: len(version)])) < version
 
 
-def require(module: Any, what: str) -> None:
-    """Refuses `what` if the framework is too old."""
+def require(module: Any, feature: str) -> None:
+    """Raises a RuntimeError that names `feature` if the framework `module` is older than the package supports."""
     name = module.__name__
-    if name in OLDEST and is_before(module, OLDEST[name]):
-        oldest = ".".join(map(str, OLDEST[name]))
-        raise RuntimeError(f"{what} needs {name} {oldest} or newer: this is {module.__version__}")
+    if name in MIN_VERSIONS and is_before(module, MIN_VERSIONS[name]):
+        min_version = ".".join(map(str, MIN_VERSIONS[name]))
+        raise RuntimeError(f"{feature} needs {name} {min_version} or newer: this is {module.__version__}")

@@ -23,24 +23,25 @@ from .. import _native
 from .._frameworks import looked_up
 from .._functions.prepare import set_dependent_launches
 from .._functions.topk import select
-from .._helpers.console import imported, progress, say
+from .._helpers.console import import_or_none, print_line, show_progress
 from .._options import Options
 from .._torch import timing
-from .again import Bookmark
-from .cases import FORMS, PAGE_SIZE, Case, of_exact_bound, of_indexer
-from .indexer_orders import DEFAULT_ORDER, ORDERS, named_order
-from .tuner import Terms, Tuner
+from .bookmark import Bookmark
+from .cases import FORMS, PAGE_SIZE, Case, exact_bound_cases, indexer_cases
+from .indexer_orders import DEFAULT_ORDER, ORDERS, order_from_environment
+from .tuner import Tuner, TuningRequest
 
-# Each has a context and keys of its own on the GPU.
-_MOST_PROCESSES = 8
-# An indexer's larger calls add few kernels, and torch.topk would take longer for them than the tuner.
-_MOST_KEYS_OF_SMALL_CASE = 2**24
-# NumPy draws so many keys, which are then repeated. The number is odd, so that rows differ.
-_DRAWN_KEYS = 2**22 + 1
+# The default limit on compiling processes. Each has its own CUDA context and its own keys on the GPU.
+_MAX_PROCESSES = 8
+# Larger indexer calls are not precompiled, because they need few additional kernels. They are not timed with
+# `torch.topk` either, which would take longer than the tuning itself.
+_MAX_SMALL_CASE_KEYS = 2**24
+# Without torch, NumPy generates at most this many keys, which are then repeated. The count is odd, so that rows differ.
+_MAX_RANDOM_KEYS = 2**22 + 1
 
 
-class _Result(Enum):
-    """What has become of a case."""
+class _Outcome(Enum):
+    """How the tuning of one case has ended."""
 
     DONE = auto()
     OUT_OF_TIME = auto()
@@ -49,31 +50,32 @@ class _Result(Enum):
 
 
 @cache
-def _torch() -> Any:
-    torch = imported("torch")
+def _cuda_torch() -> Any:
+    """Returns the module `torch` if it is installed and has a GPU, and None otherwise."""
+    torch = import_or_none("torch")
     return torch if timing.gpu_count(torch) else None
 
 
-def _keys(shape: tuple[int, int], dtype: str, gpu: int) -> Any:
-    if torch := _torch():
+def _random_keys(shape: tuple[int, int], dtype: str, gpu: int) -> Any:
+    if torch := _cuda_torch():
         return timing.random_keys(torch, shape, dtype, gpu)
-    cupy = imported("cupy")
+    cupy = import_or_none("cupy")
     if not cupy or dtype == "bfloat16":
         raise RuntimeError("to tune takes torch with CUDA, or for other keys than bfloat16 CuPy")
-    numpy = imported("numpy")
-    drawn = numpy.random.default_rng(0).standard_normal(min(math.prod(shape), _DRAWN_KEYS)).astype(dtype)
+    numpy = import_or_none("numpy")
+    values = numpy.random.default_rng(0).standard_normal(min(math.prod(shape), _MAX_RANDOM_KEYS)).astype(dtype)
     with cupy.cuda.Device(gpu):
-        return cupy.asarray(numpy.resize(drawn, shape))
+        return cupy.asarray(numpy.resize(values, shape))
 
 
 @dataclass(frozen=True)
 class _Call:
-    """A case on a GPU."""
+    """A case with the dtype, GPU and order to tune it for. See `Bookmark` before you rename a field."""
 
     case: Case
     dtype: str
     gpu: int
-    # Of an indexer's indices.
+    # The order of an indexer's indices, which is a key of `ORDERS`.
     order: str
 
     @property
@@ -82,30 +84,31 @@ class _Call:
 
     @property
     def is_small(self) -> bool:
-        return self.case.form is None or self.case.keys <= _MOST_KEYS_OF_SMALL_CASE
+        return self.case.form is None or self.case.key_count <= _MAX_SMALL_CASE_KEYS
 
     @property
     def outputs(self) -> dict[str, Any]:
         return {"values": self.case.form is None, "indices": True, "raw_indices": self.case.form == "raw"}
 
-    def keys(self) -> Any:
+    def make_keys(self) -> Any:
         width = self.case.length
         if self.case.form is not None:
+            # Pad each row to a multiple of 16 keys, so that all rows are aligned.
             width += -width % 16
-        return _keys((self.case.rows, width), self.dtype, self.gpu)
+        return _random_keys((self.case.rows, width), self.dtype, self.gpu)
 
-    def inputs(self, keys: Any) -> dict[str, Options]:
-        """The options for each kind of lengths."""
+    def options_by_batch(self, keys: Any) -> dict[str, Options]:
+        """Returns the options of `select` for each batch of row lengths, by name. A `topk` call has one batch."""
         if self.case.form is None:
             return {"known": {}}
         bound = min(self.case.length, keys.shape[1])
-        shared: Options = {"index_dtype": looked_up("x", keys).module.int32, "max_length": bound}
-        shared |= ORDERS[self.order]
+        common: Options = {"index_dtype": looked_up("x", keys).module.int32, "max_length": bound}
+        common |= ORDERS[self.order]
         if self.case.form in ("paged", "raw"):
-            shared |= {"page_table": self._page_table(keys), "page_size": PAGE_SIZE}
+            common |= {"page_table": self._page_table(keys), "page_size": PAGE_SIZE}
         return {
-            name: shared | self._rows(keys, [min(length, bound) for length in lengths], bound)
-            for name, lengths in self.case.lengths().items()
+            name: common | self._row_options(keys, [min(length, bound) for length in lengths], bound)
+            for name, lengths in self.case.lengths_by_batch().items()
         }
 
     def _page_table(self, keys: Any) -> Any:
@@ -113,11 +116,11 @@ class _Call:
         shape = self.case.rows, math.ceil(self.case.length / PAGE_SIZE)
         return framework.converted(framework.counting(keys, math.prod(shape)), "int32").reshape(shape)
 
-    def _rows(self, keys: Any, lengths: list[int], bound: int) -> Options:
-        """The options that say which keys each row has."""
+    def _row_options(self, keys: Any, lengths: list[int], bound: int) -> Options:
+        """Returns the options that give the rows these `lengths`, and random starts if the case's form has starts."""
 
-        def on_gpu(name: str, numbers: list[int]) -> Any:
-            return looked_up("x", keys).listed(keys, name, numbers, "int32")
+        def on_gpu(name: str, values: list[int]) -> Any:
+            return looked_up("x", keys).listed(keys, name, values, "int32")
 
         if self.case.form not in ("starts", "ends"):
             return {"lengths": on_gpu("lengths", lengths)}
@@ -130,168 +133,181 @@ class _Call:
         return {"starts": offsets, "lengths": on_gpu("lengths", lengths), "index_offsets": offsets}
 
     @contextmanager
-    def launched_as_by_its_callers(self) -> Iterator[None]:
-        """The plugins turn on dependent launches."""
-        before = set_dependent_launches(self.case.form is not None)
+    def launch_mode(self) -> Iterator[None]:
+        """Turns on dependent launches for an indexer call, as the adapters do, and turns them off for other calls."""
+        previous = set_dependent_launches(self.case.form is not None)
         try:
             yield
         finally:
-            set_dependent_launches(before)
+            set_dependent_launches(previous)
 
-    def kernels(self, to_load: str | None = None) -> list[str]:
-        """The selecting kernels of its variants. It loads the variants that have the kernel `to_load`."""
-        keys = self.keys()
-        options = next(iter(self.inputs(keys).values()))
+    def kernels(self, kernel_to_load: str | None = None) -> list[str]:
+        """Returns the selection kernel of each variant of this call, and loads the variants of `kernel_to_load`."""
+        keys = self.make_keys()
+        options = next(iter(self.options_by_batch(keys).values()))
+        # The native module takes `(x, k, dim, largest, sorted, options)`, and a flag for each output of `select`.
         arguments = keys, self.case.k, -1, True, self.is_sorted, options
         outputs = *self.outputs.values(), False, False, False, False
-        with self.launched_as_by_its_callers():
-            return _native.variants(looked_up("x", keys), arguments, outputs, to_load)
+        with self.launch_mode():
+            return _native.variants(looked_up("x", keys), arguments, outputs, kernel_to_load)
 
 
-class _TunerOfCase(Tuner):
-    """Gets one call for each input of a case. On the first all variants compete, and then those that have not lost."""
+class _CaseTuner(Tuner):
+    """Tunes one case, with one call for each batch of row lengths.
 
-    def __init__(self, given: argparse.Namespace, met_classes: set[str], starts_over: bool) -> None:
-        super().__init__(given.table)
-        self.given = given
-        # Those of the run's earlier cases. Several forms of the ascending order have one class.
-        self.met_classes = met_classes
+    All variants compete on the first batch. On later batches, only the variants that can still win are timed.
+    """
+
+    def __init__(self, args: argparse.Namespace, seen_classes: set[str], starts_over: bool) -> None:
+        super().__init__(args.table)
+        self.args = args
+        # The classes of the earlier cases of this run. With the ascending order, several forms share a class.
+        self.seen_classes = seen_classes
+        # Whether to retune the class even if the table has an entry for it.
         self.starts_over = starts_over
-        self.shares_its_class = False
+        # Whether an earlier case of this run has the same class.
+        self.is_duplicate = False
         self.reports: list[_native.Report] = []
-        # That of all inputs so far. They are of one class, and so get one variant.
-        self.whole: _native.Report | None = None
+        # The combined report of all batches so far. They are in the same class, so they must share one winner.
+        self.total_report: _native.Report | None = None
 
-    def terms(self, status: _native.Status) -> Terms | None:
-        if self.whole is not None:
-            return Terms(math.inf, self.whole.contenders())
-        self.shares_its_class = status.class_name in self.met_classes
-        self.met_classes.add(status.class_name)
-        if self.shares_its_class:
+    def terms(self, status: _native.Status) -> TuningRequest | None:
+        if self.total_report is not None:
+            return TuningRequest(math.inf, self.total_report.contenders())
+        self.is_duplicate = status.class_name in self.seen_classes
+        self.seen_classes.add(status.class_name)
+        if self.is_duplicate:
             return None
         if self.starts_over:
-            return Terms(self.given.seconds, None)
-        return None if status.is_finished else Terms(self.given.seconds, status.left_to_try)
+            return TuningRequest(self.args.seconds, None)
+        return None if status.is_finished else TuningRequest(self.args.seconds, status.left_to_try)
 
     def keep(self, status: _native.Status, report: _native.Report) -> None:
         self.reports.append(report)
-        self.whole = report if self.whole is None else self.whole.combined(report) or self.whole
+        previous = self.total_report
+        self.total_report = report if previous is None else previous.combined(report) or previous
 
 
-def _begin_worker() -> None:
-    # The parent answers an interrupt, and names the table.
+def _init_worker() -> None:
+    # The parent process handles interrupts. Only the parent uses a table, the one on the command line.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     os.environ.pop("CLUSTER_TOPK_TUNING", None)
 
 
-def _compile(calls: list[_Call], processes: int) -> None:
-    """Fills the driver's cache on disk, from which the tuner then loads the kernels."""
-    # For each kernel, a call that has it.
-    users: dict[str, _Call] = {}
+def _compile_kernels(calls: list[_Call], processes: int) -> None:
+    """Compiles the kernels in parallel into the driver's disk cache, from which the tuner then loads them."""
+    # For each kernel, one call that uses it.
+    call_by_kernel: dict[str, _Call] = {}
     for call in calls:
         for kernel in call.kernels() if call.is_small else []:
-            users.setdefault(kernel, call)
-    say(f"Compiling {len(users)} kernels in {processes} processes")
+            call_by_kernel.setdefault(kernel, call)
+    print_line(f"Compiling {len(call_by_kernel)} kernels in {processes} processes")
     # CUDA does not survive a fork.
-    pool = ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin_worker)
+    pool = ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _init_worker)
     try:
-        loads = [(kernel, pool.submit(call.kernels, kernel)) for kernel, call in users.items()]
-        for place, (kernel, load) in enumerate(loads):
-            progress(place / len(loads), kernel)
+        loads = [(kernel, pool.submit(call.kernels, kernel)) for kernel, call in call_by_kernel.items()]
+        for i, (kernel, load) in enumerate(loads):
+            show_progress(i / len(loads), kernel)
             if error := load.exception():
-                say(f"  {kernel} is left to the tuner: {error}")
+                print_line(f"  {kernel} is left to the tuner: {error}")
     finally:
         pool.shutdown(cancel_futures=True)
 
 
-def _tune(call: _Call, tuner: _TunerOfCase) -> _Result:
+def _tune(call: _Call, tuner: _CaseTuner) -> _Outcome:
+    """Tunes one call, saves the winner in the table, and prints the times."""
     case = call.case
-    keys = call.keys()
-    inputs = call.inputs(keys)
-    with call.launched_as_by_its_callers(), tuner.at_work():
-        for options in inputs.values():
+    keys = call.make_keys()
+    batches = call.options_by_batch(keys)
+    with call.launch_mode(), tuner.activate():
+        for options in batches.values():
             select(keys, case.k, sorted=call.is_sorted, **call.outputs, **options)
-            if tuner.whole is None:
+            # If there is no report, the tuner has skipped this class.
+            if tuner.total_report is None:
                 break
-    if tuner.whole is None:
-        why = "has an entry" if tuner.given.again else "has an entry: see --again"
-        say(f"  {case!s:36}{'is in the class of an earlier shape' if tuner.shares_its_class else why}")
-        return _Result.DONE
-    _native.follow_table(tuner.path, tuner.whole)
+    if tuner.total_report is None:
+        reason = "has an entry" if tuner.args.again else "has an entry: see --again"
+        print_line(f"  {case!s:36}{'is in the class of an earlier shape' if tuner.is_duplicate else reason}")
+        return _Outcome.DONE
+    # This saves the winner, and reloads the table.
+    _native.follow_table(tuner.path, tuner.total_report)
 
-    of_torch = None
-    if _torch() and call.is_small:
+    torch_micros = None
+    if _cuda_torch() and call.is_small:
         rows = keys[:, : case.length]
-        of_torch = 1e6 * timing.of_topk(_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
-    planned = tuner.whole.planned()
-    winner = tuner.whole.winner()
+        torch_micros = 1e6 * timing.of_topk(_cuda_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
+    planned = tuner.total_report.planned()
+    winner = tuner.total_report.winner()
     launch = f"{winner}, as planned" if winner == planned else winner or "-"
-    for name, report in zip(inputs, tuner.reports, strict=True):
-        times = [report.microseconds(planned), report.microseconds(winner), of_torch]
-        cells = "".join(f"{'-':>12}" if one is None else f"{one:12,.1f}" for one in times)
-        say(f"  {case!s:36}{name:8}{cells}  {launch}")
-    if tuner.whole.has_wrong_result():
-        say(str(tuner.whole))
-        return _Result.WRONG
-    if tuner.whole.has_untimed_end():
-        # Such a launch cannot win. The report names the cause, which may be gone at another time.
-        say(f"{tuner.whole}\nTo try these again: --again")
-    return _Result.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Result.DONE
+    for name, report in zip(batches, tuner.reports, strict=True):
+        times = [report.microseconds(planned), report.microseconds(winner), torch_micros]
+        cells = "".join(f"{'-':>12}" if value is None else f"{value:12,.1f}" for value in times)
+        print_line(f"  {case!s:36}{name:8}{cells}  {launch}")
+    if tuner.total_report.has_wrong_result():
+        print_line(str(tuner.total_report))
+        return _Outcome.WRONG
+    if tuner.total_report.has_untimed_end():
+        # A variant that could not be timed at an extreme of its class cannot win. The report names the cause, which
+        # may be temporary.
+        print_line(f"{tuner.total_report}\nTo try these again: --again")
+    return _Outcome.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Outcome.DONE
 
 
-def _tune_if_it_fits(call: _Call, tuner: _TunerOfCase) -> _Result:
-    """A server on the same GPU would not have the memory for an indexer's call that the tuner has none for."""
+def _tune_if_it_fits(call: _Call, tuner: _CaseTuner) -> _Outcome:
+    """Tunes a call, but skips an indexer call that runs out of GPU memory, since a server could not make it either."""
     try:
         return _tune(call, tuner)
     except (MemoryError, RuntimeError) as error:
-        is_of_memory = isinstance(error, MemoryError) or "out of memory" in str(error).lower().replace("_", " ")
-        if call.case.form is None or not is_of_memory:
+        is_out_of_memory = isinstance(error, MemoryError) or "out of memory" in str(error).lower().replace("_", " ")
+        if call.case.form is None or not is_out_of_memory:
             raise
-        say(f"  {call.case!s:36}is left out: the GPU has too little free memory")
-        return _Result.OUT_OF_MEMORY
+        print_line(f"  {call.case!s:36}is left out: the GPU has too little free memory")
+        return _Outcome.OUT_OF_MEMORY
     finally:
-        # The tuner does not allocate through the framework, whose cache would keep the keys of all large cases.
+        # The framework's cache would keep the keys of all large cases, and the tuner cannot allocate from that cache.
         if not call.is_small:
             _free_cached_memory()
 
 
 def _free_cached_memory() -> None:
-    if torch := _torch():
+    if torch := _cuda_torch():
         timing.free_cache(torch)
-    elif pool := getattr(imported("cupy"), "get_default_memory_pool", None):
+    elif pool := getattr(import_or_none("cupy"), "get_default_memory_pool", None):
         pool().free_all_blocks()
 
 
-def _tune_all(calls: list[_Call], given: argparse.Namespace) -> Counter[_Result]:
-    deadline = time.monotonic() + 60 * given.minutes
-    _native.follow_table(given.table, None)
-    say(f"GPU {given.gpu}: {_native.describe(given.gpu)}")
-    if given.indexer:
-        say(f"The order of an indexer's indices: {given.order}")
-    bookmark = Bookmark(given.table, calls) if given.again else None
-    if bookmark and bookmark.begun:
-        say(f"This goes on with an earlier run of --again. To start over, delete {bookmark.path}")
-    if given.processes > 1 and _native.falls_back_to_ptx(given.gpu):
-        _compile(calls, given.processes)
-    say(f"\nMicroseconds for {given.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
-    say(f"  {'rows x length, k':36}{'lengths':8}{'planner':>12}{'tuned':>12}{'torch.topk':>12}  launch")
-    results = Counter[_Result]()
-    met_classes: set[str] = set()
-    for place, call in enumerate(calls):
+def _tune_all(calls: list[_Call], args: argparse.Namespace) -> Counter[_Outcome]:
+    """Tunes the calls in order until `--minutes` have passed. Returns how many calls had each outcome."""
+    deadline = time.monotonic() + 60 * args.minutes
+    _native.follow_table(args.table, None)
+    print_line(f"GPU {args.gpu}: {_native.describe(args.gpu)}")
+    if args.indexer:
+        print_line(f"The order of an indexer's indices: {args.order}")
+    bookmark = Bookmark(args.table, calls) if args.again else None
+    if bookmark and bookmark.started_calls:
+        print_line(f"This goes on with an earlier run of --again. To start over, delete {bookmark.path}")
+    if args.processes > 1 and _native.falls_back_to_ptx(args.gpu):
+        _compile_kernels(calls, args.processes)
+    print_line(f"\nMicroseconds for {args.dtype} in a CUDA graph. torch.topk takes no lengths, and gets full rows.")
+    print_line(f"  {'rows x length, k':36}{'lengths':8}{'planner':>12}{'tuned':>12}{'torch.topk':>12}  launch")
+    outcomes = Counter[_Outcome]()
+    seen_classes: set[str] = set()
+    for i, call in enumerate(calls):
         if time.monotonic() >= deadline:
-            results[_Result.OUT_OF_TIME] += len(calls) - place
+            outcomes[_Outcome.OUT_OF_TIME] += len(calls) - i
             break
-        progress(place / len(calls), str(call.case))
-        starts_over = bookmark is not None and place >= bookmark.begun
-        results[_tune_if_it_fits(call, _TunerOfCase(given, met_classes, starts_over))] += 1
+        show_progress(i / len(calls), str(call.case))
+        starts_over = bookmark is not None and i >= bookmark.started_calls
+        outcomes[_tune_if_it_fits(call, _CaseTuner(args, seen_classes, starts_over))] += 1
         if bookmark:
-            bookmark.advance(place + 1)
-    if bookmark and not results[_Result.OUT_OF_TIME]:
+            bookmark.advance(i + 1)
+    if bookmark and not outcomes[_Outcome.OUT_OF_TIME]:
         bookmark.remove()
-    return results
+    return outcomes
 
 
 def _parser() -> argparse.ArgumentParser:
+    # argparse shows the name of this function in its error messages.
     def numbers(text: str) -> list[int]:
         return [int(word) for word in text.split(",")]
 
@@ -304,7 +320,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--batches", type=numbers, metavar="N,...", help="only these rows (default: 1,2,4,...,16384)")
     add("--form", choices=FORMS, action="append", help=f"only this form (default: all). {forms}")
     order_help = f"of an indexer's indices (default: CLUSTER_TOPK_ORDER, or {DEFAULT_ORDER})"
-    add("--order", choices=ORDERS, default=named_order() or DEFAULT_ORDER, help=order_help)
+    add("--order", choices=ORDERS, default=order_from_environment() or DEFAULT_ORDER, help=order_help)
     add("--exact", action="store_true", help="only the maximum length LENGTH, with the rows of --batches or one")
     add("--shape", **repeated, metavar="ROWS,LENGTH,K", help="a call of topk; this and --indexer may be repeated")
     add("--unsorted", action="store_true", help="these calls have sorted=False")
@@ -312,66 +328,64 @@ def _parser() -> argparse.ArgumentParser:
     add("--gpu", type=int, default=0, metavar="N", help="default: 0")
     add("--minutes", type=float, default=15, help="after so long no further shape is begun (default: 15)")
     add("--seconds", type=float, default=30, help="after so long a shape tries no further launch (default: 30)")
-    add(
-        "--processes", type=int, default=min(os.cpu_count() or 1, _MOST_PROCESSES), metavar="N", help="that compile PTX"
-    )
+    add("--processes", type=int, default=min(os.cpu_count() or 1, _MAX_PROCESSES), metavar="N", help="that compile PTX")
     add("--again", action="store_true", help="also tune what has an entry; PATH.again-... keeps the progress")
     return parser
 
 
-def _checked(arguments: list[str]) -> argparse.Namespace:
+def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
     parser = _parser()
-    given = parser.parse_args(arguments)
-    if any(len(one) != 2 for one in given.indexer) or any(len(one) != 3 for one in given.shape):
+    args = parser.parse_args(arguments)
+    if any(len(sizes) != 2 for sizes in args.indexer) or any(len(sizes) != 3 for sizes in args.shape):
         parser.error("--indexer takes K,LENGTH, and --shape takes ROWS,LENGTH,K")
-    # argparse does not check a default.
-    if given.order not in ORDERS:
-        parser.error(f"CLUSTER_TOPK_ORDER is '{given.order}': it must be {' or '.join(ORDERS)}")
-    shapes = given.shape + [(rows, length, k) for k, length in given.indexer for rows in given.batches or [1]]
+    # argparse does not check a default value against `choices`.
+    if args.order not in ORDERS:
+        parser.error(f"CLUSTER_TOPK_ORDER is '{args.order}': it must be {' or '.join(ORDERS)}")
+    shapes = args.shape + [(rows, length, k) for k, length in args.indexer for rows in args.batches or [1]]
     if not shapes:
         parser.error("give --indexer or --shape")
     if not all(0 < rows < 2**31 and 0 < k <= length < 2**31 for rows, length, k in shapes):
         parser.error("rows, length and k must be from 1 to 2147483647, and k must not exceed the length")
-    if given.gpu not in range(2**31) or not given.seconds >= 0 or not given.minutes >= 0 or given.processes < 1:
+    if args.gpu not in range(2**31) or not args.seconds >= 0 or not args.minutes >= 0 or args.processes < 1:
         parser.error("--gpu, --minutes and --seconds must not be negative, and --processes must be at least 1")
-    return given
+    return args
 
 
-def _cases(given: argparse.Namespace) -> list[Case]:
-    """The shapes that were named come first, so that the time cannot run out before them."""
-    cases = [Case(rows, length, k, is_sorted=not given.unsorted) for rows, length, k in given.shape]
-    forms = given.form or list(FORMS)
-    for k, length in given.indexer:
-        if given.exact:
-            cases += of_exact_bound(k, length, forms, given.batches or [1])
+def _cases(args: argparse.Namespace) -> list[Case]:
+    """Returns the cases to tune. The `--shape` cases come first, so that the time cannot run out before them."""
+    cases = [Case(rows, length, k, is_sorted=not args.unsorted) for rows, length, k in args.shape]
+    forms = args.form or list(FORMS)
+    for k, length in args.indexer:
+        if args.exact:
+            cases += exact_bound_cases(k, length, forms, args.batches or [1])
         else:
-            cases += of_indexer(k, length, forms, given.batches)
+            cases += indexer_cases(k, length, forms, args.batches)
     return cases
 
 
 def main(arguments: list[str]) -> int:
-    given = _checked(arguments)
-    calls = [_Call(case, given.dtype, given.gpu, given.order) for case in _cases(given)]
-    # Or the processes that compile would be left behind.
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    args = _parse_arguments(arguments)
+    calls = [_Call(case, args.dtype, args.gpu, args.order) for case in _cases(args)]
+    # Treat SIGTERM like Ctrl-C. Otherwise the compiling processes would be left running.
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        results = _tune_all(calls, given)
+        outcomes = _tune_all(calls, args)
     except KeyboardInterrupt:
-        say(f"\nInterrupted. {given.table} has what is done, and the same command goes on from there.")
+        print_line(f"\nInterrupted. {args.table} has what is done, and the same command goes on from there.")
         return 130
     except (RuntimeError, ValueError, OSError, MemoryError) as error:
-        say(f"\nFAILED: {error}")
+        print_line(f"\nFAILED: {error}")
         return 1
     finally:
-        signal.signal(signal.SIGTERM, before)
-    if unfinished := results[_Result.OUT_OF_TIME]:
-        say(f"\nThe time ran out for {unfinished} of {len(calls)} shapes. The same command goes on from there.")
-    if wrong := results[_Result.WRONG]:
-        say(f"\nFAILED: shapes with a wrong answer: {wrong}")
+        signal.signal(signal.SIGTERM, previous_handler)
+    if unfinished := outcomes[_Outcome.OUT_OF_TIME]:
+        print_line(f"\nThe time ran out for {unfinished} of {len(calls)} shapes. The same command goes on from there.")
+    if wrong := outcomes[_Outcome.WRONG]:
+        print_line(f"\nFAILED: shapes with a wrong answer: {wrong}")
         return 1
-    if left_out := results[_Result.OUT_OF_MEMORY]:
-        say(f"\nThe GPU had too little free memory for {left_out} of {len(calls)} shapes.")
-        if left_out == len(calls):
+    if skipped := outcomes[_Outcome.OUT_OF_MEMORY]:
+        print_line(f"\nThe GPU had too little free memory for {skipped} of {len(calls)} shapes.")
+        if skipped == len(calls):
             return 1
-    say(f"\nSet CLUSTER_TOPK_TUNING={given.table}")
+    print_line(f"\nSet CLUSTER_TOPK_TUNING={args.table}")
     return 0

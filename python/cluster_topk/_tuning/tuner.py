@@ -1,4 +1,4 @@
-"""What the native module asks of a tuner, and the tuner of a `with` block."""
+"""`Tuner`, the interface through which the native module tunes calls, and the public context manager `tuning`."""
 
 import os
 from abc import ABC, abstractmethod
@@ -10,57 +10,63 @@ from .. import _native
 from .._helpers.warn import warn
 
 
-class Terms(NamedTuple):
-    """How a call is tuned."""
+class TuningRequest(NamedTuple):
+    """Tells the native module how to tune a call. The native module reads it as a plain tuple."""
 
-    # No variant is begun later.
+    # After this time, no further variant is tried.
     seconds: float
-    # The variants that compete with the planner's choice, or None for all.
-    rivals: list[str] | None
+    # The variants that compete with the planner's choice, or None for all variants.
+    variants: list[str] | None
 
 
 class Tuner(ABC):
-    """While a thread has one, it is asked about each call of that thread on a GPU."""
+    """Decides which calls are tuned, and receives their reports. `path` is the file of the tuning table.
+
+    While a tuner is active in a thread, the native module consults it for each GPU selection of that thread.
+    """
 
     def __init__(self, path: str) -> None:
         self.path = path
 
     @abstractmethod
-    def terms(self, status: _native.Status) -> Terms | None:
-        """None if the call is not to be tuned."""
+    def terms(self, status: _native.Status) -> TuningRequest | None:
+        """Returns how to tune a call, or None to run it without tuning. `status` describes the call's table entry."""
 
     @abstractmethod
     def keep(self, status: _native.Status, report: _native.Report) -> None:
-        """Gets the report of a call that was tuned, and has written its results."""
+        """Receives the report of a tuned call, after the call has written its results."""
 
     @contextmanager
-    def at_work(self) -> Iterator[None]:
-        outer = _native.set_tuner(self)
+    def activate(self) -> Iterator[None]:
+        """Makes this the current thread's tuner. On exit, restores any outer tuner and reloads that tuner's table."""
+        outer_tuner = _native.set_tuner(self)
         try:
             yield
         finally:
-            _native.set_tuner(outer)
-            if outer is not None:
-                _native.follow_table(outer.path, None)
+            _native.set_tuner(outer_tuner)
+            if outer_tuner is not None:
+                _native.follow_table(outer_tuner.path, None)
 
 
-class _TunerOfBlock(Tuner):
+class _ContextTuner(Tuner):
+    """The tuner of a `with tuning(…)` block. It tunes the first call of each class that is not yet fully tuned."""
+
     def __init__(self, path: str, seconds: float) -> None:
         super().__init__(path)
         self.seconds = seconds
         self.reports: list[str] = []
-        # One that runs out of time is resumed by a later block, and not by each call.
+        # Each class is tuned at most once per block. If the time runs out, a later block resumes the class.
         self.tuned_classes: set[str] = set()
 
-    def terms(self, status: _native.Status) -> Terms | None:
+    def terms(self, status: _native.Status) -> TuningRequest | None:
         if status.is_finished or status.class_name in self.tuned_classes:
             return None
-        return Terms(self.seconds, status.left_to_try)
+        return TuningRequest(self.seconds, status.left_to_try)
 
     def keep(self, status: _native.Status, report: _native.Report) -> None:
         self.tuned_classes.add(status.class_name)
         self.reports.append(str(report))
-        # The call has written its results, so it must not fail any more.
+        # Save the winner in the table. The call has already written its results, so an error becomes a warning.
         try:
             _native.follow_table(self.path, report)
         except (OSError, ValueError) as error:
@@ -105,7 +111,8 @@ def tuning(path: str | os.PathLike[str], *, seconds: float = 30) -> Iterator[lis
         raise ValueError(f"seconds is {seconds}: it must not be negative")
     if not isinstance(path, (str, os.PathLike)):
         raise TypeError(f"path is of {type(path)}: it must be a str or a path")
-    tuner = _TunerOfBlock(os.path.abspath(path), seconds)
+    tuner = _ContextTuner(os.path.abspath(path), seconds)
+    # Without a report, this only creates the file if it is missing, and loads the table.
     _native.follow_table(tuner.path, None)
-    with tuner.at_work():
+    with tuner.activate():
         yield tuner.reports

@@ -11,27 +11,27 @@ import os
 from _cluster_topk_autoload import words_of
 
 
-def _install(server: str, logger: str) -> None:
-    # `import torch` has installed the part `topk`.
+def _install(server: str, logger_name: str) -> None:
+    # `import torch` has already installed the part `topk`.
     parts = [part for part in words_of(os.environ.get("CLUSTER_TOPK", "")) if part != "topk"]
     if not parts:
         return
     try:
         adapter = importlib.import_module(f"{__name__}.{server}")
-        # A call would import the operators only when it needs them, in the midst of serving.
+        # Import the torch operators now. Otherwise the first call that needs them would do so, and delay a request.
         importlib.import_module("cluster_topk.ops")
         adapter.install(parts)
-    # A new torch may lack a private name that the package imports, and vLLM would end with the error.
+    # A new version of torch may lack a private name that the package imports, and vLLM would exit on that error.
     except Exception as error:
-        logging.getLogger(logger).warning("cluster_topk: %s is left as it is: %r", server, error)
+        logging.getLogger(logger_name).warning("cluster_topk: %s is left as it is: %r", server, error)
 
 
 def sglang_plugin() -> None:
     """The entry point in `sglang.srt.plugins`."""
-    _install("sglang", logger="cluster_topk")
+    _install("sglang", logger_name="cluster_topk")
 
 
 def vllm_plugin() -> None:
     """The entry point in `vllm.general_plugins`."""
-    # vLLM shows only what its own loggers say.
-    _install("vllm", logger="vllm.cluster_topk")
+    # vLLM shows only the messages of loggers below `vllm`.
+    _install("vllm", logger_name="vllm.cluster_topk")

@@ -1,7 +1,7 @@
-"""Keeps the ranks of a server that sample the same rows on the same implementation.
+"""Makes all ranks of a server that sample the same rows use the same sampler: ours, or the server's original.
 
-Our sampler and the original give different tokens, so a rank that fell back alone would continue another text. A rank
-cannot tell from its own error whether the others have it too: their drivers may differ. So the ranks vote once.
+The two samplers give different tokens, so a rank that fell back alone would generate a different text. A rank cannot
+tell from its own error whether the other ranks have it too, because their drivers may differ. So the ranks vote once.
 
 The vote goes through torch's key-value store. A collective would wait forever for a rank without the adapter, or be
 matched with that rank's next collective.
@@ -21,53 +21,57 @@ from torch import distributed
 
 from .. import __version__
 
-# The CPU process groups of a server along which the ranks sample the same rows.
-Groups = tuple[Any, ...]
+# The server's CPU process groups whose ranks sample the same rows as this rank.
+ProcessGroups = tuple[Any, ...]
 # The ranks vote in the same step of the server, so they arrive almost together. The wait must end well before a
 # server's watchdog fires, which by default takes minutes.
 _MAX_WAIT_SECONDS = 30.0
 _POLL_SECONDS = 0.01
 
 
-def cpu_groups(coordinators: Iterable[Any]) -> Groups:
-    """The groups of these `GroupCoordinator`s of vLLM or SGLang, without those of a single rank."""
-    return tuple(each.cpu_group for each in coordinators if each.world_size > 1)
+def cpu_groups(coordinators: Iterable[Any]) -> ProcessGroups:
+    """Returns the CPU process group of each `GroupCoordinator` of vLLM or SGLang that has more than one rank."""
+    return tuple(coordinator.cpu_group for coordinator in coordinators if coordinator.world_size > 1)
 
 
 class _Ballot(NamedTuple):
-    """What one rank tells the others. Ranks with other versions of the package read it, so keep its fields."""
+    """What one rank tells the others. Other versions of the package read it, so do not change or reorder its fields."""
 
     version: str
-    # With `CLUSTER_TOPK_CHECK`, a rank returns the original's tokens.
+    # Whether `CLUSTER_TOPK_CHECK` is on, in which case the rank returns the original's tokens.
     is_checking: bool
     # The error of the rank's trial, or None if the trial succeeded.
     error: str | None
 
 
 class Agreement:
-    """Whether the ranks use one replaced function or its original.
+    """The ranks' shared decision whether to use one of our functions or the original that it replaces.
 
     Args:
         name: The name of the function. Each function has its own vote.
-        groups: Gets the arguments of a call, and returns the groups in which every rank makes this call, too.
-        trial: Gets the arguments of a call, and runs the kernels of the function. It must not change an argument or
-            use torch's generator.
-        is_checking: Returns whether this rank runs in check mode.
+        get_groups: Takes the arguments of a call, and returns the process groups whose ranks all make the same call.
+        trial: Takes the arguments of a call, and tries the function's kernels. It must not modify an argument or use
+            torch's random number generator.
+        is_checking: Returns whether `CLUSTER_TOPK_CHECK` is on for this rank.
     """
 
     def __init__(
-        self, name: str, groups: Callable[..., Groups], trial: Callable[..., object], is_checking: Callable[[], bool]
+        self,
+        name: str,
+        get_groups: Callable[..., ProcessGroups],
+        trial: Callable[..., object],
+        is_checking: Callable[[], bool],
     ) -> None:
         self._name = name
-        self._groups = groups
+        self._get_groups = get_groups
         self._trial = trial
         self._is_checking = is_checking
-        # The verdict of each vote: the reason to use the original, or None.
-        self._objections: dict[Groups, str | None] = {}
+        # The verdict of each vote: the reason to use the original, or None to use our function.
+        self._objections: dict[ProcessGroups, str | None] = {}
 
-    def expect(self, *args: Any, **kwargs: Any) -> None:
+    def raise_unless_agreed(self, *args: Any, **kwargs: Any) -> None:
         """Raises a ValueError on every rank unless all ranks can use our function. Only the first call communicates."""
-        if not (groups := self._groups(*args, **kwargs)):
+        if not (groups := self._get_groups(*args, **kwargs)):
             return
         if groups not in self._objections:
             ballot = _Ballot(__version__, self._is_checking(), self._trial_error(*args, **kwargs))
@@ -76,8 +80,11 @@ class Agreement:
             raise ValueError(objection)
 
     def forbids_fallback(self, error: Exception, /, *args: Any, **kwargs: Any) -> bool:
-        """Whether the other ranks may go on with our function. They share any error in the arguments of a call."""
-        return isinstance(error, RuntimeError) and bool(self._groups(*args, **kwargs))
+        """Returns whether `error` may be particular to this rank, so that a fallback would make the ranks diverge.
+
+        That is true of a RuntimeError, such as a failed launch. An invalid argument makes all ranks fall back alike.
+        """
+        return isinstance(error, RuntimeError) and bool(self._get_groups(*args, **kwargs))
 
     def _trial_error(self, *args: Any, **kwargs: Any) -> str | None:
         try:
@@ -88,15 +95,15 @@ class Agreement:
         return None
 
 
-def _ranks_in_grid(groups: Groups) -> list[int]:
-    """Returns the global ranks of the grid that has this rank's `groups` as its axes.
+def _ranks_in_grid(groups: ProcessGroups) -> list[int]:
+    """Returns the global ranks that vote together: those in the grid of ranks whose axes are this rank's `groups`.
 
     Both servers number their ranks like the elements of an array, so a step along an axis adds the same offset
-    everywhere. One vote for each group would not do: two groups could disagree about a rank that misses a deadline.
+    everywhere. A separate vote in each group would be wrong, because two groups could disagree about a late rank.
     """
-    own_rank = distributed.get_rank()
-    axes = [[rank - own_rank for rank in distributed.get_process_group_ranks(group)] for group in groups]
-    return sorted({own_rank + sum(offsets) for offsets in product(*axes)})
+    this_rank = distributed.get_rank()
+    axes = [[rank - this_rank for rank in distributed.get_process_group_ranks(group)] for group in groups]
+    return sorted({this_rank + sum(offsets) for offsets in product(*axes)})
 
 
 def _vote(name: str, ranks: list[int], ballot: _Ballot) -> str | None:
@@ -107,7 +114,7 @@ def _vote(name: str, ranks: list[int], ballot: _Ballot) -> str | None:
     ballot_keys = {rank: f"{prefix}/ballot/{rank}" for rank in ranks}
     store.set(ballot_keys[distributed.get_rank()], json.dumps(ballot))
 
-    # Unlike polling, `store.wait` could not end early when another rank publishes the verdict.
+    # Poll, because `store.wait` could not return early when another rank publishes the verdict.
     deadline = time.monotonic() + _MAX_WAIT_SECONDS
     while not (store.check([*ballot_keys.values()]) or store.check([verdict_key]) or time.monotonic() > deadline):
         time.sleep(_POLL_SECONDS)

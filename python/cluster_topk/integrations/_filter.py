@@ -1,4 +1,4 @@
-"""Top-k, top-p and min-p before a draw."""
+"""Applies top-k, top-p and min-p to logits, for callers that sample the token themselves."""
 
 from typing import Any
 
@@ -6,21 +6,24 @@ import torch
 from torch import Tensor
 
 from .. import filter_logits
-from ._comparison import Keys
-from ._log import compile_once
+from ._comparison import ComparableKeys
+from ._log import prepare_once
 
 
 def prepare_filter(like: Tensor) -> None:
-    """One kernel serves all shapes."""
-    compile_once(("the sampler", like.dtype), like, lambda: filter_logits(like.new_zeros(1)))
+    """Loads the filter kernel for the dtype and device of `like`. One kernel handles all shapes."""
+    prepare_once(("the sampler", like.dtype), like, lambda: filter_logits(like.new_zeros(1)))
 
 
-def filtered(logits: Tensor, k: int | None = None, **options: Any) -> Tensor:
+def apply_filters(logits: Tensor, k: int | None = None, **options: Any) -> Tensor:
+    """Calls `filter_logits`, after loading its kernel if necessary."""
     prepare_filter(logits)
     return filter_logits(logits, k, **options)
 
 
-def survivors(logits: Tensor) -> Keys:
-    ordered = logits.detach().reshape(-1, logits.shape[-1]).float().sort(descending=True).values
-    # Nothing draws a token that is e^-44, or 2^-63, times as likely as the first. A top-p of 1 may keep it or not.
-    return Keys(ordered.masked_fill(ordered < ordered[:, :1] - 44, -torch.inf))
+def survivor_keys(logits: Tensor) -> ComparableKeys:
+    """Returns the filtered `logits`, sorted within each row, for `CLUSTER_TOPK_CHECK`."""
+    sorted_logits = logits.detach().reshape(-1, logits.shape[-1]).float().sort(descending=True).values
+    # Ignore tokens that are less than e^-44 (about 2^-63) times as likely as the best token. No sampler picks them, and
+    # a top-p of 1 may or may not keep them.
+    return ComparableKeys(sorted_logits.masked_fill(sorted_logits < sorted_logits[:, :1] - 44, -torch.inf))

@@ -1,4 +1,4 @@
-"""What the adapters tell the operator."""
+"""The adapters' log, and the one-time loading of kernels, which is reported in that log."""
 
 import logging
 import re
@@ -9,16 +9,17 @@ from typing import Any
 from .._frameworks import looked_up
 from .._torch.probes import is_compiling
 
-# vLLM shows only what its own loggers say, so its adapter replaces this one.
+# vLLM shows only the messages of loggers below `vllm`, so its adapter replaces this logger.
 logger = logging.getLogger("cluster_topk")
-_said: set[Hashable] = set()
+# The subjects that have been logged, including the kernels that `prepare_once` has loaded.
+_logged: set[Hashable] = set()
 
 
-def is_new(subject: Hashable) -> bool:
-    """True the first time that it is asked about a subject."""
-    if subject in _said:
+def is_first_time(subject: Hashable) -> bool:
+    """Records `subject`, and returns whether this is the first call with that subject."""
+    if subject in _logged:
         return False
-    _said.add(subject)
+    _logged.add(subject)
     return True
 
 
@@ -27,41 +28,48 @@ def warn(text: str) -> None:
 
 
 def warn_once(text: str) -> None:
-    """Texts that differ only in their numbers count as one."""
-    if is_new(re.sub(r"\d+", "", text)):
+    """Logs a warning, unless an earlier one had the same text apart from its numbers."""
+    if is_first_time(re.sub(r"\d+", "", text)):
         warn(text)
 
 
-def inform(text: str) -> None:
+def info(text: str) -> None:
     logger.info("cluster_topk: %s", text)
 
 
-def announce(name: str) -> None:
-    """SGLang sets its log up after the plugins are installed, and a model may never reach what they have replaced."""
-    if is_new(name):
-        inform(f"{name} has served its first call")
+def log_first_call(name: str) -> None:
+    """Logs that the replaced function `name` has run, the first time that it does.
+
+    The message at installation is not enough: SGLang configures its logging only after it has installed the plugins,
+    and a model may never call the replaced function.
+    """
+    if is_first_time(name):
+        info(f"{name} has served its first call")
 
 
-def compile_once(what: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> bool:
-    """Lets `prepare` load the kernels for `what` on the GPU of `like`, once. False if that cannot be done now."""
+def prepare_once(description: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> bool:
+    """Calls `prepare` to load kernels on the GPU of `like`, once for each `description` and GPU.
+
+    Returns False if the kernels cannot be loaded now, because the call is being compiled or captured in a CUDA graph.
+    """
     if is_compiling():
         return False
-    key = what, like.device
-    if key in _said or str(like.device) == "cpu":
+    key = description, like.device
+    if key in _logged or str(like.device) == "cpu":
         return True
     if looked_up("x", like).is_capturing(like):
         return False
-    inform(f"loading the kernels of {', '.join(map(str, what))} on {like.device}")
-    began = time.perf_counter()
+    info(f"loading the kernels of {', '.join(map(str, description))} on {like.device}")
+    start = time.perf_counter()
     prepare()
-    _said.add(key)
-    inform(f"loaded in {time.perf_counter() - began:.1f} s")
+    _logged.add(key)
+    info(f"loaded in {time.perf_counter() - start:.1f} s")
     return True
 
 
-def steps(most: int) -> list[int]:
-    """The sizes to load kernels for: four numbers in each power of two."""
-    sizes = {most}
-    for power in range(most.bit_length()):
-        sizes.update(min(2**power * quarters // 4, most) for quarters in (4, 5, 6, 7))
+def sizes_to_prepare(max_size: int) -> list[int]:
+    """Returns the row counts or lengths for which to load kernels: four for each power of two, up to `max_size`."""
+    sizes = {max_size}
+    for power in range(max_size.bit_length()):
+        sizes.update(min(2**power * quarters // 4, max_size) for quarters in (4, 5, 6, 7))
     return sorted(sizes)

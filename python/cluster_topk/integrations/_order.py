@@ -1,56 +1,61 @@
-"""Which order the indexer of this process writes, and what the operator learns of it.
+"""Chooses the order in which the indexer (the top-k of sparse attention) writes its indices, and logs the choice.
 
-Attention adds its keys up in the order of the indices, so an order that changes also changes a model's answers.
+Attention sums over the selected tokens in the order of their indices. Floating-point addition is not associative, so
+a nondeterministic order makes the model's output nondeterministic.
 """
 
 from collections.abc import Callable
 
 import torch
 
-from .._tuning.indexer_orders import DEFAULT_ORDER, ORDERS, named_order
+from .._tuning.indexer_orders import DEFAULT_ORDER, ORDERS, order_from_environment
 from . import _log
-from ._replacement import MAY_NOT_REPEAT, is_checking
+from ._replacement import NONDETERMINISM_WARNING, is_checking
 
-_PROMISES = {
+_GUARANTEES = {
     "any": "the indexer writes indices in any order. A row always gets the same items, but their order may change, and "
     "with it the model's answers. CLUSTER_TOPK_ORDER=ascending makes it repeat",
     "ascending": "the indexer writes ascending indices. A row gets the same items in the same order in any batch, with "
     "any pages and on any GPU",
 }
-# The server's setting that asks for results that repeat, and whether it is on.
-_setting: tuple[str, Callable[[], bool]] | None = None
-_chosen: str | None = None
+# The name of the server's setting for deterministic results, and a function that returns whether it is on.
+_deterministic_setting: tuple[str, Callable[[], bool]] | None = None
+_chosen_order: str | None = None
 
 
-def follow(setting: str, is_on: Callable[[], bool]) -> None:
-    """Makes the indices ascend if a setting of the server is on. It is not read yet: plugins load before it is set."""
-    global _setting
-    _setting = setting, is_on
+def register_deterministic_setting(name: str, is_on: Callable[[], bool]) -> None:
+    """Registers a server setting that forces the ascending order if it is on.
+
+    `is_on` is called only at the first selection, because plugins load before the server has applied its settings.
+    """
+    global _deterministic_setting
+    _deterministic_setting = name, is_on
 
 
-def _order() -> str:
-    """One of `ORDERS`. The first call decides for good, since graphs keep what they were captured with."""
-    global _chosen
-    if _chosen is None:
-        _chosen, reason = _choose()
-        _log.inform(f"{reason}, {_PROMISES[_chosen]}")
-        if _chosen == "ascending" and is_checking():
-            _log.warn(f"with CLUSTER_TOPK_CHECK the server gets the original's result. {MAY_NOT_REPEAT}")
-    return _chosen
+def _index_order() -> str:
+    """Returns a key of `ORDERS`. The first call fixes the order, because captured CUDA graphs cannot change it."""
+    global _chosen_order
+    if _chosen_order is None:
+        _chosen_order, reason = _choose_order()
+        _log.info(f"{reason}, {_GUARANTEES[_chosen_order]}")
+        if _chosen_order == "ascending" and is_checking():
+            _log.warn(f"with CLUSTER_TOPK_CHECK the server gets the original's result. {NONDETERMINISM_WARNING}")
+    return _chosen_order
 
 
-order: Callable[[], str] = torch.compiler.assume_constant_result(_order)
+# `torch.compile` calls this function while it traces, and treats the result as a constant.
+index_order: Callable[[], str] = torch.compiler.assume_constant_result(_index_order)
 
 
-def _choose() -> tuple[str, str]:
-    """The order, and the reason for it."""
-    named = named_order()
-    if named is not None and named not in ORDERS:
-        _log.warn(f"CLUSTER_TOPK_ORDER is '{named}', and is ignored: it must be {' or '.join(ORDERS)}")
-    if _setting is not None:
-        setting, is_on = _setting
+def _choose_order() -> tuple[str, str]:
+    """Returns the order, and the reason for it as a phrase for the log."""
+    requested = order_from_environment()
+    if requested is not None and requested not in ORDERS:
+        _log.warn(f"CLUSTER_TOPK_ORDER is '{requested}', and is ignored: it must be {' or '.join(ORDERS)}")
+    if _deterministic_setting is not None:
+        name, is_on = _deterministic_setting
         if is_on():
-            return "ascending", f"because of {setting}"
-    if named in ORDERS:
-        return named, "because of CLUSTER_TOPK_ORDER"
+            return "ascending", f"because of {name}"
+    if requested in ORDERS:
+        return requested, "because of CLUSTER_TOPK_ORDER"
     return DEFAULT_ORDER, "by default"

@@ -1,4 +1,7 @@
-"""The plugin for SGLang. Each function here has the name and the parameters of the one that it replaces."""
+"""The plugin for SGLang. Each replacement in this file has the name and the parameters of SGLang's original.
+
+`_replacement.py` explains how a replacement falls back to the original.
+"""
 
 import functools
 import importlib
@@ -10,21 +13,32 @@ import torch
 from torch import Tensor
 
 from . import _order
-from ._comparison import Keys
-from ._indexer import keys_at, select_into, unpaged
-from ._replacement import Served, expect, fits, indexer, install_parts, is_recorded, owner_of, serve
-from ._router import keys_of, routed
+from ._comparison import ComparableKeys
+from ._indexer import indexer_keys, select_into, undo_paging
+from ._replacement import (
+    CallOutcome,
+    call_with_fallback,
+    fall_back_unless,
+    find_owner,
+    install_parts,
+    is_captured_or_compiled,
+    mark_as_indexer,
+    signature_matches,
+)
+from ._router import route_tokens, router_keys
 
+# The package of Qwen's sparse attention (QSA), and the method that calls the top-k of DeepSeek's (DSA).
 _QSA = "sglang.srt.layers.attention.qsa"
 _DSA_TRANSFORM = "sglang.srt.layers.attention.dsa.dsa_topk_backend.DSATopKBackend.topk_transform"
 _is_qwen_decoding = ContextVar("is_qwen_decoding", default=False)
-# The keys of the batch's longest request, or 0. The functions that are replaced are not told it, but their callers are.
+# The number of keys in the batch's longest request, or 0 if unknown. The replaced functions do not get this number as
+# an argument, so hooks on their callers store it here.
 _longest_request = ContextVar("longest_request", default=0)
 
 
 def install(parts: Sequence[str]) -> None:
     """Installs the given parts, out of "indexer", "sampler" and "router". They take effect after all plugins load."""
-    routers: list[Callable[..., Served]] = [moe_fused_gate, moe_route_warp]
+    routers: list[Callable[..., CallOutcome]] = [moe_fused_gate, moe_route_warp]
     installers = {
         "indexer": _hook_indexer,
         "sampler": lambda: importlib.import_module("._sglang_sampler", __package__).register(),
@@ -34,7 +48,7 @@ def install(parts: Sequence[str]) -> None:
 
 
 def _hook_indexer() -> bool:
-    _order.follow("--enable-deterministic-inference", _is_deterministic)
+    _order.register_deterministic_setting("--enable-deterministic-inference", _is_deterministic)
     return _hook_deepseek() | _hook_qsa()
 
 
@@ -43,7 +57,7 @@ def _hook_deepseek() -> bool:
 
     functions = topk_transform_paged_v2, topk_transform_ragged_v2, topk_transform_packed_v2
     if is_hooked := _hook("sglang.kernels.ops.attention.dsv4.topk", *functions):
-        HookRegistry.register(_DSA_TRANSFORM, _as_deepseek_transform, HookType.AROUND)
+        HookRegistry.register(_DSA_TRANSFORM, _call_deepseek_transform, HookType.AROUND)
     return is_hooked
 
 
@@ -51,47 +65,54 @@ def _hook_qsa() -> bool:
     from sglang.srt.plugins.hook_registry import HookRegistry, HookType
 
     if is_hooked := _hook(f"{_QSA}.kernel", qsa_fast_topk):
-        # A hook on the class would import TileLang and FlashInfer into every process, for any model.
-        HookRegistry.register(f"{_QSA}.glue.build_qsa_indexer", _watch_qwen, HookType.AFTER)
+        # Hook the factory: a hook on the class would import TileLang and FlashInfer in every process, for any model.
+        HookRegistry.register(f"{_QSA}.glue.build_qsa_indexer", _wrap_qwen_indexer, HookType.AFTER)
     return is_hooked
 
 
-def _watch_qwen(built: Any, /, *args: Any, **kwargs: Any) -> None:
-    if decode := getattr(built, "select_decode_tokens", None):
-        built.select_decode_tokens = functools.partial(_as_decoding, decode)
-    if prefill := getattr(built, "select_prefill_tokens", None):
-        built.select_prefill_tokens = functools.partial(_as_qwen_prefill, prefill)
+def _wrap_qwen_indexer(qwen_indexer: Any, /, *args: Any, **kwargs: Any) -> None:
+    """Wraps the methods of a new Qwen indexer, so that they set the context variables that `qsa_fast_topk` reads."""
+    if decode := getattr(qwen_indexer, "select_decode_tokens", None):
+        qwen_indexer.select_decode_tokens = functools.partial(_call_qwen_decode, decode)
+    if prefill := getattr(qwen_indexer, "select_prefill_tokens", None):
+        qwen_indexer.select_prefill_tokens = functools.partial(_call_qwen_prefill, prefill)
 
 
-def _as_decoding(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Tells `qsa_fast_topk` that all its starts are zero. The kernel then need not wait for them."""
-    return _call_with(_is_qwen_decoding, True, original, args, kwargs)
+def _call_qwen_decode(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Tells `qsa_fast_topk` that all row starts are zero, so that the kernel need not wait to load them."""
+    return _call_with_variable(_is_qwen_decoding, True, original, args, kwargs)
 
 
-def _as_qwen_prefill(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    return _call_with(_longest_request, kwargs.get("max_row_keys") or 0, original, args, kwargs)
+def _call_qwen_prefill(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    return _call_with_variable(_longest_request, kwargs.get("max_row_keys") or 0, original, args, kwargs)
 
 
-def _as_deepseek_transform(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _call_deepseek_transform(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     longest = getattr(kwargs.get("attn_metadata"), "max_seq_len_k", None)
-    return _call_with(_longest_request, longest or 0, original, args, kwargs)
+    return _call_with_variable(_longest_request, longest or 0, original, args, kwargs)
 
 
-def _call_with(variable: ContextVar[Any], value: Any, original: Callable[..., Any], args: Any, kwargs: Any) -> Any:
-    """Calls the original while a variable has a value. torch's compiler cannot trace that, so there it has none."""
+def _call_with_variable(
+    variable: ContextVar[Any], value: Any, original: Callable[..., Any], args: Any, kwargs: Any
+) -> Any:
+    """Calls `original` with `variable` set to `value`."""
+    # `torch.compile` cannot trace a context variable, so it is not set in compiled code.
     if torch.compiler.is_compiling():
         return original(*args, **kwargs)
-    before = variable.set(value)
+    token = variable.set(value)
     try:
         return original(*args, **kwargs)
     finally:
-        variable.reset(before)
+        variable.reset(token)
 
 
-def _max_length(scores: Tensor) -> int:
-    """The bound of a prefill's rows, or 0. Its requests lie side by side, so the scores can be many times as wide."""
-    # A graph will see other lengths than this step has.
-    return 0 if is_recorded(scores) else _longest_request.get()
+def _prefill_max_length(scores: Tensor) -> int:
+    """Returns an upper bound on the row lengths of a prefill, or 0 if none is known.
+
+    `scores` has columns for all requests of the batch, so its width can be many times the longest row.
+    """
+    # A CUDA graph or compiled code will run again with other lengths.
+    return 0 if is_captured_or_compiled(scores) else _longest_request.get()
 
 
 def _is_deterministic() -> bool:
@@ -100,24 +121,28 @@ def _is_deterministic() -> bool:
     try:
         return bool(get_exec().deterministic.enable_deterministic_inference)
     except ValueError:
-        # A program that calls SGLang's kernels without a server has no settings.
+        # A program that calls SGLang's kernels without starting a server has no settings.
         return False
 
 
-def _hook(module: str, *functions: Callable[..., Served]) -> bool:
+def _hook(module: str, *functions: Callable[..., CallOutcome]) -> bool:
+    """Registers each function as a hook around its namesake in `module`. Returns whether any hook was registered."""
     from sglang.srt.plugins.hook_registry import HookRegistry, HookType
 
     has_hooked = False
     for ours in functions:
         name = ours.__name__
-        if (owner := owner_of(f"{module}:", ours)) and fits(name, ours, getattr(owner, name)):
-            HookRegistry.register(f"{module}.{name}", functools.partial(serve, name, ours), HookType.AROUND)
+        if (owner := find_owner(f"{module}:", ours)) and signature_matches(name, ours, getattr(owner, name)):
+            HookRegistry.register(
+                f"{module}.{name}", functools.partial(call_with_fallback, name, ours), HookType.AROUND
+            )
             has_hooked = True
     return has_hooked
 
 
-# Ties always go to the smaller index, which is what `deterministic` asks for. The plan in `metadata` is not needed.
-@indexer
+# `deterministic` is ignored, because our ties always go to the smaller index. `metadata`, the plan for SGLang's own
+# kernel, is not needed either.
+@mark_as_indexer
 def topk_transform_paged_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -129,29 +154,34 @@ def topk_transform_paged_v2(
     *,
     deterministic: bool = False,
     trigger_at_entry: bool = False,
-) -> Served:
+) -> CallOutcome:
     out = out_page_indices
-    raw = out_raw_indices
-    # That only saves time, which counts for less than an order that repeats.
+    raw_out = out_raw_indices
+    # `trigger_at_entry` lets the next kernel start early, which ours cannot do. With the ascending order we ignore the
+    # flag, because determinism matters more than that speedup. Otherwise the original runs.
     if trigger_at_entry:
-        expect(_order.order() == "ascending", "trigger_at_entry wants the next kernel to run beside it")
+        fall_back_unless(_order.index_order() == "ascending", "trigger_at_entry wants the next kernel to run beside it")
     options: dict[str, Any] = {"lengths": seq_lens}
     if page_tables is not None:
         options["page_table"] = page_tables
         options["page_size"] = page_size
-    select_into(out, scores, options, False if raw is None else raw)
-    return Served(None, lambda _: _paged_keys(scores, seq_lens, page_tables, page_size, out, raw))
+    select_into(out, scores, options, False if raw_out is None else raw_out)
+    return CallOutcome(None, lambda _: _paged_keys(scores, seq_lens, page_tables, page_size, out, raw_out))
 
 
 def _paged_keys(
-    scores: Tensor, lengths: Tensor, table: Tensor | None, page_size: int, out: Tensor, raw: Tensor | None
-) -> Keys:
-    found = keys_at(scores, out, out if table is None else unpaged(out, table, page_size, lengths))
-    return found if raw is None else Keys(torch.cat([found.exact, keys_at(scores, raw, raw).exact], 1))
+    scores: Tensor, lengths: Tensor, table: Tensor | None, page_size: int, out: Tensor, raw_out: Tensor | None
+) -> ComparableKeys:
+    """Returns the keys that the paged indices in `out` select, followed by those that `raw_out` selects."""
+    keys = indexer_keys(scores, out, out if table is None else undo_paging(out, table, page_size, lengths))
+    if raw_out is None:
+        return keys
+    return ComparableKeys(torch.cat([keys.exact, indexer_keys(scores, raw_out, raw_out).exact], 1))
 
 
-# Qwen3.8-Flash-Next also decodes by this. Its rows of at most k keys have unwritten scores, which may be NaN.
-@indexer
+# Qwen3.8-Flash-Next also calls this function for decoding. If one of its rows has at most k keys, the row's scores are
+# uninitialised, and may be NaN.
+@mark_as_indexer
 def topk_transform_ragged_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -160,15 +190,17 @@ def topk_transform_ragged_v2(
     out_indices: Tensor,
     row_starts: Tensor | None = None,
     deterministic: bool = False,
-) -> Served:
-    options = {"lengths": seq_lens, "index_offsets": out_offsets, "max_length": _max_length(scores)}
+) -> CallOutcome:
+    options = {"lengths": seq_lens, "index_offsets": out_offsets, "max_length": _prefill_max_length(scores)}
     if row_starts is not None:
         options["starts"] = row_starts
     select_into(out_indices, scores, options)
-    return Served(None, lambda _: keys_at(scores, out_indices, out_indices - out_offsets[:, None], row_starts))
+    return CallOutcome(
+        None, lambda _: indexer_keys(scores, out_indices, out_indices - out_offsets[:, None], row_starts)
+    )
 
 
-@indexer
+@mark_as_indexer
 def topk_transform_packed_v2(
     scores: Tensor,
     seq_lens: Tensor,
@@ -179,29 +211,32 @@ def topk_transform_packed_v2(
     row_starts: Tensor,
     row_to_batch: Tensor | None = None,
     deterministic: bool = False,
-) -> Served:
+) -> CallOutcome:
     out = out_page_indices
     options = {"lengths": seq_lens, "starts": row_starts, "page_table": page_tables, "page_size": page_size}
-    options["max_length"] = _max_length(scores)
+    options["max_length"] = _prefill_max_length(scores)
     if row_to_batch is not None:
         options["page_rows"] = row_to_batch
     select_into(out, scores, options)
-    return Served(
-        None, lambda _: keys_at(scores, out, unpaged(out, page_tables, page_size, seq_lens, row_to_batch), row_starts)
+    return CallOutcome(
+        None,
+        lambda _: indexer_keys(
+            scores, out, undo_paging(out, page_tables, page_size, seq_lens, row_to_batch), row_starts
+        ),
     )
 
 
-# The prefills of Qwen3.8-Flash-Next, and in the deterministic mode all its calls.
-@indexer
-def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: int) -> Served:
+# Qwen3.8-Flash-Next calls this function for prefills, and in SGLang's deterministic mode also for decoding.
+@mark_as_indexer
+def qsa_fast_topk(logits: Tensor, row_starts: Tensor, row_ends: Tensor, topk: int) -> CallOutcome:
     ends = row_ends.to(logits.device)
     if not torch.compiler.is_compiling() and _is_qwen_decoding.get():
         options = {"lengths": ends}
     else:
-        options = {"starts": row_starts.to(logits.device), "ends": ends, "max_length": _max_length(logits)}
+        options = {"starts": row_starts.to(logits.device), "ends": ends, "max_length": _prefill_max_length(logits)}
     out = logits.new_empty((logits.shape[0], topk), dtype=torch.int32)
     select_into(out, logits, options)
-    return Served(out, lambda found: keys_at(logits, found, found, options.get("starts")))
+    return CallOutcome(out, lambda result: indexer_keys(logits, result, result, options.get("starts")))
 
 
 _ACTIVATIONS = {"sigmoid": "sigmoid", "sqrtsoftplus": "sqrt_softplus", "softmax": "softmax"}
@@ -229,22 +264,28 @@ def moe_fused_gate(
     packed_out: Tensor | None = None,
     sqrtsoftplus_log1p: bool = False,
     aot_gate_numerics: bool = False,
-) -> Served:
-    expect(not aot_gate_numerics, "aot_gate_numerics asks for the rounding of its own kernel")
-    expect(scores.dim() == 2, "its scores are partial sums")
-    expect(scoring_func.lower() in _ACTIVATIONS, "its scoring_func is unknown")
-    # Their columns would take a second launch.
-    expect(num_fused_shared_experts == 0, "it has fused shared experts, without --disable-shared-experts-fusion")
-    expect(moe_softcapping == 0 and renormalize_epsilon == 0, "it has moe_softcapping or a renormalize_epsilon")
-    expect(input_ids is None and packed_out is None, "it has input_ids or a packed_out")
-    expect(dp_real_rows is None, "it has dp_real_rows")
+) -> CallOutcome:
+    fall_back_unless(not aot_gate_numerics, "aot_gate_numerics asks for the rounding of its own kernel")
+    fall_back_unless(scores.dim() == 2, "its scores are partial sums")
+    fall_back_unless(scoring_func.lower() in _ACTIVATIONS, "its scoring_func is unknown")
+    # Writing the shared experts' columns would need a second launch.
+    fall_back_unless(
+        num_fused_shared_experts == 0, "it has fused shared experts, without --disable-shared-experts-fusion"
+    )
+    fall_back_unless(
+        moe_softcapping == 0 and renormalize_epsilon == 0, "it has moe_softcapping or a renormalize_epsilon"
+    )
+    fall_back_unless(input_ids is None and packed_out is None, "it has input_ids or a packed_out")
+    fall_back_unless(dp_real_rows is None, "it has dp_real_rows")
     activation = _ACTIVATIONS[scoring_func.lower()]
-    # Their softmax ranks by the logits, and has the bias within it.
+    # With softmax, SGLang ranks the experts by their logits, and adds the bias before the softmax.
     is_softmax = activation == "softmax"
-    expect(not is_softmax or bias is None, "its softmax has a bias")
-    expect(not is_softmax or renormalize or num_expert_group <= 1, "its softmax has groups, and is not renormalized")
+    fall_back_unless(not is_softmax or bias is None, "its softmax has a bias")
+    fall_back_unless(
+        not is_softmax or renormalize or num_expert_group <= 1, "its softmax has groups, and is not renormalized"
+    )
     factor = routed_scaling_factor if apply_routed_scaling_factor_on_output else None
-    experts, weights = routed(
+    experts, weights = route_tokens(
         scores,
         topk,
         activation=activation,
@@ -252,11 +293,11 @@ def moe_fused_gate(
         best_groups=topk_group,
         bias=bias,
         scale=1.0 if factor is None else factor,
-        to_sum=renormalize,
+        renormalize=renormalize,
         select_by_logits=is_softmax and bool(renormalize),
         unpadded_tokens=None if num_token_non_padded is None else num_token_non_padded.reshape(()),
     )
-    return Served((weights, experts), lambda found: keys_of(scores, bias, *found))
+    return CallOutcome((weights, experts), lambda result: router_keys(scores, bias, *result))
 
 
 def moe_route_warp(
@@ -277,8 +318,8 @@ def moe_route_warp(
     bias_alt: Tensor | None = None,
     bias_alt_token_id: int | None = None,
     dp_real_rows: Tensor | None = None,
-) -> Served:
-    # It means by each parameter what that function does.
+) -> CallOutcome:
+    # The parameters have the same meaning as those of `moe_fused_gate`.
     return moe_fused_gate(
         scores,
         bias,

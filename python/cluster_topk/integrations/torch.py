@@ -14,13 +14,13 @@ from .. import _native
 from .._helpers.locks import lock_of
 from .._helpers.versions import is_before
 from .._torch import private
-from . import _log, _table
+from . import _log, _tuning_table
 
 __all__ = ["Counts", "Patch", "counts", "patch", "unpatch"]
 
-# The first whose stable C interface has all that the kernel needs.
-_OLDEST = (2, 10)
-# The kernel reads its arguments by their places.
+# The first version whose stable C interface has everything that our kernel needs.
+_MIN_TORCH_VERSION = (2, 10)
+# The schemas that our kernel expects. It reads its arguments by position, so any other schema is rejected.
 _SCHEMAS = (
     "aten::topk(Tensor self, SymInt k, int dim=-1, bool largest=True, bool sorted=True) "
     "-> (Tensor values, Tensor indices)",
@@ -40,7 +40,7 @@ class Counts(NamedTuple):
 
 
 class _State:
-    # What `unpatch` must do. None while torch has its own kernel.
+    # The callbacks that `unpatch` must run, or None while torch is not patched.
     undo: ExitStack | None = None
 
 
@@ -76,7 +76,7 @@ def patch() -> Patch:
     Without a `with` block, the patch stays until `unpatch`. Do not call `patch` or `unpatch` while another thread is
     inside `torch.topk`.
     """
-    # Outside the lock, since this import may call `patch`.
+    # Import before taking the lock, because `import torch` may itself call `patch`.
     import torch
 
     with lock_of(_state):
@@ -106,15 +106,17 @@ def counts() -> Counts:
 
 
 def _install(torch: Any, undo: ExitStack) -> None:
-    if is_before(torch, _OLDEST):
-        raise RuntimeError(f"the kernel needs torch {'.'.join(map(str, _OLDEST))} or newer")
+    """Registers our kernels, and adds the steps that remove them to `undo`. Raises a RuntimeError on failure."""
+    if is_before(torch, _MIN_TORCH_VERSION):
+        raise RuntimeError(f"the kernel needs torch {'.'.join(map(str, _MIN_TORCH_VERSION))} or newer")
     overloads = torch.ops.aten.topk.default, torch.ops.aten.topk.values
     if tuple(str(getattr(overload, private.SCHEMA.name)) for overload in overloads) != _SCHEMAS:
         raise RuntimeError("the operator has unknown parameters")
-    # Newer versions may replace the kernel themselves, after the entry points. The last one to do so is called.
+    # Newer versions of torch may override the kernel themselves, after they have called the entry points. The last
+    # registration wins, so import the module with their overrides first.
     private.NEWER_KERNELS.or_else(None)
-    _table.load()
-    # A build for ROCm also calls its tensors CUDA's, but has no version of it.
+    _tuning_table.load()
+    # A ROCm build also uses the dispatch key "CUDA", but its `torch.version.cuda` is None.
     for dispatch_key in ("CPU", "CUDA") if torch.version.cuda else ("CPU",):
         _register(torch, dispatch_key, undo)
     atexit.register(_log_counts)
@@ -126,32 +128,32 @@ def _register(torch: Any, dispatch_key: str, undo: ExitStack) -> None:
     undo.callback(_native.aten_unregister)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "(?s).*Overriding a previously registered kernel")
-        _within_torch(torch, lambda: _native.aten_register(private.EXTENSION.get(), dispatch_key))
+        _call_inside_torch(torch, lambda: _native.aten_register(private.EXTENSION.get(), dispatch_key))
         if _native.is_switched_on("CLUSTER_TOPK_CHECK"):
-            from ._torch_check import check
+            from ._torch_check import install_comparison
 
-            undo.callback(check(dispatch_key, original))
+            undo.callback(install_comparison(dispatch_key, original))
 
 
-def _within_torch(torch: Any, call: Callable[[], None]) -> None:
-    """Makes the call from within a function of torch. Only there do the warnings of C++ pass Python's filters."""
+def _call_inside_torch(torch: Any, call: Callable[[], None]) -> None:
+    """Runs `call` inside a torch function, because only there do C++ warnings go through Python's filters."""
     errors: list[RuntimeError] = []
 
-    class Length:
+    class CallingIndex:
         def __index__(self) -> int:
             try:
                 call()
-            # torch would put its own in its place.
+            # Save the error, because torch would replace it with its own.
             except RuntimeError as error:
                 errors.append(error)
             return 0
 
-    # Unlike an operator, it runs alike in every mode.
-    torch.Size([Length()])
+    # `torch.Size` calls `__index__`. Unlike an operator, it behaves the same under every torch mode.
+    torch.Size([CallingIndex()])
     if errors:
         raise errors[0]
 
 
 def _log_counts() -> None:
     served, handed_back = counts()
-    _log.inform(f"torch.topk: {served} calls were served, and {handed_back} handed back to torch")
+    _log.info(f"torch.topk: {served} calls were served, and {handed_back} handed back to torch")

@@ -1,4 +1,7 @@
-"""The plugin for vLLM. Each function here has the name and the parameters of the one that it replaces."""
+"""The plugin for vLLM. Each replacement in this file has the name and the parameters of vLLM's original.
+
+`_replacement.py` explains how a replacement falls back to the original.
+"""
 
 import functools
 import logging
@@ -12,25 +15,25 @@ import torch
 from torch import Tensor
 
 from . import _log, _order
-from ._agreement import Groups, cpu_groups
-from ._comparison import Keys
-from ._draw import ROUNDING, drawn, prepare_draw, try_draw
-from ._filter import filtered, prepare_filter, survivors
-from ._indexer import keys_at, select_into
+from ._agreement import ProcessGroups, cpu_groups
+from ._comparison import ComparableKeys
+from ._filter import apply_filters, prepare_filter, survivor_keys
+from ._indexer import indexer_keys, select_into
 from ._replacement import (
-    REFUSALS,
-    Served,
-    expect,
-    fits,
-    indexer,
+    FALLBACK_ERRORS,
+    CallOutcome,
+    fall_back_unless,
+    find_owner,
     install_parts,
+    is_captured_or_compiled,
     is_checking,
-    is_recorded,
-    on_all_ranks,
-    owner_of,
-    replaced,
+    make_replacement,
+    mark_as_indexer,
+    requires_agreement,
+    signature_matches,
 )
-from ._router import keys_of, routed
+from ._router import route_tokens, router_keys
+from ._sampler import ROUNDING_TOLERANCE, prepare_sampler, sample_tokens, try_sampler
 
 _SAMPLER = "vllm.v1.sample.ops.topk_topp_sampler"
 _BATCH_SHARD = "vllm.v1.worker.gpu.sample.batch_shard"
@@ -39,10 +42,11 @@ _PARALLEL_STATE = "vllm.distributed.parallel_state"
 _DSV4 = "vllm.model_executor.layers.fused_moe.router.dsv4_topk"
 _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
-# The attribute under which a tensor of top-k values carries their maximum.
-_MOST_K = "cluster_topk_most_k"
-_installed: set[Callable[..., Served]] = set()
-# While the runner samples a sharded batch, this rank's place in the tensor-parallel group. Otherwise None.
+# The name of the attribute in which `_track_largest_top_k` stores the maximum of a tensor of top-k values.
+_LARGEST_K_ATTRIBUTE = "cluster_topk_most_k"
+_installed: set[Callable[..., CallOutcome]] = set()
+# While vLLM samples a batch that is sharded across the tensor-parallel group: this process's rank in that group.
+# Otherwise None.
 _batch_shard: int | None = None
 
 
@@ -58,32 +62,36 @@ def install(parts: Sequence[str]) -> None:
     install_parts("vllm", "0.36", parts, installers)
 
 
-def _replace(path: str, *functions: Callable[..., Served]) -> bool:
+def _replace(path: str, *functions: Callable[..., CallOutcome]) -> bool:
+    """Installs each function over its namesake in the module or class at `path`. Returns whether any is installed."""
     for ours in functions:
-        if ours in _installed or not (owner := owner_of(path, ours)):
+        if ours in _installed or not (owner := find_owner(path, ours)):
             continue
         name = ours.__name__
         original = getattr(owner, name)
-        # The name of a method or of a private function alone would not tell the operator what it is.
-        is_vague = isinstance(owner, type) or name.startswith("_")
-        label = f"{owner.__name__.rpartition('.')[2]}.{name}" if is_vague else name
-        if not fits(label, ours, original):
+        # In the log, the bare name of a method or a private function would not identify it.
+        needs_owner_name = isinstance(owner, type) or name.startswith("_")
+        label = f"{owner.__name__.rpartition('.')[2]}.{name}" if needs_owner_name else name
+        if not signature_matches(label, ours, original):
             continue
         _installed.add(ours)
-        _rebind(owner, name, replaced(label, ours, original))
+        _rebind(owner, name, make_replacement(label, ours, original))
     return not _installed.isdisjoint(functions)
 
 
 def _rebind(owner: Any, name: str, function: Callable[..., Any]) -> None:
+    """Replaces the attribute `name` of `owner` with `function`."""
     original = getattr(owner, name)
-    # Modules that are loaded already may have imported the function by its name.
-    for place in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
-        if getattr(place, "__dict__", {}).get(name) is original:
-            setattr(place, name, function)
+    # Modules of vLLM that are already loaded may have imported the original by name, so update them too.
+    for namespace in [owner, *(module for key, module in list(sys.modules.items()) if key.startswith("vllm."))]:
+        if getattr(namespace, "__dict__", {}).get(name) is original:
+            setattr(namespace, name, function)
 
 
 def _replace_indexer() -> bool:
-    _order.follow("VLLM_BATCH_INVARIANT", lambda: bool(pkgutil.resolve_name("vllm.envs:VLLM_BATCH_INVARIANT")))
+    _order.register_deterministic_setting(
+        "VLLM_BATCH_INVARIANT", lambda: bool(pkgutil.resolve_name("vllm.envs:VLLM_BATCH_INVARIANT"))
+    )
     return _replace(_INDEXER, forward, forward_prefill) | _replace(_QSA, _topk)
 
 
@@ -91,29 +99,30 @@ def _replace_sampler() -> bool:
     functions = apply_top_k_top_p, flashinfer_sample
     if not _installed.isdisjoint(functions):
         return True
-    # Their warm-up reaches at most one of the two, but tells this function of the device.
+    # vLLM's warm-up calls at most one of the two functions, but it does pass the device to the function that reserves
+    # their workspace. So we load our kernels from there.
     owner = pkgutil.resolve_name(_SAMPLER)
     reserve = owner.maybe_reserve_topk_topp_workspace
 
     @functools.wraps(reserve)
     def warm_up(vllm_config: Any, device: torch.device, vocab_size: int) -> None:
         reserve(vllm_config, device, vocab_size)
-        # What fails here fails again in the first call, which says why.
-        with suppress(*REFUSALS):
+        # Ignore errors. They occur again in the first call, which logs the reason.
+        with suppress(*FALLBACK_ERRORS):
             prepare_filter(like := torch.empty(0, dtype=torch.float32, device=device))
-            prepare_draw(like)
+            prepare_sampler(like)
 
-    # First, so that nothing is replaced if they fail.
-    _follow_batch_sharding()
-    _follow_top_k()
+    # Install these hooks first, so that no function is replaced if they fail.
+    _track_batch_sharding()
+    _track_largest_top_k()
     if is_replaced := _replace(_SAMPLER, *functions):
         _rebind(owner, reserve.__name__, warm_up)
     return is_replaced
 
 
 @functools.cache
-def _follow_batch_sharding() -> None:
-    """Keeps `_batch_shard` up to date. vLLM's flag does not tell: it stays set for a model that cannot shard."""
+def _track_batch_sharding() -> None:
+    """Keeps `_batch_shard` up to date. vLLM's own flag is not enough: it stays set for a model that cannot shard."""
     module = pkgutil.resolve_name(_BATCH_SHARD)
     shard, gather = module.BatchSharder.shard_sampler_inputs, module.gather_sampler_output
 
@@ -135,65 +144,66 @@ def _follow_batch_sharding() -> None:
 
 
 @functools.cache
-def _follow_top_k() -> None:
-    """Attaches the largest top-k of a batch, which vLLM has on the host, to the tensor that its sampler gets."""
+def _track_largest_top_k() -> None:
+    """Attaches a batch's largest top-k, which vLLM knows on the host, to the tensor `k` that the sampler gets."""
     states = pkgutil.resolve_name(_SAMPLING_STATES)
     original = states.get_top_k_top_p
 
     @functools.wraps(original)
-    def with_bound(self: Any, expanded_idx_mapping: Tensor, idx_mapping_np: Any) -> Any:
+    def with_largest_k(self: Any, expanded_idx_mapping: Tensor, idx_mapping_np: Any) -> Any:
         k, p = original(self, expanded_idx_mapping, idx_mapping_np)
         if k is not None:
-            # A request without a top-k has the size of the vocabulary here, so its batch gets no bound.
-            setattr(k, _MOST_K, int(self.top_k.np[idx_mapping_np].max()))
+            # A request without a top-k is stored as the vocabulary size, so its batch gets no useful bound.
+            setattr(k, _LARGEST_K_ATTRIBUTE, int(self.top_k.np[idx_mapping_np].max()))
         return k, p
 
-    _rebind(states, original.__name__, with_bound)
+    _rebind(states, original.__name__, with_largest_k)
 
 
-def _groups_with_the_same_rows(*_: Any, **__: Any) -> Groups:
+def _groups_with_the_same_rows(*_: Any, **__: Any) -> ProcessGroups:
+    """Returns the process groups whose ranks sample the same rows. In a sharded batch, tensor-parallel ranks do not."""
     state = sys.modules.get(_PARALLEL_STATE)
     if state is None or not state.model_parallel_is_initialized():
         return ()
     return cpu_groups([state.get_pcp_group(), *([state.get_tp_group()] if _batch_shard is None else [])])
 
 
-def _indices(backend: str, rows: int, indices: Tensor, k: int) -> Tensor:
-    """The rows of the buffer that a call writes."""
-    expect(backend == "auto", "sparse_indexer_topk_backend names a kernel")
+def _output_rows(backend: str, rows: int, indices: Tensor, k: int) -> Tensor:
+    """Returns the first `rows` rows of vLLM's buffer `indices`. Falls back if the user has chosen a backend."""
+    fall_back_unless(backend == "auto", "sparse_indexer_topk_backend names a kernel")
     if indices.shape == (rows, k):
         return indices
-    expect(indices.shape[1:] == (k,), "topk_indices must have topk_tokens columns")
+    fall_back_unless(indices.shape[1:] == (k,), "topk_indices must have topk_tokens columns")
     return indices[:rows]
 
 
-@indexer
+@mark_as_indexer
 def forward(
     self: Any, logits: Tensor, seq_lens: Tensor, next_n: int, topk_indices: Tensor, topk_tokens: int, max_seq_len: int
-) -> Served:
+) -> CallOutcome:
     rows = logits.shape[0]
-    out = _indices(self._backend, rows, topk_indices, topk_tokens)
-    # A graph will see other lengths than this step has.
-    options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_recorded(logits) else max_seq_len or 0}
-    # There may be a length for each row whatever `next_n` is.
+    out = _output_rows(self._backend, rows, topk_indices, topk_tokens)
+    # A CUDA graph or compiled code will run again with other lengths. A `max_length` of 0 means no bound.
+    options = {"lengths": seq_lens.ravel(), "max_length": 0 if is_captured_or_compiled(logits) else max_seq_len or 0}
+    # `seq_lens` has one length per `next_n` consecutive rows, unless it already has one length per row.
     if next_n != 1 and seq_lens.numel() != rows:
         options["next_n"] = next_n
     select_into(out, logits, options)
-    return Served(None, lambda _: keys_at(logits, out, out))
+    return CallOutcome(None, lambda _: indexer_keys(logits, out, out))
 
 
-@indexer
+@mark_as_indexer
 def forward_prefill(
     self: Any, logits: Tensor, row_starts: Tensor | None, row_ends: Tensor, topk_indices: Tensor, topk_tokens: int
-) -> Served:
-    out = _indices(self._backend, logits.shape[0], topk_indices, topk_tokens)
-    # No bound is tighter than the width: vLLM makes a prefill's logits as wide as the longest row may be.
+) -> CallOutcome:
+    out = _output_rows(self._backend, logits.shape[0], topk_indices, topk_tokens)
+    # No `max_length` is needed, because vLLM makes a prefill's logits only as wide as the longest row can be.
     select_into(out, logits, {"lengths": row_ends} if row_starts is None else {"starts": row_starts, "ends": row_ends})
-    return Served(None, lambda _: keys_at(logits, out, out, row_starts))
+    return CallOutcome(None, lambda _: indexer_keys(logits, out, out, row_starts))
 
 
-# That of Qwen3.8-Flash-Next, which has one score for each block of `compress_ratio` tokens.
-@indexer
+# The indexer of Qwen3.8-Flash-Next, which has one score for each block of `compress_ratio` tokens.
+@mark_as_indexer
 def _topk(
     logits: Tensor,
     visible_blocks: Tensor,
@@ -203,59 +213,69 @@ def _topk(
     topk_workspace: Tensor,
     topk_backend: str,
     prefill: bool,
-) -> Served:
-    out = _indices(topk_backend, logits.shape[0], block_indices, token_topk // compress_ratio)
+) -> CallOutcome:
+    out = _output_rows(topk_backend, logits.shape[0], block_indices, token_topk // compress_ratio)
     select_into(out, logits, {"lengths": visible_blocks})
-    return Served(None, lambda _: keys_at(logits, out, out))
+    return CallOutcome(None, lambda _: indexer_keys(logits, out, out))
 
 
-# The original may keep other tokens among equal logits, and within rounding of top-p.
-@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: filtered(logits[:1], top_p=0.5))
-def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> Served:
+# The original may keep different tokens if logits tie, or if a token is within rounding error of the top-p cutoff.
+@requires_agreement(_groups_with_the_same_rows, trial=lambda logits, *_, **__: apply_filters(logits[:1], top_p=0.5))
+def apply_top_k_top_p(logits: Tensor, k: Tensor | None, p: Tensor | None) -> CallOutcome:
     if k is None and p is None:
-        return Served(logits, survivors, is_idle=True)
-    # Their Triton kernel keeps exactly k tokens. Their other code keeps the ties of the k-th.
-    theirs = sys.modules[_SAMPLER]
-    is_exact = theirs.HAS_TRITON and theirs.topk_topp_triton.is_supported(logits.shape[-1])
+        return CallOutcome(logits, survivor_keys, is_noop=True)
+    # vLLM's Triton kernel keeps exactly k tokens. Its PyTorch code also keeps the tokens that tie with the k-th.
+    vllm_sampler = sys.modules[_SAMPLER]
+    keeps_exactly_k = vllm_sampler.HAS_TRITON and vllm_sampler.topk_topp_triton.is_supported(logits.shape[-1])
+    # Filter in place, unless `CLUSTER_TOPK_CHECK` still needs the logits for the original.
     out = None if is_checking() else logits
-    return Served(filtered(logits, ks=k, top_p=1.0 if p is None else p, keep_ties=not is_exact, out=out), survivors)
+    filtered = apply_filters(logits, ks=k, top_p=1.0 if p is None else p, keep_ties=not keeps_exactly_k, out=out)
+    return CallOutcome(filtered, survivor_keys)
 
 
-# Its batches have no greedy or seeded request. Their temperatures and min-p have been applied.
-@on_all_ranks(_groups_with_the_same_rows, trial=lambda logits, *_, **__: try_draw(logits))
+# vLLM calls this function only for batches without greedy or seeded requests, after applying temperature and min-p.
+@requires_agreement(_groups_with_the_same_rows, trial=lambda logits, *_, **__: try_sampler(logits))
 def flashinfer_sample(
     logits: Tensor,
     k: Tensor | None,
     p: Tensor | None,
-    generators: dict[int, torch.Generator] = {},  # noqa: B006  As the original.
-) -> Served:
-    expect(not generators, "its requests have generators")
-    rule = {"ks": k, "top_p": p}
+    generators: dict[int, torch.Generator] = {},  # noqa: B006  The default must match the original's.
+) -> CallOutcome:
+    fall_back_unless(not generators, "its requests have generators")
+    filters = {"ks": k, "top_p": p}
 
-    def keys(tokens: Tensor) -> Keys:
-        kept = filtered(logits, **rule)
-        # A token from elsewhere spoils its row.
-        is_among = kept.gather(1, tokens.long()[:, None]) > -torch.inf
-        return Keys(kept.where(is_among, -torch.inf).double().sort(descending=True).values)
+    def to_keys(tokens: Tensor) -> ComparableKeys:
+        """Returns the sorted logits that our filters keep, for `CLUSTER_TOPK_CHECK`."""
+        kept = apply_filters(logits, **filters)
+        # If the sampled token is not among the survivors, clear its row, so that the check fails.
+        is_survivor = kept.gather(1, tokens.long()[:, None]) > -torch.inf
+        return ComparableKeys(kept.where(is_survivor, -torch.inf).double().sort(descending=True).values)
 
-    # A graph will see other requests than this step has.
-    most_k = None if is_recorded(logits) else getattr(k, _MOST_K, None)
-    # All ranks seed torch's generator alike. Where they sample different rows, the position keeps them independent.
-    tokens = drawn(logits, most_k, position=_batch_shard or 0, **rule)
-    return Served(tokens, keys, lambda ours: _kept_by_vllm(logits, k, p, ours))
+    # A CUDA graph or compiled code will run again with other requests, whose top-k may be larger.
+    largest_k = None if is_captured_or_compiled(logits) else getattr(k, _LARGEST_K_ATTRIBUTE, None)
+    # All ranks get the same seeds from torch's generator. If they sample different shards of the batch, `position`
+    # makes their random numbers independent.
+    tokens = sample_tokens(logits, largest_k, position=_batch_shard or 0, **filters)
+    return CallOutcome(tokens, to_keys, lambda our_keys: _kept_by_vllm(logits, k, p, our_keys))
 
 
-def _kept_by_vllm(logits: Tensor, k: Tensor | None, p: Tensor | None, ours: Keys) -> Keys:
-    """The sorted logits that their filter keeps. One within rounding of top-p counts as ours has decided."""
-    ordered = logits.double().masked_fill(logits.isnan(), -torch.inf).sort(descending=True).values
+def _kept_by_vllm(logits: Tensor, k: Tensor | None, p: Tensor | None, our_keys: ComparableKeys) -> ComparableKeys:
+    """Returns the sorted logits that vLLM's filters keep, for `CLUSTER_TOPK_CHECK`.
+
+    For a token within rounding error of the top-p cutoff, this accepts the decision in `our_keys`.
+    """
+    sorted_logits = logits.double().masked_fill(logits.isnan(), -torch.inf).sort(descending=True).values
     if k is not None:
-        # Their function would also keep the ties of the k-th.
-        ordered[torch.arange(ordered.shape[1], device=k.device) >= k[:, None]] = -torch.inf
+        # Apply top-k here, because vLLM's function would also keep the tokens that tie with the k-th.
+        sorted_logits[torch.arange(sorted_logits.shape[1], device=k.device) >= k[:, None]] = -torch.inf
     if p is None:
-        return Keys(ordered)
-    top_p = sys.modules[_SAMPLER].apply_top_k_top_p_pytorch
-    fewest, most = (top_p(ordered.clone(), None, p.double() + slack) for slack in (-ROUNDING, ROUNDING))
-    return Keys(ours.exact.clamp(*(each.sort(descending=True).values for each in (fewest, most))))
+        return ComparableKeys(sorted_logits)
+    apply_top_p = sys.modules[_SAMPLER].apply_top_k_top_p_pytorch
+    min_kept, max_kept = (
+        apply_top_p(sorted_logits.clone(), None, p.double() + slack)
+        for slack in (-ROUNDING_TOLERANCE, ROUNDING_TOLERANCE)
+    )
+    return ComparableKeys(our_keys.exact.clamp(*(kept.sort(descending=True).values for kept in (min_kept, max_kept))))
 
 
 def topk_softmax(
@@ -266,9 +286,9 @@ def topk_softmax(
     renormalize: bool = False,
     e_score_correction_bias: Tensor | None = None,
     is_padding: Tensor | None = None,
-) -> Served:
-    rule = {"scale": 1.0, "to_sum": renormalize, "padding": is_padding}
-    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "softmax", **rule)
+) -> CallOutcome:
+    options = {"scale": 1.0, "renormalize": renormalize, "padding": is_padding}
+    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "softmax", **options)
 
 
 def topk_sigmoid(
@@ -280,19 +300,21 @@ def topk_sigmoid(
     e_score_correction_bias: Tensor | None = None,
     routed_scaling_factor: float = 1.0,
     is_padding: Tensor | None = None,
-) -> Served:
-    rule = {"scale": routed_scaling_factor, "to_sum": renormalize, "padding": is_padding}
-    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "sigmoid", **rule)
+) -> CallOutcome:
+    options = {"scale": routed_scaling_factor, "renormalize": renormalize, "padding": is_padding}
+    return _route_into(topk_weights, topk_ids, gating_output, e_score_correction_bias, "sigmoid", **options)
 
 
 def _route_into(
-    weights: Tensor, experts: Tensor, logits: Tensor, bias: Tensor | None, activation: str, **rule: Any
-) -> Served:
-    # `token_expert_indices` stays as it is: every caller in vLLM discards it.
-    expect(experts.dtype != torch.int64, "indices of 64 bits would take a second launch")
+    weights: Tensor, experts: Tensor, logits: Tensor, bias: Tensor | None, activation: str, **options: Any
+) -> CallOutcome:
+    # The originals also write `token_expert_indices`. We do not, because every caller in vLLM discards it.
+    fall_back_unless(experts.dtype != torch.int64, "indices of 64 bits would take a second launch")
     k = weights.shape[1]
-    routed(logits, k, activation=activation, groups=1, best_groups=1, bias=bias, out=(experts, weights), **rule)
-    return Served(None, lambda _: keys_of(logits, bias, weights, experts))
+    route_tokens(
+        logits, k, activation=activation, groups=1, best_groups=1, bias=bias, out=(experts, weights), **options
+    )
+    return CallOutcome(None, lambda _: router_keys(logits, bias, weights, experts))
 
 
 def dsv4_topk(
@@ -304,10 +326,10 @@ def dsv4_topk(
     input_ids: Tensor | None = None,
     bias_vl: Tensor | None = None,
     image_sentinel_lo: int = 0,
-) -> Served:
-    expect(bias_vl is None or image_sentinel_lo <= 0, "its image tokens have another bias")
-    expect(indices_dtype == torch.int32, "indices of 64 bits would take a second launch")
-    experts, weights = routed(
+) -> CallOutcome:
+    fall_back_unless(bias_vl is None or image_sentinel_lo <= 0, "its image tokens have another bias")
+    fall_back_unless(indices_dtype == torch.int32, "indices of 64 bits would take a second launch")
+    experts, weights = route_tokens(
         gating_output,
         sys.modules[_DSV4]._TOPK,
         activation="sqrt_softplus",
@@ -315,10 +337,10 @@ def dsv4_topk(
         best_groups=1,
         bias=correction_bias,
         scale=routed_scaling_factor,
-        to_sum=True,
+        renormalize=True,
         padding=is_padding,
     )
-    return Served((weights, experts), lambda found: keys_of(gating_output, correction_bias, *found))
+    return CallOutcome((weights, experts), lambda result: router_keys(gating_output, correction_bias, *result))
 
 
 def grouped_topk(
@@ -331,9 +353,9 @@ def grouped_topk(
     bias: Tensor,
     scoring_func: int = 0,
     is_padding: Tensor | None = None,
-) -> Served:
-    expect(scoring_func in (0, 1), "its scoring_func is unknown")
-    experts, weights = routed(
+) -> CallOutcome:
+    fall_back_unless(scoring_func in (0, 1), "its scoring_func is unknown")
+    experts, weights = route_tokens(
         scores,
         topk,
         activation="sigmoid" if scoring_func == 1 else "identity",
@@ -341,7 +363,7 @@ def grouped_topk(
         best_groups=topk_group,
         bias=bias,
         scale=routed_scaling_factor,
-        to_sum=renormalize,
+        renormalize=renormalize,
         padding=is_padding,
     )
-    return Served((weights, experts), lambda found: keys_of(scores, bias, *found))
+    return CallOutcome((weights, experts), lambda result: router_keys(scores, bias, *result))
