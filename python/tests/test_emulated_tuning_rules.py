@@ -85,7 +85,7 @@ def test_a_winner_must_not_lose_on_the_short_rows_of_a_graph(file, monkeypatch, 
 
 def test_only_the_classes_of_graphs_are_timed_with_short_rows():
     cases = tune.indexer_cases(2048, 131_072, ["plain", "ends"], [8, 1024])
-    short = {(case.form, case.rows, case.length): case.lengths().get("short") for case in cases}
+    short = {(case.form, case.rows, case.length): case.lengths_by_batch().get("short") for case in cases}
     assert all(short[form, 8, bound] for form in ("plain", "ends") for bound in (32_768, 131_072))
     assert max(short["plain", 8, 131_072]) <= 6 * 2048
     # An eager call is bound by its longest row.

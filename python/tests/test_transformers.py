@@ -55,7 +55,7 @@ def gpt2():
 def calls(monkeypatch):
     """The names of the package's functions that the adapter has called."""
     names = []
-    for name in ("filtered", "select"):
+    for name in ("apply_filters", "select"):
 
         def counted(*args, name=name, function=getattr(adapter, name), **kwargs):  # noqa: B008
             names.append(name)
@@ -130,7 +130,7 @@ def test_later_minor_versions_are_taken(version, calls, monkeypatch):
     model = tiny_gpt2()
     monkeypatch.setattr(adapter.transformers, "__version__", version)
     generated(patch(model), 1, top_k=5)
-    assert calls == ["filtered"]
+    assert calls == ["apply_filters"]
 
 
 @pytest.mark.parametrize("version", ["4.57.1", "5.2.0", "5.16.9", "6.0.0rc1", "6.17.0"])
@@ -275,7 +275,7 @@ def test_del_frees_the_weights_at_once(copied, calls):
     model = copied(patch(tiny_gpt2()))
     gc.collect()
     generated(model, 1, top_k=5)
-    assert calls == ["filtered"]
+    assert calls == ["apply_filters"]
     gc.collect()
     weight = weakref.ref(model.lm_head.weight)
     gc.disable()

@@ -445,7 +445,7 @@ def test_the_check_ignores_the_tail_of_a_row_without_a_filter(monkeypatch):
 def test_their_warm_up_loads_the_filter_and_the_draw(monkeypatch):
     prepared = []
     for module in (_filter, _sampler):
-        monkeypatch.setattr(module, "compile_once", lambda what, like, prepare: prepared.append((what, like.device)))
+        monkeypatch.setattr(module, "prepare_once", lambda what, like, prepare: prepared.append((what, like.device)))
     # The sampler itself reaches neither.
     runner = MagicMock(**{"model_state.dummy_sampler_run.return_value": False})
     runner.model.compute_logits.return_value = torch.zeros(1, 9).bfloat16()
