@@ -27,7 +27,7 @@ def table_file(tmp_path, monkeypatch):
     """Yields the path of a table that does not exist yet, and makes `tune` use the emulated GPU with fixed times."""
     monkeypatch.setenv("EMULATED_TIMES", "*=10")
     monkeypatch.setitem(sys.modules, "cupy", emulated)
-    monkeypatch.setattr(tune, "_torch", lambda: None)
+    monkeypatch.setattr(tune, "_cuda_torch", lambda: None)
     yield tmp_path / "table.json"
     # The table outlives the block.
     with tuning(tmp_path / "empty.json"):

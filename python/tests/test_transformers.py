@@ -21,7 +21,7 @@ from cluster_topk._helpers.versions import is_before
 from cluster_topk.integrations import _comparison
 from cluster_topk.integrations import torch as torch_adapter
 from cluster_topk.integrations import transformers as adapter
-from cluster_topk.integrations._replacement import Served, serve
+from cluster_topk.integrations._replacement import CallOutcome, call_with_fallback
 from cluster_topk.integrations.transformers import patch, unpatch
 
 pytestmark = pytest.mark.only("torch")
@@ -55,7 +55,7 @@ def gpt2():
 def calls(monkeypatch):
     """The names of the package's functions that the adapter has called."""
     names = []
-    for name in ("filtered", "select"):
+    for name in ("apply_filters", "select"):
 
         def counted(*args, name=name, function=getattr(adapter, name), **kwargs):  # noqa: B008
             names.append(name)
@@ -130,7 +130,7 @@ def test_later_minor_versions_are_taken(version, calls, monkeypatch):
     model = tiny_gpt2()
     monkeypatch.setattr(adapter.transformers, "__version__", version)
     generated(patch(model), 1, top_k=5)
-    assert calls == ["filtered"]
+    assert calls == ["apply_filters"]
 
 
 @pytest.mark.parametrize("version", ["4.57.1", "5.2.0", "5.16.9", "6.0.0rc1", "6.17.0"])
@@ -185,7 +185,9 @@ def test_the_check_reports_differences_and_returns_the_original(gpt2, monkeypatc
         assert generated(patch(gpt2), 3, top_k=9, top_p=0.9) == expected
         assert not complaints(lines)
         assert "TopPLogitsWarper: 0 of 1 checked calls have differed" in lines
-        monkeypatch.setattr(adapter, "filtered", lambda logits, k, real=adapter.filtered, **_: real(logits, k - 1))
+        monkeypatch.setattr(
+            adapter, "apply_filters", lambda logits, k, real=adapter.apply_filters, **_: real(logits, k - 1)
+        )
         assert generated(gpt2, 3, top_k=9) == generated(unpatch(gpt2), 3, top_k=9)
     assert len(complaints(lines)) == 3
     assert lines[-1].startswith("TopKLogitsWarper differs in 1 of 1 rows. Row 0 has 1 other keys, first -inf for")
@@ -273,7 +275,7 @@ def test_del_frees_the_weights_at_once(copied, calls):
     model = copied(patch(tiny_gpt2()))
     gc.collect()
     generated(model, 1, top_k=5)
-    assert calls == ["filtered"]
+    assert calls == ["apply_filters"]
     gc.collect()
     weight = weakref.ref(model.lm_head.weight)
     gc.disable()
@@ -319,12 +321,12 @@ print({"vllm", "sglang"} & set(sys.modules))
 
 def test_a_private_name_that_only_a_call_misses_leaves_it_to_the_original(monkeypatch):
     def ours(x):
-        return Served(topk(x, 1), keys=None)
+        return CallOutcome(topk(x, 1), to_keys=None)
 
     x = torch.zeros(3)
     monkeypatch.delattr(torch.autograd.forward_ad, "_current_level")
     with logged() as lines:
-        assert serve("top", ours, lambda x: "the original's", x) == "the original's"
+        assert call_with_fallback("top", ours, lambda x: "the original's", x) == "the original's"
     assert ["_current_level" in line for line in complaints(lines)] == [True]
 
 
