@@ -229,7 +229,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         const {
             if E::USES_GPU
                 && D::STRICT
-                && let Some(why) = crate::env::unserved(A::CAPABILITIES, S::STATIC_MAX, B::STATIC)
+                && let Some(why) = crate::env::rejection(A::CAPABILITIES, S::STATIC_MAX, B::STATIC)
             {
                 panic!("{}", why);
             }

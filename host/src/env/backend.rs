@@ -75,7 +75,7 @@ const _: () = assert!(BASELINE_MAX_SEGMENT_SIZE == 16_384);
 
 /// Returns the compile error to report if any of the `architectures` does not support the request, or `None`
 /// if all of them do.
-pub(crate) const fn unserved(
+pub(crate) const fn rejection(
     architectures: &[ComputeCapability],
     static_max_segment_size: i64,
     backend: BackendOverride,
@@ -104,7 +104,7 @@ mod tests {
         for (a, b, c) in (0..27).map(|i| (all[i / 9], all[i / 3 % 3], all[i % 3])) {
             for list in [&[a][..], &[a, b], &[a, b, c]] {
                 let all_have_clusters = !list.contains(&AMPERE);
-                let error_for = |size, backend| unserved(list, size, backend);
+                let error_for = |size, backend| rejection(list, size, backend);
                 for size in [0, 16_384, 16_385, i64::from(i32::MAX)] {
                     let fits_baseline = size <= 16_384;
                     assert_eq!(error_for(size, Automatic), None, "{list:?} {size}");

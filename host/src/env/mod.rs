@@ -7,7 +7,7 @@ mod gpu;
 pub mod targets;
 
 pub use crate::cpu::Cpu;
-pub(crate) use backend::unserved;
+pub(crate) use backend::rejection;
 pub use backend::{BackendChoice, BackendOverride, ForceBaseline, ForceCluster, ForceGrid};
 pub use engine::Engine;
 pub use gpu::BestAvailable;
