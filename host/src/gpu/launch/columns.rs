@@ -37,6 +37,8 @@ fn is_supported(call: &DeviceCall, shape: &DeviceShape) -> bool {
         || call.kth != KthRegions::NONE
         || call.maps_indices()
         || IndexerOptions { mask_row_map: None, ..call.indexer } != IndexerOptions::NONE
+        // The kernel applies a row map only to a bitmask.
+        || (booleans.is_some() && call.indexer.mask_row_map.is_some())
         || writes_keys_separately(call, shape);
     let key_stride_bytes = call.element_stride.saturating_mul(call.key_type.width().bytes() as usize);
     let mask_stride_bytes = booleans.map_or(0, |rows| rows.strides[2]);
