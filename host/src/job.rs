@@ -155,7 +155,7 @@ macro_rules! impl_host_job {
                 &self,
                 env: &$crate::Env<E, R, A, D, B>,
             ) -> Result<Plan, Error> {
-                $crate::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
+                $crate::float_mode::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
             }
 
             $(#[$run_doc])+
@@ -163,7 +163,7 @@ macro_rules! impl_host_job {
                 self,
                 env: &$crate::Env<E, R, A, D, B>,
             ) -> Result<(), Error> {
-                $crate::in_default_float_mode(|| self.run_on(&env.engine, env.contract))
+                $crate::float_mode::in_default_float_mode(|| self.run_on(&env.engine, env.contract))
             }
         }
 
@@ -198,7 +198,7 @@ macro_rules! impl_device_job {
                 &self,
                 env: &$crate::Env<Gpu, R, A, D, B>,
             ) -> Result<$crate::Plan, Error> {
-                $crate::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
+                $crate::float_mode::in_default_float_mode(|| self.plan_on(&env.engine, env.contract))
             }
 
             $(
@@ -207,13 +207,15 @@ macro_rules! impl_device_job {
                     &self,
                     env: &$crate::Env<Gpu, R, A, D, B>,
                 ) -> Result<usize, Error> {
-                    $crate::in_default_float_mode(|| self.workspace_bytes_on(&env.engine, env.contract))
+                    $crate::float_mode::in_default_float_mode(|| {
+                        self.workspace_bytes_on(&env.engine, env.contract)
+                    })
                 }
             )?
 
             $(#[$prepare_doc])+
             pub fn prepare<R, A, D, B>(&self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                $crate::in_default_float_mode(|| self.prepare_on(&env.engine, env.contract))
+                $crate::float_mode::in_default_float_mode(|| self.prepare_on(&env.engine, env.contract))
             }
 
             /// Enqueues the work on the stream of `env`. See [`Job::run`](crate::Job::run).
@@ -221,7 +223,7 @@ macro_rules! impl_device_job {
             /// It returns the same errors as on host memory, as far as the host can detect them. No output is
             /// written in that case.
             pub fn run<R, A, D, B>(self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                $crate::in_default_float_mode(|| {
+                $crate::float_mode::in_default_float_mode(|| {
                     // SAFETY: `enqueue` has no conditions for an eager launch.
                     unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Eager) }
                 })
@@ -234,7 +236,7 @@ macro_rules! impl_device_job {
             ///
             /// The same conditions apply as for [`Request::capture`](crate::Request::capture).
             pub unsafe fn capture<R, A, D, B>(self, env: &$crate::Env<Gpu, R, A, D, B>) -> Result<(), Error> {
-                $crate::in_default_float_mode(|| {
+                $crate::float_mode::in_default_float_mode(|| {
                     // SAFETY: the caller guarantees the conditions of `Request::capture`.
                     unsafe { self.enqueue(&env.engine, env.contract, LaunchMode::Captured) }
                 })

@@ -49,7 +49,7 @@ impl IdMask<RawBuffer<u32>> {
     }
 
     /// Returns this mask in the form that a kernel's parameters use.
-    pub(crate) const fn to_eligibility(&self) -> Eligibility {
+    pub(crate) const fn to_eligibility(self) -> Eligibility {
         let words = self.length.div_ceil(32);
         let rows = TableRows { pitch: words as u64, count: self.rows as u64, ..TableRows::SHARED };
         Eligibility { mask: self.words.address, rows, words_per_row: words as u32, ..Eligibility::ALL }

@@ -67,7 +67,9 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
             SparseOutput::Keys(out) => launch.bind_output(BufferName::Sparse, out, output_len)?,
             // Flags are never read as keys, so only their address is kept. That gives both arms the same
             // type.
-            SparseOutput::Flags(out) => launch.bind_output(BufferName::Sparse, out, output_len)?.to_empty(),
+            SparseOutput::Flags(out) => {
+                launch.bind_output(BufferName::Sparse, out, output_len)?.without_elements()
+            }
         };
         let (selection, SelectedItemAddresses { keys, indices, counts }) =
             plan_selection(gpu, &spec, self.params, inputs, shape, out, &mut scratch)?;

@@ -386,7 +386,7 @@ pub(crate) struct RawBuffer<T> {
 
 impl<T> RawBuffer<T> {
     /// Returns a buffer with the same address and no elements, of any element type.
-    pub(crate) const fn to_empty<U>(self) -> RawBuffer<U> {
+    pub(crate) const fn without_elements<U>(self) -> RawBuffer<U> {
         RawBuffer { address: self.address, len: 0, marker: PhantomData }
     }
 
