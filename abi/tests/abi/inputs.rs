@@ -1,8 +1,9 @@
-//! Builds the planners and the problems that several tests share.
+//! Builds the planners, problems and sizes that several tests share.
 
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{CallFlags, DeviceLimits, LoadMethod, Planner, Problem, ProblemSize};
+use proptest::prelude::*;
 
 /// Returns the planner for a GPU with `sm_count` SMs, and with the shared memory and the cluster width of its
 /// architecture. The occupancy figures are those of an H200.
@@ -34,4 +35,10 @@ pub(crate) fn ragged(mut problem: Problem) -> Problem {
     problem.mean_length = Some(problem.max_segment_size);
     problem.max_segment_size = (problem.num_segments * problem.max_segment_size).min(1 << 30);
     problem
+}
+
+/// Generates numbers up to about 2^`bits`. All orders of magnitude are equally likely, and many of the
+/// numbers are a power of two or next to one.
+pub(crate) fn any_number(bits: u32) -> impl Strategy<Value = u64> {
+    (0..=bits).prop_flat_map(|bits| prop_oneof![0..=1u64 << bits, (1u64 << bits) - 1..=(1 << bits) + 1])
 }

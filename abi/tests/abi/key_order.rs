@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 /// The oracle: compares two keys as values of their type. Floats are compared by `total_cmp`, after −0 has
 /// been replaced by +0.
-fn compare(key_type: KeyType, a: u64, b: u64) -> Ordering {
+pub(crate) fn compare(key_type: KeyType, a: u64, b: u64) -> Ordering {
     match key_type {
         KeyType::U8 => (a as u8).cmp(&(b as u8)),
         KeyType::I8 => (a as i8).cmp(&(b as i8)),

@@ -1,6 +1,7 @@
 //! The tests of this crate. They form a single program, because each additional program takes time to link.
 
 mod check;
+mod columns;
 mod inputs;
 mod key_order;
 mod layout;

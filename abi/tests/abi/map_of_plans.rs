@@ -6,7 +6,9 @@ use crate::inputs::{planner_for, ragged};
 use crate::serving_memory;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
-use cluster_topk_abi::plan::{CallFlags, LaunchStyle, Planner, Problem, ProblemSize, SelectionLaunch};
+use cluster_topk_abi::plan::{
+    AuxiliaryLaunches, CallFlags, LaunchStyle, Planner, Problem, ProblemSize, SelectionLaunch,
+};
 use cluster_topk_abi::selector::BackendOverride;
 use std::fmt::Write;
 
@@ -165,4 +167,14 @@ fn map_of_plans() {
     let pinned = std::fs::read_to_string(path).unwrap();
     assert_eq!(map.lines().zip(pinned.lines()).find(|(now, pinned)| now != pinned), None);
     assert_eq!(map.len(), pinned.len());
+}
+
+/// Pruning half of a large tensor by magnitude must not need a workspace as large as the tensor.
+#[test]
+fn half_of_a_long_row_is_selected_by_magnitude_without_a_copy() {
+    let size = ProblemSize { num_segments: 1, max_segment_size: 20_000_000, max_k: 10_000_000 };
+    let problem = Problem::new(KeyWidth::W32, size, CallFlags::FLOAT_KEYS | CallFlags::BY_MAGNITUDE);
+    let choice = Planner::H200.choose(&problem, BackendOverride::Automatic, u64::MAX).unwrap();
+    assert_eq!(choice.problem.auxiliary_launches, AuxiliaryLaunches::None, "{choice:?}");
+    assert!(choice.total_workspace_bytes() < 4 * size.max_segment_size, "{choice:?}");
 }

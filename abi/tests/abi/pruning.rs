@@ -1,7 +1,7 @@
 //! The planner evaluates only some variants, and rules out the others by lower bounds. These tests check that
 //! it makes the same choice as if it had evaluated all of them.
 
-use crate::inputs::{planner_for, problem_with_loads, ragged};
+use crate::inputs::{any_number, planner_for, problem_with_loads, ragged};
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::plan::{
@@ -11,12 +11,6 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing};
 use cluster_topk_abi::selector::BackendOverride::Automatic;
 use proptest::prelude::*;
 use proptest::sample::select;
-
-/// Generates numbers up to about 2^`bits`. All orders of magnitude are equally likely, and many of the
-/// numbers are a power of two or next to one.
-fn any_number(bits: u32) -> impl Strategy<Value = u64> {
-    (0..=bits).prop_flat_map(|bits| prop_oneof![0..=1u64 << bits, (1u64 << bits) - 1..=(1 << bits) + 1])
-}
 
 fn any_planner() -> impl Strategy<Value = Planner> {
     let gpus =

@@ -1,4 +1,5 @@
-//! Tests segments that are interleaved in memory, described either as an axis or as strided rows.
+//! Tests segments that are interleaved in memory, described either as an axis or as strided rows. The subjects
+//! are the transposition and the sort of short columns. [`column_kernel`](super::column_kernel) has its own tests.
 
 use super::eligible::run_case;
 use super::harness::Tests;
@@ -62,6 +63,11 @@ pub(crate) fn in_one_launch(gpu: &Gpu) {
         } else if requirement.order == Some(Order::SortedByIndex) {
             // The runner does not have this order for all outputs.
             case.request.written = Written::KeysAndIndices(IndexType::I64);
+        }
+        if case.request.k.upper().min(shape[1]) <= 4 {
+            // The column kernel would take a call with so few items, unless it has such an option.
+            case.request.written = Written::KeysAndIndices(IndexType::U32);
+            case.request.options.writes_item_counts = true;
         }
         case.request.requirement = requirement;
         let kernel = run_case(gpu, &case);

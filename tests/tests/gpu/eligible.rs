@@ -14,7 +14,7 @@ use cluster_topk_tests::harness::{Failure, run, run_unchecked, try_run};
 use cluster_topk_tests::key::TestKey;
 use cluster_topk_tests::layout::{Layout, UNTOUCHED};
 use cluster_topk_tests::masked_outputs::outputs_agree;
-use cluster_topk_tests::runner::gpu::GpuRunner;
+use cluster_topk_tests::runner::gpu::{GpuRunner, Planned};
 use core::ops::RangeInclusive;
 use cudarc::driver::CudaContext;
 
@@ -58,12 +58,16 @@ fn one<K: TestKey>(device: &'static Device, seed: u64, lengths: RangeInclusive<u
 /// A failing input is not shrunk, because that takes thousands of calls, and a smaller input would get a
 /// different kernel.
 pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
+    run_case_on(GpuRunner::on(gpu.clone()).aligned(), case).kernel
+}
+
+/// Like [`run_case`], but with the alignment of `runner`. Returns a summary of the plan.
+pub(crate) fn run_case_on<K: TestKey>(mut runner: GpuRunner, case: &Case<K>) -> Planned {
     let request = &case.request;
     // Without any key the host would see that there is nothing to launch.
     let one_key = [K::default()];
     let keys = if case.keys.is_empty() { &one_key[..] } else { &case.keys[..] };
 
-    let mut runner = GpuRunner::on(gpu.clone()).aligned();
     let checked = if hostile::are_changing() {
         runner = runner.with_changing_keys(hostile::change_keys);
         let out = run_unchecked(&runner, request, keys);
@@ -79,7 +83,7 @@ pub(crate) fn run_case<K: TestKey>(gpu: &Gpu, case: &Case<K>) -> &'static str {
     // Ties are counted among collected keys.
     let counts_ties = request.options.writes_tie_counts && !case.keys.is_empty() && request.k.upper() > 0;
     assert!(call.workspace_bytes > 0 || !counts_ties, "{request:?}");
-    call.kernel
+    call
 }
 
 /// Like [`run_case`], but if the case's seed is odd, the buffers may be misaligned.

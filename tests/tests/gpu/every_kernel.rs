@@ -1,6 +1,7 @@
-//! Runs every selection and sort kernel without options, once per key width. The inputs are small enough for
+//! Runs every selection and sort kernel, except the forms for options, once per key width. The inputs are small enough for
 //! the emulated driver to finish in seconds.
 
+use super::column_kernel::every_list_length;
 use super::device::{Device, WEAKEST_REQUIREMENT};
 use super::harness::Tests;
 use super::kernels::{
@@ -69,7 +70,7 @@ fn every_kernel(device: &'static Device) {
     kth_of_a_long_segment(device);
     let launched: BTreeSet<&str> = runner.launched().into_iter().map(|(kernel, _)| kernel).collect();
     let missing: Vec<&str> = kernels_of(runner.gpu())
-        .filter(|kernel| kernel.selects_or_sorts)
+        .filter(|kernel| kernel.selects_or_sorts || kernel.is_columns)
         // The tests of options run these.
         .filter(|kernel| !kernel.module.contains("_options"))
         .map(|kernel| kernel.entry)
@@ -97,6 +98,7 @@ fn of<K: TestKey>(device: &Device, runner: &GpuRunner) {
             }
         }
     }
+    every_list_length::<K>(runner);
     let row = beyond_the_ring::<K>();
     let radix = |caps| runner.on_clusters(caps).with_variant(Family::ClusterRadix);
     let narrow = |caps| radix(ClusterCaps { max_cluster_width: Some(2), ..caps });

@@ -144,11 +144,11 @@ fn columns() {
     let bytes = 4 * 16 * (LENGTH + K);
     assert_eq!(expect_gpu_plan(&along_axis).workspace_bytes, bytes as u64);
 
-    // A few short segments take one launch.
-    let tiny = max_indices(Segments::axis(&keys, [1, 3, 2]), 2, &mut out).plan(&unforced_env()).unwrap();
+    // A few short segments take one launch. With a smaller `k`, both calls would use the column kernel.
+    let tiny = max_indices(Segments::axis(&keys, [1, 6, 2]), 5, &mut out).plan(&unforced_env()).unwrap();
     let GpuPlan { kernel, further_kernels, workspace_bytes, .. } = expect_gpu_plan(&tiny);
     assert_eq!((*kernel, further_kernels.len(), *workspace_bytes), ("compact_32_write", 0, 0), "{tiny}");
-    let many = max_indices(Segments::axis(&keys, [1, 16, LENGTH]), 1, &mut zeros::<u32>(LENGTH))
+    let many = max_indices(Segments::axis(&keys, [1, 32, LENGTH / 2]), 17, &mut zeros::<u32>(9 * LENGTH))
         .plan(&unforced_env())
         .unwrap();
     assert!(is_copied(&many), "{many}");

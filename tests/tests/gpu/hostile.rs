@@ -5,7 +5,8 @@ use super::device::Device;
 use super::eligible::run_case;
 use super::harness::{Tests, quietly};
 use super::{
-    columns, every_kernel, grid_options, jobs, kernels, mutated, network, partition, sharded, sparse,
+    column_kernel, columns, every_kernel, grid_options, jobs, kernels, mutated, network, partition, sharded,
+    sparse,
 };
 use cluster_topk::Gpu;
 use cluster_topk::cudarc::driver::{CudaSlice, DevicePtr};
@@ -41,6 +42,9 @@ pub(crate) fn add(tests: &mut Tests) {
     tests.add_on_emulated("hostile::keys_change", &[(CHANGING, "1")], keys_change).long();
     tests.add_on_emulated("hostile::keys_change_in_each_family", &[(CHANGING, "1")], || {
         select::<f32>(Device::get().unwrap().runner.gpu(), 0..1);
+    });
+    tests.add_on_emulated("hostile::keys_change_in_columns", &[(CHANGING, "1")], || {
+        column_kernel::random_cases(Device::get().unwrap().runner.gpu(), 0..4);
     });
     tests
         .add_on_emulated("hostile::logits_change_in_whole_rows", &[(CHANGING, "1")], || {
@@ -104,6 +108,10 @@ fn barriers(file: &str) {
     }
     if is_chosen("sampled_cooperative_options_32") {
         grid_options::with_items::<f32>(gpu, 0..4);
+    }
+    if is_chosen("columns_32_k4") {
+        column_kernel::random_cases(gpu, 0..1);
+        column_kernel::every_list_length::<f32>(&device.runner);
     }
     columns::in_one_launch(gpu);
     // The selections within these jobs would otherwise add to the counts of whichever kernel is planned.

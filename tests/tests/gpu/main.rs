@@ -21,6 +21,7 @@ mod ascending;
 mod beyond;
 mod cases;
 mod clusters;
+mod column_kernel;
 mod columns;
 mod contracts;
 mod cooperative_limit;
@@ -113,6 +114,7 @@ fn main() -> ExitCode {
     order::add(&mut tests);
     eligible::add(&mut tests);
     columns::add(&mut tests);
+    column_kernel::add(&mut tests);
     options::add(&mut tests);
     derived_lengths::add(&mut tests);
     serving::add(&mut tests);

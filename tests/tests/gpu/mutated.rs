@@ -9,7 +9,8 @@ const SITES: &str = include_str!("../../../device/expected-barriers.toml");
 /// What the instances of a kernel have in common: their name without the width of a key and the sizes.
 /// That is `block` for `block_32x2048_t256`. A kernel `_by_length` only chooses between two instances.
 fn kernel_of(entry: &str) -> Vec<&str> {
-    let is_size = |word: &str| word.trim_start_matches('t').starts_with(|first: char| first.is_ascii_digit());
+    let is_size =
+        |word: &str| word.trim_start_matches(['t', 'k']).starts_with(|first: char| first.is_ascii_digit());
     entry.trim_end_matches("_by_length").split('_').filter(|word| !is_size(word)).collect()
 }
 

@@ -19,6 +19,7 @@ use half::bf16;
 /// The tests that run under racecheck, which is many times slower than the other tools.
 pub(crate) const FOR_RACECHECK: &[&str] = &[
     "sanitized::a_round_of_ties",
+    "sanitized::column_kernel",
     "sanitized::every_kernel",
     "sanitized::long_rows_of_servers",
     "sanitized::rows_sorted_whole",

@@ -3,6 +3,7 @@
 
 mod call;
 mod cliffs;
+mod columns;
 mod counts;
 mod fast;
 mod hard_keys;
@@ -47,6 +48,7 @@ pub(crate) fn add(tests: &mut Tests) {
     add!(short_rows::no_keys_are_a_cliff_for_the_network, "1");
     add!(short_rows::the_network_orders_by_magnitude_and_index_itself, "8");
     add!(short_rows::the_network_selects_for_other_jobs, "8");
+    add!(columns::sorted_columns_are_no_cliff, "1");
     add!(partition::no_keys_are_a_cliff_for_a_partition, "1");
     add!(sorts::no_keys_are_a_cliff_for_a_sort, "1");
     add!(sorts::no_number_of_ties_is_a_cliff, "1");

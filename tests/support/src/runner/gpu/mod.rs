@@ -51,6 +51,8 @@ pub fn expect_gpu_plan(plan: &Plan) -> &GpuPlan {
 pub struct Planned {
     /// The name of the selection kernel.
     pub kernel: &'static str,
+    /// The plan's description of the threads that work on one segment.
+    pub worker: &'static str,
     /// The size of the workspace that the call asked for.
     pub workspace_bytes: u64,
 }
@@ -246,7 +248,9 @@ impl GpuRunner {
             }
             (forced, _) => panic!("{forced:?} was not heeded: {plan}"),
         }
-        let may_split = gpu.worker.contains("divided") || gpu.kernel.ends_with("_by_length");
+        let may_split = gpu.worker.contains("divided")
+            || gpu.kernel.ends_with("_by_length")
+            || gpu.kernel.starts_with("columns");
         let of_split_rows = if may_split { gpu.workspace_bytes } else { 0 };
         let of_order = gpu.order.as_ref().map_or(of_split_rows, |order| order.workspace_bytes);
         let planned = gpu.grid.as_ref().map_or(of_order, |grid| grid.workspace_bytes);
@@ -256,7 +260,7 @@ impl GpuRunner {
             planned == workspace_bytes || request.options != Options::NONE || is_copied,
             "{workspace_bytes}: {plan}"
         );
-        let last_call = Planned { kernel: gpu.kernel, workspace_bytes };
+        let last_call = Planned { kernel: gpu.kernel, worker: gpu.worker, workspace_bytes };
         *self.last_call.lock().unwrap_or_else(PoisonError::into_inner) = Some(last_call);
         if called.is_ok() && plan.num_segments > 0 && plan.max_k > 0 && plan.max_segment_size > 0 {
             let mut launched = self.launched.lock().unwrap_or_else(PoisonError::into_inner);
